@@ -118,7 +118,8 @@ fn absorb(resources: &mut Vec<Resource>, mut new: Resource) -> anyhow::Result<()
                 }
             }
             old.object = new.object;
-            old.hashed |= new.hashed;
+            // Who has asked for the plain name, in the base or here, keeps it.
+            old.hashed &= new.hashed;
         }
     }
     Ok(())

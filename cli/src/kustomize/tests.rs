@@ -59,3 +59,27 @@ fn files_may_lie_elsewhere_if_somebody_says_so() {
     let built = build(dir.path(), true).expect("builds");
     assert_eq!(built[0]["data"]["a.txt"], "x");
 }
+
+#[test]
+fn a_name_has_a_digest_only_if_base_and_overlay_both_want_one() {
+    let plain = "options: {disableNameSuffixHash: true}";
+    let generated = |more: &str| format!("configMapGenerator: [{{name: a, {more}}}]");
+    for (base, own, has_digest) in [
+        ("resources: [a.yaml]".to_owned(), "", false),
+        (generated(plain), "", false),
+        (generated(""), plain, false),
+        (generated(""), "", true),
+    ] {
+        for behavior in ["merge", "replace"] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let write = |name, text: &str| std::fs::write(dir.path().join(name), text).expect(name);
+            std::fs::create_dir(dir.path().join("base")).expect("a folder");
+            write("base/a.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}");
+            write("base/kustomization.yaml", &base);
+            let own = generated(&format!("behavior: {behavior}, literals: [k=v], {own}"));
+            write("kustomization.yaml", &format!("resources: [base]\n{own}"));
+            let built = build(dir.path(), false).expect("builds");
+            assert_eq!(built[0]["metadata"]["name"] != "a", has_digest, "{base} {own}");
+        }
+    }
+}
