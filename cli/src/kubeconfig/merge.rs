@@ -56,6 +56,13 @@ fn absolute(mut entry: Value, key: &str, folder: Option<&Path>) -> Value {
                 *path = folder.join(&*path).display().to_string();
             }
         }
+        // A bare name is looked for on the PATH.
+        let command = fields.get_mut("exec").and_then(|exec| exec.get_mut("command"));
+        if let Some(Value::String(path)) = command
+            && path.contains('/')
+        {
+            *path = folder.join(&*path).display().to_string();
+        }
     }
     entry
 }
@@ -63,6 +70,15 @@ fn absolute(mut entry: Value, key: &str, folder: Option<&Path>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_credential_plugin_is_seen_from_its_file_too() {
+        for (command, expected) in [("bin/cr", "/one/bin/cr"), ("/cr", "/cr"), ("cr", "cr")] {
+            let file = json!({"users": [{"name": "u", "user": {"exec": {"command": command}}}]});
+            let config = merged(&[(Path::new("/one/config"), &file)]);
+            assert_eq!(config["users"][0]["user"]["exec"]["command"], expected);
+        }
+    }
 
     #[test]
     fn the_first_file_wins_and_paths_are_seen_from_theirs() {

@@ -115,6 +115,9 @@ pub fn context(
 
 impl Cluster {
     pub fn set(self, files: &mut Files, global: &Global, name: &str) -> anyhow::Result<()> {
+        if global.insecure_skip_tls_verify && global.certificate_authority.is_some() {
+            bail!("you cannot specify a certificate authority and insecure mode at the same time");
+        }
         let pairs = [
             ("server", &global.server),
             ("certificate-authority", &global.certificate_authority),
@@ -125,6 +128,10 @@ impl Cluster {
             fields.entry("server").or_insert_with(|| json!(""));
             if global.insecure_skip_tls_verify {
                 fields.insert("insecure-skip-tls-verify".to_owned(), json!(true));
+                fields.remove("certificate-authority");
+                fields.remove("certificate-authority-data");
+            } else if global.certificate_authority.is_some() {
+                fields.remove("insecure-skip-tls-verify");
             }
             put(fields, &pairs, self.embed_certs == Some(true))
         })?;
