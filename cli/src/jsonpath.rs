@@ -1,5 +1,5 @@
 //! kubectl's JSONPath templates: `{.items[*].metadata.name}`, `{range .items[*]}...{end}`,
-//! filters `[?(@.type=="Ready")]`, indexes and slices, `..name`, quoted text.
+//! filters `[?(@.type=="Ready")]`, indexes, slices and unions, `..name`, quoted text.
 //! Shape: the "JSONPath Support" page of the Kubernetes documentation.
 
 use serde_json::Value;
@@ -12,7 +12,10 @@ const MAX_NESTING: usize = 50;
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Template {
+    text: String,
     parts: Vec<Part>,
+    /// For `check`: a key that nothing has is a fault.
+    pub strict: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -28,7 +31,10 @@ enum Step {
     Wildcard,
     Recursive(String),
     Index(i64),
-    Slice(Option<i64>, Option<i64>),
+    /// From, to, and every how manyth.
+    Slice(Option<i64>, Option<i64>, usize),
+    /// `['a.b', 'c']`: all that the first path finds, then all that the second finds.
+    Union(Vec<Vec<Step>>),
     Filter {
         path: Vec<Step>,
         test: Option<(Operator, Value)>,
@@ -53,7 +59,7 @@ impl Template {
         let braced = if text.contains('{') { text.to_owned() } else { format!("{{{text}}}") };
         let mut tokens = tokens(&braced)?.into_iter();
         let parts = block(&mut tokens, 0)?;
-        Ok(Self { parts })
+        Ok(Self { text: text.to_owned(), parts, strict: false })
     }
 
     /// A path alone, as columns and sorting take it: `.metadata.name`, `metadata.name` or
@@ -71,14 +77,27 @@ impl Template {
 
     pub fn render(&self, root: &Value) -> String {
         let mut out = String::new();
-        render(&self.parts, root, root, &mut out);
+        Walk::of(root).render(&self.parts, root, &mut out);
         out
+    }
+
+    /// Whether every index finds its element. Scripts rely on `-o jsonpath` to fail if not;
+    /// columns and `wait` do without what is not there.
+    pub fn check(&self, root: &Value) -> Result<(), String> {
+        let mut walk = Walk { strict: self.strict, ..Walk::of(root) };
+        walk.render(&self.parts, root, &mut String::new());
+        walk.fault.map_or(Ok(()), |why| {
+            Err(format!(
+                "error executing jsonpath {:?}: Error executing template: {why}",
+                self.text
+            ))
+        })
     }
 
     /// What the paths outside of ranges find.
     pub fn find<'a>(&self, root: &'a Value) -> Vec<&'a Value> {
         let found = |part: &Part| match part {
-            Part::Path(path) => walk(path, root, root),
+            Part::Path(path) => Walk::of(root).along(path, vec![root]),
             Part::Text(_) | Part::Range(..) => Vec::new(),
         };
         self.parts.iter().flat_map(found).collect()
@@ -253,22 +272,42 @@ fn bracket_end(text: &str) -> Option<usize> {
 
 fn bracket(inner: &str, depth: usize) -> Result<Step, String> {
     let inner = inner.trim();
-    let number =
-        |t: &str| t.trim().parse::<i64>().map_err(|_| format!("invalid array index {t:?}"));
-    if inner == "*" {
-        return Ok(Step::Wildcard);
-    }
-    if inner.starts_with(['"', '\'']) {
-        return Ok(Step::Field(unquote(inner)?));
-    }
     if let Some(filter) = inner.strip_prefix("?(").and_then(|f| f.strip_suffix(')')) {
         return filter_step(filter, deeper(depth)?);
     }
-    if let Some((from, to)) = inner.split_once(':') {
-        let side = |t: &str| if t.trim().is_empty() { Ok(None) } else { number(t).map(Some) };
-        return Ok(Step::Slice(side(from)?, side(to)?));
+    inner.split(',').map(|one| member(one.trim())).collect::<Result<_, _>>().map(Step::Union)
+}
+
+/// One of what stands between commas in brackets.
+fn member(text: &str) -> Result<Vec<Step>, String> {
+    let invalid = || format!("invalid array index {text:?}");
+    let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
+    if let Some(mut rest) = quoted('\'').or_else(|| quoted('"')) {
+        // Dots part names within quotes, too.
+        let mut steps = Vec::new();
+        loop {
+            let (name, after) = field_name(rest);
+            steps.push(Step::Field(name));
+            match after.strip_prefix('.') {
+                Some(after) => rest = after,
+                None if after.is_empty() => return Ok(steps),
+                None => return Ok(vec![Step::Field(unquote(text)?)]),
+            }
+        }
     }
-    number(inner).map(Step::Index)
+    if text == "*" {
+        return Ok(vec![Step::Wildcard]);
+    }
+    let number = |t: &str| if t.is_empty() { Ok(None) } else { t.parse().map(Some) };
+    let numbers: Result<Vec<Option<i64>>, _> = text.split(':').map(str::trim).map(number).collect();
+    Ok(vec![match numbers.map_err(|_| invalid())?[..] {
+        [Some(index)] => Step::Index(index),
+        [from, to] | [from, to, None] => Step::Slice(from, to, 1),
+        [from, to, Some(every @ 1..)] => {
+            Step::Slice(from, to, usize::try_from(every).map_err(|_| invalid())?)
+        }
+        _ => return Err(invalid()),
+    }])
 }
 
 fn filter_step(text: &str, depth: usize) -> Result<Step, String> {
@@ -298,20 +337,75 @@ fn literal(text: &str) -> Result<Value, String> {
     serde_json::from_str(text).map_err(|_| format!("unrecognized literal {text:?}"))
 }
 
-fn render(parts: &[Part], at: &Value, root: &Value, out: &mut String) {
-    for part in parts {
-        match part {
-            Part::Text(text) => out.push_str(text),
-            Part::Path(path) => {
-                let texts: Vec<_> = walk(path, at, root).into_iter().map(text_of).collect();
-                out.push_str(&texts.join(" "));
-            }
-            Part::Range(path, body) => {
-                for value in walk(path, at, root) {
-                    render(body, value, root, out);
+/// One way through a document, and the first fault on it. It goes on after a fault.
+struct Walk<'a> {
+    root: &'a Value,
+    strict: bool,
+    fault: Option<String>,
+}
+
+impl<'a> Walk<'a> {
+    fn of(root: &'a Value) -> Self {
+        Self { root, strict: false, fault: None }
+    }
+
+    fn render(&mut self, parts: &[Part], at: &'a Value, out: &mut String) {
+        for part in parts {
+            match part {
+                Part::Text(text) => out.push_str(text),
+                Part::Path(path) => {
+                    let texts: Vec<_> =
+                        self.along(path, vec![at]).into_iter().map(text_of).collect();
+                    out.push_str(&texts.join(" "));
+                }
+                Part::Range(path, body) => {
+                    for value in self.along(path, vec![at]) {
+                        self.render(body, value, out);
+                    }
                 }
             }
         }
+    }
+
+    fn along(&mut self, path: &[Step], mut here: Vec<&'a Value>) -> Vec<&'a Value> {
+        for step in path {
+            if let Step::Union(paths) = step {
+                here = paths.iter().flat_map(|path| self.along(path, here.clone())).collect();
+                continue;
+            }
+            let found: Vec<_> =
+                here.iter().flat_map(|value| take(step, value, self.root)).collect();
+            let fault = match step {
+                Step::Field(name) if self.strict && found.is_empty() && !here.is_empty() => {
+                    Some(format!("{name} is not found"))
+                }
+                _ => here.iter().find_map(|value| out_of_bounds(step, value)),
+            };
+            self.fault = self.fault.take().or(fault);
+            here = found;
+        }
+        here
+    }
+}
+
+/// In kubectl's words.
+fn out_of_bounds(step: &Step, value: &Value) -> Option<String> {
+    let length = i64::try_from(value.as_array()?.len()).ok()?;
+    let place = |n: i64| if n < 0 { n + length } else { n };
+    let (from, to) = match *step {
+        Step::Index(n) => (place(n), place(n).saturating_add(1)),
+        Step::Slice(from, to, _) => (from.map_or(0, place), to.map_or(length, place)),
+        _ => return None,
+    };
+    let beyond = |index| Some(format!("array index out of bounds: index {index}, length {length}"));
+    if from == to {
+        None
+    } else if !(0..length).contains(&from) {
+        beyond(from)
+    } else if !(0..=length).contains(&to) {
+        beyond(to.saturating_sub(1))
+    } else {
+        (from > to).then(|| format!("starting index {from} is greater than ending index {to}"))
     }
 }
 
@@ -320,14 +414,6 @@ fn text_of(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => gojson::text(other),
     }
-}
-
-fn walk<'a>(path: &[Step], at: &'a Value, root: &'a Value) -> Vec<&'a Value> {
-    let mut here = vec![at];
-    for step in path {
-        here = here.into_iter().flat_map(|value| take(step, value, root)).collect();
-    }
-    here
 }
 
 fn take<'a>(step: &Step, value: &'a Value, root: &'a Value) -> Vec<&'a Value> {
@@ -341,15 +427,16 @@ fn take<'a>(step: &Step, value: &'a Value, root: &'a Value) -> Vec<&'a Value> {
             found
         }
         Step::Index(n) => element(value, *n).into_iter().collect(),
-        Step::Slice(from, to) => {
+        Step::Union(_) => Walk::of(root).along(std::slice::from_ref(step), vec![value]),
+        Step::Slice(from, to, every) => {
             let Some(list) = value.as_array() else { return Vec::new() };
             let clamp = |n: i64| if n < 0 { (list.len() as i64 + n).max(0) } else { n } as usize;
             let to = to.map_or(list.len(), clamp).min(list.len());
-            list.get(from.map_or(0, clamp)..to).map(|s| s.iter().collect()).unwrap_or_default()
+            list.get(from.map_or(0, clamp)..to).unwrap_or_default().iter().step_by(*every).collect()
         }
         Step::Filter { path, test } => {
-            let keep = |candidate: &&Value| {
-                let found = walk(path, candidate, root);
+            let keep = |candidate: &&'a Value| {
+                let found = Walk::of(root).along(path, vec![*candidate]);
                 match test {
                     None => !found.is_empty(),
                     Some((operator, wanted)) => found.iter().any(|v| compare(v, *operator, wanted)),
@@ -438,10 +525,36 @@ mod tests {
             (r"{.items[*].metadata.labels.kubernetes\.io/hostname}", "127.0.0.1"),
             (r#"{.items[*].status.addresses[?(@.type=="another")].address}"#, "127.0.0.3"),
             ("{.missing}", ""),
+            (
+                "{.items[*]['metadata.name', 'status.capacity']}",
+                r#"127.0.0.1 127.0.0.2 {"cpu":"4"} {"cpu":"8"}"#,
+            ),
+            (r"{.items[0].metadata.labels['kubernetes\.io/hostname']}", "127.0.0.1"),
+            ("{.users[1,0].name} {.users[::2].name}", "e2e myself myself"),
         ] {
             let parsed = Template::parse(template).expect(template);
             assert_eq!(parsed.render(&doc), expected, "{template}");
         }
+    }
+
+    #[test]
+    fn what_is_not_there_is_a_fault_only_for_who_checks() {
+        let doc = json!({"none": [], "two": [1, 2]});
+        for (text, strict, expected) in [
+            ("{.none[0].name}", false, Some("array index out of bounds: index 0, length 0")),
+            ("{.none[-1:]}", false, Some("array index out of bounds: index -1, length 0")),
+            ("{.two[0:5]}", false, Some("array index out of bounds: index 4, length 2")),
+            ("{.two[1:0]}", false, Some("starting index 1 is greater than ending index 0")),
+            ("{.two[2:]}{.two[-1]}{.missing[0]}", false, None),
+            ("{.none[*].name}", true, None),
+            ("{.missing}", true, Some("missing is not found")),
+        ] {
+            let template = Template { strict, ..Template::parse(text).expect(text) };
+            let fault = template.check(&doc).err();
+            let why = fault.as_deref().and_then(|fault| fault.split("template: ").nth(1));
+            assert_eq!(why, expected, "{text}");
+        }
+        assert!(Template::path(".none[0]").expect("a path").find(&doc).is_empty());
     }
 
     #[test]

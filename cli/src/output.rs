@@ -58,8 +58,11 @@ impl Printing {
             (Some(_), _) => None,
         };
         let mut format = format.transpose().map_err(anyhow::Error::msg)?;
-        if let Some(Format::GoTemplate(template)) = &mut format {
-            template.strict = !self.allow_missing_template_keys;
+        let strict = !self.allow_missing_template_keys;
+        match &mut format {
+            Some(Format::GoTemplate(template)) => template.strict = strict,
+            Some(Format::JsonPath(path) | Format::JsonPathAsJson(path)) => path.strict = strict,
+            _ => {}
         }
         Ok(Printer { format, managed: self.show_managed_fields, printed: AtomicUsize::new(0) })
     }
@@ -158,6 +161,9 @@ impl Format {
 
     /// A document as it is printed; `Wide` and `Name` are no forms of a document.
     pub fn render(&self, document: &Value, with_headers: bool) -> anyhow::Result<String> {
+        if let Self::JsonPath(template) | Self::JsonPathAsJson(template) = self {
+            template.check(document).map_err(anyhow::Error::msg)?;
+        }
         Ok(match self {
             Self::Yaml => yaml(document),
             Self::JsonPath(template) => template.render(document),
