@@ -144,17 +144,25 @@ pub fn who(global: &Global) -> anyhow::Result<Caller> {
     Ok(found)
 }
 
-/// What was written, once its warnings are told. None is told twice.
+/// The server's warnings so far.
+static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// What was written, once its warnings are told.
 pub fn told(written: skiff_client::Written) -> Arc<skiff_proto::Object> {
-    static TOLD: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    for warning in written.warnings {
-        if !told.contains(&warning) {
-            errln!("Warning: {warning}");
-            told.insert(warning);
-        }
-    }
+    written.warnings.iter().for_each(|warning| warn(warning));
     written.object
+}
+
+/// Tells a warning of the server. None is told twice.
+pub fn warn(warning: &str) {
+    if TOLD.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+        errln!("Warning: {warning}");
+    }
+}
+
+/// How many were told.
+pub fn warnings() -> usize {
+    TOLD.lock().unwrap_or_else(PoisonError::into_inner).len()
 }
 
 /// A failure in kubectl's words: `Error from server (NotFound): pods "x" not found`.
@@ -167,6 +175,11 @@ pub fn explain(status: skiff_proto::Status) -> anyhow::Error {
         "Invalid" => Invalid(status).into(),
         reason => anyhow::anyhow!("Error from server ({reason}): {status}"),
     }
+}
+
+/// Whether `explain` has told of something that does not exist.
+pub fn is_not_found(error: &anyhow::Error) -> bool {
+    error.to_string().starts_with("Error from server (NotFound)")
 }
 
 /// There is no server, or none that answers.

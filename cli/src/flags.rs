@@ -1,13 +1,18 @@
 //! Flags as Go's programs take them, which scripts for kubectl rely on: `--all=false`, a value that
 //! begins with a dash, of a flag that stands twice the last one, and flags before the word that they
-//! belong to: `create -n shop secret`.
+//! belong to: `create -n shop secret`. A text that is empty is one that was not given.
 
+use std::any::TypeId;
 use std::ffi::OsString;
+use std::path::PathBuf;
 
-use clap::{ArgAction, Command, Error, Parser};
+use clap::{Arg, ArgAction, Command, Error, Parser, Subcommand};
+
+use crate::Verb;
 
 /// Reads a command line: as `clap` has it, or else as Go's programs would.
 pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
+    let words = &without_empty(C::command, words);
     let alone = alone(&C::command(), words).and_then(|verb| verb.try_get_matches_from(words).ok());
     if let Some(read) = alone.and_then(|found| C::from_arg_matches(&found).ok()) {
         return Ok(read);
@@ -24,6 +29,90 @@ pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
         // Of two refusals the first names flags as the help does.
         read.map_err(|error| if error.use_stderr() { refused } else { error })
     })
+}
+
+/// The words without flags whose text is empty, as it is when a variable of the shell is not set:
+/// `delete pods -l "$UNSET"` names no pod. It must not select all.
+fn without_empty(command: fn() -> Command, words: &[OsString]) -> Vec<OsString> {
+    let ends_blank = |word: &str| word.chars().last().is_none_or(|c| c == '=' || is_filler(c));
+    if !words.iter().filter_map(|word| word.to_str()).any(ends_blank) {
+        return words.to_vec();
+    }
+    let command = whole(command());
+    let (mut levels, mut is_named) = (vec![&command], false);
+    let mut left = words.iter();
+    let mut kept: Vec<OsString> = left.next().into_iter().cloned().collect();
+    while let Some(word) = left.next() {
+        let text = word.to_str().unwrap_or_default();
+        let Some((arg, switches, joined)) = with_value(&levels, text) else {
+            kept.push(word.clone());
+            match levels.last().and_then(|level| level.find_subcommand(text)) {
+                _ if text == "--" => break,
+                Some(below) if !is_named => levels.push(below),
+                _ => is_named |= !text.starts_with('-'),
+            }
+            continue;
+        };
+        let next = if joined.is_none() { left.next() } else { None };
+        if !joined.or(next.and_then(|next| next.to_str())).is_some_and(|text| is_unset(arg, text)) {
+            kept.extend([word].into_iter().chain(next).cloned());
+        } else if !switches.is_empty() {
+            kept.push(format!("-{switches}").into());
+        }
+    }
+    // For `config` an empty text is what is to be written, and `__complete` is to fill it.
+    match levels.get(1).map(|verb| verb.get_name()) {
+        Some(verb) if Verb::has_subcommand(verb) && !matches!(verb, "config" | "__complete") => {
+            kept.into_iter().chain(left.cloned()).collect()
+        }
+        _ => words.to_vec(),
+    }
+}
+
+/// The flag of this word that takes a value, the switches before it (`A` of `-Al`), and the value
+/// if the word holds it.
+fn with_value<'a, 'w>(
+    levels: &[&'a Command],
+    word: &'w str,
+) -> Option<(&'a Arg, &'w str, Option<&'w str>)> {
+    let all = || levels.iter().rev().flat_map(|level| level.get_arguments());
+    if let Some(long) = word.strip_prefix("--") {
+        let (long, value) = long.split_once('=').map_or((long, None), |(a, b)| (a, Some(b)));
+        let arg = all().find(|arg| arg.get_long() == Some(long))?;
+        return takes_value(arg).then_some((arg, "", value));
+    }
+    let shorts = word.strip_prefix('-')?;
+    for (at, short) in shorts.char_indices() {
+        let arg = all().find(|arg| arg.get_short() == Some(short))?;
+        if takes_value(arg) {
+            let value = Some(&shorts[at + short.len_utf8()..]).filter(|value| !value.is_empty());
+            let value = value.map(|value| value.strip_prefix('=').unwrap_or(value));
+            return Some((arg, &shorts[..at], value));
+        }
+    }
+    None
+}
+
+/// An empty number stays a fault, and so does an empty text in place of a default.
+fn is_unset(arg: &Arg, value: &str) -> bool {
+    match arg.get_long().unwrap_or_default() {
+        "selector" | "field-selector" => value.chars().all(is_filler),
+        "filename" => value.is_empty(),
+        // It is the name of the core group.
+        "api-group" => false,
+        _ => {
+            let kind = arg.get_value_parser().type_id();
+            value.is_empty()
+                && (kind == TypeId::of::<String>() || kind == TypeId::of::<PathBuf>())
+                && matches!(arg.get_action(), ArgAction::Set)
+                && arg.get_default_values().is_empty()
+        }
+    }
+}
+
+/// What is left of the selector `"$A, $B"`.
+fn is_filler(c: char) -> bool {
+    c == ',' || c.is_whitespace()
 }
 
 /// The command with no other verb than the one that is called. Each verb is given a copy of the flags
@@ -94,10 +183,11 @@ fn takes_next(levels: &[&Command], flag: &str) -> bool {
             arg.get_short().is_some_and(|short| flag.strip_prefix('-') == Some(&*short.to_string()))
         }
     });
-    found.is_some_and(|arg| {
-        matches!(arg.get_action(), ArgAction::Set | ArgAction::Append)
-            && !arg.is_require_equals_set()
-    })
+    found.is_some_and(takes_value)
+}
+
+fn takes_value(arg: &Arg) -> bool {
+    matches!(arg.get_action(), ArgAction::Set | ArgAction::Append) && !arg.is_require_equals_set()
 }
 
 /// Go's `strconv.ParseBool`.
@@ -140,6 +230,38 @@ mod tests {
         assert!(fault.contains("--nonsense"), "{fault}");
         let fault = read("kubectl get pods --watch=maybe").expect_err("no truth");
         assert!(fault.contains("--watch"), "{fault}");
+    }
+
+    #[test]
+    fn an_empty_text_is_none() {
+        let left = |line: &str| {
+            let words: Vec<OsString> =
+                line.split(' ').map(|word| word.replace("''", "").into()).collect();
+            let words = without_empty(Kubectl::command, &words);
+            words.join(" ".as_ref()).to_string_lossy().into_owned()
+        };
+        for (line, expected) in [
+            ("k delete cm -l ''", "k delete cm"),
+            ("k delete cm -l= --field-selector= --selector ,", "k delete cm"),
+            ("k delete cm -Al '' -f '' -k ''", "k delete cm -A"),
+            ("k -n '' --context= --kubeconfig '' drain -l ''", "k drain"),
+            ("k set image deploy -l '' a=", "k set image deploy a="),
+            ("k exec p -c '' -- sh -c ''", "k exec p -- sh -c "),
+        ] {
+            assert_eq!(left(line), expected);
+        }
+        for line in [
+            "k delete cm '' --dry-run= --timeout ''",
+            "k delete cm -l a=",
+            "k scale deploy/a --replicas 1 --current-replicas=",
+            "k create role r --resource-name ''",
+            "k set env deploy/a -c '' A=",
+            "k api-resources --api-group=",
+            "k config set-context --current --namespace=",
+            "k __complete get -n ''",
+        ] {
+            assert_eq!(left(line), line.replace("''", ""));
+        }
     }
 
     #[test]

@@ -245,6 +245,7 @@ fn objects_of_any_shape_are_printed() {
             let some = vec![odd.clone()];
             for custom in [false, true] {
                 let related = Related {
+                    refused: None,
                     events: Some(some.clone()),
                     slices: some.clone(),
                     traffic: Traffic { counted: vec![Default::default()], ..Default::default() },

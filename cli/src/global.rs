@@ -77,6 +77,9 @@ pub struct Global {
     /// How long the verb may take: 5s, 1m, or seconds; 0: without end
     #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = seconds)]
     pub request_timeout: Option<GoDuration>,
+    /// Fail if the server has warned of anything
+    #[arg(long, global = true, hide = true)]
+    pub warnings_as_errors: bool,
     /// What has a meaning for other clients only, and is taken so that scripts go on to work
     #[command(flatten)]
     pub ignored: Ignored,

@@ -88,6 +88,7 @@ impl Catalog {
             if names.iter().any(|name| name.contains('/')) {
                 return Err(mixed());
             }
+            names.iter().try_for_each(|name| check_name(name))?;
             return self
                 .types(first)?
                 .into_iter()
@@ -102,7 +103,7 @@ impl Catalog {
 
     fn types(&self, list: &str) -> anyhow::Result<Vec<ResourceInfo>> {
         let mut found = Vec::new();
-        for word in list.split(',').filter(|w| !w.is_empty()) {
+        for word in list.trim_end_matches(',').split(',') {
             match self.category(word) {
                 category if category.is_empty() => found.push(self.find(word)?.clone()),
                 category => found.extend(category),
@@ -124,10 +125,16 @@ impl Catalog {
                 Ok(Asked { info: self.find(kind)?.clone(), names: vec![name.to_owned()] })
             }
             _ => anyhow::bail!(
-                "arguments in resource/name form must have a single resource and name: {word:?}"
+                "arguments in resource/name form must have a single resource and name"
             ),
         }
     }
+}
+
+/// A request without a name would be about all objects of the kind.
+pub fn check_name(name: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(!name.is_empty(), "resource name may not be empty");
+    Ok(())
 }
 
 /// kubectl's words, to the bracket that it leaves open.

@@ -62,6 +62,9 @@ fn backend(backend: &Value, related: &Related) -> String {
         0 => text(port, &["name"]).to_owned(),
         number => number.to_string(),
     };
+    if let Some(why) = &related.refused {
+        return format!("{name}:{shown} (<error: {why}>)");
+    }
     let found = related.services.iter().find(|one| text(one, &["metadata", "name"]) == name);
     let Some(found) = found else {
         return format!("{name}:{shown} (<error: services {name:?} not found>)");

@@ -41,6 +41,8 @@ pub struct Related {
     /// Of a namespace.
     pub quotas: Vec<Value>,
     pub limits: Vec<Value>,
+    /// Why the user may not see the pods, or what an ingress leads to.
+    pub refused: Option<String>,
     /// It is of a custom kind: what this client knows of others by that name does not hold.
     pub custom: bool,
 }

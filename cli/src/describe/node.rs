@@ -60,7 +60,10 @@ pub fn describe(page: &mut Page, node: &Value, related: &Related, now: SystemTim
     }
     let running = |pod: &&Value| !matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
     let pods: Vec<&Value> = related.pods.iter().filter(running).collect();
-    self::pods(page, status, &pods, now);
+    match related.refused {
+        Some(_) => page.field(0, "Pods", "not authorized"),
+        None => self::pods(page, status, &pods, now),
+    }
 }
 
 fn roles(labels: &Value) -> String {

@@ -63,6 +63,9 @@ fn sets(sets: &[&Value]) -> String {
 
 /// How many of the object's own pods are where.
 fn pods(page: &mut Page, object: &Value, related: &Related) {
+    if let Some(why) = &related.refused {
+        return page.field(0, "Pods Status", format!("error in fetching pods: {why}"));
+    }
     let own = |pod: &&Value| {
         let mut owners = list(&pod["metadata"]["ownerReferences"]);
         owners.any(|one| one["controller"] == true && one["uid"] == object["metadata"]["uid"])

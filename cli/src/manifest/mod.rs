@@ -36,8 +36,8 @@ enum Reader {
     Kustomize,
 }
 
-/// Reads `-f` arguments for a verb such as `apply`.
-pub async fn read(names: &[String], recursive: bool, verb: &str) -> anyhow::Result<Vec<Parsed>> {
+/// Reads `-f` arguments.
+pub async fn read(names: &[String], recursive: bool) -> anyhow::Result<Vec<Parsed>> {
     let mut documents = Vec::new();
     for name in names {
         let texts = match fetch::is_url(name) {
@@ -47,9 +47,6 @@ pub async fn read(names: &[String], recursive: bool, verb: &str) -> anyhow::Resu
         for text in texts {
             documents.extend(parse(&text.source, &text.text));
         }
-    }
-    if documents.is_empty() {
-        anyhow::bail!("no objects passed to {verb}");
     }
     Ok(documents)
 }

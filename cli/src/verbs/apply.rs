@@ -29,7 +29,7 @@ use crate::manifest::{Document, LAST_APPLIED, text};
 use crate::out::{errln, outln};
 use crate::output::{self, Format, Printing};
 use crate::program;
-use crate::resources::singular_name;
+use crate::resources::{check_name, singular_name};
 
 /// Tries while others change the object, as kubectl's.
 const MAX_ATTEMPTS: usize = 5;
@@ -124,6 +124,17 @@ pub fn locate<'a>(
     Ok((info, Target::one(&info.resource, namespace, text(object, &["metadata", "name"]))))
 }
 
+/// The same for an object that is to be there already.
+pub fn locate_named<'a>(
+    session: &'a Session,
+    document: &Document,
+    flag: Option<&str>,
+) -> anyhow::Result<(&'a ResourceInfo, Target)> {
+    let (info, target) = locate(session, document, flag)?;
+    check_name(&target.name)?;
+    Ok((info, target))
+}
+
 impl Apply {
     pub async fn run(self, session: &Session, namespace: Option<&str>) -> anyhow::Result<i32> {
         if let Some(of_last) = self.of_last {
@@ -140,10 +151,7 @@ impl Apply {
         };
         let selector = Selector::parse(self.selector.as_deref().unwrap_or_default())?;
         let (mut errors, mut applied) = (Vec::new(), Vec::new());
-        let mut read = self.files.read("apply").await?;
-        read.retain(|read| {
-            read.as_ref().map_or(true, |document| selector.matches(&labels(&document.object)))
-        });
+        let read = self.files.read_selected("apply", &selector).await?;
         let targets = read.iter().flatten().flat_map(|one| locate(session, one, namespace));
         applied.extend(targets.map(|(_, target)| target));
         for group in together::groups(read) {
@@ -199,7 +207,8 @@ impl Apply {
                 Err(("patching", status))
                     if self.force && (status.is_conflict() || status.code == 422) =>
                 {
-                    self.remove(session, &target).await?;
+                    let object = self.anew(session, document, &target, &wanted, options).await?;
+                    return Ok(Applied { info, object, what: "configured" });
                 }
                 Err((doing, status)) => return Err(explain_for(doing, document, status)),
             }
@@ -220,6 +229,33 @@ impl Apply {
         })
     }
 
+    /// `--force`. If the server refuses the new object, the old one is put back.
+    async fn anew(
+        &self,
+        session: &Session,
+        document: &Document,
+        target: &Target,
+        wanted: &Value,
+        options: &WriteOptions,
+    ) -> anyhow::Result<Value> {
+        let old = live(session, target).await?;
+        self.remove(session, target).await?;
+        let refused = match create(session, target, wanted, options).await {
+            Ok(made) => return Ok(made),
+            Err(status) => explain_for("creating", document, status),
+        };
+        let Some(mut old) = old else { return Err(refused) };
+        if let Some(metadata) = old.get_mut("metadata").and_then(Value::as_object_mut) {
+            metadata.remove("resourceVersion");
+        }
+        match create(session, target, &old, options).await {
+            Ok(_) => Err(refused),
+            Err(status) => anyhow::bail!(
+                "{refused}\nadditionally, an error occurred attempting to restore the original object: {status}"
+            ),
+        }
+    }
+
     /// Until it is gone, so that it can be made again.
     async fn remove(&self, session: &Session, target: &Target) -> anyhow::Result<()> {
         match session.api.delete(target, &self.delete_options()?).await {
@@ -232,8 +268,18 @@ impl Apply {
     }
 
     fn check_prune(&self) -> anyhow::Result<()> {
-        let is_open = self.selector.as_deref().is_none_or(str::is_empty);
-        if self.prune.is_asked() && !self.all && is_open {
+        if self.all && self.selector.is_some() {
+            anyhow::bail!("cannot set --all and --selector at the same time");
+        }
+        if self.prune.is_asked() && self.force {
+            anyhow::bail!("--force cannot be used with --prune");
+        }
+        if self.prune.is_asked() && self.server_side {
+            anyhow::bail!(
+                "--prune is in alpha and doesn't currently work on objects created by server-side apply"
+            );
+        }
+        if self.prune.is_asked() && !self.all && self.selector.is_none() {
             anyhow::bail!(
                 "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all flag. If you did not mean to prune all resources, specify a label selector"
             );

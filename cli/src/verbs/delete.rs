@@ -11,7 +11,7 @@ use skiff_proto::resource::NAMESPACES;
 use skiff_proto::{FieldSelector, Object};
 
 use super::Selection;
-use super::apply::locate;
+use super::apply::locate_named;
 use super::files::Files;
 use super::objects::outcome;
 use super::writing::DryRun;
@@ -74,6 +74,10 @@ pub struct Leaving {
 }
 
 impl Leaving {
+    pub fn has_timeout(&self) -> bool {
+        self.timeout != GoDuration::ZERO
+    }
+
     pub fn propagation(&self) -> anyhow::Result<Propagation> {
         match self.cascade.as_str() {
             "background" | "true" => Ok(Propagation::Background),
@@ -116,6 +120,7 @@ impl Delete {
     pub fn raw(&self) -> anyhow::Result<Option<raw::Request<'_>>> {
         let Some(path) = &self.raw else { return Ok(None) };
         anyhow::ensure!(!self.interactive, "--interactive can not be used with --raw");
+        raw::refuse_dry_run(self.dry_run.is_dry())?;
         let output = self.output.as_deref();
         raw::Request::with("DELETE", path, &self.files, output).map(Some)
     }
@@ -169,7 +174,11 @@ impl Delete {
 
     /// What a selector has found may go by itself.
     fn ignores_missing(&self) -> bool {
-        self.ignore_not_found || self.all || !self.selection.is_empty()
+        self.ignore_not_found || self.selects()
+    }
+
+    fn selects(&self) -> bool {
+        self.all || !self.selection.is_empty()
     }
 
     fn tell(&self, doomed: &Doomed) {
@@ -209,7 +218,7 @@ impl Delete {
         })
     }
 
-    /// What is to go, and why some documents of the manifests name nothing: they hold up no other.
+    /// What is to go, and why some documents or types name nothing: they hold up no other.
     async fn doomed(
         &self,
         session: &Session,
@@ -217,8 +226,8 @@ impl Delete {
     ) -> anyhow::Result<(Vec<Doomed>, Vec<anyhow::Error>)> {
         let (mut doomed, mut unknown) = (Vec::new(), Vec::new());
         if !self.files.is_empty() {
-            for document in self.files.read("delete").await? {
-                match document.and_then(|document| locate(session, &document, namespace)) {
+            for document in self.files.selected(&self.selection.in_files(&self.resources)?).await? {
+                match document.and_then(|document| locate_named(session, &document, namespace)) {
                     Ok((info, target)) => doomed.push(Doomed { info: info.clone(), target }),
                     Err(why) => unknown.push(why),
                 }
@@ -228,15 +237,26 @@ impl Delete {
         if self.all && !self.selection.is_empty() {
             anyhow::bail!("setting 'all' parameter but found a non empty selector. ");
         }
-        if self.resources.is_empty() && (self.all || !self.selection.is_empty()) {
+        if self.resources.is_empty() && self.selects() {
             anyhow::bail!("at least one resource must be specified to use a selector");
         }
+        if self.resources.iter().any(|word| word.contains('/')) && self.selects() {
+            anyhow::bail!(
+                "selectors and the all flag cannot be used when passing resource/name arguments"
+            );
+        }
         for asked in session.catalog.asked(&self.resources)? {
-            if asked.names.is_empty() && !self.all && self.selection.is_empty() {
+            if self.all && !asked.names.is_empty() {
+                anyhow::bail!("name cannot be provided when a selector is specified");
+            }
+            self.selection.check_beside(&asked)?;
+            if asked.names.is_empty() && !self.selects() {
                 anyhow::bail!("resource(s) were provided, but no name was specified");
             }
             if asked.names.is_empty() {
-                for object in session.fetch(&asked, &self.selection).await? {
+                let (objects, refused) = session.fetch_found(&asked, &self.selection).await?;
+                unknown.extend(refused);
+                for object in objects {
                     let target = Target::of(&asked.info.resource, &object);
                     doomed.push(Doomed { info: asked.info.clone(), target });
                 }

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use clap::Args;
+use serde_json::Value;
 use skiff_client::{ListOptions, ResourceInfo, Target};
-use skiff_proto::{FieldSelector, Object, resource};
+use skiff_proto::{FieldSelector, Object, Status, resource};
 
 use super::files::Files;
 use super::objects::{Chosen, outcome};
 use super::trace::traffic;
 use super::{Selection, tree};
-use crate::connect::{Session, explain};
+use crate::connect::{Session, explain, is_not_found};
 use crate::describe::{self, Related};
 use crate::out::{errln, out};
 use crate::program;
@@ -43,7 +44,8 @@ impl Describe {
         }
         let (mut shown, mut missing) = (Vec::new(), Vec::new());
         if !self.files.is_empty() {
-            let chosen = Chosen { files: self.files.clone(), ..Chosen::default() };
+            let selection = self.selection.clone();
+            let chosen = Chosen { files: self.files.clone(), selection, ..Chosen::default() };
             let (found, lost) = chosen.found(session, &self.resources).await?;
             missing = lost;
             for one in found {
@@ -52,7 +54,9 @@ impl Describe {
         } else {
             for asked in session.catalog.asked(&self.resources)? {
                 let (mut objects, mut lost) = session.fetch_found(&asked, &self.selection).await?;
-                if let ([prefix], [], [_]) = (&*asked.names, &*objects, &*lost) {
+                if let ([prefix], [], [why]) = (&*asked.names, &*objects, &*lost)
+                    && is_not_found(why)
+                {
                     objects = self.beginning(session, &asked.info, prefix).await?;
                     lost.truncate(usize::from(objects.is_empty()));
                 }
@@ -85,7 +89,8 @@ impl Describe {
         prefix: &str,
     ) -> anyhow::Result<Vec<Arc<Object>>> {
         let place = Target::all(&info.resource, session.namespace_of(info, false));
-        let mut objects = session.list_all(&place, ListOptions::default()).await?;
+        let mut objects =
+            session.list_allowed(&place, ListOptions::default()).await?.unwrap_or_default();
         objects.retain(|object| object.name().starts_with(prefix));
         Ok(objects)
     }
@@ -108,23 +113,27 @@ impl Describe {
                     skiff_proto::Selector::parse(&format!("kubernetes.io/service-name={name}"))?;
                 let options = ListOptions { labels, ..Default::default() };
                 let namespace = object.namespace();
-                related.slices =
-                    trees(session, &resource::ENDPOINT_SLICES, namespace, options).await?;
+                related.slices = allowed(session, &resource::ENDPOINT_SLICES, namespace, options)
+                    .await?
+                    .unwrap_or_default();
                 related.traffic = traffic(session, namespace, name).await;
             }
             "Node" => {
                 let fields = FieldSelector::equal("spec.nodeName", object.name());
                 let options = ListOptions { fields, ..Default::default() };
-                related.pods = trees(session, &resource::PODS, "", options).await?;
+                let pods = allowed(session, &resource::PODS, "", options).await?;
+                related.pods = noted(pods, &mut related.refused);
                 let lease = Target::one(&resource::LEASES, LEASES_OF_NODES, object.name());
                 let lease = session.api.get(&lease).await;
                 related.lease = lease.ok().map(|lease| tree(&lease)).transpose()?;
             }
             "Ingress" => {
                 let (namespace, all) = (object.namespace(), ListOptions::default());
-                related.services =
-                    trees(session, &resource::SERVICES, namespace, all.clone()).await?;
-                related.slices = trees(session, &resource::ENDPOINT_SLICES, namespace, all).await?;
+                let services =
+                    allowed(session, &resource::SERVICES, namespace, all.clone()).await?;
+                related.services = noted(services, &mut related.refused);
+                let slices = allowed(session, &resource::ENDPOINT_SLICES, namespace, all).await?;
+                related.slices = noted(slices, &mut related.refused);
             }
             "Namespace" => {
                 let (name, all) = (object.name(), ListOptions::default());
@@ -132,27 +141,29 @@ impl Describe {
                     trees(session, &resource::RESOURCE_QUOTAS, name, all.clone()).await?;
                 related.limits = trees(session, &resource::LIMIT_RANGES, name, all).await?;
             }
-            "PersistentVolumeClaim"
-            | "ReplicaSet"
-            | "ReplicationController"
-            | "StatefulSet"
-            | "DaemonSet" => {
+            "ReplicaSet" => {
+                let pods =
+                    allowed(session, &resource::PODS, object.namespace(), ListOptions::default())
+                        .await?;
+                related.pods = noted(pods, &mut related.refused);
+            }
+            "PersistentVolumeClaim" | "ReplicationController" | "StatefulSet" | "DaemonSet" => {
                 let (namespace, all) = (object.namespace(), ListOptions::default());
                 related.pods = trees(session, &resource::PODS, namespace, all).await?;
             }
             "Deployment" => {
-                let all = trees(
+                let all = allowed(
                     session,
                     &resource::REPLICA_SETS,
                     object.namespace(),
                     ListOptions::default(),
                 )
                 .await?;
-                let owned = |rs: &serde_json::Value| {
+                let owned = |rs: &Value| {
                     let owners = rs["metadata"]["ownerReferences"].as_array();
                     owners.into_iter().flatten().any(|o| o["uid"] == object.uid())
                 };
-                related.replica_sets = all.into_iter().filter(owned).collect();
+                related.replica_sets = all.into_iter().flatten().filter(owned).collect();
             }
             _ => {}
         }
@@ -160,23 +171,41 @@ impl Describe {
     }
 }
 
+/// What a page cannot do without.
 async fn trees(
     session: &Session,
     resource: &skiff_proto::Resource,
     namespace: &str,
     options: ListOptions,
-) -> anyhow::Result<Vec<serde_json::Value>> {
-    session
-        .list_all(&Target::all(resource, namespace), options)
-        .await?
-        .iter()
-        .map(|o| tree(o))
-        .collect()
+) -> anyhow::Result<Vec<Value>> {
+    allowed(session, resource, namespace, options).await?.map_err(explain)
+}
+
+/// The objects, or why the user may not list them: most pages do without.
+async fn allowed(
+    session: &Session,
+    resource: &skiff_proto::Resource,
+    namespace: &str,
+    options: ListOptions,
+) -> anyhow::Result<Result<Vec<Value>, Status>> {
+    Ok(match session.list_allowed(&Target::all(resource, namespace), options).await? {
+        Ok(objects) => {
+            Ok(objects.iter().map(|object| tree(object)).collect::<anyhow::Result<_>>()?)
+        }
+        Err(refusal) => Err(refusal),
+    })
+}
+
+fn noted(listed: Result<Vec<Value>, Status>, refused: &mut Option<String>) -> Vec<Value> {
+    listed.unwrap_or_else(|refusal| {
+        refused.get_or_insert(refusal.message);
+        Vec::new()
+    })
 }
 
 /// By uid, so that events about an earlier object of this name stay out. Kubelets, who write about
 /// their node before they know its uid, give its name for one.
-async fn events(session: &Session, object: &Object) -> anyhow::Result<Vec<serde_json::Value>> {
+async fn events(session: &Session, object: &Object) -> anyhow::Result<Vec<Value>> {
     let namespace = if object.namespace().is_empty() { "default" } else { object.namespace() };
     let uids: &[&str] = match object.index.kind.as_str() {
         "Node" => &[object.uid(), object.name()],
@@ -187,7 +216,9 @@ async fn events(session: &Session, object: &Object) -> anyhow::Result<Vec<serde_
         let mut fields = FieldSelector::equal("involvedObject.name", object.name());
         fields.terms.extend(FieldSelector::equal("involvedObject.uid", uid).terms);
         let options = ListOptions { fields, ..Default::default() };
-        found.extend(trees(session, &resource::EVENTS, namespace, options).await?);
+        found.extend(
+            allowed(session, &resource::EVENTS, namespace, options).await?.unwrap_or_default(),
+        );
     }
     Ok(found)
 }

@@ -44,6 +44,7 @@ pub struct Edit {
 
 impl Edit {
     pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
+        self.chosen.refuse_local()?;
         let mut writer = self.writing.writer("kubectl-edit")?;
         writer.options.field_validation = self.validation.level()?;
         let mut found = self.chosen.find(session, &self.resources).await?;

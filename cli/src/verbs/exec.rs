@@ -40,19 +40,22 @@ pub struct Exec {
 }
 
 impl Exec {
-    async fn place(&self, session: &Session) -> anyhow::Result<String> {
+    /// The namespace, and what is meant in it.
+    async fn place(&self, session: &Session) -> anyhow::Result<(String, String)> {
         if let Some(pod) = &self.pod {
-            return Ok(pod.clone());
+            return Ok((session.namespace.clone(), pod.clone()));
         }
         let files = Files { filename: self.filename.iter().cloned().collect(), ..Files::default() };
         let read = files.read("exec").await?.into_iter().next();
         let document = read.context("the file holds no object")??;
         let (info, target) = locate(session, &document, session.enforced())?;
-        Ok(format!("{}/{}", info.resource.group_resource(), target.name))
+        Ok((target.namespace, format!("{}/{}", info.resource.group_resource(), target.name)))
     }
 
     pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
-        let pod = self.patience.pod(session, &self.place(session).await?).await?;
+        let (namespace, word) = self.place(session).await?;
+        let session = &session.within(&namespace);
+        let pod = self.patience.pod(session, &word).await?;
         let chosen = pods::container(&pod.parse()?, self.container.as_deref());
         if let Some(told) = chosen.told.filter(|_| !self.quiet) {
             errln!("{told}");

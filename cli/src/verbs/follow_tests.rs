@@ -113,7 +113,7 @@ async fn a_rollout_that_began_long_ago_is_followed() {
         api.put(&resource::DEPLOYMENTS, deployment(1));
     };
     let info = info(&resource::DEPLOYMENTS, "Deployment");
-    let web = rollout::Workload { info, name: "web".into() };
+    let web = rollout::Workload { info, namespace: "default".into(), name: "web".into() };
     let (followed, ()) = within(async { tokio::join!(web.status(&session, true, 0), done) }).await;
     followed.expect("the rollout is followed to its end");
 }

@@ -86,9 +86,11 @@ impl Change {
             anyhow::bail!("--resource-version may only be used with a single resource");
         }
         let single = all.len() == 1;
-        for found in all {
+        for mut found in all {
             let done = match self.list {
                 true => {
+                    let patch = json!({"metadata": {field.name: changes}});
+                    json_patch::merge(&mut found.object, &patch);
                     list(&found, field, single);
                     Ok(())
                 }

@@ -48,6 +48,8 @@ pub mod writing;
 
 #[cfg(test)]
 mod follow_tests;
+#[cfg(test)]
+mod harm_tests;
 
 use std::sync::Arc;
 
@@ -56,9 +58,10 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use skiff_client::{ListOptions, ResourceInfo, Target};
 use skiff_proto::{FieldSelector, Object, Resource, Selector, Status};
+use tokio::time::timeout;
 
-use crate::connect::{Session, connect, explain, offline, rest, server, who};
-use crate::resources::Asked;
+use crate::connect::{Lost, Session, connect, explain, offline, rest, server, warnings, who};
+use crate::resources::{Asked, Catalog};
 use crate::{Global, Verb};
 
 /// Runs a verb; the result is the process's exit code.
@@ -74,14 +77,25 @@ pub fn run(mut global: Global, verb: Verb) -> BoxFuture<'static, anyhow::Result<
         global.user = None;
     }
     let limit = global.request_timeout.and_then(|limit| limit.positive());
+    let limit = limit.filter(|limit| !limit.is_zero());
+    let late = || anyhow::anyhow!("the server took longer than --request-timeout allows");
     Box::pin(async move {
-        let done = dispatch(global, verb);
-        match limit.filter(|limit| !limit.is_zero()) {
-            None => done.await,
-            Some(limit) => match tokio::time::timeout(limit, done).await {
-                Ok(done) => done,
-                Err(_) => anyhow::bail!("the server took longer than --request-timeout allows"),
-            },
+        let is_strict = global.warnings_as_errors;
+        let code = match (limit, verb) {
+            (None, verb) => dispatch(global, verb).await?,
+            // The limit is how a watch is meant to end.
+            (Some(limit), Verb::Get(get)) if get.is_watch() => {
+                let session = timeout(limit, connect(&global)).await.map_err(|_| late())??;
+                timeout(limit, get.run(&session)).await.unwrap_or(Ok(0))?
+            }
+            (Some(limit), verb) => {
+                timeout(limit, dispatch(global, verb)).await.map_err(|_| late())??
+            }
+        };
+        match warnings() {
+            1 if is_strict && code == 0 => anyhow::bail!("1 warning received"),
+            many @ 2.. if is_strict && code == 0 => anyhow::bail!("{many} warnings received"),
+            _ => Ok(code),
         }
     })
 }
@@ -95,6 +109,10 @@ async fn dispatch(global: Global, verb: Verb) -> anyhow::Result<i32> {
         _ if is_alone(&verb) => return alone(global, verb).await,
         _ => connect(&global).await?,
     };
+    in_session(global, verb, session).await
+}
+
+async fn in_session(global: Global, verb: Verb, session: Session) -> anyhow::Result<i32> {
     match verb {
         Verb::Get(verb) => verb.run(&session).await,
         Verb::Describe(verb) => verb.run(&session).await,
@@ -199,12 +217,43 @@ impl Selection {
     pub fn is_empty(&self) -> bool {
         self.selector.is_none() && self.field_selector.is_none()
     }
+
+    /// Names say already which objects are meant.
+    pub fn check_beside(&self, asked: &Asked) -> anyhow::Result<()> {
+        if !asked.names.is_empty() && !self.is_empty() {
+            anyhow::bail!("name cannot be provided when a selector is specified");
+        }
+        if !asked.names.is_empty() && self.all_namespaces {
+            anyhow::bail!("a resource cannot be retrieved by name across all namespaces");
+        }
+        Ok(())
+    }
+
+    /// What chooses among the objects of manifests; `words` are the verb's arguments.
+    pub fn in_files(&self, words: &[String]) -> anyhow::Result<Selector> {
+        if !words.is_empty() {
+            anyhow::bail!(
+                "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"
+            );
+        }
+        // kubectl passes over it, and so takes more objects than were asked for.
+        if self.field_selector.is_some() {
+            anyhow::bail!("--field-selector cannot be used with -f or -k");
+        }
+        Ok(self.options()?.labels)
+    }
 }
 
 impl Session {
     /// The namespace of a request for this kind.
     pub fn namespace_of(&self, info: &ResourceInfo, all: bool) -> &str {
         if info.namespaced && !all { &self.namespace } else { "" }
+    }
+
+    /// The same connection, for what a manifest puts into another namespace.
+    pub fn within(&self, namespace: &str) -> Self {
+        let catalog = Catalog::new(self.catalog.infos().to_vec());
+        Self { api: self.api.clone(), catalog, namespace: namespace.to_owned(), ..*self }
     }
 
     pub fn target(&self, info: &ResourceInfo, name: &str) -> Target {
@@ -227,12 +276,7 @@ impl Session {
             let listed = listed.map_err(|status| explain(unfound(&target, &options, status)));
             return listed.map(|(objects, _)| objects);
         }
-        if !selection.is_empty() {
-            anyhow::bail!("name cannot be provided when a selector is specified");
-        }
-        if selection.all_namespaces {
-            anyhow::bail!("a resource cannot be retrieved by name across all namespaces");
-        }
+        selection.check_beside(asked)?;
         let mut found = Vec::new();
         for name in &asked.names {
             found.push(self.api.get(&self.target(&asked.info, name)).await.map_err(explain)?);
@@ -240,23 +284,31 @@ impl Session {
         Ok(found)
     }
 
-    /// The same, and what the server says of each name that it does not have: one that is missing
-    /// hides no other.
+    /// The same, and what the server says of each name or list that it does not give: what is
+    /// missing or forbidden hides nothing else.
     pub async fn fetch_found(
         &self,
         asked: &Asked,
         selection: &Selection,
     ) -> anyhow::Result<(Vec<Arc<Object>>, Vec<anyhow::Error>)> {
-        if asked.names.is_empty() || !selection.is_empty() || selection.all_namespaces {
-            return Ok((self.fetch(asked, selection).await?, Vec::new()));
-        }
+        // Faults of the command line end the verb.
+        selection.options()?;
+        selection.check_beside(asked)?;
         let (mut found, mut missing) = (Vec::new(), Vec::new());
-        for name in &asked.names {
-            match self.api.get(&self.target(&asked.info, name)).await {
-                Ok(object) => found.push(object),
-                Err(status) if status.is_not_found() => missing.push(explain(status)),
-                Err(status) => return Err(explain(status)),
+        let mut note = |answer: anyhow::Result<Vec<Arc<Object>>>| {
+            match answer {
+                Ok(objects) => found.extend(objects),
+                Err(why) if why.is::<Lost>() => return Err(why),
+                Err(why) => missing.push(why),
             }
+            Ok(())
+        };
+        if asked.names.is_empty() {
+            note(self.fetch(asked, selection).await)?;
+        }
+        for name in &asked.names {
+            let answer = self.api.get(&self.target(&asked.info, name)).await;
+            note(answer.map(|object| vec![object]).map_err(explain))?;
         }
         Ok((found, missing))
     }
@@ -268,6 +320,18 @@ impl Session {
         options: ListOptions,
     ) -> anyhow::Result<Vec<Arc<Object>>> {
         Ok(self.listed(target, options).await?.0)
+    }
+
+    /// The same, or the server's words if the user may not list them.
+    pub async fn list_allowed(
+        &self,
+        target: &Target,
+        options: ListOptions,
+    ) -> anyhow::Result<Result<Vec<Arc<Object>>, Status>> {
+        match self.pages(target, options).await {
+            Err(status) if status.code != 403 => Err(explain(status)),
+            listed => Ok(listed.map(|(objects, _)| objects)),
+        }
     }
 
     /// The objects, and the version to follow them from: an object's own version may be older than

@@ -3,8 +3,9 @@
 use clap::Args;
 use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
+use skiff_proto::Selector;
 
-use super::apply::{locate, prefixed};
+use super::apply::{labels, locate_named, prefixed};
 use super::files::Files;
 use super::{Selection, tree};
 use crate::connect::{Invalid, Session, explain};
@@ -65,12 +66,10 @@ impl Chosen {
         words: &[String],
     ) -> anyhow::Result<(Vec<Found>, Vec<anyhow::Error>)> {
         if !self.files.is_empty() {
-            if !words.is_empty() {
-                anyhow::bail!(
-                    "when paths, URLs, or stdin is provided as resource input, you may not specify resource arguments as well"
-                );
-            }
-            return self.in_files(session).await;
+            return self.in_files(session, &self.selection.in_files(words)?).await;
+        }
+        if self.local {
+            anyhow::bail!("you must specify resources by --filename when --local is set");
         }
         if self.all && !self.selection.is_empty() {
             anyhow::bail!("cannot set --all and --selector at the same time");
@@ -90,14 +89,23 @@ impl Chosen {
         Ok((found, missing))
     }
 
+    /// For verbs that always write to the server.
+    pub fn refuse_local(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(!self.local, "unknown flag: --local");
+        Ok(())
+    }
+
+    /// The labels that count are those that the objects have now.
     async fn in_files(
         &self,
         session: &Session,
+        selector: &Selector,
     ) -> anyhow::Result<(Vec<Found>, Vec<anyhow::Error>)> {
         let (mut found, mut missing) = (Vec::new(), Vec::new());
-        for document in self.files.read("read").await? {
+        for document in self.files.all().await? {
             match self.in_document(session, document).await {
-                Ok(one) => found.push(one),
+                Ok(one) if selector.matches(&labels(&one.object)) => found.push(one),
+                Ok(_) => {}
                 Err(why) => missing.push(why),
             }
         }
@@ -106,7 +114,7 @@ impl Chosen {
 
     async fn in_document(&self, session: &Session, document: Parsed) -> anyhow::Result<Found> {
         let document = document?;
-        let (info, target) = locate(session, &document, session.enforced())?;
+        let (info, target) = locate_named(session, &document, session.enforced())?;
         let object = match self.local {
             true => document.object,
             false => session.api.get(&target).await.map_err(explain)?.parse()?,

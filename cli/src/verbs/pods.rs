@@ -13,6 +13,7 @@ use super::wait::WEEK;
 use crate::connect::{Session, explain};
 use crate::duration::GoDuration;
 use crate::manifest::text;
+use crate::resources::check_name;
 
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -32,6 +33,7 @@ impl Patience {
     /// `POD`, or the first running pod of what a selector owns, as kubectl picks it.
     pub async fn pod(self, session: &Session, word: &str) -> anyhow::Result<Arc<Object>> {
         let (kind, name) = word.split_once('/').unwrap_or(("pods", word));
+        check_name(name)?;
         let info = session.catalog.find(kind)?;
         if info.kind == "Pod" {
             return pod(session, word).await;

@@ -55,6 +55,11 @@ impl PortForward {
         }
         let service = self.service(session).await?;
         let target = Target::of(&PODS, &object);
+        // Who may not is told now. Port 0 leads nowhere, so nothing in the pod is troubled.
+        let tried = session.api.port_forward(&target, 0, Box::pin(futures_util::stream::empty()));
+        if let Some(refusal) = tried.await.err().filter(|status| status.code == 403) {
+            return Err(explain(refusal));
+        }
         let mut listeners = JoinSet::new();
         for spec in &self.ports {
             let pair = pair(spec, &pod, service.as_ref())?;

@@ -8,8 +8,8 @@ use skiff_client::rest::Rest;
 
 use super::files::Files;
 use crate::Verb;
-use crate::connect::explain;
-use crate::out::{self, errln};
+use crate::connect::{explain, warn};
+use crate::out;
 
 /// Of a file or of stdin.
 const MAX_BODY_BYTES: u64 = 64 << 20;
@@ -68,15 +68,19 @@ impl<'a> Request<'a> {
         };
         let content = if body.is_empty() { "" } else { "application/json" };
         let answer = rest.send(self.method, self.path, content, body).await.map_err(explain)?;
-        for warning in &answer.warnings {
-            errln!("Warning: {warning}");
-        }
+        answer.warnings.iter().for_each(|warning| warn(warning));
         let mut answer = answer.checked().await.map_err(explain)?;
         while let Some(chunk) = answer.chunk().await {
             out::bytes(&chunk.map_err(explain)?);
         }
         Ok(0)
     }
+}
+
+/// The request is sent as it is: kubectl passes over `--dry-run` here, and does the deed.
+pub fn refuse_dry_run(is_dry: bool) -> anyhow::Result<()> {
+    ensure!(!is_dry, "--raw and --dry-run are mutually exclusive");
+    Ok(())
 }
 
 fn read(file: &str) -> std::io::Result<Vec<u8>> {

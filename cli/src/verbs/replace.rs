@@ -5,7 +5,7 @@ use clap::Args;
 use serde_json::json;
 use skiff_client::{DeleteOptions, Deleted, Target};
 
-use super::apply::{Recording, explain_for, locate, prefixed};
+use super::apply::{Recording, explain_for, locate_named, prefixed};
 use super::delete::{Leaving, sentence};
 use super::files::Files;
 use super::raw;
@@ -44,6 +44,7 @@ impl Replace {
     /// `--raw`: only the path is needed.
     pub fn raw(&self) -> anyhow::Result<Option<raw::Request<'_>>> {
         let Some(path) = &self.raw else { return Ok(None) };
+        raw::refuse_dry_run(self.writing.is_dry())?;
         raw::Request::with_body("PUT", path, &self.files, self.writing.output()).map(Some)
     }
 
@@ -53,10 +54,15 @@ impl Replace {
         let mut failed = false;
         let documents = self.files.read("replace").await?;
         if self.force {
+            anyhow::ensure!(
+                !self.writing.is_dry(),
+                "--dry-run can not be used when --force is set"
+            );
             self.remove(session, &documents).await?;
         } else {
             let grace = self.leaving.grace_period;
             anyhow::ensure!(grace < 0, "--grace-period must have --force specified");
+            anyhow::ensure!(!self.leaving.has_timeout(), "--timeout must have --force specified");
         }
         for document in documents {
             let done = match document {
@@ -77,13 +83,17 @@ impl Replace {
         documents: &[crate::manifest::Parsed],
     ) -> anyhow::Result<()> {
         let mut going = Vec::new();
+        let grace = self.leaving.grace_period;
         let options = DeleteOptions {
-            grace_period_seconds: Some(self.leaving.grace_period.max(0)),
+            // This force does not cut a pod's end short: the old one is gone before the new one runs.
+            grace_period_seconds: (grace >= 0).then_some(grace.max(1)),
             propagation: self.leaving.propagation()?,
             ..DeleteOptions::default()
         };
-        for document in documents.iter().flatten() {
-            let (info, target) = locate(session, document, session.enforced())?;
+        // Before anything goes: after a fault here nothing would be made again.
+        let place = |document| locate_named(session, document, session.enforced());
+        let all: Vec<_> = documents.iter().flatten().map(place).collect::<anyhow::Result<_>>()?;
+        for (info, target) in all {
             match session.api.delete(&target, &options).await {
                 Ok(left) => {
                     outln!("{}", sentence(info, &target, "deleted"));
@@ -104,7 +114,7 @@ impl Replace {
         writer: &Writer,
         mut document: Document,
     ) -> anyhow::Result<()> {
-        let (info, target) = locate(session, &document, session.enforced())?;
+        let (info, target) = locate_named(session, &document, session.enforced())?;
         if info.namespaced {
             document.object["metadata"]["namespace"] = json!(target.namespace);
         }

@@ -54,6 +54,7 @@ impl Scale {
                 "The --replicas=COUNT flag is required, and COUNT must be greater than or equal to 0"
             );
         }
+        self.chosen.refuse_local()?;
         let writer = self.writing.writer("kubectl")?;
         let (all, mut errors) = self.chosen.found(session, &self.resources).await?;
         if self.precondition.resource_version.is_some() && all.len() > 1 {

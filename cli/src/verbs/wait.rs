@@ -10,7 +10,7 @@ use skiff_proto::FieldSelector;
 use tokio::time::Instant;
 
 use super::Selection;
-use super::apply::locate;
+use super::apply::locate_named;
 use super::files::Files;
 use crate::connect::{Session, explain};
 use crate::duration::GoDuration;
@@ -114,7 +114,7 @@ impl Wait {
         let goal = Goal::parse(&self.goal)?;
         let end = Instant::now() + self.timeout.positive().unwrap_or(WEEK);
         let printer = self.printing.printer()?;
-        let found = self.found(session, &goal).await?;
+        let found = self.found(session).await?;
         if found.is_empty() && goal != Goal::Delete {
             anyhow::bail!("no matching resources found");
         }
@@ -147,38 +147,30 @@ impl Wait {
         Ok(0)
     }
 
-    async fn found(
-        &self,
-        session: &Session,
-        goal: &Goal,
-    ) -> anyhow::Result<Vec<(ResourceInfo, Target)>> {
+    async fn found(&self, session: &Session) -> anyhow::Result<Vec<(ResourceInfo, Target)>> {
         let mut found = Vec::new();
         if !self.files.is_empty() {
-            for document in self.files.read("wait").await? {
-                let (info, target) = locate(session, &document?, session.enforced())?;
+            for document in self.files.selected(&self.selection.in_files(&self.resources)?).await? {
+                let (info, target) = locate_named(session, &document?, session.enforced())?;
                 found.push((info.clone(), target));
             }
             return Ok(found);
         }
         for asked in session.catalog.asked(&self.resources)? {
-            let targets = self.targets(session, &asked, goal).await?;
+            let targets = self.targets(session, &asked).await?;
             found.extend(targets.into_iter().map(|target| (asked.info.clone(), target)));
         }
         Ok(found)
     }
 
-    async fn targets(
-        &self,
-        session: &Session,
-        asked: &Asked,
-        goal: &Goal,
-    ) -> anyhow::Result<Vec<Target>> {
+    async fn targets(&self, session: &Session, asked: &Asked) -> anyhow::Result<Vec<Target>> {
+        self.selection.check_beside(asked)?;
         if !asked.names.is_empty() {
             let target = |name: &String| session.target(&asked.info, name);
             return Ok(asked.names.iter().map(target).collect());
         }
-        if !self.all && self.selection.is_empty() && *goal != Goal::Delete {
-            anyhow::bail!("name, -l or --all must be specified");
+        if !self.all && self.selection.is_empty() {
+            anyhow::bail!("resource(s) were provided, but no name was specified");
         }
         let objects = session.fetch(asked, &self.selection).await?;
         Ok(objects.iter().map(|o| Target::of(&asked.info.resource, o)).collect())

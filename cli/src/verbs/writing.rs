@@ -41,6 +41,10 @@ impl DryRun {
         self.mode.as_deref() == Some("server")
     }
 
+    pub fn is_dry(&self) -> bool {
+        self.is_client() || self.is_server()
+    }
+
     pub fn suffix(&self) -> &'static str {
         match self.mode.as_deref() {
             Some("client") => " (dry run)",
@@ -73,7 +77,7 @@ impl Writing {
     }
 
     pub fn is_dry(&self) -> bool {
-        self.dry_run.is_client() || self.dry_run.is_server()
+        self.dry_run.is_dry()
     }
 }
 

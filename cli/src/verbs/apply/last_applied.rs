@@ -74,6 +74,7 @@ impl OfLast {
                 }
             }
             Self::Edit { words, chosen, writing, editing, validation } => {
+                chosen.refuse_local()?;
                 let mut writer = writing.writer("kubectl-client-side-apply")?;
                 writer.options.field_validation = validation.level()?;
                 for found in chosen.find(session, &words).await? {

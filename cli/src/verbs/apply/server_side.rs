@@ -52,6 +52,12 @@ impl Apply {
                 "--dry-run=client doesn't work with --server-side (did you mean --dry-run=server instead?)"
             );
         }
+        if self.force && self.dry_run.as_deref() == Some("server") {
+            anyhow::bail!("--dry-run=server cannot be used with --force");
+        }
+        if self.force && self.server_side {
+            anyhow::bail!("--force cannot be used with --server-side");
+        }
         Ok(())
     }
 

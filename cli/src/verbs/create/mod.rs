@@ -20,7 +20,7 @@ use sources::Sources;
 use token::Token;
 pub use typed::complete;
 
-use super::apply::{Recording, explain_for, labels, locate, prefixed};
+use super::apply::{Recording, explain_for, locate, prefixed};
 use super::files::Files;
 use super::together;
 use super::writing::{Validation, Writer, Writing};
@@ -181,6 +181,7 @@ impl Create {
         if self.selector.is_some() {
             anyhow::bail!("--raw and --selector (-l) are mutually exclusive");
         }
+        raw::refuse_dry_run(self.common.writing.is_dry())?;
         let output = self.common.writing.output();
         raw::Request::with_body("POST", path, &self.files, output).map(Some)
     }
@@ -194,12 +195,8 @@ impl Create {
                 (vec![Ok(Document { source: String::new(), object })], common)
             }
             None => {
-                let mut read = self.files.read("create").await?;
                 let selector = Selector::parse(self.selector.as_deref().unwrap_or_default())?;
-                read.retain(|read| match read {
-                    Ok(document) => selector.matches(&labels(&document.object)),
-                    Err(_) => true,
-                });
+                let mut read = self.files.read_selected("create", &selector).await?;
                 if self.edit {
                     read = edit::documents(read, &self.editing)?;
                 }

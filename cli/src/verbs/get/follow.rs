@@ -10,7 +10,7 @@ use skiff_proto::FieldSelector;
 use super::Get;
 use crate::colour;
 use crate::columns::{self, Style};
-use crate::connect::{Session, explain};
+use crate::connect::{Session, explain, is_not_found};
 use crate::out::{self, errln, out, outln};
 use crate::output::{self, Format, Printer};
 use crate::resources::{Asked, singular_name};
@@ -45,7 +45,8 @@ impl Get {
                 // The same checks and words as without following.
                 let (found, lost) = session.fetch_found(asked, &self.selection).await?;
                 if found.is_empty() {
-                    let lost = lost.into_iter().next().filter(|_| !self.ignore_not_found);
+                    let lost = lost.into_iter().next();
+                    let lost = lost.filter(|why| !(self.ignore_not_found && is_not_found(why)));
                     return lost.map_or(Ok(()), Err);
                 }
                 selection.fields = FieldSelector::equal("metadata.name", name);

@@ -10,12 +10,12 @@ use clap::Args;
 use serde_json::Value;
 use skiff_proto::Object;
 
-use super::apply::whole;
+use super::apply::{prefixed, whole};
 use super::files::Files;
 use super::objects::Chosen;
 use super::{Selection, tree};
 use crate::columns::{self, Style};
-use crate::connect::{Session, explain};
+use crate::connect::{Session, explain, is_not_found};
 use crate::out::{errln, out, outln};
 use crate::output::{self, Format, Printer, Printing};
 use crate::resources::{Asked, singular_name};
@@ -85,6 +85,10 @@ impl Get {
         self.raw.as_deref()
     }
 
+    pub fn is_watch(&self) -> bool {
+        (self.watch || self.watch_only) && self.raw.is_none()
+    }
+
     pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
         let printer = self.printing.printer()?;
         self.check(&printer)?;
@@ -103,7 +107,7 @@ impl Get {
                 session.learn_columns(&mut one.info).await;
             }
         }
-        if self.watch || self.watch_only {
+        if self.is_watch() {
             let [one] = asked.as_slice() else {
                 anyhow::bail!("you may only specify a single resource type");
             };
@@ -115,7 +119,10 @@ impl Get {
                 "" => session.fetch_found(&one, &self.selection).await?,
                 _ => (self.subresources(session, &one).await?, Vec::new()),
             };
-            found.push((one, objects));
+            // A list that was refused has no table.
+            if lost.is_empty() || !one.names.is_empty() {
+                found.push((one, objects));
+            }
             missing.extend(lost);
         }
         self.finish(session, found, missing, &printer)
@@ -140,7 +147,8 @@ impl Get {
 
     /// The objects that manifests name, as they are now.
     async fn of_files(&self, session: &Session, printer: &Printer) -> anyhow::Result<i32> {
-        let chosen = Chosen { files: self.files.clone(), ..Chosen::default() };
+        let selection = self.selection.clone();
+        let chosen = Chosen { files: self.files.clone(), selection, ..Chosen::default() };
         let (all, missing) = chosen.found(session, &self.resources).await?;
         let mut found: Vec<(Asked, Vec<Arc<Object>>)> = Vec::new();
         for one in all {
@@ -191,7 +199,7 @@ impl Get {
     ) -> anyhow::Result<i32> {
         let single = found.len() == 1 && found[0].0.names.len() == 1;
         if self.ignore_not_found {
-            missing.retain(|why| !why.to_string().starts_with("Error from server (NotFound)"));
+            missing.retain(|why| !is_not_found(why));
         }
         let is_table = matches!(printer.format, None | Some(Format::Wide));
         // One file is taken for one object, which has to be there.
@@ -212,7 +220,10 @@ impl Get {
                 }
             }
             Some(_) if single && found[0].1.is_empty() => {}
-            Some(format) => self.documents(&found, format, single, printer)?,
+            Some(format) => {
+                let failed = self.documents(&found, format, single, printer).err();
+                missing.extend(failed.map(|why| anyhow::anyhow!(prefixed(&why))));
+            }
         }
         // kubectl's other verbs put "error: " before what the server has not said.
         missing.iter().for_each(|why| errln!("{}", whole(why)));

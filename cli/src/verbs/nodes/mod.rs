@@ -14,6 +14,7 @@ use skiff_proto::{Object, Selector, resource};
 
 use crate::connect::{Session, explain, told};
 use crate::out::outln;
+use crate::resources::check_name;
 
 #[derive(Debug, Args)]
 pub struct Cordon {
@@ -43,16 +44,14 @@ impl Nodes {
             (None, []) => {
                 anyhow::bail!("error: USAGE: name a node, or select some with --selector")
             }
-            (Some(selector), []) => {
-                let labels = Selector::parse(selector)?;
-                let options = ListOptions { labels, ..Default::default() };
-                session.list_all(&Target::all(&resource::NODES, ""), options).await
-            }
+            (Some(selector), []) => selected(session, Selector::parse(selector)?).await,
             (None, names) => {
                 let mut nodes = Vec::new();
                 for name in names {
                     // `node/n1` is the same as `n1`.
-                    let name = name.rsplit('/').next().unwrap_or(name);
+                    let (kind, name) = name.split_once('/').unwrap_or(("nodes", name));
+                    check_kind(session, kind)?;
+                    check_name(name)?;
                     let target = Target::one(&resource::NODES, "", name);
                     nodes.push(session.api.get(&target).await.map_err(explain)?);
                 }
@@ -60,6 +59,18 @@ impl Nodes {
             }
         }
     }
+}
+
+fn check_kind(session: &Session, kind: &str) -> anyhow::Result<()> {
+    if session.catalog.find(kind)?.kind != "Node" {
+        anyhow::bail!("invalid resource type {kind}, only [nodes] are supported");
+    }
+    Ok(())
+}
+
+async fn selected(session: &Session, labels: Selector) -> anyhow::Result<Vec<Arc<Object>>> {
+    let options = ListOptions { labels, ..Default::default() };
+    session.list_all(&Target::all(&resource::NODES, ""), options).await
 }
 
 impl Cordon {

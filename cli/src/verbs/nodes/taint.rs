@@ -4,8 +4,9 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::{Value, json};
 use skiff_client::Patch;
+use skiff_proto::Selector;
 
-use super::Nodes;
+use super::{Nodes, check_kind, selected};
 use crate::connect::Session;
 use crate::verbs::writing::Writing;
 
@@ -49,9 +50,7 @@ impl Taint {
         let Some((kind, rest)) = self.words.split_first() else {
             anyhow::bail!("one or more resources must be specified as <resource> <name>");
         };
-        if session.catalog.find(kind.split('/').next().unwrap_or(kind))?.kind != "Node" {
-            anyhow::bail!("invalid resource type {kind}, only [nodes] are supported");
-        }
+        check_kind(session, kind.split('/').next().unwrap_or(kind))?;
         let (changes, mut names): (Vec<String>, Vec<String>) =
             rest.iter().cloned().partition(|word| word.contains([':', '=']) || word.ends_with('-'));
         names.extend(kind.contains('/').then(|| kind.clone()));
@@ -61,9 +60,19 @@ impl Taint {
         }
         let writer = self.writing.writer("kubectl-taint")?;
         let info = session.catalog.find("nodes")?;
-        let selector = if self.all { Some(String::new()) } else { self.selector };
-        for node in (Nodes { names, selector }).find(session).await? {
-            let tree: Value = node.parse()?;
+        let nodes = match (self.all, self.selector, &*names) {
+            (true, Some(_), _) => {
+                anyhow::bail!("setting 'all' parameter with a non empty selector is prohibited")
+            }
+            (true, None, []) => selected(session, Selector::default()).await?,
+            (true, None, _) => anyhow::bail!("cannot specify both a node name and --all"),
+            (false, None, []) => anyhow::bail!(
+                "at least one resource name must be specified since 'all' parameter is not set"
+            ),
+            (false, selector, _) => Nodes { names, selector }.find(session).await?,
+        };
+        for node in nodes {
+            let mut tree: Value = node.parse()?;
             let old = tree["spec"]["taints"].as_array().cloned().unwrap_or_default();
             let new = apply(node.name(), old, &changes, self.overwrite)?;
             // Taints that the controllers set in between must not be lost.
@@ -77,7 +86,10 @@ impl Taint {
                 _ => "untainted",
             };
             let object = match writer.dry_run.is_client() {
-                true => tree,
+                true => {
+                    json_patch::merge(&mut tree, &patch);
+                    tree
+                }
                 false => {
                     let patch = Patch::Merge(Bytes::from(patch.to_string()));
                     writer.patch(session, &session.target(info, node.name()), patch).await?

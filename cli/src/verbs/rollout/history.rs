@@ -30,12 +30,16 @@ pub struct History {
 }
 
 impl History {
-    pub async fn of(session: &Session, info: &ResourceInfo, name: &str) -> anyhow::Result<Self> {
-        let object = session.api.get(&session.target(info, name)).await.map_err(explain)?;
+    pub async fn of(
+        session: &Session,
+        info: &ResourceInfo,
+        target: &Target,
+    ) -> anyhow::Result<Self> {
+        let object = session.api.get(target).await.map_err(explain)?;
         let of_deployment = info.kind == "Deployment";
         let kept =
             if of_deployment { &resource::REPLICA_SETS } else { &resource::CONTROLLER_REVISIONS };
-        let place = Target::all(kept, &session.namespace);
+        let place = Target::all(kept, &target.namespace);
         let all = session.list_all(&place, ListOptions::default()).await?;
         let owned = |kept: &&Arc<Object>| {
             let owners = &kept.index.metadata.owner_references;

@@ -105,6 +105,8 @@ pub struct What {
 /// One workload.
 pub(super) struct Workload {
     pub(super) info: ResourceInfo,
+    /// A manifest may name another than the one in force.
+    pub(super) namespace: String,
     pub(super) name: String,
 }
 
@@ -188,15 +190,16 @@ impl What {
             if !matches!(kind, "Deployment" | "StatefulSet" | "DaemonSet") {
                 anyhow::bail!("no status viewer has been implemented for {kind}");
             }
-            workloads.push(Workload { info: found.info, name: found.target.name });
+            let Target { namespace, name, .. } = found.target;
+            workloads.push(Workload { info: found.info, namespace, name });
         }
         Ok(workloads)
     }
 }
 
 impl Workload {
-    fn target(&self, session: &Session) -> Target {
-        session.target(&self.info, &self.name)
+    fn target(&self) -> Target {
+        Target::one(&self.info.resource, &self.namespace, &self.name)
     }
 
     fn shown(&self) -> String {
@@ -217,7 +220,7 @@ impl Workload {
 
     /// An error when it is paused, or when it is not.
     async fn refuse(&self, session: &Session, paused: bool, why: &str) -> anyhow::Result<()> {
-        let object = session.api.get(&self.target(session)).await.map_err(explain)?;
+        let object = session.api.get(&self.target()).await.map_err(explain)?;
         let object: Value = object.parse()?;
         let is_paused = object["spec"]["paused"] == true;
         if self.info.kind == "Deployment" && is_paused == paused {
@@ -244,7 +247,7 @@ impl Workload {
         patch: Patch,
         what: &str,
     ) -> anyhow::Result<()> {
-        let target = self.target(session);
+        let target = self.target();
         let object = match writer.dry_run.is_client() {
             true => session.api.get(&target).await.map_err(explain)?.parse()?,
             false => writer.patch(session, &target, patch).await?,
@@ -258,9 +261,9 @@ impl Workload {
         watch: bool,
         revision: i64,
     ) -> anyhow::Result<()> {
-        let target = self.target(session);
+        let target = self.target();
         if revision > 0 {
-            let history = History::of(session, &self.info, &self.name).await?;
+            let history = History::of(session, &self.info, &self.target()).await?;
             let latest = history.revisions.last_key_value().map_or(0, |(number, _)| *number);
             if latest != revision {
                 anyhow::bail!(
@@ -332,7 +335,7 @@ impl Workload {
         revision: i64,
         printer: &Printer,
     ) -> anyhow::Result<()> {
-        let history = History::of(session, &self.info, &self.name).await?;
+        let history = History::of(session, &self.info, &self.target()).await?;
         if let Some(format) = &printer.format {
             // A Deployment's revisions are objects of their own.
             let info = match self.info.kind.as_str() {
@@ -369,7 +372,7 @@ impl Workload {
     }
 
     async fn undo(&self, session: &Session, writer: &Writer, to: i64) -> anyhow::Result<()> {
-        let history = History::of(session, &self.info, &self.name).await?;
+        let history = History::of(session, &self.info, &self.target()).await?;
         if history.object["spec"]["paused"] == true {
             anyhow::bail!(
                 "you cannot rollback a paused deployment; resume it first with '{} rollout resume {}' and try again",

@@ -61,6 +61,9 @@ impl Env {
         }
         let (resources, mut changes) = objects::split(&self.words, "env")?;
         changes.append(&mut self.env);
+        if !self.keys.is_empty() && self.from.is_none() {
+            bail!("when specifying --keys, a configmap or secret must be provided with --from");
+        }
         if self.list {
             return self.show(session, &resources).await;
         }
@@ -82,7 +85,16 @@ impl Env {
             variable["name"] = json!(format!("{}{}", self.prefix, text(variable, &["name"])));
         }
         let edit = |object: &mut Value| {
-            for container in containers(object, &self.containers)? {
+            let name =
+                format!("{}/{}", text(object, &["kind"]), text(object, &["metadata", "name"]));
+            let found = containers(object, &self.containers)?;
+            if found.is_empty() {
+                errln!(
+                    "Warning: {name} does not have any containers matching {:?}",
+                    self.containers
+                );
+            }
+            for container in found {
                 update(container, &variables, &removed, self.overwrite)?;
             }
             Ok(())

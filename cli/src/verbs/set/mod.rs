@@ -115,6 +115,9 @@ impl Set {
                 };
                 let labels = pairs(labels)?;
                 let edit = |object: &mut Value| {
+                    if object["kind"] != "Service" {
+                        anyhow::bail!("setting a selector is only supported for Services");
+                    }
                     object["spec"]["selector"] = labels.clone();
                     if !resource_version.is_empty() {
                         object["metadata"]["resourceVersion"] = json!(resource_version);

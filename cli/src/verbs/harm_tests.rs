@@ -1,0 +1,130 @@
+//! Command lines that must not change more than they say, and what a user with few rights gets.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use skiff_client::testing::FakeApi;
+use skiff_proto::Status;
+use skiff_proto::resource::{CONFIG_MAPS, DEPLOYMENTS, EVENTS, NODES, PODS};
+
+use crate::connect::Session;
+use crate::resources::Catalog;
+use crate::{Kubectl, flags};
+
+fn config_map(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap",
+           "metadata": {"name": name, "namespace": "default", "labels": {"app": name}}})
+}
+
+fn deployment(namespace: &str) -> Value {
+    json!({"apiVersion": "apps/v1", "kind": "Deployment",
+           "metadata": {"name": "web", "namespace": namespace}, "spec": {"replicas": 1}})
+}
+
+fn cluster() -> Arc<FakeApi> {
+    let api = FakeApi::new();
+    api.put(&CONFIG_MAPS, config_map("a"));
+    api.put(&CONFIG_MAPS, config_map("b"));
+    api.put(&DEPLOYMENTS, deployment("default"));
+    api.put(&DEPLOYMENTS, deployment("shop"));
+    api.put(&NODES, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}));
+    api
+}
+
+/// The exit code, or the fault. `''` is an empty word, and `FILE` holds `manifests`.
+async fn run(api: &Arc<FakeApi>, line: &str, manifests: &[Value]) -> Result<i32, String> {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let text: Vec<String> = manifests.iter().map(Value::to_string).collect();
+    std::fs::write(&file, text.join("\n")).expect("writes");
+    let word = |word| match word {
+        "''" => OsString::new(),
+        "FILE" => file.path().into(),
+        word => word.into(),
+    };
+    let words: Vec<OsString> = ["kubectl"].into_iter().chain(line.split(' ')).map(word).collect();
+    let Kubectl { global, verb } = flags::read(&words).expect(line);
+    let (api, catalog) = (api.clone(), Catalog::builtin());
+    let session = Session { api, catalog, namespace: "default".into(), enforced: false };
+    let done = Box::pin(super::in_session(global, verb.into(), session));
+    done.await.map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn what_is_unclear_is_refused_and_changes_nothing() {
+    let api = cluster();
+    let all = || [&CONFIG_MAPS, &DEPLOYMENTS, &NODES].map(|resource| api.all(resource));
+    let before = all();
+    for (line, why) in [
+        ("delete cm -l ''", "no name was specified"),
+        ("delete cm -Al ''", "no name was specified"),
+        ("delete cm --field-selector=", "no name was specified"),
+        ("label cm -l '' x=y", "no name was specified"),
+        ("scale deploy -l '' --replicas=0", "no name was specified"),
+        ("drain -l ''", "name a node"),
+        ("cordon pod/n1", "only [nodes]"),
+        ("taint nodes -l '' a:NoExecute", "at least one resource name"),
+        ("taint nodes --all -l a=b a:NoExecute", "non empty selector"),
+        ("delete cm ''", "name may not be empty"),
+        ("delete cm a -l app=b", "name cannot be provided"),
+        ("delete cm a --all", "name cannot be provided"),
+        ("delete cm/a -l app=b", "resource/name arguments"),
+        ("delete cm a -A", "across all namespaces"),
+        ("delete -f FILE cm a", "resource arguments as well"),
+        ("delete -f FILE --field-selector metadata.name=a", "cannot be used with -f"),
+        ("replace -f FILE --force --dry-run=client", "--dry-run can not be used"),
+        ("replace -f FILE --force --dry-run=server", "--dry-run can not be used"),
+        ("apply -f FILE -l app=none", "no objects passed to apply"),
+        ("apply -f FILE --prune --all -l app=a", "cannot set --all and --selector"),
+        ("apply -f FILE --force --dry-run=server", "cannot be used with --force"),
+        ("scale -f FILE --local --replicas=0", "unknown flag"),
+        ("label cm a --local x=y", "when --local is set"),
+    ] {
+        let fault = run(&api, line, &[config_map("a"), config_map("b")]).await.expect_err(line);
+        assert!(fault.contains(why), "{line}: {fault}");
+        assert_eq!(all(), before, "{line}");
+    }
+    let unknown = json!({"apiVersion": "v1", "kind": "Unknown", "metadata": {"name": "a"}});
+    assert!(run(&api, "replace --force -f FILE", &[config_map("a"), unknown]).await.is_err());
+    assert_eq!(run(&api, "delete -f FILE", &[]).await, Ok(0));
+    assert_eq!(all(), before);
+}
+
+#[tokio::test]
+async fn a_selector_chooses_among_manifests() {
+    let (api, both) = (cluster(), [config_map("a"), config_map("b")]);
+    assert_eq!(run(&api, "label -f FILE -l app=a x=y", &both).await, Ok(0));
+    assert_eq!(run(&api, "delete -f FILE -l app=a", &both).await, Ok(0));
+    let left = api.all(&CONFIG_MAPS);
+    let labels: Vec<_> = left.iter().map(|one| &one["metadata"]["labels"]).collect();
+    assert_eq!(labels, [&json!({"app": "b"})]);
+}
+
+#[tokio::test]
+async fn a_rollout_is_in_the_namespace_of_its_manifest() {
+    let api = cluster();
+    assert_eq!(run(&api, "rollout pause -f FILE", &[deployment("shop")]).await, Ok(0));
+    let is_paused = |namespace| api.value(&DEPLOYMENTS, namespace, "web")["spec"]["paused"] == true;
+    assert!(is_paused("shop") && !is_paused("default"));
+}
+
+#[tokio::test]
+async fn what_force_cannot_replace_is_put_back() {
+    let api = cluster();
+    let invalid = Status { code: 422, ..Status::internal("invalid") };
+    api.fail("patch", &CONFIG_MAPS, 1, invalid.clone());
+    api.fail("create", &CONFIG_MAPS, 1, invalid);
+    assert_eq!(run(&api, "apply --force -f FILE", &[config_map("a")]).await, Ok(1));
+    assert_eq!(api.count(&CONFIG_MAPS), 2);
+}
+
+#[tokio::test]
+async fn what_is_forbidden_hides_nothing_else() {
+    let api = cluster();
+    for resource in [&EVENTS, &PODS] {
+        api.fail("list", resource, 9, Status { code: 403, ..Status::internal("forbidden") });
+    }
+    assert_eq!(run(&api, "describe node n1", &[]).await, Ok(0));
+    assert_eq!(run(&api, "get pods,cm -o name", &[]).await, Ok(1));
+    assert_eq!(api.calls("list", &CONFIG_MAPS), 1);
+}
