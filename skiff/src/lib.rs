@@ -1,0 +1,92 @@
+//! The one binary: cluster parts, client, and CNI plugin, by how it is called.
+
+mod agent;
+mod cert;
+mod check;
+mod claims;
+mod cleanup;
+mod clock;
+mod command;
+mod config;
+mod health;
+mod image;
+mod kubeconfig;
+mod member;
+mod port;
+mod roles;
+mod server;
+mod snapshot;
+mod status;
+mod store;
+mod systemd;
+mod token;
+mod user;
+
+use std::process::ExitCode;
+
+use crate::command::{Cli, Command};
+
+/// All that the program does; the result is its exit code.
+pub fn main() -> ExitCode {
+    // A kubelet calls network plugins by their own names, with the command in the environment.
+    if std::env::var_os("CNI_COMMAND").is_some() {
+        return skiff_cni::run_from_env();
+    }
+    let cli = match skiff_cli::program() {
+        "kubectl" => {
+            let skiff_cli::Kubectl { global, verb } = skiff_cli::parse();
+            Cli { global, command: Command::Verb(verb.into()) }
+        }
+        _ => skiff_cli::parse(),
+    };
+    match run(cli) {
+        Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
+        Err(error) => {
+            eprintln!("{}", skiff_cli::error_line(&error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(cli: Cli) -> anyhow::Result<i32> {
+    skiff_kit::tls::install_provider();
+    let runtime = runtime(&cli.command)?;
+    let outcome = runtime.block_on(dispatch(cli));
+    // A blocked thread, such as one that reads stdin, must not hold the process.
+    runtime.shutdown_background();
+    outcome
+}
+
+/// Servers get two workers: more only cost memory on the small machines skiff is for.
+fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = match command {
+        Command::Server(_) | Command::Agent(_) | Command::Store(_) | Command::Role(_) => {
+            skiff_kit::memory::configure_allocator();
+            systemd::adopt();
+            let mut builder = tokio::runtime::Builder::new_multi_thread();
+            builder.worker_threads(2);
+            builder
+        }
+        _ => tokio::runtime::Builder::new_current_thread(),
+    };
+    builder.enable_all().build()
+}
+
+async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
+    match cli.command {
+        Command::Server(args) => server::run(*args).await.map(|()| 0),
+        Command::Agent(args) => agent::run(*args).await.map(|()| 0),
+        Command::Token(args) => token::run(&cli.global, args).await,
+        Command::Store(args) => store::run(args).await.map(|()| 0),
+        Command::Role(role) => roles::run(&cli.global, role).await.map(|()| 0),
+        Command::Snapshot(args) => snapshot::run(args).await,
+        Command::Status(args) => status::run(&cli.global, &args).await,
+        Command::Member(args) => member::run(args).await,
+        Command::Cert(args) => cert::run(&cli.global, args).await,
+        Command::Image(args) => image::run(args).await,
+        Command::Check(args) => check::run(&args),
+        Command::Cleanup(args) => cleanup::run(&args).await,
+        Command::Kubeconfig(args) => user::run(args),
+        Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
+    }
+}
