@@ -109,6 +109,26 @@ async fn a_log_is_followed_until_its_container_ends() {
     assert_eq!(all.concat(), b"line 0\nline 1\nline 2\n");
 }
 
+/// The API server says "waiting to start" then; an empty log that ends would pass for the whole.
+#[tokio::test]
+async fn a_container_that_is_about_to_start_has_no_log_yet() {
+    let served = serve().await;
+    let running = served.node.runtime.configs("c")[0].log_path.clone();
+    let folder = running.ancestors().nth(2).expect("the pod's folder").join("next");
+    std::fs::create_dir(&folder).expect("a folder");
+    std::fs::write(folder.join("0.log"), "").expect("writes");
+    let mut client = served.client("skiff-apiserver").await;
+    let options = LogOptions { follow: true, ..Default::default() };
+    let request = NodeLogsRequest { container: "next".into(), ..served.logs(options) };
+    let refused = client.logs(request.clone()).await.expect_err("no log yet");
+    assert_eq!(refused.code(), tonic::Code::NotFound);
+    // It ran, and its record is gone.
+    std::fs::write(folder.join("0.log"), line(0)).expect("writes");
+    let all = client.logs(request).await.expect("logs").into_inner();
+    let all: Vec<_> = all.map(|c| c.expect("a chunk").data).collect().await;
+    assert_eq!(all.concat(), b"line 0\n");
+}
+
 #[tokio::test]
 async fn a_request_that_panics_fails_and_the_next_one_works() {
     let served = serve().await;

@@ -76,10 +76,10 @@ impl Service {
         let options = request.options.clone().unwrap_or_default();
         let selection = selection(&options)?;
         let (_, containers) = self.ctx.runtime.pod_state(&request.uid).await.map_err(internal)?;
-        let mut containers: Vec<ContainerState> = containers
+        let (starting, mut containers): (Vec<ContainerState>, Vec<ContainerState>) = containers
             .into_iter()
-            .filter(|c| c.name == request.container && c.phase != Phase::Created)
-            .collect();
+            .filter(|c| c.name == request.container)
+            .partition(|c| c.phase == Phase::Created);
         containers.sort_by_key(|c| (c.attempt, c.created_at));
         let (path, follow) = if options.previous {
             (self.previous(&request, &containers)?, None)
@@ -90,7 +90,7 @@ impl Service {
             }
             match newest {
                 Some(state) => (state.log_path.clone(), options.follow.then(|| state.clone())),
-                None => (self.left_behind(&request)?, None),
+                None => (self.left_behind(&request, &starting)?, None),
             }
         };
         let events = follow.as_ref().map(|_| self.ctx.runtime.events());
@@ -136,8 +136,13 @@ impl Service {
         if path.exists() { Ok(path) } else { Err(missing()) }
     }
 
-    /// The last log of a container whose record is gone.
-    fn left_behind(&self, request: &NodeLogsRequest) -> Result<PathBuf, Status> {
+    /// The last log of a container whose record is gone. A container that is about to start has its
+    /// file already, even before its record; whoever took that file would miss all that follows.
+    fn left_behind(
+        &self,
+        request: &NodeLogsRequest,
+        starting: &[ContainerState],
+    ) -> Result<PathBuf, Status> {
         // The name is part of a path below the pod's own folder.
         let plain = !request.container.is_empty()
             && !request.container.contains(['/', '\0'])
@@ -145,7 +150,9 @@ impl Service {
         let entries = plain.then(|| std::fs::read_dir(self.folder(request)).ok()).flatten();
         let attempts = entries.into_iter().flatten().flatten().filter_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
-            name.strip_suffix(".log")?.parse::<u32>().ok()
+            let attempt = name.strip_suffix(".log")?.parse::<u32>().ok()?;
+            let is_starting = starting.iter().any(|c| c.attempt == attempt);
+            (!is_starting && entry.metadata().ok()?.len() > 0).then_some(attempt)
         });
         match attempts.max() {
             Some(attempt) => Ok(self.folder(request).join(format!("{attempt}.log"))),
