@@ -201,6 +201,8 @@ async fn a_namespace_is_emptied_and_removed() {
         let of_shop = |o: &Value| o["metadata"]["namespace"] == "shop";
         assert!(!api.all(&served.resource).iter().any(of_shop), "{}", served.resource);
     }
+    // It has no Secret that a list shows, but one may be damaged.
+    assert!(api.calls("deletecollection", &resource::SECRETS) > 0);
     cluster.end().await;
 }
 

@@ -86,15 +86,15 @@ impl NamespaceController {
         let api = &self.writer.api;
         let all = Target::all(&info.resource, namespace);
         let everything = ListOptions::default();
-        let listed = api.list(&all, &everything).await?;
-        if listed.items.is_empty() {
-            return Ok(());
-        }
         let options =
             DeleteOptions { propagation: Propagation::Background, ..DeleteOptions::default() };
         if info.verbs.iter().any(|v| v == "deletecollection") {
-            api.delete_collection(&all, &everything, &options).await?;
+            // Without a list first: this also takes the damaged objects that no list shows.
+            if api.delete_collection(&all, &everything, &options).await?.is_empty() {
+                return Ok(());
+            }
         } else {
+            let listed = api.list(&all, &everything).await?;
             for object in listed.items.iter().filter(|object| !object.is_terminating()) {
                 match api.delete(&Target::of(&info.resource, object), &options).await {
                     Err(status) if !status.is_not_found() => return Err(status),
