@@ -17,7 +17,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde_json::Value;
 use skiff_client::{List, ListOptions, Target};
 use skiff_kit::pki::{Identity, Request as Names};
 use skiff_kit::tls;
@@ -165,11 +165,11 @@ impl Caller {
         options: &ListOptions,
     ) -> Result<List, Status> {
         #[derive(Deserialize)]
-        struct Listed<'a> {
+        struct Listed {
             #[serde(default)]
             metadata: ListMeta,
-            #[serde(borrow, default)]
-            items: Vec<&'a RawValue>,
+            #[serde(default)]
+            items: Vec<Value>,
         }
         #[derive(Deserialize, Default)]
         #[serde(default, rename_all = "camelCase")]
@@ -180,10 +180,8 @@ impl Caller {
         self.allow_elsewhere(verb, target).await?;
         let path = path(target, options);
         let json = self.core.read_extension(extension, &self.user, &path).await?;
-        let listed: Listed<'_> = serde_json::from_slice(&json).map_err(Status::internal)?;
-        let object = |item: &&RawValue| {
-            Object::from_json(Bytes::copy_from_slice(item.get().as_bytes())).map(Arc::new)
-        };
+        let listed: Listed = serde_json::from_slice(&json).map_err(Status::internal)?;
+        let object = |item: &Value| Object::from_json(item.to_string().into()).map(Arc::new);
         let items: Result<Vec<_>, _> = listed.items.iter().map(object).collect();
         // Metrics have no versions. Any will do for them.
         let resource_version = Some(listed.metadata.resource_version).filter(|v| !v.is_empty());
