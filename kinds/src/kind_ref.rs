@@ -138,12 +138,13 @@ impl KindRef {
         }
     }
 
-    /// Fills in defaults.
-    pub fn apply_defaults(&self, object: &mut Value) {
+    /// Fills in defaults. Those of a custom kind may make the object too large (413).
+    pub fn apply_defaults(&self, object: &mut Value) -> Result<(), Status> {
         match self {
             Builtin(kind) => kind.apply_defaults(object),
-            Custom(kind) => kind.version().apply_defaults(object),
+            Custom(kind) => kind.version().apply_defaults(object)?,
         }
+        Ok(())
     }
 
     /// See `Kind` for these.
@@ -263,6 +264,14 @@ impl KindRef {
         match self {
             Builtin(_) => Ok(scale::of(object)),
             Custom(kind) => kind.scale()?.read(object),
+        }
+    }
+
+    /// The same for a patch, which may give replicas to a custom object that has none yet.
+    pub fn scale_to_patch(&self, object: &Value) -> Result<Value, Status> {
+        match self {
+            Builtin(_) => Ok(scale::of(object)),
+            Custom(kind) => kind.scale()?.read_to_patch(object),
         }
     }
 

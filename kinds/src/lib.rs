@@ -26,6 +26,7 @@ pub mod protobuf;
 pub mod reviews;
 pub mod rules;
 pub mod scale;
+pub mod size;
 mod strategic_merge;
 pub mod three_way;
 pub mod tree;

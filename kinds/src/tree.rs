@@ -12,6 +12,7 @@ use skiff_proto::Timestamp;
 const MAX_DEPTH: usize = 100;
 /// Values and events of one text: some 100 bytes of memory each.
 const MAX_YAML_NODES: usize = 4_000_000;
+const MAX_YAML_NODES_OF_REQUEST: usize = 500_000;
 const MAX_YAML_EVENTS: usize = 16_000_000;
 /// What anchors keep for their aliases. A text of few lines can ask for billions.
 const MAX_ANCHORED_EVENTS: usize = 200_000;
@@ -24,16 +25,25 @@ pub enum Duplicates {
 }
 
 pub fn from_yaml(text: &str, duplicates: Duplicates) -> Result<Value, String> {
+    yaml_1_1(text, duplicates, MAX_YAML_NODES)
+}
+
+/// The same for a server: a request holds one object, where a file may hold a list of thousands.
+pub fn from_yaml_of_request(text: &str, duplicates: Duplicates) -> Result<Value, String> {
+    yaml_1_1(text, duplicates, MAX_YAML_NODES_OF_REQUEST)
+}
+
+fn yaml_1_1(text: &str, duplicates: Duplicates, max_nodes: usize) -> Result<Value, String> {
     match duplicates {
-        Duplicates::Refused => yaml::<true>(text, Booleans::Yaml11),
-        Duplicates::LastWins => yaml::<false>(text, Booleans::Yaml11),
+        Duplicates::Refused => yaml::<true>(text, Booleans::Yaml11, max_nodes),
+        Duplicates::LastWins => yaml::<false>(text, Booleans::Yaml11, max_nodes),
     }
 }
 
 /// As kustomize reads resources: `yes`, `on` and `n` are texts, a date is a moment, and no key
 /// stands twice.
 pub fn from_yaml_1_2(text: &str) -> Result<Value, String> {
-    yaml::<true>(text, Booleans::Yaml12)
+    yaml::<true>(text, Booleans::Yaml12, MAX_YAML_NODES)
 }
 
 /// Which words are booleans.
@@ -45,14 +55,18 @@ enum Booleans {
     Yaml12,
 }
 
-fn yaml<const STRICT: bool>(text: &str, booleans: Booleans) -> Result<Value, String>
+fn yaml<const STRICT: bool>(
+    text: &str,
+    booleans: Booleans,
+    max_nodes: usize,
+) -> Result<Value, String>
 where
     Tree<STRICT>: DeserializeOwned,
 {
     let has_moments = booleans == Booleans::Yaml12;
     match marked(text, has_moments) {
-        None => parse::<STRICT>(text, booleans),
-        Some((text, mark)) => match parse::<STRICT>(&text, booleans) {
+        None => parse::<STRICT>(text, booleans, max_nodes),
+        Some((text, mark)) => match parse::<STRICT>(&text, booleans, max_nodes) {
             Ok(tree) if has_moments => Ok(without(mark, with_moments(mark, tree))),
             Ok(tree) => Ok(without(mark, tree)),
             Err(why) => Err(why.replace(mark, "")),
@@ -166,7 +180,11 @@ fn without(mark: char, tree: Value) -> Value {
     }
 }
 
-fn parse<const STRICT: bool>(text: &str, booleans: Booleans) -> Result<Value, String>
+fn parse<const STRICT: bool>(
+    text: &str,
+    booleans: Booleans,
+    max_nodes: usize,
+) -> Result<Value, String>
 where
     Tree<STRICT>: DeserializeOwned,
 {
@@ -176,7 +194,7 @@ where
         strict_booleans: booleans == Booleans::Yaml12,
         budget: budget! {
             max_depth: MAX_DEPTH,
-            max_nodes: MAX_YAML_NODES,
+            max_nodes: max_nodes,
             max_events: MAX_YAML_EVENTS,
             max_recorded_anchor_events: MAX_ANCHORED_EVENTS,
         },
@@ -190,6 +208,9 @@ where
         }
         text if text.contains("budget breached: Depth") => {
             format!("yaml: exceeded max depth of {MAX_DEPTH}")
+        }
+        text if text.contains("budget breached: Nodes") => {
+            format!("yaml: the document has more than {max_nodes} keys and values")
         }
         text => text.replace(", set DuplicateKeyPolicy in Options if acceptable", ""),
     })

@@ -14,10 +14,8 @@ use crate::storage::key;
 use crate::storage::print::{Printed, print};
 use crate::storage::splice::{self, VersionSpan, with_resource_version};
 use skiff_kinds::KindRef;
+use skiff_kinds::size::{self, MAX_DEPTH};
 use skiff_kit::panics;
-
-/// What is stored has to be read again, also inside a list or a table: serde_json reads 128 levels.
-const MAX_DEPTH: usize = 120;
 
 /// An object of the cache.
 #[derive(Debug)]
@@ -127,6 +125,8 @@ impl Prepared {
     /// `object` must not carry a resourceVersion.
     pub fn new(kind: &KindRef, object: &Value) -> Result<Self, Status> {
         let Printed { json, span, depth } = print(object);
+        // Defaults and patches add to an object. What is stored must fit into an update.
+        size::check(&json)?;
         if depth > MAX_DEPTH {
             return Err(Status::bad_request(format!(
                 "{} exceeded max depth: {depth} levels with its managedFields, at most {MAX_DEPTH} are stored",

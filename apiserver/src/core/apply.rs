@@ -3,9 +3,8 @@
 
 use serde_json::{Value, json};
 use skiff_client::{Result, Target, WriteOptions, Written};
-use skiff_kinds::decode::MAX_BYTES;
 use skiff_kinds::tree::{Duplicates, json_stream};
-use skiff_kinds::{KindRef, apply, scale};
+use skiff_kinds::{KindRef, apply, scale, size};
 use skiff_proto::status::reason;
 use skiff_proto::{FieldSelector, FieldValidation, Status};
 
@@ -58,9 +57,7 @@ impl Caller {
 
 /// The configuration. What stands in it twice is refused when strict, else the last counts.
 fn read(json: &[u8], validation: FieldValidation) -> Result<Value> {
-    if json.len() > MAX_BYTES {
-        return Err(Status::request_too_large(MAX_BYTES));
-    }
+    size::check(json)?;
     let broken =
         |why: &dyn std::fmt::Display| Status::bad_request(format!("error decoding YAML: {why}"));
     let text = std::str::from_utf8(json).map_err(|error| broken(&error))?;

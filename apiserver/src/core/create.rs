@@ -41,7 +41,7 @@ impl Core {
         let path = key::path(namespace, meta::text(&object, "name"));
         panics::drill("apiserver", format_args!("{}/{path}", kind.resource().plural));
         complete_metadata(kind, &mut object)?;
-        kind.apply_defaults(&mut object);
+        kind.apply_defaults(&mut object)?;
         let entries = ownership.of_new(kind, &mut object, given);
         field_managers::put(&mut object, entries);
         let name = meta::text(&object, "name").to_owned();

@@ -9,8 +9,7 @@ use skiff_proto::status::{Cause, Details, reason};
 use super::stored::{Next, Seen};
 use super::update::Edit;
 use super::{Core, field_managers, meta};
-use skiff_kinds::KindRef;
-use skiff_kinds::decode::MAX_BYTES;
+use skiff_kinds::{KindRef, size};
 
 /// As upstream: more operations in one JSON patch are refused.
 const MAX_JSON_PATCH_OPERATIONS: usize = 10_000;
@@ -124,9 +123,7 @@ impl Parsed {
 }
 
 fn read<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, Status> {
-    if json.len() > MAX_BYTES {
-        return Err(Status::request_too_large(MAX_BYTES));
-    }
+    size::check(json)?;
     serde_json::from_slice(json)
         .map_err(|error| Status::bad_request(format!("error decoding patch: {error}")))
 }

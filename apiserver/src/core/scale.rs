@@ -14,6 +14,8 @@ use super::update::settle;
 use super::{Core, meta};
 use skiff_kinds::scale;
 
+const REPLICAS: &str = "/spec/replicas";
+
 impl Core {
     pub(super) async fn get_scale(&self, target: ObjectRef<'_>) -> Result<Arc<Object>, Status> {
         scale_object(target, &self.read(target).await?.object)
@@ -43,11 +45,15 @@ impl Core {
         let mut warnings = Vec::new();
         let patch = Parsed::new(patch)?;
         let changed = self.change(target, options.dry_run, |seen| {
-            let mut scale = target.kind.scale(&seen.value)?;
+            let mut scale = target.kind.scale_to_patch(&seen.value)?;
+            let had_replicas = scale.pointer(REPLICAS).is_some();
             meta::set(&mut scale, "resourceVersion", seen.entry.object.resource_version());
             match &patch {
                 Parsed::Strategic(patch) => scale::strategic_merge(&mut scale, patch)?,
                 other => other.apply(target.kind, &mut scale)?,
+            }
+            if !had_replicas && scale.pointer(REPLICAS).is_none() {
+                return Err(Status::bad_request("the spec replicas field cannot be empty"));
             }
             let json = serde_json::to_vec(&scale).map_err(Status::internal)?;
             let (scale, decoding) = scale::decode(&json, options.field_validation)?;

@@ -114,7 +114,7 @@ impl Core {
         create::check_namespace(kind, &mut new, target.namespace)?;
         check_identity(target, &mut new, seen)?;
         if matches!(edit.part, Part::Main | Part::EphemeralContainers | Part::Resize) {
-            kind.apply_defaults(&mut new);
+            kind.apply_defaults(&mut new)?;
         }
         let entries = edit.ownership.of_changed(kind, old, &mut new, edit.part.subresource());
         let errors = match edit.part {

@@ -13,7 +13,7 @@ use skiff_client::{
     Api, AttachOptions, Deleted, ExecInput, ExecOptions, ExecOutput, ListOptions, WatchOptions,
     WriteOptions,
 };
-use skiff_kinds::decode::MAX_BYTES;
+use skiff_kinds::size::MAX_BYTES;
 use skiff_proto::grpc::api;
 use skiff_proto::grpc::api::api_server::{Api as Service, ApiServer};
 use skiff_proto::resource::PODS;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use skiff_kinds::decode::MAX_BYTES;
+use skiff_kinds::size::MAX_BYTES;
 use skiff_kinds::tree::{self, Duplicates};
 use skiff_kinds::{protobuf, reviews};
 use skiff_proto::Status;
@@ -55,7 +55,10 @@ pub async fn to_json(content_type: &str, body: Bytes) -> Result<Bytes, Status> {
         "" | "application/json" => Ok(body),
         "application/yaml" => from_yaml(body, Duplicates::LastWins).await,
         "application/vnd.kubernetes.protobuf" => {
-            let read = reviews::question(&body).or_else(|| protobuf::read(&body));
+            let read = match reviews::question(&body) {
+                None => protobuf::read(&body)?,
+                question => question,
+            };
             read.map(|object| object.to_string().into())
                 .ok_or_else(|| unsupported(&["application/json", "application/yaml"]))
         }
@@ -86,7 +89,7 @@ pub async fn from_yaml(body: Bytes, duplicates: Duplicates) -> Result<Bytes, Sta
 fn yaml(body: &[u8], duplicates: Duplicates) -> Result<Bytes, Status> {
     let broken = |why: String| Status::bad_request(format!("error converting YAML to JSON: {why}"));
     let text = std::str::from_utf8(body).map_err(|error| broken(error.to_string()))?;
-    let value = tree::from_yaml(text, duplicates).map_err(broken)?;
+    let value = tree::from_yaml_of_request(text, duplicates).map_err(broken)?;
     Ok(value.to_string().into())
 }
 

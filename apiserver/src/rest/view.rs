@@ -284,7 +284,7 @@ mod tests {
         };
         let (whole, one) = of(Shape::Whole);
         assert_eq!(Envelope::read(&whole).expect("a list").kind, "ConfigMapList");
-        let read = protobuf::read(&one).expect("an object");
+        let read = protobuf::read(&one).expect("it is small").expect("an object");
         assert_eq!((&read["metadata"]["name"], &read["data"]["k"]), (&json!("a"), &json!("v")));
         let (whole, one) = of(Shape::Metadata);
         let kinds = [whole, one]

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff_apiserver::Config;
-use skiff_client::{Deleted, ListOptions, Target, WatchOptions};
-use skiff_proto::Resource;
-use skiff_proto::resource::{CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS as CRDS};
+use skiff_client::{Deleted, ListOptions, Patch, Target, WatchOptions, WriteOptions};
+use skiff_proto::resource::{CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS as CRDS, PODS};
+use skiff_proto::{Resource, Status};
 use skiff_store::kv::{Op, PutRequest, TxnRequest};
 
 use crate::custom::{CERTS, certificate, certs, define, plain, served, stored, until};
@@ -35,6 +35,72 @@ fn loose(plural: &str, kind: &str, short: &str) -> Value {
                 {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}],
         },
     })
+}
+
+const THINGS: Resource = Resource::new("example.com", "v1", "things");
+
+fn thing(name: &str, spec: Value) -> Value {
+    json!({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": name}, "spec": spec})
+}
+
+/// With one of its features on, serde_json would read the value of such a key as JSON.
+#[tokio::test]
+async fn no_key_of_an_object_means_anything_to_the_parser() {
+    let server = Server::start().await;
+    define(&server, loose("things", "Thing", "th")).await;
+    let keys = ["$serde_json::private::RawValue", "$serde_json::private::Number"];
+    for (name, key) in ["a", "b"].into_iter().zip(keys) {
+        server.create(&THINGS, "", thing(name, json!({key: "["}))).await.unwrap();
+        let target = Target::one(&THINGS, "", name);
+        let patched = server.merge(&target, json!({"metadata": {"labels": {"a": "b"}}})).await;
+        assert_eq!(value(&patched.unwrap())["spec"][key], "[");
+        server.delete(&target).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn what_is_stored_can_be_applied_to_however_deep_it_is() {
+    let server = Server::start().await;
+    define(&server, loose("things", "Thing", "th")).await;
+    let deep = thing("deep", (0..110).fold(json!(1), |below, _| json!({"a": below})));
+    let as_manager = |name: &str| WriteOptions { field_manager: name.into(), ..Default::default() };
+    let all = Target::all(&THINGS, "");
+    server.api.create(&all, deep.to_string().into(), &as_manager("one")).await.unwrap();
+    let json = thing("deep", json!({"b": 2})).to_string().into();
+    let (target, patch) = (Target::one(&THINGS, "", "deep"), Patch::Apply { json, force: false });
+    let applied = server.api.patch(&target, patch, &as_manager("other")).await.unwrap();
+    assert_eq!(value(&applied.object)["spec"]["b"], 2);
+}
+
+#[tokio::test]
+async fn too_many_objects_within_one_are_refused_however_they_come() {
+    let server = Server::start().await;
+    define(&server, loose("things", "Thing", "th")).await;
+    let many = |key: &str, count| json!({key: vec![json!({}); count]});
+    let is_too_large = |refused: Status| {
+        assert!(refused.code == 413 && refused.message.contains("JSON objects"), "{refused}");
+    };
+    is_too_large(server.create(&THINGS, "", thing("a", many("a", 100_000))).await.unwrap_err());
+    server.create(&THINGS, "", thing("a", many("a", 60_000))).await.unwrap();
+    let target = Target::one(&THINGS, "", "a");
+    is_too_large(server.merge(&target, json!({"spec": many("b", 60_000)})).await.unwrap_err());
+    let pod = json!({"metadata": {"name": "p"}, "spec": many("containers", 1_000_000)});
+    is_too_large(server.create(&PODS, "default", pod).await.unwrap_err());
+}
+
+#[tokio::test]
+async fn a_patch_of_the_scale_gives_an_object_its_first_replicas() {
+    let server = Server::start().await;
+    let mut definition = loose("things", "Thing", "th");
+    definition["spec"]["versions"][0]["subresources"] = json!({"scale":
+        {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}});
+    define(&server, definition).await;
+    server.create(&THINGS, "", thing("a", json!({}))).await.unwrap();
+    let scale = Target::one(&THINGS, "", "a").subresource("scale");
+    assert_eq!(server.api.get(&scale).await.unwrap_err().code, 500, "as upstream");
+    assert_eq!(server.merge(&scale, json!({})).await.unwrap_err().code, 400);
+    let scaled = server.merge(&scale, json!({"spec": {"replicas": 2}})).await.unwrap();
+    assert_eq!(value(&scaled)["spec"]["replicas"], 2);
 }
 
 #[tokio::test]

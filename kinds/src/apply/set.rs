@@ -10,8 +10,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-/// Deeper sets than this are refused: no schema goes that deep.
-const MAX_DEPTH: usize = 100;
+use crate::size::MAX_DEPTH;
 
 /// In `fieldsV1`: the field itself is in the set, as well as what is below it.
 pub const MEMBER: &str = ".";

@@ -1,101 +1,78 @@
 //! A document as it stands: numbers as Go's server keeps them, and the fields written twice.
 
-use std::fmt;
-
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
+use skiff_proto::json::{Next, Reader, Syntax};
 
 use crate::path::Path;
+use crate::size::MAX_DEPTH;
 
 /// Repeated fields told of one document.
 const MAX_REPEATED: usize = 100;
 
 /// Reads a document. Returns it with the paths of the fields that stand in it twice; the last
-/// of each counts. Nesting deeper than the parser's 128 levels is an error.
-pub(super) fn read(text: &[u8]) -> Result<(Value, Vec<String>), serde_json::Error> {
-    let mut repeated = Vec::new();
-    let mut reader = serde_json::Deserializer::from_slice(text);
-    let seed = Seed { path: Path::ROOT, repeated: &mut repeated };
-    let value = seed.deserialize(&mut reader)?;
-    reader.end()?;
-    Ok((value, repeated))
+/// of each counts. Nesting deeper than what can be stored is an error.
+pub(super) fn read(text: &str) -> Result<(Value, Vec<String>), Syntax> {
+    let mut walk = Walk { reader: Reader::new(text), repeated: Vec::new() };
+    let value = walk.value(&Path::ROOT, 0)?;
+    walk.reader.end()?;
+    Ok((value, walk.repeated))
 }
 
-struct Seed<'p, 'r> {
-    path: Path<'p>,
-    repeated: &'r mut Vec<String>,
+struct Walk<'a> {
+    reader: Reader<'a>,
+    repeated: Vec<String>,
 }
 
-impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Seed<'_, '_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_bool<E: Error>(self, on: bool) -> Result<Value, E> {
-        Ok(Value::Bool(on))
-    }
-
-    fn visit_i64<E: Error>(self, number: i64) -> Result<Value, E> {
-        Ok(Value::from(number))
-    }
-
-    fn visit_u64<E: Error>(self, number: u64) -> Result<Value, E> {
-        // Go's server has no larger integers than these.
-        Ok(i64::try_from(number).map_or_else(|_| float(number as f64), Value::from))
-    }
-
-    fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
-        Ok(float(number))
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
-        Ok(Value::String(text.to_owned()))
-    }
-
-    fn visit_string<E: Error>(self, text: String) -> Result<Value, E> {
-        Ok(Value::String(text))
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
-        let mut out = Vec::new();
-        loop {
-            let path = self.path.index(out.len());
-            match list.next_element_seed(Seed { path, repeated: self.repeated })? {
-                Some(value) => out.push(value),
-                None => return Ok(Value::Array(out)),
-            }
+impl Walk<'_> {
+    fn value(&mut self, path: &Path<'_>, depth: usize) -> Result<Value, Syntax> {
+        if depth > MAX_DEPTH {
+            return Err("exceeded max depth".to_owned());
+        }
+        match self.reader.peek()? {
+            Next::Object => self.object(path, depth),
+            Next::Array => self.list(path, depth),
+            Next::String => Ok(self.reader.string()?.into()),
+            Next::Number => number(self.reader.number()?),
+            Next::Bool | Next::Null => Ok(self.reader.literal()?.into()),
         }
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let mut out = Map::new();
-        while let Some(key) = map.next_key::<String>()? {
-            let path = self.path.field(&key);
-            if out.contains_key(&key) && self.repeated.len() < MAX_REPEATED {
+    fn list(&mut self, path: &Path<'_>, depth: usize) -> Result<Value, Syntax> {
+        self.reader.enter()?;
+        let mut list = Vec::new();
+        while self.reader.element(list.is_empty())? {
+            list.push(self.value(&path.index(list.len()), depth + 1)?);
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn object(&mut self, path: &Path<'_>, depth: usize) -> Result<Value, Syntax> {
+        self.reader.enter()?;
+        let mut object = Map::new();
+        while let Some(key) = self.reader.key(object.is_empty())? {
+            let path = path.field(&key);
+            if object.contains_key(&*key) && self.repeated.len() < MAX_REPEATED {
                 let path = path.to_string();
                 if !self.repeated.contains(&path) {
                     self.repeated.push(path);
                 }
             }
-            let value = map.next_value_seed(Seed { path, repeated: self.repeated })?;
-            out.insert(key, value);
+            let value = self.value(&path, depth + 1)?;
+            object.insert(key.into_owned(), value);
         }
-        Ok(Value::Object(out))
+        Ok(Value::Object(object))
     }
+}
+
+/// Go's server has integers of 64 bits with a sign, and floats for all other numbers.
+fn number(text: &str) -> Result<Value, Syntax> {
+    if let Ok(integer) = text.parse::<i64>() {
+        return Ok(integer.into());
+    }
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
+    number.map(float).ok_or_else(|| {
+        format!("json: cannot unmarshal number {text} into Go value of type float64")
+    })
 }
 
 /// A whole number prints without a point, so it comes back as an integer.
@@ -114,7 +91,7 @@ mod tests {
 
     #[test]
     fn numbers_come_out_as_go_keeps_them() {
-        let text = b"[1, 1.0, 1.5, -0.0, 1e3, 9223372036854775807, 9223372036854775808]";
+        let text = "[1, 1.0, 1.5, -0.0, 1e3, 9223372036854775807, 9223372036854775808]";
         let (value, repeated) = read(text).expect("reads");
         assert_eq!(value, json!([1, 1, 1.5, 0, 1000, i64::MAX, 9223372036854775808.0]));
         assert!(repeated.is_empty());
@@ -122,10 +99,17 @@ mod tests {
 
     #[test]
     fn repeated_fields_are_told_and_the_last_counts() {
-        let text = br#"{"a": 1, "b": [{"c": 1, "c": 2, "c": 3}], "a": {"x": 1}}"#;
+        let text = r#"{"a": 1, "b": [{"c": 1, "c": 2, "c": 3}], "a": {"x": 1}}"#;
         let (value, repeated) = read(text).expect("reads");
         assert_eq!(value, json!({"a": {"x": 1}, "b": [{"c": 3}]}));
         assert_eq!(repeated, ["b[0].c", "a"]);
+    }
+
+    #[test]
+    fn what_go_takes_is_taken_and_what_it_refuses_is_named() {
+        assert_eq!(read(r#""\ud800""#), Ok((json!("\u{fffd}"), Vec::new())));
+        let why = "json: cannot unmarshal number 1e999 into Go value of type float64";
+        assert_eq!(read("[1e999]"), Err(why.to_owned()));
     }
 
     #[test]
@@ -134,7 +118,7 @@ mod tests {
             let (open, close) = brackets.split_at(1);
             let open = if open == "{" { "{\"a\":" } else { open };
             let deep = open.repeat(10_000) + "1" + &close.repeat(10_000);
-            assert!(read(deep.as_bytes()).is_err());
+            assert!(read(&deep).is_err());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The part of JSONPath that printer columns use: fields, indices, slices, `*` and filters.
+//! The part of JSONPath that printer columns use: fields, indices, slices, `*`, `..` and filters.
 //! Only the first value that a path leads to counts, as in upstream's tables.
 
 use std::iter::Peekable;
@@ -19,6 +19,8 @@ enum Step {
     Index(i64),
     Slice(Option<i64>, Option<i64>),
     All,
+    /// `..`: the value itself, and all below it.
+    Descend,
     Filter(Box<Filter>),
 }
 
@@ -61,7 +63,11 @@ impl JsonPath {
                 '.' => match rest.peek() {
                     None if steps.is_empty() => {}
                     None => return Err("ends with a point".to_owned()),
-                    Some('.') => return Err("recursive descent is not supported".to_owned()),
+                    // Each one more would multiply the time that a table takes.
+                    Some('.') if steps.contains(&Step::Descend) => {
+                        return Err("has more than one recursive descent".to_owned());
+                    }
+                    Some('.') => steps.push(Step::Descend),
                     Some('[') => {}
                     Some('*') => {
                         rest.next();
@@ -141,7 +147,11 @@ fn unquoted(text: &str) -> Option<&str> {
 fn filter(text: &str) -> Result<Filter, String> {
     let path = |text: &str| {
         let path = text.trim().strip_prefix('@');
-        path.ok_or_else(|| format!("a filter must begin with @: {text}")).and_then(JsonPath::parse)
+        let path = JsonPath::parse(path.ok_or(format!("a filter must begin with @: {text}"))?)?;
+        match path.0.contains(&Step::Descend) {
+            true => Err("has a recursive descent in a filter".to_owned()),
+            false => Ok(path),
+        }
     };
     // The first operator outside of quotes; the longer ones are looked for first.
     let mut quote = None;
@@ -186,6 +196,12 @@ fn first<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
         }
         (Step::All, Value::Array(list)) => list.iter().find_map(|value| first(rest, value)),
         (Step::All, Value::Object(object)) => object.values().find_map(|value| first(rest, value)),
+        (Step::Descend, Value::Array(list)) => {
+            first(rest, value).or_else(|| list.iter().find_map(|value| first(steps, value)))
+        }
+        (Step::Descend, Value::Object(object)) => {
+            first(rest, value).or_else(|| object.values().find_map(|value| first(steps, value)))
+        }
         (Step::Filter(filter), Value::Array(list)) => {
             let chosen = list.iter().filter(|value| filter.accepts(value));
             chosen.into_iter().find_map(|value| first(rest, value))
@@ -256,6 +272,10 @@ mod tests {
             (".spec.list[?(@.n>1)].n", json!(2)),
             (".spec.list[?(@.n>=3)].n", json!(3)),
             (".spec.list[?(@.n=='1')].n", Value::Null),
+            ("..replicas", json!(3)),
+            (".spec..n", json!(1)),
+            (".status..[1].type", json!("Ready")),
+            ("..absent", Value::Null),
             (".", object.clone()),
         ] {
             let parsed = JsonPath::parse(path).unwrap_or_else(|why| panic!("{path}: {why}"));
@@ -265,7 +285,9 @@ mod tests {
 
     #[test]
     fn refuses_what_it_cannot_follow() {
-        for path in ["spec", ".spec..x", ".spec[", ".a[?(x)]", ".a[?(@.b==c)]", ".a[b]", ".a."] {
+        for path in
+            ["spec", "..a..x", ".a[?(@..b)]", ".spec[", ".a[?(x)]", ".a[?(@.b==c)]", ".a[b]", ".a."]
+        {
             assert!(JsonPath::parse(path).is_err(), "{path}");
         }
         assert!(JsonPath::parse(&".a".repeat(1_000)).is_err());

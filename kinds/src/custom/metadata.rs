@@ -11,9 +11,10 @@ use crate::FieldError;
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::meta::{NameRule, validate_meta};
 use crate::builtin::shared::names;
-use crate::decode::{Identity, MAX_BYTES, decode_as};
+use crate::decode::{Identity, decode_as};
 use crate::field_table::{FieldTable, object, string, table};
 use crate::path::Path;
+use crate::size;
 
 /// Unknown and repeated fields told of one document.
 const MAX_WARNINGS: usize = 100;
@@ -45,12 +46,14 @@ pub(super) fn read_document(
         // What is strict is put together by the caller.
         FieldValidation::Strict | FieldValidation::Warn => FieldValidation::Warn,
     };
-    let text = String::from_utf8_lossy(bytes);
-    let read = if bytes.len() > MAX_BYTES { None } else { json::read(text.as_bytes()).ok() };
-    let Some((Value::Object(mut rest), repeated)) = read else {
-        // The other reader knows how to tell what is broken. It lets in somewhat more depth.
-        decode_as(identity, &RESOURCE, bytes, lenient)?;
-        return Err(cannot_be_handled(identity, "exceeded max depth"));
+    size::check(bytes)?;
+    let (mut rest, repeated) = match json::read(&String::from_utf8_lossy(bytes)) {
+        Ok((Value::Object(rest), repeated)) => (rest, repeated),
+        other => {
+            // What is no JSON or no object is told as for every kind.
+            decode_as(identity, &RESOURCE, bytes, lenient)?;
+            return Err(cannot_be_handled(identity, &other.err().unwrap_or_default()));
+        }
     };
     let keys = ["apiVersion", "kind", "metadata"];
     let head: Map<String, Value> = keys.iter().filter_map(|key| rest.remove_entry(*key)).collect();

@@ -29,12 +29,22 @@ impl Scale {
 
     /// The `Scale` of an object.
     pub fn read(&self, object: &Value) -> Result<Value, Status> {
+        let scale = self.read_to_patch(object)?;
+        if scale.pointer("/spec/replicas").is_none() {
+            let path = &self.spec_replicas;
+            let why = format!("the spec replicas field {path:?} does not exist");
+            return Err(Status::internal(why));
+        }
+        Ok(scale)
+    }
+
+    /// The same, but of an object without replicas it has an empty `spec`.
+    pub fn read_to_patch(&self, object: &Value) -> Result<Value, Status> {
         let internal = |why: String| Status::internal(why);
-        let replicas =
-            integer(object, &self.spec_replicas).map_err(internal)?.ok_or_else(|| {
-                let path = &self.spec_replicas;
-                Status::internal(format!("the spec replicas field {path:?} does not exist"))
-            })?;
+        let spec = match integer(object, &self.spec_replicas).map_err(internal)? {
+            Some(replicas) => json!({"replicas": replicas}),
+            None => json!({}),
+        };
         let current = integer(object, &self.status_replicas).map_err(internal)?.unwrap_or(0);
         let mut status = json!({"replicas": current});
         if !self.label_selector.is_empty()
@@ -53,7 +63,7 @@ impl Scale {
             "apiVersion": "autoscaling/v1",
             "kind": "Scale",
             "metadata": metadata,
-            "spec": {"replicas": replicas},
+            "spec": spec,
             "status": status,
         }))
     }

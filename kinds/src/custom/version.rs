@@ -105,8 +105,8 @@ impl Version {
     }
 
     /// Fills in the schema's defaults.
-    pub fn apply_defaults(&self, object: &mut Value) {
-        defaults::apply(object, &self.type_);
+    pub fn apply_defaults(&self, object: &mut Value) -> Result<(), Status> {
+        defaults::apply(object, &self.type_)
     }
 
     /// An object as this version shows it, whenever and in whatever version it was stored: the
@@ -116,7 +116,8 @@ impl Version {
         prune::prune(stored, &self.type_);
         defaults::prune_nulls(stored, &self.type_);
         metadata::repair_embedded(stored, &self.type_);
-        defaults::apply(stored, &self.type_);
+        // With defaults that are too large an object is shown with some: it can still be deleted.
+        let _ = defaults::apply(stored, &self.type_);
     }
 
     /// An object of another version as one of this, as it is written to the store: what this

@@ -11,13 +11,10 @@ use serde_json::{Map, Value};
 use skiff_proto::FieldValidation;
 use skiff_proto::Status;
 
-use super::Kind;
 use super::field_table::FieldTable;
+use super::{Kind, size};
 pub use scalar::canonical_quantity;
 use walk::Decoder;
-
-/// Upstream's limit on a request body.
-pub const MAX_BYTES: usize = 3 * 1024 * 1024;
 
 /// Reads an object of `kind`. See `Kind::decode`.
 pub(super) fn decode(
@@ -45,9 +42,7 @@ pub fn decode_as(
     json: &[u8],
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), Status> {
-    if json.len() > MAX_BYTES {
-        return Err(Status::request_too_large(MAX_BYTES));
-    }
+    size::check(json)?;
     let text = match std::str::from_utf8(json) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => Cow::Owned(with_replacements(json)),

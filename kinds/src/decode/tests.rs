@@ -155,7 +155,7 @@ fn other_kinds_and_versions() {
 fn limits() {
     let deep = format!("{{\"spec\":{}1{}}}", "[".repeat(1000), "]".repeat(1000));
     assert!(read(deployments(), &deep).is_err_and(|e| e.contains("exceeded max depth")));
-    let long = vec![b' '; super::MAX_BYTES + 1];
+    let long = vec![b' '; crate::size::MAX_BYTES + 1];
     let error = deployments().decode(&long, FieldValidation::Strict).expect_err("too long");
     assert_eq!(error.code, 413);
 }

@@ -10,12 +10,13 @@ pub mod write;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use skiff_proto::Timestamp;
+use skiff_proto::{Status, Timestamp};
 
 use crate::eviction::{DELETE_OPTIONS, EVICTION};
 use crate::field_table::{Field, FieldTable, Scalar, Shape};
 use crate::kinds;
 use crate::scale::SCALE;
+use crate::size::Size;
 use wire::{Envelope, Wire, fields, varint};
 
 /// What else is known of a user: lists of texts by name.
@@ -23,12 +24,18 @@ const EXTRA: &str = "extra";
 /// More than any kind has.
 const MAX_DEPTH: usize = 48;
 
-/// The object as JSON has it; `None`: it is of no built-in kind, or broken.
-pub fn read(body: &[u8]) -> Option<Value> {
+/// The object as JSON has it; `None`: it is of no built-in kind, or broken. Fails if it is too large.
+pub fn read(body: &[u8]) -> Result<Option<Value>, Status> {
+    let mut size = Size::default();
+    let object = document(body, &mut size);
+    size.check().map(|()| object)
+}
+
+fn document(body: &[u8], size: &mut Size) -> Option<Value> {
     let Envelope { api_version, kind, raw } = Envelope::read(body)?;
     let table = table_of(api_version, kind)?;
     let mut object = Map::new();
-    message(table, 0, raw, &mut object, 0)?;
+    message(table, 0, raw, &mut object, 0, size)?;
     object.insert("apiVersion".into(), api_version.into());
     object.insert("kind".into(), kind.into());
     Some(Value::Object(object))
@@ -57,6 +64,7 @@ fn message(
     bytes: &[u8],
     into: &mut Map<String, Value>,
     depth: usize,
+    size: &mut Size,
 ) -> Option<()> {
     if depth > MAX_DEPTH {
         return None;
@@ -66,9 +74,9 @@ fn message(
         let known = table.fields.iter().find(|f| (f.inside, f.number) == (inside, number));
         let is_inlined = || inside == 0 && table.fields.iter().any(|f| f.inside == number);
         match (known, value) {
-            (Some(known), value) => field(known, value, into, depth)?,
+            (Some(known), value) => field(known, value, into, depth, size)?,
             (None, Wire::Bytes(bytes)) if is_inlined() => {
-                message(table, number, bytes, into, depth + 1)?;
+                message(table, number, bytes, into, depth + 1, size)?;
             }
             (None, _) => {}
         }
@@ -81,11 +89,14 @@ fn field(
     value: Wire<'_>,
     into: &mut Map<String, Value>,
     depth: usize,
+    size: &mut Size,
 ) -> Option<()> {
-    let object = |table: &'static FieldTable, value| {
+    let mut object = |table: &'static FieldTable, value| {
         let Wire::Bytes(bytes) = value else { return None };
+        size.objects += 1;
+        size.check().ok()?;
         let mut object = Map::new();
-        message(table, 0, bytes, &mut object, depth + 1)?;
+        message(table, 0, bytes, &mut object, depth + 1, size)?;
         Some(Value::Object(object))
     };
     match field.shape {

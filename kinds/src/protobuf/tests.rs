@@ -47,7 +47,7 @@ fn a_pod_reads_as_in_json() {
             }],
         },
     });
-    assert_eq!(read(&body), Some(expected));
+    assert_eq!(read(&body), Ok(Some(expected)));
     // Cut or changed anywhere it is another object or none, and never a panic.
     for end in 0..body.len() {
         drop(read(&body[..end]));
@@ -98,7 +98,7 @@ fn what_is_written_reads_as_it_was() {
             let mut object = Value::Object(object);
             let json = object.to_string();
             let written = write::one(document(&json, &object)).expect("a message");
-            let mut found = read(&written).expect("it reads");
+            let mut found = read(&written).expect("it is small").expect("it reads");
             without_empty(&mut object);
             without_empty(&mut found);
             assert_eq!(found, object, "seed {seed}");
@@ -159,4 +159,14 @@ fn lists_and_events_as_client_go_reads_them() {
 /// A field that holds up to 127 bytes.
 fn field_of(number: u8, bytes: &[u8]) -> Vec<u8> {
     [&[(number << 3) | 2, bytes.len() as u8], bytes].concat()
+}
+
+#[test]
+fn a_short_body_of_very_many_messages_is_too_large() {
+    let spec = field(2, "").repeat(crate::size::MAX_OBJECTS);
+    let mut pod = Vec::new();
+    wire::put_bytes(&mut pod, 2, &spec);
+    let mut body = sent("v1", "Pod", &[]);
+    wire::put_bytes(&mut body, 2, &pod);
+    assert_eq!(read(&body).map_err(|status| status.code), Err(413));
 }

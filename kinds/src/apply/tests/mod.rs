@@ -293,7 +293,7 @@ impl Scene {
         let json = self.named(object).to_string();
         let (mut object, _) =
             self.kind.decode(json.as_bytes(), FieldValidation::Ignore).expect("it reads");
-        self.kind.apply_defaults(&mut object);
+        self.kind.apply_defaults(&mut object).expect("it is small");
         object
     }
 

@@ -28,7 +28,7 @@ fn created(version: &Version, object: &Value) -> Result<Value, Vec<String>> {
     let (mut object, _) = version
         .decode(text.as_bytes(), FieldValidation::Strict)
         .map_err(|status| vec![status.message])?;
-    version.apply_defaults(&mut object);
+    version.apply_defaults(&mut object).map_err(|status| vec![status.message])?;
     version.prepare_for_create(&mut object);
     let errors = version.validate_create(&object);
     if errors.is_empty() { Ok(object) } else { Err(told(&errors)) }

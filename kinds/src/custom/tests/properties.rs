@@ -167,9 +167,9 @@ fn accepted_schemas_complete_and_check_consistently() {
             defaults::prune_nulls(&mut object, type_);
             let valid = validate::validate(&object, type_, "").is_empty();
             let mut completed = object.clone();
-            defaults::apply(&mut completed, type_);
+            defaults::apply(&mut completed, type_).expect("it is small");
             let once = completed.clone();
-            defaults::apply(&mut completed, type_);
+            defaults::apply(&mut completed, type_).expect("it is small");
             assert_eq!(completed, once, "seed {seed}: defaults once and twice");
             assert_eq!(
                 prune::prune(&mut completed, type_),
@@ -207,7 +207,7 @@ fn nothing_panics_over_random_values() {
         metadata::validate_embedded(&object, &type_, true);
         prune::prune(&mut object, &type_);
         defaults::prune_nulls(&mut object, &type_);
-        defaults::apply(&mut object, &type_);
+        defaults::apply(&mut object, &type_).expect("it is small");
         let mut definition = widgets(schema);
         let errors = validate_create(&definition);
         definition["status"] = value(random, 3);
