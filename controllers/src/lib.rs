@@ -39,6 +39,7 @@ mod resourcequota;
 mod revisions;
 mod run;
 mod serviceaccount;
+mod serviceaccounttoken;
 mod statefulset;
 #[cfg(test)]
 mod testing;

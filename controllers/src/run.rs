@@ -35,6 +35,7 @@ use crate::podgc::PodGcController;
 use crate::replicaset::ReplicaSetController;
 use crate::resourcequota::QuotaController;
 use crate::serviceaccount::ServiceAccountController;
+use crate::serviceaccounttoken::TokenController;
 use crate::statefulset::StatefulSetController;
 use crate::verticalpodautoscaler::VerticalAutoscalerController;
 use crate::worker::Controller;
@@ -137,6 +138,7 @@ fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
         NodeIpamController::new(context),
         CertificateController::new(context),
         ApiServiceController::new(context),
+        TokenController::new(context),
     ];
     controllers.extend(PoolController::with_reach(context));
     controllers.extend(ServiceAccountController::with_root_ca(context));

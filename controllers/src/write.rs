@@ -207,6 +207,20 @@ impl Writer {
         evicted.map(drop).map_err(|status| failed("evict", &target, status))
     }
 
+    /// A token of the account that lasts as long as the Secret.
+    pub async fn lasting_token(&self, account: &Target, secret: &Object) -> Result<String> {
+        // The most that may be asked for: 136 years.
+        const SECONDS: i64 = 1 << 32;
+        let bound = json!({"apiVersion": "v1", "kind": "Secret", "name": secret.name(), "uid": secret.uid()});
+        let request = json!({"spec": {"boundObjectRef": bound, "expirationSeconds": SECONDS}});
+        let target = account.clone().subresource("token");
+        let body = Bytes::from(request.to_string());
+        let answer = self.api.create(&target, body, &WriteOptions::default()).await;
+        let answer = answer.map_err(|status| failed("ask for a token of", &target, status))?;
+        let answer: Value = self.parse(&account.resource, &answer.object)?;
+        Ok(answer["status"]["token"].as_str().unwrap_or_default().to_owned())
+    }
+
     /// Deletes exactly this object: one of the same name that came later stays.
     /// `None` when it was gone already.
     pub async fn delete(

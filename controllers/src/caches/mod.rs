@@ -11,7 +11,7 @@ use skiff_client::cache::{Builder, Entry};
 use skiff_proto::model::{
     ApiService, ConfigMap, CsiDriver, CsiNode, HorizontalPodAutoscaler, Lease, Namespace, Node,
     PersistentVolume, PersistentVolumeClaim, PodDisruptionBudget, ResourceQuota,
-    SERVICE_NAME_LABEL, Service, ServiceAccount, StorageClass, VerticalPodAutoscaler,
+    SERVICE_NAME_LABEL, Secret, Service, ServiceAccount, StorageClass, VerticalPodAutoscaler,
     VolumeAttachment,
 };
 use skiff_proto::{FieldSelector, Model, Object, ObjectKey, resource};
@@ -22,6 +22,7 @@ use crate::endpointslicemirroring::wants_mirror;
 use crate::job::{self, JobView};
 use crate::loadbalancer::ANNOUNCERS;
 use crate::serviceaccount::ROOT_CA;
+use crate::serviceaccounttoken;
 pub use pod::{Pod, PodView};
 pub use store::Store;
 pub use workload::{Workload, compact};
@@ -99,6 +100,8 @@ caches! {
     /// Only those of nodes.
     leases: Lease = Store::new(&resource::LEASES, typed, no_terms).only(of_nodes);
     service_accounts: ServiceAccount = Store::new(&resource::SERVICE_ACCOUNTS, typed, no_terms);
+    /// The Secrets that hold a token of a service account.
+    token_secrets: Secret = Store::new(&resource::SECRETS, typed, in_namespace).only(of_tokens);
     /// The ConfigMaps that publish the cluster CA.
     root_cas: ConfigMap = Store::new(&resource::CONFIG_MAPS, typed, no_terms).only(root_ca);
     /// The one that says which node answers for which address of the load balancer's pool.
@@ -112,6 +115,10 @@ fn of_nodes(leases: Builder<Lease>) -> Builder<Lease> {
 /// The others are looked at for every new claim of their class.
 fn is_for_a_claim(volume: &PersistentVolume) -> bool {
     volume.spec.claim_ref.is_some()
+}
+
+fn of_tokens(secrets: Builder<Secret>) -> Builder<Secret> {
+    secrets.fields(FieldSelector::equal("type", serviceaccounttoken::SECRET_TYPE))
 }
 
 fn root_ca(config_maps: Builder<ConfigMap>) -> Builder<ConfigMap> {
