@@ -90,3 +90,56 @@ fn a_pod_reads_the_api_with_its_own_token() {
         if left.contains("client") { Err(left) } else { Ok(()) }
     });
 }
+
+#[test]
+fn a_secret_gets_a_lasting_token_and_goes_with_its_account() {
+    let cluster = Cluster::start_with("lasting", &["--disable-agent"]);
+    cluster.apply(
+        "apiVersion: v1
+kind: Secret
+metadata: {name: robot, annotations: {kubernetes.io/service-account.name: robot}}
+type: kubernetes.io/service-account-token
+",
+    );
+    cluster.skiff(&["create", "serviceaccount", "robot"]);
+    cluster.wait_field(&["secret", "robot"], "{.data.namespace}", "ZGVmYXVsdA==", SOON);
+    let decoded = "go-template={{.data.token | base64decode}}";
+    let token = cluster.skiff(&["get", "secret", "robot", "-o", decoded]);
+    let review = format!(
+        "{{apiVersion: authentication.k8s.io/v1, kind: TokenReview, spec: {{token: {token}}}}}"
+    );
+    let file = cluster.path("review.yaml");
+    std::fs::write(&file, review).expect("written");
+    let user = ["create", "-f", &file.to_string_lossy(), "-o", "jsonpath={.status.user.username}"];
+    assert_eq!(cluster.skiff(&user), "system:serviceaccount:default:robot");
+
+    cluster.skiff(&["delete", "serviceaccount", "robot"]);
+    cluster.skiff(&["wait", "secret/robot", "--for=delete"]);
+    assert_eq!(cluster.skiff(&user), "");
+}
+
+#[test]
+fn a_dry_run_of_an_approval_gives_no_certificate() {
+    let cluster = Cluster::start_with("dry", &["--disable-agent"]);
+    let request =
+        "openssl req -new -newkey ed25519 -nodes -keyout /dev/null -subj /CN=ghost | base64 -w0";
+    let request = std::process::Command::new("sh").args(["-c", request]).output().expect("runs");
+    let csr = serde_json::json!({
+        "apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
+        "metadata": {"name": "ghost"},
+        "spec": {"request": String::from_utf8_lossy(&request.stdout), "usages": ["client auth"],
+                 "signerName": "kubernetes.io/kube-apiserver-client"},
+        "status": {"conditions": [{"type": "Approved", "status": "True"}]},
+    });
+    let file = cluster.path("ghost.json");
+    std::fs::write(&file, csr.to_string()).expect("written");
+    let file = file.to_string_lossy();
+    cluster.skiff(&["create", "-f", &file]);
+    let approve = |query: &str| {
+        let path = "/apis/certificates.k8s.io/v1/certificatesigningrequests/ghost/approval";
+        cluster.skiff(&["replace", "--raw", &format!("{path}{query}"), "-f", &file])
+    };
+    let tried = approve("?dryRun=All");
+    assert!(tried.contains("Approved") && !tried.contains(r#""certificate":"#), "{tried}");
+    assert!(approve("").contains(r#""certificate":"#));
+}

@@ -78,9 +78,25 @@ impl Eviction {
             grace_period_seconds: number(options, "gracePeriodSeconds"),
             uid: precondition("uid"),
             resource_version: precondition("resourceVersion"),
-            dry_run: list(options, "dryRun").contains(&json!("All")),
+            dry_run: list(options, "dryRun").iter().any(|stage| stage != ""),
         })
     }
+}
+
+/// Reads the body of a delete. A field of a wrong type is an error: taken for absent, `dryRun` or a
+/// precondition would no longer keep the object from going.
+pub fn decode_delete_options(json: &[u8]) -> Result<Value, Status> {
+    crate::size::check(json)?;
+    // They come under the version of whatever is deleted.
+    let mut options: Value = serde_json::from_slice(json).unwrap_or_default();
+    let fields = options.as_object_mut().map(|fields| {
+        fields.remove("apiVersion");
+        fields.remove("kind");
+        Value::from(std::mem::take(fields)).to_string()
+    });
+    let json = fields.as_ref().map_or(json, String::as_bytes);
+    let identity = Identity { group: "", version: "v1", kind: "DeleteOptions" };
+    Ok(decode_as(identity, &DELETE_OPTIONS, json, FieldValidation::Ignore)?.0)
 }
 
 /// Of `budgets`, those of the pod's namespace, the ones that select it count.

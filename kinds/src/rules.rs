@@ -19,10 +19,16 @@ pub struct Conversion {
     pub from_stored: fn(&mut Value),
 }
 
+/// For `Rules::status_keeps`: all of the metadata that a client writes.
+pub const ALL_METADATA: &[&str] = &["labels", "annotations", "ownerReferences", "finalizers"];
+
 pub struct Rules {
     pub name: NameRule,
     /// Clients write `spec`, controllers write `status`, each through its own subresource.
     pub has_status: bool,
+    /// The keys of `metadata` that a write to `status` cannot change. Most kinds let it change
+    /// all: flannel and Calico write their annotations of a Node that way.
+    pub status_keeps: &'static [&'static str],
     /// A node registers itself together with its first status.
     pub keeps_status_on_create: bool,
     /// What the status of a new object says: the fields that upstream never leaves out.
@@ -54,6 +60,7 @@ impl Rules {
     pub const DEFAULT: Self = Self {
         name: NameRule::Subdomain,
         has_status: false,
+        status_keeps: &[],
         keeps_status_on_create: false,
         first_status: || Value::Object(serde_json::Map::new()),
         has_generation: false,
@@ -132,7 +139,7 @@ impl Kind {
         Some(object)
     }
 
-    /// As `prepare_for_update`, for the subresource `status`: everything else stays as it was.
+    /// As `prepare_for_update`, for the subresource `status`: all else but metadata stays as it was.
     pub fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
         let is_taken = |key: &str| matches!(key, "metadata" | "status");
         let (Some(members), Some(old_members)) = (new.as_object_mut(), old.as_object()) else {
@@ -146,8 +153,7 @@ impl Kind {
             }
         }
         let Some(metadata) = new.get_mut("metadata") else { return };
-        // Labels, owners and finalizers are the object's own, not its status'.
-        for key in ["labels", "annotations", "ownerReferences", "finalizers", "managedFields"] {
+        for &key in self.rules.status_keeps.iter().chain(&["managedFields"]) {
             let before = old.get("metadata").and_then(|m| m.get(key));
             if metadata.get(key) != before {
                 put(metadata, key, before.cloned());
@@ -157,6 +163,10 @@ impl Kind {
 
     pub fn validate_status_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = validate_meta_update(new, old);
+        let changes = |key: &&str| new["metadata"].get(*key) != old["metadata"].get(*key);
+        if ALL_METADATA.iter().any(changes) {
+            errors.extend(validate_meta(new, self.namespaced, self.rules.name));
+        }
         errors.extend((self.rules.validate_status)(new, old));
         errors
     }

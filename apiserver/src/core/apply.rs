@@ -33,7 +33,8 @@ impl Caller {
             return self.core.apply_scale(object, &config, force, options).await;
         }
         let part = part(kind, &target.subresource)?;
-        let edit = Edit { by: &self.user, target: object, part, ownership: Ownership::Applied };
+        let (ownership, dry_run) = (Ownership::Applied, options.dry_run);
+        let edit = Edit { by: &self.user, target: object, part, ownership, dry_run };
         for _ in 0..MAX_ATTEMPTS {
             let applied = self.core.apply(edit, &config, force, options).await;
             let absent = matches!(&applied, Err(status) if status.is_not_found());
@@ -140,6 +141,7 @@ impl Core {
         kind.set_scale(&mut config, &scale)?;
         let writer = writer(&options.field_manager, "scale");
         let changed = self.change(target, options.dry_run, |seen| {
+            super::scale::check_identity(target, seen, &scale)?;
             let applied = apply::apply(kind, Some(&seen.value), &config, &writer, force)?;
             super::scale::scaled(target, seen, applied)
         });

@@ -52,6 +52,18 @@ impl Caller {
         self.admit_some(verb, target, &FieldSelector::default()).await
     }
 
+    /// The same for a verb that only objects themselves have. With a subresource it would be
+    /// authorized as that, and done to the whole object.
+    async fn admit_whole(
+        &self,
+        verb: &str,
+        target: &Target,
+        fields: &FieldSelector,
+    ) -> Result<KindRef> {
+        let kind = self.admit_some(verb, target, fields).await?;
+        refuse_subresource(target, kind.serves(&target.subresource)).map(|()| kind)
+    }
+
     /// The same for those of a collection that `fields` select.
     async fn admit_some(
         &self,
@@ -114,11 +126,20 @@ impl Caller {
     }
 }
 
-/// Whether somebody has read this object before. Then it is gone, and stays so: upstream makes it
-/// anew, and so brings back what another client has just deleted.
-fn is_versioned(json: &[u8]) -> bool {
+/// Whether an update may make this object. Not if somebody has read it before: then it is gone, and
+/// stays so. Upstream makes it anew, and so brings back what another client has just deleted.
+fn is_new(json: &[u8], name: &str) -> bool {
     let object: Value = serde_json::from_slice(json).unwrap_or_default();
-    !meta::text(&object, "resourceVersion").is_empty()
+    meta::text(&object, "resourceVersion").is_empty() && meta::text(&object, "name") == name
+}
+
+/// `served`: the subresource is there, for other verbs.
+pub(super) fn refuse_subresource(target: &Target, served: bool) -> Result<()> {
+    match target.subresource.as_str() {
+        "" => Ok(()),
+        _ if served => Err(not_allowed()),
+        _ => Err(no_resource()),
+    }
 }
 
 pub(super) fn object_ref<'a>(kind: &'a KindRef, target: &'a Target) -> ObjectRef<'a> {
@@ -143,7 +164,7 @@ pub(super) fn scope<'a>(kind: &KindRef, target: &'a Target) -> &'a str {
 }
 
 /// A collection's selection; a name in the target narrows it.
-fn with_name(fields: &FieldSelector, name: &str) -> FieldSelector {
+pub(super) fn with_name(fields: &FieldSelector, name: &str) -> FieldSelector {
     let mut fields = fields.clone();
     if !name.is_empty() {
         fields.terms.push(FieldTerm {
@@ -196,7 +217,7 @@ impl Api for Caller {
         if let Some(extension) = self.core.extension(&target.resource).await? {
             return self.list_elsewhere(&extension, target, options).await;
         }
-        let kind = self.admit_some("list", target, &options.fields).await?;
+        let kind = self.admit_whole("list", target, &options.fields).await?;
         check_list(options)?;
         if target.name.is_empty() {
             return self.core.list(&kind, scope(&kind, target), options).await;
@@ -207,7 +228,7 @@ impl Api for Caller {
     }
 
     async fn watch(&self, target: &Target, options: &WatchOptions) -> Result<WatchStream> {
-        let kind = self.admit_some("watch", target, &options.fields).await?;
+        let kind = self.admit_whole("watch", target, &options.fields).await?;
         check_watch(options)?;
         let fields = with_name(&options.fields, &target.name);
         let options = WatchOptions { fields, ..options.clone() };
@@ -225,12 +246,18 @@ impl Api for Caller {
         options: &WriteOptions,
     ) -> Result<Written> {
         check_write(options)?;
+        // The body names what is made. A name beside it must not be what a role allows.
+        let collection = || Target::all(&target.resource, &target.namespace);
         if let Some(review) = reviews::find(&target.resource) {
-            self.allow("create", target, &FieldSelector::default()).await?;
+            self.allow("create", &collection(), &FieldSelector::default()).await?;
+            refuse_subresource(target, false)?;
             return self.core.review(&self.user, review, &target.namespace, &json, options).await;
         }
         if target.subresource.is_empty() {
-            let kind = self.admit("create", target).await?;
+            let kind = match target.name.is_empty() {
+                true => self.admit("create", target).await?,
+                false => self.admit("create", &collection()).await?,
+            };
             let namespace = scope(&kind, target);
             let ownership = Ownership::Changes(&options.field_manager);
             let made = self.core.create(&self.user, &kind, namespace, &json, options, ownership);
@@ -268,10 +295,12 @@ impl Api for Caller {
         }
         let part = part(&kind, &target.subresource)?;
         let ownership = Ownership::Changes(manager);
-        let edit = Edit { by: &self.user, target: object, part, ownership };
+        let edit =
+            Edit { by: &self.user, target: object, part, ownership, dry_run: options.dry_run };
         let updated = self.core.update(edit, &json, options).await;
         let absent = matches!(&updated, Err(status) if status.is_not_found());
-        if !absent || part != Part::Main || !kind.is_created_by_update() || is_versioned(&json) {
+        let makes = absent && part == Part::Main && kind.is_created_by_update();
+        if !makes || !is_new(&json, &target.name) {
             return updated;
         }
         // Whoever puts what is not there yet must be allowed to create it.
@@ -299,12 +328,14 @@ impl Api for Caller {
         }
         let part = part(&kind, &target.subresource)?;
         let ownership = Ownership::Changes(manager);
-        let edit = Edit { by: &self.user, target: object, part, ownership };
+        let edit =
+            Edit { by: &self.user, target: object, part, ownership, dry_run: options.dry_run };
         self.core.patch(edit, &patch, options).await
     }
 
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Deleted> {
         let kind = self.admit_one("delete", target).await?;
+        refuse_subresource(target, kind.serves(&target.subresource))?;
         self.core.delete(&self.user, object_ref(&kind, target), options).await
     }
 
@@ -314,8 +345,9 @@ impl Api for Caller {
         list: &ListOptions,
         options: &DeleteOptions,
     ) -> Result<Vec<Arc<Object>>> {
-        let kind = &self.admit_some("deletecollection", target, &list.fields).await?;
-        if !kind.verbs().contains(&"deletecollection") {
+        let kind = &self.admit_whole("deletecollection", target, &list.fields).await?;
+        let of_all_namespaces = kind.namespaced() && target.namespace.is_empty();
+        if !kind.verbs().contains(&"deletecollection") || of_all_namespaces {
             return Err(not_allowed());
         }
         let listed = self.core.list(kind, scope(kind, target), list).await?.items;

@@ -84,7 +84,8 @@ impl Core {
             let charged = self.charge(target, &object, None).await?;
             let prepared = Arc::new(Prepared::new(kind, &object)?);
             if options.dry_run {
-                return self.dry_create(target, &prepared).await.map(written);
+                let object = self.dry_create(target, &prepared).await?;
+                return self.check_free(target, &allocation).await.map(|()| written(object));
             }
             let guards = guards.collect();
             match self.try_create(target, prepared, guards, &allocation, charged).await? {

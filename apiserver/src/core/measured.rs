@@ -16,7 +16,7 @@ use skiff_proto::{FieldSelector, Object, Quantity, Status, Timestamp};
 use tokio::time::timeout;
 
 use super::Core;
-use super::caller::Caller;
+use super::caller::{Caller, refuse_subresource, with_name};
 use super::tokens::answer;
 
 /// Kubelets that are asked at once.
@@ -35,7 +35,10 @@ impl Caller {
         options: &ListOptions,
     ) -> Result<List, Status> {
         self.allow("list", target, &options.fields).await?;
-        self.core.measure(kind, &target.namespace, options).await
+        refuse_subresource(target, false)?;
+        let fields = with_name(&options.fields, &target.name);
+        let options = ListOptions { fields, ..options.clone() };
+        self.core.measure(kind, &target.namespace, &options).await
     }
 
     pub(super) async fn measured_one(
@@ -44,6 +47,7 @@ impl Caller {
         target: &Target,
     ) -> Result<Arc<Object>, Status> {
         self.allow("get", target, &FieldSelector::default()).await?;
+        refuse_subresource(target, false)?;
         let fields = FieldSelector::equal("metadata.name", &target.name);
         let options = ListOptions { fields, ..ListOptions::default() };
         let found = self.core.measure(kind, &target.namespace, &options).await?;

@@ -10,7 +10,7 @@ use skiff_proto::{Object, Status};
 use super::field_managers::{self, Ownership};
 use super::patch::Parsed;
 use super::stored::{Next, ObjectRef, Seen};
-use super::update::settle;
+use super::update::{check_name, settle, wrong_uid};
 use super::{Core, meta};
 use skiff_kinds::scale;
 
@@ -65,16 +65,27 @@ impl Core {
     }
 }
 
+/// The `Scale` must be of this object, in the state that its writer has seen.
+pub fn check_identity(target: ObjectRef<'_>, seen: &Seen, scale: &Value) -> Result<(), Status> {
+    check_name(scale, target.name)?;
+    let (uid, version) = (meta::text(scale, "uid"), meta::text(scale, "resourceVersion"));
+    let object = &seen.entry.object;
+    if !uid.is_empty() && uid != object.uid() {
+        return Err(wrong_uid(target.kind, target.name, uid, object.uid()));
+    }
+    if !version.is_empty() && version != object.resource_version() {
+        return Err(Status::modified(target.kind.resource(), target.name));
+    }
+    Ok(())
+}
+
 fn set_replicas(
     target: ObjectRef<'_>,
     seen: &Seen,
     scale: &Value,
     manager: &str,
 ) -> Result<Next, Status> {
-    let version = meta::text(scale, "resourceVersion");
-    if !version.is_empty() && version != seen.entry.object.resource_version() {
-        return Err(Status::modified(target.kind.resource(), target.name));
-    }
+    check_identity(target, seen, scale)?;
     let mut new = seen.value.clone();
     target.kind.set_scale(&mut new, scale)?;
     let ownership = Ownership::Changes(manager);

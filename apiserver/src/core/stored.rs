@@ -212,6 +212,7 @@ impl Core {
             None => None,
         };
         if dry_run {
+            self.check_free(target, allocation).await?;
             let planned = prepared.as_ref().map(|p| p.object(Some(seen.entry.revision)));
             let object = planned.unwrap_or_else(|| seen.entry.object.clone());
             return Ok(Attempt::Done(Changed { object, gone: next.is_none() }));

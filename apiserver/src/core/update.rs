@@ -52,6 +52,7 @@ pub struct Edit<'a> {
     pub target: ObjectRef<'a>,
     pub part: Part,
     pub ownership: Ownership<'a>,
+    pub dry_run: bool,
 }
 
 impl<'a> Edit<'a> {
@@ -145,7 +146,8 @@ impl Core {
                 kind.prepare_for_status_update(&mut new, old);
                 keep_certificate_status(&mut new, old, true, now());
                 let errors = kind.validate_status_update(&new, old);
-                if errors.is_empty() {
+                // A certificate is good whether it is stored or not.
+                if errors.is_empty() && !edit.dry_run {
                     self.issue(&mut new)?;
                 }
                 errors
@@ -219,7 +221,7 @@ fn check_identity(target: ObjectRef<'_>, new: &mut Value, seen: &Seen) -> Result
     Ok(())
 }
 
-fn check_name(new: &Value, name: &str) -> Result<(), Status> {
+pub(super) fn check_name(new: &Value, name: &str) -> Result<(), Status> {
     match meta::text(new, "name") {
         given if given.is_empty() || given == name => Ok(()),
         given => Err(another_name(given, name)),

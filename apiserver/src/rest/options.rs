@@ -115,13 +115,7 @@ pub fn delete(query: &Query, body: &[u8]) -> Result<DeleteOptions, Status> {
             ..DeleteOptions::default()
         });
     }
-    let broken = |why: &dyn std::fmt::Display| {
-        Status::bad_request(format!("couldn't get version/kind; json parse error: {why}"))
-    };
-    let options: Value = serde_json::from_slice(body).map_err(|error| broken(&error))?;
-    if !options.is_object() {
-        return Err(broken(&"DeleteOptions must be an object"));
-    }
+    let options = skiff_kinds::eviction::decode_delete_options(body)?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let dry_runs = options["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let policy = options["propagationPolicy"].as_str().unwrap_or_default();
@@ -180,7 +174,18 @@ mod tests {
         let told = delete(&query, b"").expect("options");
         assert_eq!((told.grace_period_seconds, told.dry_run), (Some(0), true));
         assert_eq!(told.propagation, Propagation::Orphan);
-        for body in ["[]", "{", "\"x\"", r#"{"propagationPolicy":"No"}"#, r#"{"dryRun":["x"]}"#] {
+        let of_apps = br#"{"kind":"DeleteOptions","apiVersion":"apps/v1","dryRun":["All"]}"#;
+        assert!(delete(&Query::default(), of_apps).expect("options").dry_run);
+        for body in [
+            "[]",
+            "{",
+            "\"x\"",
+            r#"{"propagationPolicy":"No"}"#,
+            r#"{"dryRun":["x"]}"#,
+            r#"{"dryRun":"All"}"#,
+            r#"{"preconditions":{"resourceVersion":1}}"#,
+            r#"{"orphanDependents":"true"}"#,
+        ] {
             assert!(delete(&Query::default(), body.as_bytes()).is_err(), "{body}");
         }
     }

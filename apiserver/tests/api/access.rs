@@ -272,3 +272,97 @@ async fn a_node_has_to_do_with_its_own_pods_only() {
     assert_eq!(make(&*n1, &LEASES, "kube-node-lease", lease).await.unwrap_err().code, 403);
     assert!(list(&*n1, &CONFIG_MAPS, "default").await.is_err());
 }
+
+async fn user_with(server: &Server, rule: Value) -> Arc<dyn Api> {
+    let role = json!({"metadata": {"name": "narrow"}, "rules": [rule]});
+    server.create(&ROLES, "default", role).await.unwrap();
+    let binding = binding("RoleBinding", "narrow", ("Role", "narrow"), "jane");
+    server.create(&ROLE_BINDINGS, "default", binding).await.unwrap();
+    server.core.as_user(User::new("jane", &[]))
+}
+
+#[tokio::test]
+async fn the_right_to_a_subresource_is_none_to_its_object() {
+    let server = Server::start().await;
+    let rule = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*/status", "*/scale"]});
+    let jane = user_with(&server, rule).await;
+    server.pod("web").await;
+    server.create(&SECRETS, "default", json!({"metadata": {"name": "web"}})).await.unwrap();
+    let (every, delete) = (ListOptions::default(), Default::default());
+    for (resource, code) in [(&PODS, 405), (&SECRETS, 404)] {
+        let all = Target::all(resource, "default").subresource("status");
+        let web = one(resource, "web").subresource("status");
+        assert_eq!(jane.list(&all, &every).await.unwrap_err().code, code);
+        assert_eq!(jane.watch(&all, &Default::default()).await.err().unwrap().code, code);
+        assert_eq!(jane.delete(&web, &delete).await.unwrap_err().code, code);
+        assert_eq!(jane.delete_collection(&all, &every, &delete).await.unwrap_err().code, code);
+        server.api.get(&one(resource, "web")).await.unwrap();
+    }
+    let reviews = Resource::new("authorization.k8s.io", "v1", "localsubjectaccessreviews");
+    let asked = one(&reviews, "x").subresource("status");
+    let refused = jane.create(&asked, "{}".into(), &WriteOptions::default()).await.unwrap_err();
+    assert_eq!(refused.code, 403);
+}
+
+#[tokio::test]
+async fn the_right_to_one_name_makes_no_other() {
+    let server = Server::start().await;
+    let rule = json!({"verbs": ["create", "update"], "apiGroups": ["*"], "resources": ["*"],
+                      "resourceNames": ["only"]});
+    let (jane, options) = (user_with(&server, rule).await, WriteOptions::default());
+    let other = Bytes::from(r#"{"metadata":{"name":"any"}}"#);
+    let refused = jane.create(&one(&CONFIG_MAPS, "only"), other, &options).await.unwrap_err();
+    assert_eq!(refused.code, 403);
+    let generated = Bytes::from(r#"{"metadata":{"generateName":"any-"}}"#);
+    jane.update(&one(&LEASES, "only"), generated, &options).await.unwrap_err();
+    assert!(server.names(&LEASES, "default", &ListOptions::default()).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_token_that_is_bound_to_a_node_ends_with_it() {
+    let server = Server::with(with_tokens()).await;
+    server.create(&NODES, "", json!({"metadata": {"name": "n1"}})).await.unwrap();
+    let request =
+        json!({"spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Node", "name": "n1"}}});
+    let target = one(&SERVICE_ACCOUNTS, "default").subresource("token");
+    let answer = server.api.create(&target, request.to_string().into(), &Default::default()).await;
+    let token = value(&answer.unwrap().object)["status"]["token"].take();
+    let bearer = headers(&[("authorization", &format!("Bearer {}", token.as_str().unwrap()))]);
+    server.core.identify(None, &bearer).await.unwrap();
+    server.delete(&Target::one(&NODES, "", "n1")).await.unwrap();
+    server.core.ready().await.unwrap();
+    assert_eq!(server.core.identify(None, &bearer).await.unwrap_err().code, 401);
+}
+
+#[tokio::test]
+async fn a_node_writes_nothing_that_is_of_the_whole_cluster() {
+    use skiff_proto::resource::{CSI_NODES, INGRESS_CLASSES, PERSISTENT_VOLUME_CLAIMS as CLAIMS};
+    let server = Server::start().await;
+    let n1 = server.core.as_user(User::new("system:node:n1", &["system:nodes"]));
+    let csi_node = |name: &str| json!({"metadata": {"name": name}, "spec": {}});
+    make(&*n1, &CSI_NODES, "", csi_node("n1")).await.unwrap();
+    assert_eq!(make(&*n1, &CSI_NODES, "", csi_node("n2")).await.unwrap_err().code, 403);
+    let class =
+        |name: &str, by: &str| json!({"metadata": {"name": name}, "spec": {"controller": by}});
+    for refused in [class("evil", "skiff.dev/ingress"), class("skiff", "evil.test/ingress")] {
+        assert_eq!(make(&*n1, &INGRESS_CLASSES, "", refused).await.unwrap_err().code, 403);
+    }
+    make(&*n1, &INGRESS_CLASSES, "", class("skiff", "skiff.dev/ingress")).await.unwrap();
+
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    server
+        .create(&CLAIMS, "default", json!({"metadata": {"name": "c"}, "spec": spec}))
+        .await
+        .unwrap();
+    let mut web = pod("web");
+    web["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
+    server.create(&PODS, "default", web).await.unwrap();
+    server.bind("web", "n1").await.unwrap();
+    let status = async |status: Value| {
+        let patch = skiff_client::Patch::Merge(json!({"status": status}).to_string().into());
+        n1.patch(&one(&CLAIMS, "c").subresource("status"), patch, &Default::default()).await
+    };
+    status(json!({"capacity": {"storage": "2Gi"}})).await.unwrap();
+    assert_eq!(status(json!({"phase": "Lost"})).await.unwrap_err().code, 403);
+}

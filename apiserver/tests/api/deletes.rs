@@ -87,3 +87,11 @@ async fn namespaces_do_not_go_all_at_once() {
     let refused = server.api.delete_collection(&all, &list, &options).await.unwrap_err();
     assert_eq!((refused.code, refused.reason.as_str()), (405, "MethodNotAllowed"));
 }
+
+#[tokio::test]
+async fn a_collection_is_that_of_one_namespace() {
+    let server = Server::start().await;
+    let (list, options) = (ListOptions::default(), DeleteOptions::default());
+    let refused = server.api.delete_collection(&Target::all(&PODS, ""), &list, &options).await;
+    assert_eq!(refused.unwrap_err().code, 405);
+}

@@ -157,3 +157,14 @@ async fn both_groups_show_the_same_events() {
     );
     assert_eq!(server.names(&V1, "default", &Default::default()).await, ["web.1"]);
 }
+
+#[tokio::test]
+async fn the_newer_group_selects_them_by_its_own_names() {
+    let server = Server::start().await;
+    server.create(&EVENTS, "default", event("a", "web", "Started")).await.unwrap();
+    server.create(&EVENTS, "default", event("b", "db", "Started")).await.unwrap();
+    let fields = FieldSelector::parse("regarding.name=db,reason=Started").unwrap();
+    let newer = Resource::new("events.k8s.io", "v1", "events");
+    let options = ListOptions { fields, ..Default::default() };
+    assert_eq!(server.names(&newer, "default", &options).await, ["b"]);
+}

@@ -237,3 +237,13 @@ async fn an_update_creates_a_service_but_brings_none_back() {
     let gone = server.update(&target, read).await.unwrap_err();
     assert_eq!(gone.message, r#"services "s" not found"#);
 }
+
+#[tokio::test]
+async fn a_dry_run_is_told_what_is_taken() {
+    let server = Server::start().await;
+    let first = value(&server.create(&SERVICES, "default", service("a", json!({}))).await.unwrap());
+    let second = service("b", json!({"clusterIP": first["spec"]["clusterIP"]})).to_string();
+    let all = skiff_client::Target::all(&SERVICES, "default");
+    let dry = skiff_client::WriteOptions { dry_run: true, ..Default::default() };
+    assert_eq!(server.api.create(&all, second.into(), &dry).await.unwrap_err().code, 422);
+}

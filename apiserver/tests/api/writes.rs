@@ -308,3 +308,47 @@ async fn ephemeral_containers_come_through_their_subresource_and_stay() {
         (&json!(null), &json!(null))
     );
 }
+
+async fn deployment(server: &Server) -> Target {
+    let template = json!({"metadata": {"labels": {"app": "web"}}, "spec": pod("web")["spec"]});
+    let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
+    let deployment = json!({"metadata": {"name": "web"}, "spec": spec});
+    server.create(&DEPLOYMENTS, "default", deployment).await.unwrap();
+    one(&DEPLOYMENTS, "web")
+}
+
+/// As upstream's strategies have it, kind by kind.
+#[tokio::test]
+async fn a_write_to_the_status_changes_metadata_too() {
+    let server = Server::start().await;
+    server.pod("web").await;
+    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"});
+    let metadata =
+        json!({"annotations": {"a": "b"}, "labels": {"c": "d"}, "ownerReferences": [owner]});
+    let (pod, deployment) = (one(&PODS, "web"), deployment(&server).await);
+    for (target, changed) in [(pod, [true, true, false]), (deployment, [true, false, true])] {
+        let status = target.subresource("status");
+        let written = value(&server.merge(&status, json!({"metadata": metadata})).await.unwrap());
+        let has = |path: &str| written["metadata"].pointer(path).is_some();
+        assert_eq!(["/annotations/a", "/labels/c", "/ownerReferences/0"].map(has), changed);
+        let invalid = json!({"metadata": {"annotations": {"no key": ""}}});
+        assert_eq!(server.merge(&status, invalid).await.unwrap_err().code, 422);
+    }
+}
+
+#[tokio::test]
+async fn a_scale_is_of_the_object_that_its_writer_has_seen() {
+    let server = Server::start().await;
+    let target = deployment(&server).await.subresource("scale");
+    let options = WriteOptions { field_manager: "test".into(), ..Default::default() };
+    for (key, code) in [("name", 400), ("uid", 409), ("resourceVersion", 409)] {
+        let scale = json!({"metadata": {key: "1"}, "spec": {"replicas": 7}});
+        assert_eq!(server.update(&target, scale.clone()).await.unwrap_err().code, code, "{key}");
+        let apply = Patch::Apply { json: scale.to_string().into(), force: true };
+        assert_eq!(
+            server.api.patch(&target, apply, &options).await.unwrap_err().code,
+            code,
+            "{key}"
+        );
+    }
+}

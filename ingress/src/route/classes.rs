@@ -3,14 +3,11 @@
 use std::collections::BTreeSet;
 
 use skiff_proto::ObjectKey;
+pub use skiff_proto::model::{INGRESS_CLASS as CLASS_NAME, INGRESS_CONTROLLER as CONTROLLER};
 use skiff_proto::model::{Ingress, IngressClass};
 
 use crate::told::Told;
 
-/// `spec.controller` of the classes that are served here.
-pub const CONTROLLER: &str = "skiff.dev/ingress";
-/// The class that is made at the first start.
-pub const CLASS_NAME: &str = "skiff";
 pub const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 /// How classes were named before `ingressClassName`; still widely used.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";

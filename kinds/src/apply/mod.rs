@@ -24,6 +24,7 @@ mod set;
 mod tests;
 mod versions;
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
@@ -103,7 +104,7 @@ pub fn update(
 /// The same of an object that was not there before.
 fn create(kind: &KindRef, new: &Value, writer: &Writer<'_>) -> Option<Value> {
     let mut fields = created::fields_of(Schema::of(kind), new.as_object()?);
-    entries::take(&mut fields, reset(kind, writer.subresource));
+    entries::take(&mut fields, &reset(kind, writer.subresource));
     entries::take(&mut fields, &UNOWNED);
     if fields.is_empty() {
         return None;
@@ -140,15 +141,21 @@ fn known(old: &Value, given: Option<Value>, writer: &Writer<'_>) -> Vec<Value> {
 
 fn changes_of(kind: &KindRef, old: Option<&Value>, new: &Value, subresource: &str) -> Changes {
     let old = old.unwrap_or(&NO_OBJECT);
-    compare(Schema::of(kind), old, new).without(reset(kind, subresource))
+    compare(Schema::of(kind), old, new).without(&reset(kind, subresource))
 }
 
 /// The fields that a request cannot change, whatever it says of them.
-fn reset(kind: &KindRef, subresource: &str) -> &'static FieldSet {
-    match subresource {
-        "" if kind.serves("status") => &STATUS,
-        "status" => &ALL_BUT_STATUS,
-        _ => &NOTHING,
+fn reset(kind: &KindRef, subresource: &str) -> Cow<'static, FieldSet> {
+    match (subresource, kind) {
+        ("", _) if kind.serves("status") => Cow::Borrowed(&STATUS),
+        ("status", KindRef::Builtin(kind)) => {
+            let kept: Vec<_> =
+                kind.rules.status_keeps.iter().map(|key| ["metadata", key]).collect();
+            let paths = kept.iter().map(|path| &path[..]).chain([&["spec"][..]]);
+            Cow::Owned(FieldSet::of(&paths.collect::<Vec<_>>()))
+        }
+        ("status", KindRef::Custom(_)) => Cow::Borrowed(&ALL_BUT_STATUS),
+        _ => Cow::Borrowed(&NOTHING),
     }
 }
 
@@ -174,7 +181,7 @@ pub fn apply(
     let me = writer.applying(kind);
     let before = managers.remove(&me).map(|entry| fields_here(kind, &object, &entry));
     let others = managers.0.iter().map(|entry| fields_here(kind, &object, entry));
-    let mine = config::fields_of(schema, config).without(reset(kind, writer.subresource));
+    let mine = config::fields_of(schema, config).without(&reset(kind, writer.subresource));
     let gone = given_up(schema, &object, &before.unwrap_or_default(), &mine, others);
     if !gone.is_empty() {
         object = merge::remove(schema, object, &gone);

@@ -6,6 +6,11 @@ use crate::meta::ObjectMeta;
 use crate::object::Object;
 use crate::selector::LabelSelector;
 
+/// `spec.controller` of the classes that skiff's own ingress serves.
+pub const INGRESS_CONTROLLER: &str = "skiff.dev/ingress";
+/// The class that it makes at its first start.
+pub const INGRESS_CLASS: &str = "skiff";
+
 /// With the value `true` a node may read the Secrets that Ingresses name for TLS. No node can give
 /// itself a label with this prefix.
 pub const INGRESS_TLS_LABEL: &str = "node-restriction.kubernetes.io/ingress-tls";

@@ -7,10 +7,13 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 use skiff_kinds::KindRef;
 use skiff_proto::csi::migration;
-use skiff_proto::model::{CsiDriver, PersistentVolumeClaim, Pod, Referenced, Volume, references};
+use skiff_proto::model::{
+    CsiDriver, INGRESS_CLASS, INGRESS_CONTROLLER, PersistentVolumeClaim, Pod, Referenced, Volume,
+    references,
+};
 use skiff_proto::resource::{
-    CSI_DRIVERS, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS,
-    SERVICE_ACCOUNTS,
+    CSI_DRIVERS, CSI_NODES, INGRESS_CLASSES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
 use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, claim_name};
 use skiff_proto::{Model, Resource, Status};
@@ -68,6 +71,14 @@ impl Plugin for NodeRestriction {
             volume(node, asked, object)
         } else if asked.is_about(&LEASES) {
             lease(node, asked)
+        } else if asked.is_about(&CSI_NODES) {
+            only_if(asked.target.name == node, || {
+                "can only access CSINode with the same name as the requesting node".into()
+            })
+        } else if asked.is_about(&PERSISTENT_VOLUME_CLAIMS) {
+            claim(node, asked, object)
+        } else if asked.is_about(&INGRESS_CLASSES) {
+            ingress_class(node, asked, object)
         } else {
             Ok(())
         };
@@ -344,6 +355,36 @@ fn volume(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {
     });
     only_if(allowed && asked.operation == Operation::Update, || {
         format!("node {node:?} can only mark and release the folders of its own persistent volumes")
+    })
+}
+
+/// A node may tell how far the growth of a claim has come.
+fn claim(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {
+    let others = |claim: &Value| {
+        let mut claim = claim.clone();
+        meta::remove(&mut claim, "managedFields");
+        if let Some(status) = claim.get_mut("status").and_then(Value::as_object_mut) {
+            for key in ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"]
+            {
+                status.remove(key);
+            }
+        }
+        claim
+    };
+    only_if(asked.old.map(others) == Some(others(object)), || {
+        format!(
+            "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
+        )
+    })
+}
+
+/// The ingress of a node makes its class if there is none. Another default class would take all new
+/// Ingresses away from it.
+fn ingress_class(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {
+    let own =
+        asked.target.name == INGRESS_CLASS && object["spec"]["controller"] == INGRESS_CONTROLLER;
+    only_if(own, || {
+        format!("node {node:?} can only create the class {INGRESS_CLASS:?} of its ingress")
     })
 }
 

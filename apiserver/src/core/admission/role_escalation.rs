@@ -43,7 +43,8 @@ fn role(core: &Core, asked: &Asked<'_>, object: &Value) -> Result<(), Status> {
         return Ok(());
     }
     let role = Role::from_value(object).map_err(Status::internal)?;
-    if role.aggregation_rule.is_some() {
+    let gathered = asked.old.is_some_and(|old| old.get("aggregationRule").is_some());
+    if role.aggregation_rule.is_some() || gathered {
         // It may gather anything.
         let all = |urls: &[&str], rest: &[&str]| PolicyRule {
             verbs: vec!["*".into()],

@@ -154,6 +154,21 @@ impl Core {
         Ok(allocation)
     }
 
+    /// For a dry run, which has no transaction to find it out: fails as the write would if somebody
+    /// has what the user asked for.
+    pub(super) async fn check_free(
+        &self,
+        target: ObjectRef<'_>,
+        allocation: &Allocation,
+    ) -> Result<(), Status> {
+        let mut found = Vec::new();
+        for item in &allocation.taken {
+            let answer = self.kv.range(RangeRequest::new(KeyRange::One(item.key.clone()))).await;
+            found.push(answer.map_err(error::status)?.kvs.into_iter().next());
+        }
+        allocation.lost(target.kind, target.name, &found)
+    }
+
     /// Everything that an object has goes back with it.
     pub(super) fn release(&self, kind: &KindRef, object: &Value) -> Allocation {
         let released = self.allocator(kind).map(|allocator| allocator.held(object));

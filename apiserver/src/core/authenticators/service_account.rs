@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use skiff_proto::resource::{PODS, SECRETS, SERVICE_ACCOUNTS};
+use skiff_proto::resource::{NODES, PODS, SECRETS, SERVICE_ACCOUNTS};
 use skiff_proto::{Resource, Timestamp};
 
 use super::{Answer, Authenticated, Authenticator, Credentials};
@@ -33,7 +33,7 @@ impl Core {
         let wanted = if audiences.is_empty() { &own[..] } else { audiences };
         let (claims, meant) = issuer.read(token, wanted, now)?;
         let (namespace, name) = claims.account()?;
-        let Bound { pod, secret, serviceaccount, .. } = &claims.kubernetes;
+        let Bound { node, pod, secret, serviceaccount, .. } = &claims.kubernetes;
         self.still_there(&SERVICE_ACCOUNTS, namespace, serviceaccount, now)
             .await
             .map_err(|_| format!("service account {namespace}/{name} has been deleted"))?;
@@ -41,6 +41,10 @@ impl Core {
             if let Some(bound) = bound {
                 self.still_there(resource, namespace, bound, now).await?;
             }
+        }
+        // A pod's token only tells of the node, and outlives it.
+        if let (Some(node), None) = (node, pod) {
+            self.still_there(&NODES, "", node, now).await?;
         }
         Ok(Authenticated { user: Arc::new(claims.user()), audiences: meant })
     }

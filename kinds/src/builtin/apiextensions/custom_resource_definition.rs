@@ -9,7 +9,7 @@ use crate::builtin::shared::meta::OBJECT_META;
 use crate::custom::definition::{self, CLEANUP_FINALIZER, names};
 use crate::custom::finalizer_warnings;
 use crate::field_table::tables;
-use crate::rules::Rules;
+use crate::rules::{ALL_METADATA, Rules};
 use crate::{DefaultRoles, Kind, columns};
 
 pub(crate) static KIND: Kind = Kind {
@@ -31,6 +31,7 @@ pub(crate) static KIND: Kind = Kind {
 
 static RULES: Rules = Rules {
     has_status: true,
+    status_keeps: ALL_METADATA,
     has_generation: true,
     decode: |_, json, validation| definition::decode::decode(json, validation),
     prepare_create: definition::prepare_create,

@@ -9,7 +9,7 @@ use crate::builtin::shared::names::{dns_1035_label, subdomain};
 use crate::columns::{Column, Columns, age, items, name};
 use crate::field_table::tables;
 use crate::path::Path;
-use crate::rules::Rules;
+use crate::rules::{ALL_METADATA, Rules};
 use crate::validation::{Errors, flag, list, number, text};
 use crate::{DefaultRoles, FieldError, Kind};
 
@@ -33,6 +33,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules {
     name: NameRule::PathSegment,
     has_status: true,
+    status_keeps: ALL_METADATA,
     validate,
     validate_status,
     ..Rules::DEFAULT

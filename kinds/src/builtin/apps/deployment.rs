@@ -34,6 +34,7 @@ pub(crate) static KIND: Kind = Kind {
 
 static RULES: Rules = Rules {
     has_status: true,
+    status_keeps: &["labels"],
     has_generation: true,
     validate,
     validate_change: workload::selector_is_immutable,

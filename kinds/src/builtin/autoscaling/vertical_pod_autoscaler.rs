@@ -7,7 +7,7 @@ use crate::builtin::shared::meta::OBJECT_META;
 use crate::columns::{Column, Columns, age, items, name};
 use crate::field_table::tables;
 use crate::path::Path;
-use crate::rules::Rules;
+use crate::rules::{ALL_METADATA, Rules};
 use crate::validation::{Errors, list, map, number, text};
 use crate::{DefaultRoles, FieldError, Kind};
 
@@ -28,7 +28,13 @@ pub(crate) static KIND: Kind = Kind {
     selectable: &[],
 };
 
-static RULES: Rules = Rules { has_status: true, has_generation: true, validate, ..Rules::DEFAULT };
+static RULES: Rules = Rules {
+    has_status: true,
+    status_keeps: ALL_METADATA,
+    has_generation: true,
+    validate,
+    ..Rules::DEFAULT
+};
 
 tables! {
     /// Says how much processor time and memory the pods of a workload need, by what they used, and

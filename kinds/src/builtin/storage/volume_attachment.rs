@@ -9,7 +9,7 @@ use crate::builtin::shared::names::subdomain;
 use crate::columns::{Column, Columns, age, name};
 use crate::field_table::tables;
 use crate::path::Path;
-use crate::rules::Rules;
+use crate::rules::{ALL_METADATA, Rules};
 use crate::validation::{Errors, flag, map, text};
 use crate::{DefaultRoles, FieldError, Kind};
 
@@ -32,6 +32,7 @@ pub(crate) static KIND: Kind = Kind {
 
 static RULES: Rules = Rules {
     has_status: true,
+    status_keeps: ALL_METADATA,
     first_status: || json!({"attached": false}),
     validate,
     validate_change,

@@ -57,6 +57,7 @@ pub(crate) static KIND: Kind = Kind {
 
 static RULES: Rules = Rules {
     has_status: true,
+    status_keeps: &["ownerReferences"],
     has_generation: true,
     prepare_create,
     validate,
