@@ -53,7 +53,8 @@ pub struct Tls {
 /// Limits on what clients and pods may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Beyond these, new clients wait to be accepted. Upgraded ones count, too.
+    /// Beyond these, new clients wait to be accepted. Upgraded ones count, too. No more are served than a
+    /// third of the files that the process may have open.
     pub max_connections: usize,
     /// Of a head, the request's or the pod's. A larger request gets 431 (414 if its first line
     /// alone is larger), a larger response 502. Trailers and the extensions of chunks may have

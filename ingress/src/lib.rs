@@ -1,6 +1,6 @@
 //! The ingress: HTTP from outside the cluster to pods, by the rules of Ingress objects.
 //!
-//! `route` with `matcher`, `path`, `claims`, `hosts` and `target`, `annotations` with `canary`, `cors`,
+//! `route` with `matcher`, `path`, `pattern`, `claims`, `hosts` and `target`, `annotations` with `canary`, `cors`,
 //! `range` and `redirect`, `settings`, `balancer`, `certificates::table`, `edge::framing`, `edge::head`,
 //! `edge::proxy_protocol`, and `proxy::direct`'s `request` and `response` are pure. `objects` and `secrets` are what
 //! the API shows, `driver` takes each change into the route table, `server` runs the threads, `certificates` are shown to
@@ -17,6 +17,7 @@ pub mod certificates;
 mod claims;
 pub mod config;
 mod cors;
+mod descriptors;
 mod driver;
 pub mod edge;
 mod error;
@@ -31,6 +32,7 @@ pub mod metrics;
 mod objects;
 pub mod outside;
 mod path;
+pub mod pattern;
 pub mod proxy;
 pub mod range;
 mod redirect;

@@ -7,10 +7,9 @@ use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 
-use regex::Regex;
-
 use crate::hosts::Hosts;
 use crate::path::normal;
+use crate::pattern::Pattern;
 
 /// How a path of a rule matches. ImplementationSpecific is a Prefix here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +24,7 @@ pub enum Path {
     /// An empty one is all.
     Plain(PathType, Arc<str>),
     /// With its text, whose length decides between several.
-    Regex(Arc<str>, Arc<Regex>),
+    Regex(Arc<str>, Arc<Pattern>),
     /// What no path matches; without a host, what no other host has.
     Rest,
 }
@@ -108,7 +107,7 @@ pub struct Paths<T> {
     /// Length of the longest prefix: longer paths need not be cut slash by slash above it.
     longest: usize,
     /// With the length of its text, the longest first.
-    regex: Box<[(usize, Arc<Regex>, T)]>,
+    regex: Box<[(usize, Arc<Pattern>, T)]>,
     /// For what no path matches.
     fallback: Option<T>,
 }
@@ -155,7 +154,7 @@ impl<T> Paths<T> {
             return Some(found);
         }
         let prefix = self.find_prefix(path);
-        let longer = |(length, ..): &&(usize, Arc<Regex>, T)| {
+        let longer = |(length, ..): &&(usize, Arc<Pattern>, T)| {
             prefix.is_none_or(|(prefix_length, _)| *length > prefix_length)
         };
         let mut regex = self.regex.iter().take_while(longer);
@@ -325,7 +324,7 @@ mod tests {
     #[test]
     fn the_longest_expression_goes_before_shorter_ones_and_prefixes() {
         let regex = |text: &str| {
-            Path::Regex(text.into(), Arc::new(Regex::new(text).expect("an expression")))
+            Path::Regex(text.into(), Arc::new(Pattern::new(text).expect("an expression")))
         };
         let (matcher, late) = matcher(vec![
             ("a", regex("^/api/v[12]"), "old"),

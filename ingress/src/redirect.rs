@@ -6,6 +6,8 @@ use http::{StatusCode, Uri};
 
 /// What of nginx' variables may stand in a URL.
 const VARIABLES: [&str; 3] = ["$request_uri", "$scheme", "$host"];
+/// In one URL: each may stand for all that a client has sent.
+const MAX_VARIABLES: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redirect {
@@ -19,6 +21,9 @@ impl Redirect {
         let rest = VARIABLES.iter().fold(url.to_owned(), |rest, name| rest.replace(name, ""));
         if rest.contains('$') {
             return Err("has a variable other than $scheme, $host and $request_uri");
+        }
+        if url.matches('$').count() > MAX_VARIABLES {
+            return Err("has too many variables");
         }
         let begins = ["http://", "https://", "$scheme://", "/"].iter().any(|b| url.starts_with(b));
         if !begins || HeaderValue::from_str(&rest).is_err() {
@@ -105,5 +110,11 @@ mod tests {
         assert_eq!(www("a.example").as_deref(), Some("www.a.example"));
         assert_eq!(www("www.a.example").as_deref(), Some("a.example"));
         assert_eq!((www(""), www("*.example"), www("www.example")), (None, None, None));
+    }
+
+    #[test]
+    fn a_url_does_not_repeat_a_request_without_end() {
+        let url = format!("/{}", "$request_uri".repeat(1000));
+        assert_eq!(Redirect::new(StatusCode::FOUND, &url), Err("has too many variables"));
     }
 }

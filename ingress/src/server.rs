@@ -26,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use crate::access_log::AccessLog;
 use crate::certificates::Certificates;
 use crate::config::{Config, Limits, MAX_HEADERS};
+use crate::descriptors;
 use crate::edge::framing::HeadLimits;
 use crate::edge::proxy_protocol::{self, Addresses, Header};
 use crate::edge::{Guard, Shared};
@@ -111,7 +112,11 @@ impl Server {
         routes: Arc<Routes>,
         shutdown: CancellationToken,
     ) -> Result<(), IngressError> {
-        let connections = Arc::new(Semaphore::new(self.limits.max_connections));
+        let most = self.limits.max_connections.min(descriptors::max_clients());
+        if most < self.limits.max_connections {
+            tracing::info!("the limit of open files leaves the ingress {most} clients at a time");
+        }
+        let connections = Arc::new(Semaphore::new(most));
         let https_port = self.tls_addrs.first().map(SocketAddr::port);
         let tls = self.tls.map(|(_, acceptor)| acceptor);
         let access_log = Arc::<AccessLog>::default();
@@ -243,6 +248,8 @@ struct Acceptor {
 impl Acceptor {
     async fn accept(self: &Rc<Self>, listener: &TcpListener, port: u16, is_tls: bool) {
         while let Some(accepted) = self.shutdown.run_until_cancelled(listener.accept()).await {
+            let accepted =
+                accepted.and_then(|(stream, peer)| Ok((descriptors::within_share(stream)?, peer)));
             let (stream, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {

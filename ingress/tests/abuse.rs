@@ -289,3 +289,54 @@ async fn odd_requests_are_answered_refused_or_let_go_and_never_reach_a_pod_broke
     }
     ingress.stop().await;
 }
+
+#[tokio::test]
+async fn a_request_does_not_go_round_for_ever() {
+    let (mut one, mut other) =
+        (Ingress::start(Limits::default()), Ingress::start(Limits::default()));
+    for back_to in [one.addr, other.addr] {
+        one.route(&[back_to]);
+        other.route(&[one.addr]);
+        let answer = one.get("/").await;
+        assert_eq!(answer.status, 508, "{answer:?}");
+        assert!(
+            answer.body.starts_with("Service default/web: the request has passed"),
+            "{answer:?}"
+        );
+    }
+    // One behind the other is no circle.
+    let upstream = Upstream::echo().await;
+    other.route(&[upstream.addr]);
+    let answer = one.get("/").await;
+    assert!(answer.status == 200 && answer.body.ends_with("x-skiff-hops: 1"), "{answer:?}");
+}
+
+/// In a process of its own, which may have 256 files open.
+#[tokio::test]
+async fn the_last_descriptors_are_left_to_others() {
+    const INSIDE: &str = "SKIFF_INGRESS_FEW_FILES";
+    if std::env::var_os(INSIDE).is_none() {
+        let script = "ulimit -n 256; exec $0 --exact the_last_descriptors_are_left_to_others";
+        let mut again = std::process::Command::new("sh");
+        again.args(["-c", script]).arg(std::env::current_exe().expect("this program"));
+        let done = again.env(INSIDE, "1").output().expect("runs");
+        return assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+    }
+    let upstream = Upstream::saying("ok").await;
+    let mut ingress = Ingress::start(Limits::default());
+    ingress.route(&[upstream.addr]);
+    // Once it has an answer it has been accepted.
+    let mut client = TcpStream::connect(ingress.addr).await.expect("listens");
+    client.write_all(b"HEAD / HTTP/1.1\r\nHost: other\r\n\r\n").await.expect("takes it");
+    assert_eq!(parse(&read_head(&mut client).await).status, 404);
+    let open = |_| std::fs::File::open("/dev/null").expect("opens");
+    let taken: Vec<_> = (0..192).map(open).collect();
+    let request = b"GET / HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\n\r\n";
+    client.write_all(request).await.expect("takes it");
+    assert_eq!(parse(&read_head(&mut client).await).status, 502);
+    let mut late = TcpStream::connect(ingress.addr).await.expect("listens");
+    let end = tokio::time::timeout(PATIENCE, late.read(&mut [0])).await;
+    assert_eq!(end.expect("is sent away").expect("reads"), 0);
+    drop(taken);
+    assert_eq!(ingress.get("/").await.status, 200);
+}

@@ -4,6 +4,7 @@ use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 
 use super::body::ResponseBody;
+use super::hops::MAX_HOPS;
 use crate::edge::head::Refusal;
 
 pub fn text(status: StatusCode, words: String) -> Response<ResponseBody> {
@@ -87,6 +88,14 @@ pub fn internal_error() -> Response<ResponseBody> {
 
 pub fn bad_gateway(service: &str, why: &str) -> Response<ResponseBody> {
     text(StatusCode::BAD_GATEWAY, format!("Service {service}: {why}"))
+}
+
+pub fn loop_detected(service: &str) -> Response<ResponseBody> {
+    let why = format!("the request has passed an ingress more than {MAX_HOPS} times");
+    text(
+        StatusCode::LOOP_DETECTED,
+        format!("Service {service}: {why}: an endpoint may lead back to one"),
+    )
 }
 
 pub fn gateway_timeout(service: &str, why: &str) -> Response<ResponseBody> {

@@ -7,6 +7,7 @@ mod exchange;
 mod forward;
 mod forwarded;
 pub mod headers;
+mod hops;
 pub mod io;
 mod pool;
 mod tunnel;
@@ -185,8 +186,11 @@ impl Proxy {
         client: &Client,
         host: &HeaderValue,
         route: &Route,
-        request: Request<Incoming>,
+        mut request: Request<Incoming>,
     ) -> Response<ResponseBody> {
+        if !hops::count(request.headers_mut()) {
+            return answer::loop_detected(&route.target.service);
+        }
         let to = route.target.backing();
         let found;
         let balancer = match &to.outside {

@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use skiff_kit::tls::unverified;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
@@ -25,6 +25,7 @@ use super::body::RequestBody;
 use super::io::WriteTimeout;
 use crate::annotations::Protocol;
 use crate::config::{Limits, MAX_HEADERS};
+use crate::descriptors::within_share;
 use crate::local::Local;
 
 /// Shorter than what most servers keep an idle connection for, so that they seldom close
@@ -130,7 +131,8 @@ pub struct Pool {
 }
 
 pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(addr).await?;
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let stream = within_share(socket?)?.connect(addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Uri};
-use regex::{Regex, RegexBuilder};
 use skiff_proto::ObjectKey;
 use skiff_proto::model::Ingress;
 
@@ -14,12 +13,12 @@ use crate::canary::Canary;
 use crate::certificates::table::covers;
 use crate::metrics::Counts;
 use crate::path::{encoded, normal};
+use crate::pattern::Pattern;
 use crate::proxy::headers::Client;
 use crate::target::{Backing, Target};
 
-/// Of a compiled expression, and once more of what is remembered while it is used. One that needs
-/// more is refused; none takes longer than its text.
-const MAX_REGEX_BYTES: usize = 256 << 10;
+/// A longer text is no URI to the HTTP library, so it is not written to its end.
+const MAX_URI_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Route {
@@ -31,7 +30,7 @@ pub struct Route {
     /// Whether plain HTTP is sent to HTTPS.
     pub to_https: bool,
     /// Whose groups the rewritten path may use.
-    pub pattern: Option<Arc<Regex>>,
+    pub pattern: Option<Arc<Pattern>>,
     pub canary: Option<Box<Canary>>,
 }
 
@@ -101,38 +100,21 @@ impl Route {
 }
 
 /// `$1` to `$9` are what the groups have matched.
-fn expand(target: &str, pattern: &Regex, path: &str) -> String {
+fn expand(target: &str, pattern: &Pattern, path: &str) -> String {
     let groups = pattern.captures(path);
-    let group = |n: u32| groups.as_ref()?.get(n as usize).map(|found| found.as_str());
+    let group = |n: u32| groups.as_ref()?.get(n as usize).map(|found| found.as_bytes());
     let mut text = String::with_capacity(target.len() + path.len());
     let mut rest = target.chars().peekable();
-    while let Some(char) = rest.next() {
+    while let Some(char) = rest.next().filter(|_| text.len() <= MAX_URI_BYTES) {
         match rest.peek().and_then(|digit| digit.to_digit(10)) {
             Some(n) if char == '$' => {
-                text.push_str(group(n).unwrap_or_default());
+                text.push_str(&String::from_utf8_lossy(group(n).unwrap_or_default()));
                 rest.next();
             }
             _ => text.push(char),
         }
     }
     text
-}
-
-/// Whether a path is meant as an expression; one without special characters is an ordinary prefix.
-pub fn is_pattern(path: &str) -> bool {
-    path.contains(['\\', '^', '$', '*', '+', '?', '(', ')', '[', ']', '{', '}', '|'])
-}
-
-/// What a path must begin with, in any case.
-pub fn pattern(path: &str) -> Result<Regex, String> {
-    let mut builder = RegexBuilder::new(&format!("^(?:{path})"));
-    let builder = builder.case_insensitive(true);
-    let built = builder.size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES).build();
-    built.map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => "it is too large".to_owned(),
-        // The last line says what; those before it draw where.
-        error => error.to_string().lines().last().unwrap_or_default().to_owned(),
-    })
 }
 
 /// Whether an Ingress wants `host` to be asked for by HTTPS alone.
@@ -161,10 +143,12 @@ pub fn https_url(host: &str, uri: &Uri, port: u16) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pattern::is_pattern;
     use serde_json::json;
 
     fn rewritten(path: &str, target: &str, uri: &str) -> String {
-        let pattern = is_pattern(path).then(|| Arc::new(pattern(path).expect("an expression")));
+        let pattern =
+            is_pattern(path).then(|| Arc::new(Pattern::new(path).expect("an expression")));
         let policy = Policy { rewrite_target: Some(target.into()), ..Policy::default() };
         let target = Target::new("default/web".into(), Default::default(), Backing::nobody(""));
         let policy = Arc::new(policy);
@@ -190,23 +174,10 @@ mod tests {
     }
 
     #[test]
-    fn an_expression_that_explodes_is_refused() {
-        let refused = |path| pattern(path).expect_err("is refused");
-        assert_eq!(refused("/(a{1000}){1000}"), "it is too large");
-        assert_eq!(refused("/(a"), "error: unclosed group");
-        assert!(!is_pattern("/plain/v1.0"));
-    }
-
-    /// An engine that goes back and tries again would need more steps here than there are atoms:
-    /// the end of this test is the proof that none does.
-    #[test]
-    fn no_expression_takes_longer_than_its_text() {
-        let long = format!("/{}!", "a".repeat(16 << 10));
-        for path in ["/(a+)+$", "/(a|aa)+$", "/(a*)*b", "/(.*a){12}$", "/([a-z]+)*[0-9]"] {
-            let pattern = pattern(path).expect("is taken");
-            assert!(!pattern.is_match(&long), "{path}");
-            assert!(pattern.captures(&long).is_none(), "{path}");
-        }
+    fn a_group_that_is_named_again_and_again_makes_no_endless_path() {
+        let pattern = Pattern::new("/(.*)").expect("an expression");
+        let path = expand(&"$1".repeat(1000), &pattern, &format!("/{}", "a".repeat(10_000)));
+        assert!(path.len() < 100_000 && path.parse::<PathAndQuery>().is_err());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! One Ingress: what it asks for, host by host, and on which conditions.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use skiff_proto::ObjectKey;
@@ -10,6 +11,7 @@ use crate::annotations::{self, Policy};
 use crate::matcher::{Path, PathType, key};
 use crate::metrics::Counts;
 use crate::path::normal;
+use crate::pattern::{self, Pattern, is_pattern};
 use crate::redirect::{Redirect, www};
 use crate::route::{Route, entry};
 use crate::target::{Services, Target};
@@ -18,6 +20,12 @@ use crate::told::Told;
 /// That the aliases of one Ingress make of its own: what a few bytes ask for must not fill the
 /// memory.
 const MAX_ALIASED_PATHS: usize = 10_000;
+/// A path counts once more for each so many bytes of its text.
+const PATH_BYTES: usize = 256;
+/// Of all expressions of one Ingress: a thousand and more of the usual kind.
+const MAX_PATTERNS_BYTES: usize = 16 << 20;
+/// Source ranges of all twins of one Ingress, each of which has its own copy.
+const MAX_TWIN_RANGES: usize = 100_000;
 
 /// With what all its routes share.
 pub(super) struct Reader<'r> {
@@ -30,6 +38,10 @@ pub(super) struct Reader<'r> {
     role: Role,
     claims: Vec<(Arc<str>, Claim)>,
     told: Vec<Told>,
+    /// The texts of its expressions, and what these take.
+    patterns: HashSet<&'r str>,
+    patterns_bytes: usize,
+    twin_ranges: usize,
 }
 
 impl<'r> Reader<'r> {
@@ -44,9 +56,21 @@ impl<'r> Reader<'r> {
         let policy = if policy == *router.plain { router.plain.clone() } else { Arc::new(policy) };
         let counts = router.metrics.of(&key);
         let role = if annotations::is_canary(annotations) { Role::Canary } else { Role::Main };
-        let (claims, told) = Default::default();
-        let mut reader =
-            Self { router, ingress, services, key, counts, policy, role, claims, told };
+        let (claims, told, patterns, patterns_bytes, twin_ranges) = Default::default();
+        let mut reader = Self {
+            router,
+            ingress,
+            services,
+            key,
+            counts,
+            policy,
+            role,
+            claims,
+            told,
+            patterns,
+            patterns_bytes,
+            twin_ranges,
+        };
         if !faults.is_empty() {
             reader.tell("AnnotationsNotServed", faults.join("; "));
         }
@@ -72,10 +96,7 @@ impl<'r> Reader<'r> {
                         hosts.iter().for_each(|host| self.claim(host, way.clone(), &to));
                         any.get_or_insert(to);
                     }
-                    Err(why) => {
-                        let words = format!("path {:?} is no regular expression: {why}", path.path);
-                        self.tell("PathInvalid", words);
-                    }
+                    Err(words) => self.tell("PathInvalid", words),
                 }
             }
             if let Some(to) = &default {
@@ -118,7 +139,16 @@ impl<'r> Reader<'r> {
     fn claim_twin(&mut self, host: &str, to: &Arc<Target>) {
         let Some(twin) = www(host) else { return };
         let redirect = Some(Redirect::to_host(host));
-        let policy = Policy { redirect, app_root: None, ..(*self.policy).clone() };
+        let Policy { closed, allowed, denied, unlogged, .. } = &*self.policy;
+        self.twin_ranges += allowed.as_ref().map_or(0, Vec::len) + denied.len();
+        if self.twin_ranges > MAX_TWIN_RANGES {
+            let words = "from-to-www-redirect: with so many source ranges not all hosts have it";
+            return self.tell("AnnotationsNotServed", words.to_owned());
+        }
+        // Only what is looked at before a client is sent on: the rest may be large.
+        let (closed, allowed, denied, unlogged) =
+            (*closed, allowed.clone(), denied.clone(), *unlogged);
+        let policy = Policy { closed, allowed, denied, unlogged, redirect, ..Policy::default() };
         let route = Arc::new(self.route(host, to, Arc::new(policy)));
         let claim = Claim { path: Path::Rest, route, role: Role::Twin };
         self.claims.push((self.router.host(key(&twin)), claim));
@@ -126,7 +156,10 @@ impl<'r> Reader<'r> {
 
     /// As many as there is room for: each has all paths once more.
     fn aliases<'p>(&mut self, policy: &'p Policy) -> &'p [String] {
-        let paths = |rule: &IngressRule| 1 + rule.http.as_ref().map_or(0, |http| http.paths.len());
+        let paths = |rule: &IngressRule| {
+            let paths = rule.http.iter().flat_map(|http| &http.paths);
+            1 + paths.map(|path| 1 + path.path.len() / PATH_BYTES).sum::<usize>()
+        };
         let paths: usize = self.ingress.spec.rules.iter().map(paths).sum();
         let room = MAX_ALIASED_PATHS / paths.max(1);
         if policy.aliases.len() > room {
@@ -137,20 +170,41 @@ impl<'r> Reader<'r> {
     }
 
     /// What a path of a rule stands for.
-    fn way(&mut self, path_type: &str, path: &str) -> Result<Path, String> {
+    fn way(&mut self, path_type: &str, path: &'r str) -> Result<Path, String> {
         if path_type == "Exact" {
             return Ok(Path::Plain(PathType::Exact, normal(path).into()));
         }
         let is_regex = self.policy.use_regex || self.policy.rewrite_target.is_some();
-        if !is_regex || !entry::is_pattern(path) {
+        if !is_regex || !is_pattern(path) {
             return Ok(Path::Plain(PathType::Prefix, normal(path).into()));
         }
-        let patterns = &mut self.router.patterns;
-        if let Some(known) = patterns.get(&path.to_owned()) {
-            return Ok(Path::Regex(path.into(), known));
+        Ok(Path::Regex(path.into(), self.pattern(path)?))
+    }
+
+    /// One that another Ingress has, too, counts all the same: what is served does not depend on who came first.
+    fn pattern(&mut self, path: &'r str) -> Result<Arc<Pattern>, String> {
+        let is_new = !self.patterns.contains(path);
+        if is_new && self.patterns_bytes >= MAX_PATTERNS_BYTES {
+            let most = MAX_PATTERNS_BYTES >> 20;
+            return Err(format!(
+                "its regular expressions take more than {most} MiB: the last ones are not served"
+            ));
         }
-        let pattern = Arc::new(entry::pattern(path)?);
-        patterns.put(path.to_owned(), &pattern);
-        Ok(Path::Regex(path.into(), pattern))
+        let pattern = match self.router.patterns.get(&path.to_owned()) {
+            Some(known) => known,
+            None => {
+                let pattern = Arc::new(Pattern::new(path).map_err(|why| {
+                    // Finding that out has taken its time, too.
+                    self.patterns_bytes += pattern::MAX_BYTES;
+                    format!("path {path:?} is no regular expression: {why}")
+                })?);
+                self.router.patterns.put(path.to_owned(), &pattern);
+                pattern
+            }
+        };
+        if self.patterns.insert(path) {
+            self.patterns_bytes += pattern.bytes;
+        }
+        Ok(pattern)
     }
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use regex::Regex;
 use skiff_kit::panics;
 use skiff_proto::ObjectKey;
 use skiff_proto::endpoints::Location;
@@ -15,6 +14,7 @@ use crate::annotations::Policy;
 use crate::claims::Claims;
 use crate::intern::Interner;
 use crate::metrics::Metrics;
+use crate::pattern::Pattern;
 use crate::settings::Settings;
 use crate::target::{Services, Targets};
 use crate::told::{Found, Told};
@@ -27,7 +27,7 @@ pub struct Router {
     pub(super) metrics: Arc<Metrics>,
     pub(super) targets: Targets,
     /// By text: many Ingresses have the same few, and each takes some ten thousand bytes.
-    pub(super) patterns: Interner<String, Regex>,
+    pub(super) patterns: Interner<String, Pattern>,
     claims: Claims<Claim>,
     /// Hosts whose claims are others than in `table`.
     touched: HashSet<Arc<str>>,

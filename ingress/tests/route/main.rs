@@ -318,3 +318,48 @@ fn an_address_is_written_only_where_it_differs() {
     assert_eq!(status::missing(&read(told), &addresses), None);
     assert_eq!(status::missing(&read(json!({})), &[]), None);
 }
+
+/// A table of one Ingress with these annotations and rules, and what is told of it.
+fn annotated(annotations: &[(&str, &str)], rules: Vec<Value>) -> (RouteTable, Vec<String>) {
+    let pair =
+        |(key, value): &(&str, &str)| (format!("nginx.ingress.kubernetes.io/{key}"), json!(value));
+    let annotations: serde_json::Map<_, _> = annotations.iter().map(pair).collect();
+    let one = json!({"metadata": {"annotations": annotations}, "spec": {"rules": rules}});
+    let mut router = observe(vec![ingress("i", one)], ours()).router();
+    (router.table(), router.told().into_iter().map(|told| told.message).collect())
+}
+
+#[test]
+fn the_expressions_of_an_ingress_have_a_limit_together() {
+    let of = |count, tail: &str| {
+        let rules = (0..count).map(|n| rule("h", &format!("/{n}/{tail}"), "a"));
+        annotated(&[("use-regex", "true")], rules.collect())
+    };
+    let (table, told) = of(2000, r"\w{4}");
+    assert_eq!((way(&table, "h", "/1999/word").as_str(), told.len()), ("10.0.0.1:8080", 0));
+    let (table, told) = of(200, "(a|b{1500})");
+    assert_eq!([way(&table, "h", "/0/a"), way(&table, "h", "/199/a")], ["10.0.0.1:8080", "404"]);
+    assert_eq!(
+        told,
+        ["its regular expressions take more than 16 MiB: the last ones are not served"]
+    );
+}
+
+#[test]
+fn more_hosts_do_not_multiply_what_is_large() {
+    let list = |count, one: fn(usize) -> String| (0..count).map(one).collect::<Vec<_>>().join(",");
+    let aliases = list(200, |n| format!("h{n}.example"));
+    let long = rule("h", &format!("/{}/", "a".repeat(100_000)), "a");
+    let (_, told) = annotated(&[("server-alias", &aliases)], vec![long]);
+    assert!(told[0].ends_with("only 25 hosts are served"), "{told:?}");
+    let ranges = list(1000, |n| format!("10.0.{}.{}/32", n / 256, n % 256));
+    let all = [
+        ("server-alias", &*aliases),
+        ("from-to-www-redirect", "true"),
+        ("denylist-source-range", &ranges),
+    ];
+    let (table, told) = annotated(&all, vec![rule("h.example", "/", "a")]);
+    let twin = &table.find("www.h0.example", "/").expect("a twin").policy;
+    assert_eq!((twin.aliases.len(), twin.denied.len()), (0, 1000));
+    assert_eq!(told, ["from-to-www-redirect: with so many source ranges not all hosts have it"]);
+}

@@ -6,7 +6,7 @@ use super::hops;
 use crate::config::MAX_HEADERS;
 use crate::edge::head::{Body, Head, judge};
 use crate::proxy::headers::Client;
-use crate::proxy::is_plain_host;
+use crate::proxy::{hops, is_plain_host};
 
 /// What the way of a request depends on. Places are those in the text for the pod.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +30,8 @@ enum Field {
     Host,
     Connection,
     Cookie,
+    /// Told anew, too; it has come through a proxy.
+    RealIp,
     /// It asks for more than to be passed on.
     Odd,
 }
@@ -55,7 +57,7 @@ pub fn pass(bytes: &[u8], client: &Client, to: &mut Vec<u8>) -> Option<Passed> {
     let path = to.len()..to.len() + target.split(|byte| *byte == b'?').next()?.len();
     to.extend(target);
     to.extend(b" HTTP/1.1\r\n");
-    let (mut host, mut closes, mut has_cookie) = (None, false, false);
+    let (mut host, mut closes, mut has_cookie, mut is_counted) = (None, false, false, false);
     loop {
         let line = next_line(&mut rest)?;
         if line.is_empty() {
@@ -82,6 +84,12 @@ pub fn pass(bytes: &[u8], client: &Client, to: &mut Vec<u8>) -> Option<Passed> {
                 has_cookie = true;
                 to.extend(line);
             }
+            Field::RealIp if !is_counted => {
+                is_counted = true;
+                to.extend(hops::NAME.as_bytes());
+                to.extend(b": 1");
+            }
+            Field::RealIp => continue,
             Field::Passes => to.extend(line),
             Field::Host | Field::Cookie | Field::Connection | Field::Odd => return None,
         }
@@ -131,7 +139,6 @@ fn field(name: &[u8]) -> Field {
         "x-forwarded-proto",
         "x-forwarded-host",
         "x-forwarded-port",
-        "x-real-ip",
         "forwarded",
     ];
     if is("host") {
@@ -140,7 +147,9 @@ fn field(name: &[u8]) -> Field {
         Field::Connection
     } else if is("cookie") {
         Field::Cookie
-    } else if is("expect") {
+    } else if is("x-real-ip") {
+        Field::RealIp
+    } else if is("expect") || is(hops::NAME) {
         Field::Odd
     } else if hops(name) || told.into_iter().any(is) {
         Field::Stays
