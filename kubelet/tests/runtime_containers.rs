@@ -368,3 +368,70 @@ async fn a_container_comes_back_at_once_without_a_pause_program() {
     nix::mount::umount2(&namespace, nix::mount::MntFlags::MNT_DETACH).expect("unmounted");
     assert_nothing_left(&host).await;
 }
+
+/// runc opens the container's `/etc/passwd` before each program, and until it has the shim answers nothing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipe_for_accounts_holds_nobody_up() {
+    let host = Host::start().await;
+    let all = async {
+        tokio::join!(
+            a_stuck_command(&host),
+            a_stop_behind_a_stuck_command(&host),
+            a_stuck_start(&host)
+        )
+    };
+    let sandboxes = tokio::time::timeout(Duration::from_secs(90), all).await.expect("none hangs");
+    for sandbox in <[String; 3]>::from(sandboxes) {
+        host.runtime.remove_sandbox(&sandbox).await.expect("removed");
+    }
+    assert_nothing_left(&host).await;
+}
+
+async fn with_a_pipe_for_accounts(host: &Host, pod: &str) -> (String, String) {
+    let (sandbox, id) = host.run(pod, &["sleep", "3000"]).await;
+    let script = "mkdir -p /etc; rm -f /etc/passwd; busybox mkfifo /etc/passwd";
+    assert_eq!(host.exec(&id, &["sh", "-c", script], None).await, (String::new(), 0));
+    (sandbox, id)
+}
+
+async fn a_stuck_command(host: &Host) -> String {
+    let (sandbox, id) = with_a_pipe_for_accounts(host, "exec").await;
+    let (io, _out, _sizes) = io(false);
+    let why = host.runtime.exec(&id, &["true".to_owned()], io).await.expect_err("is stuck");
+    assert!(why.to_string().contains("/etc/passwd"), "{why}");
+    assert_eq!(host.container_state("exec", &id).await.phase, Phase::Running);
+    sandbox
+}
+
+async fn a_stop_behind_a_stuck_command(host: &Host) -> String {
+    let (sandbox, id) = with_a_pipe_for_accounts(host, "stop").await;
+    // As a probe does: each waits behind the one before.
+    for _ in 0..8 {
+        let ((io, _out, _sizes), command) = (io(false), ["true".to_owned()]);
+        let probe = host.runtime.exec(&id, &command, io);
+        tokio::time::timeout(Duration::from_millis(300), probe).await.expect_err("is stuck");
+    }
+    host.runtime.stop_container(&id, Duration::from_secs(1)).await.expect("stopped");
+    assert_eq!(host.container_state("stop", &id).await.exit_code, Some(137));
+    sandbox
+}
+
+async fn a_stuck_start(host: &Host) -> String {
+    let etc = host.dir.join("etc");
+    std::fs::create_dir(&etc).expect("a folder");
+    nix::unistd::mkfifo(&etc.join("passwd"), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
+    let mut container = host.container("start", "app", &["true"]);
+    container.mounts.push(Mount {
+        host_path: etc,
+        container_path: "/etc".into(),
+        read_only: false,
+        propagation: "rprivate".into(),
+        recursive_read_only: false,
+        flags: Vec::new(),
+    });
+    let sandbox = host.runtime.run_sandbox(&host.sandbox("start")).await.expect("a sandbox");
+    let id = host.runtime.create_container(&sandbox, &container).await.expect("a container");
+    let why = host.runtime.start_container(&id).await.expect_err("is stuck");
+    assert!(why.to_string().contains("/etc/passwd"), "{why}");
+    sandbox
+}

@@ -3,6 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+
 const ROOT: &str = "/sys/fs/cgroup";
 
 /// Whether the kernel killed something in this cgroup for want of memory.
@@ -51,6 +54,27 @@ pub(super) fn remove(cgroup: &str) {
     }
 }
 
+/// Those in this very cgroup; none if it is not there.
+pub(super) fn processes(cgroup: &str) -> Vec<i32> {
+    let cgroup = cgroup.trim_matches('/');
+    if cgroup.is_empty() {
+        return Vec::new();
+    }
+    let list = |tree: PathBuf| std::fs::read_to_string(tree.join(cgroup).join("cgroup.procs")).ok();
+    // Each tree that has the cgroup has all of them.
+    pids(&trees().into_iter().find_map(list).unwrap_or_default())
+}
+
+/// One that cannot be seen from here is listed as 0, which to `kill` means our own group.
+fn pids(list: &str) -> Vec<i32> {
+    list.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).collect()
+}
+
+/// One of `processes`. That it has ended meanwhile is as good.
+pub(super) fn kill(pid: i32) {
+    let _ = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
+}
+
 fn trees() -> Vec<PathBuf> {
     let root = Path::new(ROOT);
     if root.join("cgroup.controllers").exists() {
@@ -80,5 +104,11 @@ mod tests {
         assert_eq!(kills("oom_kill_disable 0\nunder_oom 0\noom_kill 2\n"), 2);
         assert_eq!(kills("low 0\nhigh 0\nmax 7\noom 1\noom_kill 1\noom_group_kill 0\n"), 1);
         assert_eq!(kills("oom_kill_disable 0\n"), 0);
+    }
+
+    #[test]
+    fn only_a_containers_own_processes_are_found() {
+        assert_eq!(pids("7\n0\n12\n"), [7, 12]);
+        assert!(processes("/").is_empty() && processes("/no/such/group").is_empty());
     }
 }

@@ -14,6 +14,7 @@ use super::connection::{already_exists, is_not_found};
 use super::images::Resolved;
 use super::record::{self, ExitRecord, Kind, Record};
 use super::spec::NamespaceSource;
+use super::stalled_shim::SIGNAL_PATIENCE;
 use super::users::Accounts;
 use super::{
     Inner, accounts, attach, embedded, namespaces, piped, sandbox, spec, sweep, task, users,
@@ -272,8 +273,10 @@ impl Inner {
 
     async fn stop_task(&self, id: &str, signal: u32, grace: Duration) -> Result<(), Status> {
         if !grace.is_zero() {
-            self.kill(id, signal).await?;
-            if self.wait_for(id, grace).await? {
+            // A shim that does not even pass on the signal gains the container no time.
+            let sent =
+                tokio::time::timeout(grace.max(SIGNAL_PATIENCE), self.kill(id, signal)).await;
+            if sent.ok().transpose()?.is_some() && self.wait_for(id, grace).await? {
                 return Ok(());
             }
         }

@@ -131,7 +131,7 @@ impl Command {
         let copy = |pipe, to| skiff_kit::spawn(copy_out(pipe, to, self.ended.clone()));
         let stdout = copy(pipes.stdout, io.stdout);
         let stderr = pipes.stderr.map(|pipe| copy(pipe, io.stderr));
-        let starting = self.starting.insert(skiff_kit::spawn(start(connection.clone(), request)));
+        let starting = self.starting.insert(skiff_kit::spawn(start(self.inner.clone(), request)));
         let started = starting.await;
         self.starting = None;
         started.map_err(|why| Status::internal(why.to_string()))??;
@@ -174,11 +174,12 @@ impl Command {
     }
 }
 
-async fn start(connection: Connection, request: api::ExecProcessRequest) -> Result<(), Status> {
-    let (container_id, exec_id) = (request.container_id.clone(), request.exec_id.clone());
-    connection.tasks().exec(connection.request(request)).await?;
-    let request = api::StartRequest { container_id, exec_id };
-    connection.tasks().start(connection.request(request)).await?;
+async fn start(inner: Arc<Inner>, request: api::ExecProcessRequest) -> Result<(), Status> {
+    let (connection, tasks) = (&inner.connection, inner.connection.tasks());
+    let (id, exec_id) = (request.container_id.clone(), request.exec_id.clone());
+    inner.answered(&id, tasks.exec(connection.request(request))).await?;
+    let request = api::StartRequest { container_id: id.clone(), exec_id };
+    inner.begun(&id, tasks.start(connection.request(request))).await?;
     Ok(())
 }
 
@@ -201,21 +202,20 @@ impl Drop for Command {
             ended.cancel();
             clear();
             // A command that never started cannot be killed, and its end would never come.
-            let connection = &inner.connection;
+            let (connection, tasks) = (&inner.connection, inner.connection.tasks());
             let kill = api::KillRequest {
                 container_id: id.clone(),
                 exec_id: exec_id.clone(),
                 signal: SIGKILL,
                 all: false,
             };
-            if connection.tasks().kill(connection.request(kill)).await.is_ok() {
+            if inner.answered(&id, tasks.kill(connection.request(kill))).await.is_ok() {
                 let wait = api::WaitRequest { container_id: id.clone(), exec_id: exec_id.clone() };
-                let tasks = connection.tasks();
                 let gone = tasks.wait(connection.request(wait));
                 let _ = tokio::time::timeout(KILL_PATIENCE, gone).await;
             }
-            let delete = api::DeleteProcessRequest { container_id: id, exec_id };
-            let _ = connection.tasks().delete_process(connection.request(delete)).await;
+            let delete = api::DeleteProcessRequest { container_id: id.clone(), exec_id };
+            let _ = inner.answered(&id, tasks.delete_process(connection.request(delete))).await;
         });
     }
 }

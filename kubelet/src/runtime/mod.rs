@@ -37,6 +37,7 @@ pub mod reference;
 mod resize;
 mod sandbox;
 mod spec;
+mod stalled_shim;
 mod state;
 mod sweep;
 mod task;

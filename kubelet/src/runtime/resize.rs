@@ -45,7 +45,8 @@ impl Inner {
             resources: Some(Any { type_url: RESOURCES_TYPE.to_owned(), value }),
             annotations: HashMap::new(),
         };
-        self.connection.tasks().update(self.connection.request(request)).await.map_err(failed)?;
+        let tasks = self.connection.tasks();
+        self.answered(id, tasks.update(self.connection.request(request))).await.map_err(failed)?;
         known.extend(annotations.clone());
         let container = api::Container {
             id: id.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::os::unix::fs::DirBuilderExt;
+use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 use containerd_client::services::v1 as api;
@@ -14,6 +15,7 @@ use tonic::{Code, Status};
 use super::connection::{already_exists, ignore_not_found, is_not_found};
 use super::record::{self, ExitRecord, Kind, LABEL_EXIT, Record};
 use super::records::Kept;
+use super::stalled_shim::SIGNAL_PATIENCE;
 use super::state::tells;
 use super::{Inner, cgroup, piped};
 use crate::start_limit::Priority;
@@ -138,7 +140,8 @@ impl Inner {
         let id = request.container_id.clone();
         self.records.note(&id, |kept| kept.is_taskless = false);
         let _permit = self.starts.acquire(priority).await;
-        let created = self.connection.tasks().create(self.connection.request(request)).await;
+        let tasks = self.connection.tasks();
+        let created = self.begun(&id, tasks.create(self.connection.request(request))).await;
         let again = match created {
             Ok(_) => false,
             // A call that was given up on before may have come this far.
@@ -149,7 +152,7 @@ impl Inner {
             self.note_start(&id);
         }
         let request = api::StartRequest { container_id: id.clone(), exec_id: String::new() };
-        match self.connection.tasks().start(self.connection.request(request)).await {
+        match self.answered(&id, tasks.start(self.connection.request(request))).await {
             Ok(_) => Ok(()),
             Err(_) if again && self.runs(&id).await? => Ok(()),
             Err(status) => {
@@ -186,7 +189,8 @@ impl Inner {
             signal,
             all: false,
         };
-        let result = self.connection.tasks().kill(self.connection.request(request)).await;
+        let tasks = self.connection.tasks();
+        let result = self.answered(id, tasks.kill(self.connection.request(request))).await;
         match ignore_not_found(result) {
             // Created, never started: there is nothing to signal.
             Err(status) if status.code() == Code::FailedPrecondition && signal != SIGKILL => Ok(()),
@@ -209,7 +213,14 @@ impl Inner {
     }
 
     pub(super) async fn kill_and_wait(&self, id: &str) -> Result<(), Status> {
-        self.kill(id, SIGKILL).await?;
+        let mut killed = pin!(self.kill(id, SIGKILL));
+        match tokio::time::timeout(SIGNAL_PATIENCE, &mut killed).await {
+            Ok(killed) => killed?,
+            Err(_) => {
+                self.kill_processes(id).await;
+                killed.await?;
+            }
+        }
         match self.wait_for(id, KILL_PATIENCE).await? {
             true => Ok(()),
             false => Err(Status::deadline_exceeded(
@@ -282,7 +293,8 @@ impl Inner {
             return Ok(());
         }
         let request = api::DeleteTaskRequest { container_id: id.to_owned() };
-        let deleted = self.connection.tasks().delete(self.connection.request(request)).await;
+        let tasks = self.connection.tasks();
+        let deleted = self.answered(id, tasks.delete(self.connection.request(request))).await;
         ignore_not_found(deleted)?;
         self.records.note(id, |kept| kept.is_taskless = true);
         Ok(())
@@ -296,6 +308,8 @@ impl Inner {
             self.kill_and_wait(id).await?;
             self.delete_task(id).await?;
         }
+        // A start that was given up leaves no task, but may leave what it hung on.
+        self.kill_processes(id).await;
         let is_sandbox = self.records.get(id).is_some_and(|kept| kept.is_sandbox());
         let request = api::DeleteContainerRequest { id: id.to_owned() };
         ignore_not_found(
