@@ -16,9 +16,15 @@ use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::time::SystemTime;
 
+use bytes::Bytes;
+
+use super::beneath::{self, AtMount};
+use super::remove;
+use crate::bounded;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
-    pub data: Vec<u8>,
+    pub data: Bytes,
     pub mode: u32,
 }
 
@@ -32,14 +38,25 @@ const NEW_DATA: &str = "..data_tmp";
 pub fn write(dir: &Path, payload: &Payload, group: Option<u32>) -> io::Result<bool> {
     let current = fs::read_link(dir.join(DATA)).ok();
     if let Some(current) = &current
-        && read(&dir.join(current)).is_ok_and(|old| same(&old, payload))
+        && holds(&dir.join(current), payload)
     {
         // Whoever wrote them may have been killed before they could be seen.
         show(dir, payload)?;
         return Ok(false);
     }
     let stamp = stamp(dir);
-    let fresh = dir.join(&stamp);
+    if let Err(why) = switch_to(dir, &stamp, payload, group) {
+        // It is tried again and again, each time under a new name.
+        let _ = remove(&dir.join(&stamp));
+        return Err(why);
+    }
+    let shown = show(dir, payload);
+    sweep(dir, payload, &stamp)?;
+    shown.map(|()| true)
+}
+
+fn switch_to(dir: &Path, stamp: &str, payload: &Payload, group: Option<u32>) -> io::Result<()> {
+    let fresh = dir.join(stamp);
     fs::create_dir(&fresh)?;
     fs::set_permissions(&fresh, fs::Permissions::from_mode(0o755))?;
     for (path, file) in payload {
@@ -50,15 +67,21 @@ pub fn write(dir: &Path, payload: &Payload, group: Option<u32>) -> io::Result<bo
         Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
         _ => {}
     }
-    symlink(&stamp, &link)?;
-    fs::rename(&link, dir.join(DATA))?;
-    show(dir, payload)?;
-    sweep(dir, payload, &stamp)?;
-    Ok(true)
+    symlink(stamp, &link)?;
+    fs::rename(&link, dir.join(DATA))
 }
 
-fn same(old: &BTreeMap<String, Vec<u8>>, new: &Payload) -> bool {
-    old.len() == new.len() && new.iter().all(|(path, file)| old.get(path) == Some(&file.data))
+/// Whether a folder has these files and no others. One is read at a time.
+fn holds(folder: &Path, payload: &Payload) -> bool {
+    let mut files = 0;
+    let counted = beneath::walk(folder, AtMount::Skip, |_, _, found| {
+        files += usize::from(!found.is_dir());
+        Ok(())
+    });
+    let is_there = |(path, file): (&String, &File)| {
+        bounded::read(&folder.join(path), file.data.len()).is_ok_and(|old| old == file.data)
+    };
+    counted.is_ok() && files == payload.len() && payload.iter().all(is_there)
 }
 
 fn write_file(dir: &Path, path: &str, file: &File, group: Option<u32>) -> io::Result<()> {
@@ -115,7 +138,7 @@ fn sweep(dir: &Path, payload: &Payload, current: &str) -> io::Result<()> {
             continue;
         }
         if name.starts_with("..") && entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
+            remove(&entry.path())?;
         } else if entry.file_type()?.is_symlink() {
             fs::remove_file(entry.path())?;
         }
@@ -123,30 +146,12 @@ fn sweep(dir: &Path, payload: &Payload, current: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn read(dir: &Path) -> io::Result<BTreeMap<String, Vec<u8>>> {
-    let mut found = BTreeMap::new();
-    let mut folders = vec![String::new()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(dir.join(&folder))? {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let path = if folder.is_empty() { name } else { format!("{folder}/{name}") };
-            if entry.file_type()?.is_dir() {
-                folders.push(path);
-            } else {
-                found.insert(path, fs::read(entry.path())?);
-            }
-        }
-    }
-    Ok(found)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn payload(files: &[(&str, &str)]) -> Payload {
-        let file = |data: &str| File { data: data.into(), mode: 0o640 };
+        let file = |data: &str| File { data: data.to_owned().into(), mode: 0o640 };
         files.iter().map(|(path, data)| ((*path).to_owned(), file(data))).collect()
     }
 
@@ -190,5 +195,16 @@ mod tests {
         fs::remove_file(dir.join("a")).expect("removes");
         write(dir, &payload(&[("a", "1")]), None).expect("shows what is written");
         assert_eq!(fs::read_to_string(dir.join("a")).expect("reads"), "1");
+    }
+
+    #[test]
+    fn a_write_that_fails_leaves_no_copy() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let dir = dir.path();
+        write(dir, &payload(&[("a", "1"), ("b", "2")]), None).expect("writes");
+        let before = names(dir);
+        write(dir, &payload(&[("a", "3"), ("a/b", "4")]), None).expect_err("a is no folder");
+        assert_eq!(names(dir), before);
+        assert!(write(dir, &payload(&[("a", "1")]), None).expect("one file less is a change"));
     }
 }

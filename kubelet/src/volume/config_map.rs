@@ -3,7 +3,7 @@
 use skiff_proto::model::ConfigMapVolume;
 
 use super::error::MountError;
-use super::files::{Files, decoded};
+use super::files::{Files, Keys};
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::env::Lookups;
 
@@ -35,7 +35,6 @@ pub fn gather(
         let missing = || MountError::NoConfigMap(source.name.clone());
         return if source.optional { Ok(()) } else { Err(missing()) };
     };
-    let text = map.data.iter().map(|(key, value)| (key.clone(), value.clone().into_bytes()));
-    let data = text.chain(decoded(&map.binary_data)).collect();
-    files.add_keys(data, &source.items, source.optional, MountError::NoConfigMapKey)
+    let keys = Keys { texts: &map.data, encoded: &map.binary_data };
+    files.add_keys(&keys, &source.items, source.optional, MountError::NoConfigMapKey)
 }

@@ -38,7 +38,7 @@ pub fn gather(
             (None, Some(selector)) => downward::resource(pod, "", selector, facts)?,
             (None, None) => continue,
         };
-        files.add(&item.path, text.into_bytes(), item.mode);
+        files.add(&item.path, text.into(), item.mode)?;
     }
     Ok(())
 }

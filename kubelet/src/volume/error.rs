@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use skiff_proto::{ObjectReference, Status};
 
+use super::files::POD_MAX_BYTES;
 use super::folder_record::ADOPT;
 use crate::csi::DriverError;
 use crate::downward::FieldError;
@@ -38,6 +39,10 @@ pub enum MountError {
     Field(#[from] FieldError),
     #[error("invalid path {0:?}: must be relative and must not contain ..")]
     FilePath(String),
+    #[error(
+        "the configMap, secret, downwardAPI and projected volumes of a pod may have {} MiB together, and with this one they have more", POD_MAX_BYTES >> 20
+    )]
+    TooLarge,
     #[error("emptyDir of medium {0} is not served by this node")]
     Medium(String),
     #[error("path {0} must not contain ..")]

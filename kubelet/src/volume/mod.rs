@@ -10,6 +10,7 @@
 //!
 //! A kind of volume is a file here with a [`Plugin`], and one line in `PLUGINS`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -79,7 +80,8 @@ pub struct Sources<'a> {
 /// Makes every volume of the pod, or brings it up to date. Repeating it changes nothing that
 /// is right. Blocking.
 pub fn set_up(pod_dir: &Path, sources: &Sources<'_>) -> Result<MountedVolumes, VolumeError> {
-    let one = |volume: &Volume| match set_up_one(pod_dir, volume, sources) {
+    let room_bytes = Cell::new(files::POD_MAX_BYTES);
+    let one = |volume: &Volume| match set_up_one(pod_dir, volume, sources, &room_bytes) {
         Ok(mounted) => Ok((volume.name.clone(), mounted)),
         Err(why) => Err(VolumeError { volume: volume.name.clone(), why }),
     };
@@ -93,13 +95,14 @@ fn set_up_one(
     pod_dir: &Path,
     volume: &Volume,
     sources: &Sources<'_>,
+    room_bytes: &Cell<usize>,
 ) -> Result<Mounted, MountError> {
     let Sources { pod, lookups, facts, config } = *sources;
     let claimed = lookups.claims.get(&volume.name);
     let spec = Spec { volume, persistent: claimed.map(|claimed| &claimed.volume) };
     let plugin = plugin_for(&spec)?;
     let dir = pod_dir.join("volumes").join(folder_name(plugin)).join(&volume.name);
-    let request = Request { spec, dir, pod, lookups, facts, config };
+    let request = Request { spec, dir, room_bytes, pod, lookups, facts, config };
     let mut mounted = match plugin.reconstruct(&request) {
         Some(mounted) => mounted,
         None => plugin.set_up(&request)?,

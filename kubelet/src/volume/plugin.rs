@@ -1,5 +1,6 @@
 //! What a kind of volume has to do, and what it is given for that.
 
+use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -57,6 +58,8 @@ pub struct Request<'a> {
     pub spec: Spec<'a>,
     /// The volume's own folder in the pod's.
     pub dir: PathBuf,
+    /// What is left for the files that the kubelet writes into the pod's volumes.
+    pub room_bytes: &'a Cell<usize>,
     pub pod: &'a Pod,
     pub lookups: &'a Lookups,
     pub facts: &'a Facts,

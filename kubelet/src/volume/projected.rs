@@ -42,7 +42,7 @@ fn gather(
 ) -> Result<(), MountError> {
     if let Some(token) = &source.service_account_token {
         let held = request.lookups.tokens.get(&TokenRequest::of(token));
-        files.add(&token.path, held.ok_or(MountError::NoToken)?.clone().into_bytes(), None);
+        files.add(&token.path, held.ok_or(MountError::NoToken)?.clone().into(), None)?;
     }
     if source.cluster_trust_bundle.as_ref().is_some_and(|bundle| !bundle.optional) {
         return Err(MountError::TrustBundle);

@@ -1,9 +1,11 @@
 //! secret volumes: a file for each key, in memory alone.
 
+use std::collections::BTreeMap;
+
 use skiff_proto::model::SecretVolume;
 
 use super::error::MountError;
-use super::files::{Files, decoded};
+use super::files::{Files, Keys};
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use crate::env::Lookups;
 
@@ -35,6 +37,6 @@ pub fn gather(
         let missing = || MountError::NoSecret(source.secret_name.clone());
         return if source.optional { Ok(()) } else { Err(missing()) };
     };
-    let data = decoded(&secret.data).collect();
-    files.add_keys(data, &source.items, source.optional, MountError::NoSecretKey)
+    let keys = Keys { texts: &BTreeMap::new(), encoded: &secret.data };
+    files.add_keys(&keys, &source.items, source.optional, MountError::NoSecretKey)
 }

@@ -194,3 +194,32 @@ fn what_is_missing_is_named() {
     let optional = pod(json!([{"name": "v", "configMap": {"name": "no", "optional": true}}]));
     assert!(set_up_in(dir.path(), &optional, &lookups()).is_ok());
 }
+
+#[test]
+fn an_item_may_begin_with_a_dot() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let items = json!([{"key": "b", "path": "./name"}]);
+    let pod = pod(json!([{"name": "v", "configMap": {"name": "m", "items": items}}]));
+    let paths = set_up_in(dir.path(), &pod, &lookups()).expect("sets up");
+    assert_eq!(fs::read_to_string(paths["v"].join("name")).expect("reads"), "two");
+}
+
+#[test]
+fn a_small_pod_does_not_ask_for_endless_files() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut lookups = lookups();
+    lookups.config_maps.get_mut("m").expect("there").data.insert("b".into(), "x".repeat(1 << 20));
+    let item = |n: usize| json!({"key": "b", "path": format!("f{n}")});
+    let map = |items: Vec<Value>| json!({"name": "m", "items": items});
+    let of =
+        |name: &str, count| json!({"name": name, "configMap": map((0..count).map(item).collect())});
+    let sources: Vec<_> = (0..100).map(|n| json!({"configMap": map(vec![item(n)])})).collect();
+    for volumes in [
+        json!([of("v", 100)]),
+        json!([{"name": "v", "projected": {"sources": sources}}]),
+        json!([of("fits", 5), of("v", 60)]),
+    ] {
+        let why = set_up_in(dir.path(), &pod(volumes), &lookups).expect_err("too much");
+        assert!(why.volume == "v" && why.to_string().contains("may have 64 MiB together"), "{why}");
+    }
+}
