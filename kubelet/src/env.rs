@@ -1,7 +1,7 @@
 //! A container's environment: values, references to ConfigMaps and Secrets, the downward
 //! API, service variables and `$(VAR)` expansion, by upstream's rules. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
 use base64::Engine;
@@ -20,8 +20,6 @@ use crate::volume::csi;
 pub struct Lookups {
     pub config_maps: BTreeMap<String, ConfigMap>,
     pub secrets: BTreeMap<String, Secret>,
-    /// Files of its volumes that variables are taken from, by volume and path.
-    pub env_files: BTreeMap<(String, String), String>,
     /// Of its service account.
     pub tokens: BTreeMap<TokenRequest, String>,
     /// What its claims are bound to, by the name of the volume in the pod.
@@ -55,33 +53,48 @@ pub enum EnvError {
         "environment variable {0:?} makes the environment longer than {MAX_BYTES} bytes, the most that the kernel gives a program"
     )]
     TooLong(String),
+    #[error(
+        "environment variable {0:?} is one too many: with those that override each other there are more than {SET_MAX_BYTES} bytes"
+    )]
+    TooOften(String),
+    #[error(
+        "environment variable file {0:?} is one too many: each variable reads its file, and together they read more than {READ_MAX_BYTES} bytes"
+    )]
+    TooMuchRead(String),
 }
 
 /// The kernel gives a program no more bytes of environment and arguments than this, whatever its
 /// limits. `A=$(B)$(B)`, `B=$(C)$(C)`, and so on, would take all memory within forty lines.
 pub const MAX_BYTES: usize = 6 << 20;
+/// What the kernel counts for each variable beside name and value: `=`, a zero and a pointer.
+const VARIABLE_BYTES: usize = 10;
+/// Of all that is set, overridden or not: one large ConfigMap can be named ten thousand times.
+const SET_MAX_BYTES: usize = 4 * MAX_BYTES;
+/// Of all reads of files for one container, likewise.
+const READ_MAX_BYTES: usize = 512 << 20;
 
 /// `KEY=value`; later ones override earlier ones of the image. `services` are those the pod
-/// is told about.
+/// is told about. `read` gives a file of a volume, if it is there; none is kept.
 pub fn environment(
     pod: &Pod,
     container: &Container,
     services: &BTreeMap<String, String>,
     lookups: &Lookups,
     facts: &Facts,
+    read: &dyn Fn(&FileKeySelector) -> Option<String>,
 ) -> Result<Vec<(String, String)>, EnvError> {
-    let mut all = Ordered::default();
+    let (mut all, mut files) = (Ordered::default(), Files { read, read_bytes: 0 });
     for source in &container.env_from {
         if let Some(reference) = &source.config_map_ref {
             match lookups.config_maps.get(&reference.name) {
-                Some(map) => all.add_all(&source.prefix, map.data.clone())?,
+                Some(map) => all.add_all(&source.prefix, &map.data)?,
                 None if reference.optional => {}
                 None => return Err(EnvError::NoConfigMap(reference.name.clone())),
             }
         }
         if let Some(reference) = &source.secret_ref {
             match lookups.secrets.get(&reference.name) {
-                Some(secret) => all.add_all(&source.prefix, texts(secret))?,
+                Some(secret) => all.add_all(&source.prefix, &texts(secret))?,
                 None if reference.optional => {}
                 None => return Err(EnvError::NoSecret(reference.name.clone())),
             }
@@ -90,7 +103,7 @@ pub fn environment(
     for var in &container.env {
         let value = match &var.value_from {
             Some(source) if var.value.is_empty() => {
-                match from_source(pod, container, source, lookups, facts)? {
+                match from_source(pod, container, source, lookups, facts, &mut files)? {
                     Some(value) => value,
                     None => continue,
                 }
@@ -117,39 +130,45 @@ pub fn environment(
 #[derive(Default)]
 struct Ordered {
     vars: Vec<(String, String)>,
-    /// Of all names and values.
+    /// In `vars`, by name.
+    places: HashMap<String, usize>,
+    /// As the kernel counts them.
     bytes: usize,
+    /// The same with those that were overridden.
+    set_bytes: usize,
 }
 
 impl Ordered {
     fn get(&self, name: &str) -> Option<&str> {
-        self.vars.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
+        self.places.get(name).map(|place| self.vars[*place].1.as_str())
     }
 
     fn set(&mut self, name: &str, value: String) -> Result<(), EnvError> {
-        self.bytes += value.len();
-        match self.vars.iter_mut().find(|(n, _)| n == name) {
-            Some((_, known)) => {
-                self.bytes -= known.len();
-                *known = value;
-            }
+        let bytes = |value: &str| VARIABLE_BYTES + name.len() + value.len();
+        self.bytes += bytes(&value);
+        self.set_bytes += bytes(&value);
+        match self.places.get(name) {
+            Some(place) => self.bytes -= bytes(&std::mem::replace(&mut self.vars[*place].1, value)),
             None => {
-                self.bytes += name.len();
+                self.places.insert(name.to_owned(), self.vars.len());
                 self.vars.push((name.to_owned(), value));
             }
         }
         if self.bytes > MAX_BYTES {
             return Err(EnvError::TooLong(name.to_owned()));
         }
+        if self.set_bytes > SET_MAX_BYTES {
+            return Err(EnvError::TooOften(name.to_owned()));
+        }
         Ok(())
     }
 
-    fn add_all(&mut self, prefix: &str, values: BTreeMap<String, String>) -> Result<(), EnvError> {
+    fn add_all(&mut self, prefix: &str, values: &BTreeMap<String, String>) -> Result<(), EnvError> {
         for (key, value) in values {
             let name = format!("{prefix}{key}");
             // Keys that are no names are left out, as upstream does.
             if !name.is_empty() && !name.contains('=') && !name.contains('\0') {
-                self.set(&name, value)?;
+                self.set(&name, value.clone())?;
             }
         }
         Ok(())
@@ -173,6 +192,7 @@ fn from_source(
     source: &EnvVarSource,
     lookups: &Lookups,
     facts: &Facts,
+    files: &mut Files<'_>,
 ) -> Result<Option<String>, EnvError> {
     let namespace = || pod.metadata.namespace.clone();
     if let Some(reference) = &source.field_ref {
@@ -218,24 +238,42 @@ fn from_source(
         };
     }
     if let Some(key) = &source.file_key_ref {
-        return from_file(key, lookups);
+        return files.value(key);
     }
     Ok(Some(String::new()))
 }
 
-fn from_file(key: &FileKeySelector, lookups: &Lookups) -> Result<Option<String>, EnvError> {
-    let place = (key.volume_name.clone(), key.path.clone());
-    let Some(file) = lookups.env_files.get(&place) else {
-        let (volume, path) = place;
-        return if key.optional { Ok(None) } else { Err(EnvError::NoFile { volume, path }) };
-    };
-    let path = || key.path.clone();
-    let found =
-        env_file::value(file, &key.key).map_err(|why| EnvError::File { path: path(), why })?;
-    match found {
-        None if !key.optional => Err(EnvError::NoFileKey { key: key.key.clone(), path: path() }),
-        found => Ok(found),
+/// Files of the pod's volumes that variables are taken from.
+struct Files<'a> {
+    read: &'a dyn Fn(&FileKeySelector) -> Option<String>,
+    read_bytes: usize,
+}
+
+impl Files<'_> {
+    fn value(&mut self, key: &FileKeySelector) -> Result<Option<String>, EnvError> {
+        let path = || key.path.clone();
+        let Some(file) = (self.read)(key) else {
+            let missing = || EnvError::NoFile { volume: key.volume_name.clone(), path: path() };
+            return if key.optional { Ok(None) } else { Err(missing()) };
+        };
+        self.read_bytes += file.len();
+        if self.read_bytes > READ_MAX_BYTES {
+            return Err(EnvError::TooMuchRead(path()));
+        }
+        let found =
+            env_file::value(&file, &key.key).map_err(|why| EnvError::File { path: path(), why })?;
+        match found {
+            None if !key.optional => {
+                Err(EnvError::NoFileKey { key: key.key.clone(), path: path() })
+            }
+            found => Ok(found),
+        }
     }
+}
+
+/// For `expand`, which may ask for as many names as there are variables. Of two with one name the later counts.
+pub fn by_name(env: &[(String, String)]) -> HashMap<&str, &str> {
+    env.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
 /// `$(VAR)` becomes its value, `$$` one `$`; a name nobody knows stays as it is written. `None`
@@ -328,8 +366,13 @@ mod tests {
         }))
         .expect("a pod");
         let services = BTreeMap::from([("DB_SERVICE_HOST".to_owned(), "10.0.0.9".to_owned())]);
-        let env =
-            environment(&pod, &pod.spec.containers[0], &services, lookups, &Facts::default())?;
+        let read = |key: &FileKeySelector| match key.path.as_str() {
+            "env" => Some("A='1'\n".to_owned()),
+            "large" => Some(format!("A='1'\n{}", "#".repeat(MAX_BYTES))),
+            _ => None,
+        };
+        let (container, facts) = (&pod.spec.containers[0], Facts::default());
+        let env = environment(&pod, container, &services, lookups, &facts, &read)?;
         Ok(env.iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join(" "))
     }
 
@@ -403,6 +446,27 @@ mod tests {
     }
 
     #[test]
+    fn many_variables_take_no_longer_than_their_number() {
+        let data = (0..100_000).map(|n| (format!("k{n}"), String::new())).collect();
+        let map = ConfigMap { data, ..ConfigMap::default() };
+        let lookups =
+            Lookups { config_maps: BTreeMap::from([("m".into(), map)]), ..Lookups::default() };
+        let of = |times| json!({"name": "c", "envFrom": vec![json!({"configMapRef": {"name": "m"}}); times]});
+        let begun = std::time::Instant::now();
+        assert!(run(of(2), &lookups).expect("fits").ends_with(" k99999="));
+        assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
+        assert!(matches!(run(of(1000), &lookups), Err(EnvError::TooOften(_))));
+    }
+
+    #[test]
+    fn a_large_file_is_not_read_without_end() {
+        let source = json!({"fileKeyRef": {"volumeName": "v", "path": "large", "key": "A"}});
+        let env = vec![json!({"name": "V", "valueFrom": source}); 1000];
+        let refused = run(json!({"name": "c", "env": env}), &lookups());
+        assert_eq!(refused, Err(EnvError::TooMuchRead("large".into())));
+    }
+
+    #[test]
     fn a_text_of_open_brackets_is_read_once() {
         let text = "$(".repeat(500_000);
         assert_eq!(expand(&text, |_| None, MAX_BYTES), Some(text.clone()));
@@ -448,14 +512,9 @@ mod tests {
             one(file("no", "A")).map_err(|e| e.to_string()),
             Err("cannot read the environment variable file \"no\" of volume v".into())
         );
-        let mut with_file = lookups();
-        with_file.env_files.insert(("v".into(), "env".into()), "A='1'\n".into());
-        let of_file = |source| {
-            run(json!({"name": "c", "env": [{"name": "V", "valueFrom": source}]}), &with_file)
-        };
-        assert_eq!(of_file(file("env", "A")).as_deref(), Ok("DB_SERVICE_HOST=10.0.0.9 V=1"));
+        assert_eq!(one(file("env", "A")).as_deref(), Ok("DB_SERVICE_HOST=10.0.0.9 V=1"));
         assert_eq!(
-            of_file(file("env", "B")).map_err(|e| e.to_string()),
+            one(file("env", "B")).map_err(|e| e.to_string()),
             Err("environment variable key \"B\" not found in file \"env\"".into())
         );
         let optional = json!({"configMapKeyRef": {"name": "no", "key": "k", "optional": true}});

@@ -52,6 +52,8 @@ pub enum ContainerConfigError {
     Propagation { path: String, mount_point: String, needed: &'static str },
     #[error("unable to find target container {0}")]
     Target(String),
+    #[error("prepare the environment: {0}")]
+    Environment(io::Error),
     #[error("prepare mounts: {0}")]
     Mounts(io::Error),
     #[error("{operation} {path}: {why}")]

@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use skiff_proto::model::{Container, Pod, PodSecurityContext, SecurityContext};
 
 use super::config_error::{ContainerConfigError, RootForbidden};
-use crate::env::{MAX_BYTES, expand};
+use crate::env::{MAX_BYTES, by_name, expand};
 use crate::ports::{ImageConfig, Seccomp, Security};
 
 /// `command` replaces the image's entrypoint and its arguments, `args` its arguments only.
@@ -15,7 +15,8 @@ pub fn command_line(
     image: &ImageConfig,
     env: &[(String, String)],
 ) -> Result<Vec<String>, ContainerConfigError> {
-    let value = |name: &str| env.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.as_str());
+    let env = by_name(env);
+    let value = |name: &str| env.get(name).copied();
     let mut room = MAX_BYTES;
     let mut expanded = |list: &[String]| -> Result<Vec<String>, ContainerConfigError> {
         let one = |text: &String| {
@@ -165,6 +166,15 @@ mod tests {
         assert_eq!(run(&["/ep-2"], &[]), "/ep-2");
         assert_eq!(run(&[], &["zoo", "$(X)"]), "/ep-1 zoo 1");
         assert_eq!(run(&["/ep-2"], &["zoo"]), "/ep-2 zoo");
+    }
+
+    #[test]
+    fn many_names_among_many_variables_are_soon_found() {
+        let env: Vec<_> = (0..100_000).map(|n| (format!("k{n}"), String::new())).collect();
+        let container = Container { args: vec!["$(k0)".repeat(100_000)], ..Default::default() };
+        let begun = std::time::Instant::now();
+        assert_eq!(command_line(&container, &ImageConfig::default(), &env).expect("fits"), [""]);
+        assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Starts one container: environment, files, mounts, then create and start in the runtime.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::resize::{self, RESOURCES_ANNOTATION};
 use super::worker::Worker;
 use crate::bounded::{self, NOTE_MAX_BYTES};
 use crate::edge;
-use crate::env::{MAX_BYTES, environment, expand};
+use crate::env::{MAX_BYTES, by_name, environment, expand};
 use crate::image::ImageFailure;
 use crate::objects::references;
 use crate::ports::{ContainerConfig, Device, Image, Mount, RuntimeError, Seccomp};
@@ -134,11 +134,8 @@ impl Worker {
         image: Image,
     ) -> Result<ContainerConfig, ContainerConfigError> {
         fields::of_container(pod, container, Path::new(SE_LINUX).exists())?;
-        let namespace = &pod.metadata.namespace;
-        let mut lookups = self.ctx.objects.lookup(namespace, &references(pod)).await?;
-        lookups.env_files = self.env_files(container);
-        let (facts, services) = (self.facts(pod), self.service_env(pod));
-        let env = environment(pod, container, &services, &lookups, &facts)?;
+        let facts = self.facts(pod);
+        let env = self.environment(pod, container, &facts).await?;
         let mut security = security(pod, container, &image.config)?;
         security.seccomp = self.seccomp(pod, container)?;
         let mut image = image;
@@ -192,17 +189,24 @@ impl Worker {
         })
     }
 
-    /// The files that the container takes variables from; those that are not there are left out.
-    fn env_files(&self, container: &Container) -> BTreeMap<(String, String), String> {
-        let sources = container.env.iter().filter_map(|var| var.value_from.as_ref());
-        let keys = sources.filter_map(|source| source.file_key_ref.as_ref());
-        let memory = self.memory();
-        let read = |key: &FileKeySelector| {
-            let root = &memory.volumes.get(&key.volume_name)?.path;
-            let file = bounded::read_in(root, &key.path, MAX_BYTES).ok()?;
-            Some(((key.volume_name.clone(), key.path.clone()), file))
+    /// On a thread for blocking work: it reads files, and may have a hundred thousand variables.
+    async fn environment(
+        &self,
+        pod: &Arc<Pod>,
+        container: &Container,
+        facts: &Facts,
+    ) -> Result<Env, ContainerConfigError> {
+        let lookups = self.ctx.objects.lookup(&pod.metadata.namespace, &references(pod)).await?;
+        let (services, volumes) = (self.service_env(pod), self.memory().volumes.clone());
+        let (pod, container, facts) = (pod.clone(), container.clone(), facts.clone());
+        let make = move || {
+            let read = |key: &FileKeySelector| {
+                bounded::read_in(&volumes.get(&key.volume_name)?.path, &key.path, MAX_BYTES).ok()
+            };
+            environment(&pod, &container, &services, &lookups, &facts, &read)
         };
-        keys.filter_map(read).collect()
+        let made = edge::blocking("kubelet-env", self.pod_ref.to_string(), make).await;
+        Ok(made.map_err(ContainerConfigError::Environment)??)
     }
 
     /// The process that an ephemeral container is to look at.
@@ -336,9 +340,9 @@ struct MountBuilder {
 
 impl MountBuilder {
     fn build(&self) -> Result<(Vec<Mount>, Vec<Device>), ContainerConfigError> {
-        let mut all = Vec::new();
+        let (mut all, env) = (Vec::new(), by_name(&self.env));
         for (place, mount) in self.container.volume_mounts.iter().enumerate() {
-            all.push(self.volume(place, mount)?);
+            all.push(self.volume(place, mount, &env)?);
         }
         let taken = |path: &str| {
             self.container.volume_mounts.iter().any(|m| m.mount_path.trim_end_matches('/') == path)
@@ -401,7 +405,12 @@ impl MountBuilder {
         made.map_err(ContainerConfigError::io("create", file))
     }
 
-    fn volume(&self, place: usize, mount: &VolumeMount) -> Result<Mount, ContainerConfigError> {
+    fn volume(
+        &self,
+        place: usize,
+        mount: &VolumeMount,
+        env: &HashMap<&str, &str>,
+    ) -> Result<Mount, ContainerConfigError> {
         let volume = self.of_mode(&mount.name, "volumeMounts")?;
         if volume.may_be_missing && !volume.path.exists() {
             let made = std::fs::create_dir_all(&volume.path);
@@ -409,7 +418,7 @@ impl MountBuilder {
         }
         let propagation = propagation(mount, &volume.path)?;
         Ok(Mount {
-            host_path: self.sub_path(place, mount, &volume.path)?,
+            host_path: self.sub_path(place, mount, &volume.path, env)?,
             container_path: absolute(&mount.mount_path),
             read_only: mount.read_only || volume.read_only,
             propagation: propagation.into(),
@@ -423,8 +432,9 @@ impl MountBuilder {
         place: usize,
         mount: &VolumeMount,
         source: &Path,
+        env: &HashMap<&str, &str>,
     ) -> Result<PathBuf, ContainerConfigError> {
-        let value = |name: &str| self.env.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str());
+        let value = |name: &str| env.get(name).copied();
         let sub = if mount.sub_path_expr.is_empty() {
             mount.sub_path.clone()
         } else {
