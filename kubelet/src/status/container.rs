@@ -9,6 +9,7 @@ use skiff_proto::model::{
 };
 
 use super::{Input, Waiting};
+use crate::bounded;
 use crate::pod::history::{Exit, latest};
 use crate::pod::message::share;
 use crate::pod::plan::{self, Role};
@@ -18,13 +19,17 @@ use crate::ports::{ContainerState, Phase};
 
 /// Upstream's reason of a container that waits for its turn in a pod that begins anew.
 const RESTARTING_ALL: &str = "RestartingAllContainers";
+/// No valid reference is as long. A pod that holds a huge one twice is too large to be stored.
+const IMAGE_MAX_BYTES: usize = 1 << 10;
+/// Why the containers of a pod wait, all together and each with the same share.
+const POD_WAITING_MAX_BYTES: usize = 128 << 10;
 
 pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
     let role = plan::role(input.pod, &container.name);
     let newest = latest(input.containers, &container.name);
     let mut status = ContainerStatus {
         name: container.name.clone(),
-        image: container.image.clone(),
+        image: bounded::beginning(&container.image, IMAGE_MAX_BYTES).to_owned(),
         started: Some(false),
         ..Default::default()
     };
@@ -51,6 +56,11 @@ pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
             status.last_state = exits.first().map(terminated).unwrap_or_default();
         }
         _ => stopped(input, container, role, &exits, &mut status),
+    }
+    if let Some(waiting) = &mut status.state.waiting {
+        let all = containers + input.pod.spec.ephemeral_containers.len();
+        let most = POD_WAITING_MAX_BYTES / all.max(1);
+        waiting.message = bounded::beginning(&waiting.message, most).to_owned();
     }
     status
 }

@@ -337,3 +337,18 @@ fn a_pod_that_begins_anew_goes_on_running() {
     let waits = status.container_statuses.iter().filter_map(|c| c.state.waiting.as_ref());
     assert!(waits.map(|why| &*why.reason).eq(["RestartingAllContainers"; 2]));
 }
+
+#[test]
+fn a_status_does_not_repeat_what_is_huge() {
+    let bytes = |count: usize, image: &str| {
+        let names = || (0..count).map(|n| format!("c{n}"));
+        let containers: Vec<_> =
+            names().map(|name| json!({"name": name, "image": image})).collect();
+        let mut look = Look::new(json!({"containers": containers}), vec![]);
+        let why = Waiting::new("InvalidImageName", image.repeat(20));
+        look.waiting = names().map(|name| (name, why.clone())).collect();
+        serde_json::to_vec(&look.status()).expect("prints").len()
+    };
+    assert!(bytes(1, &"X".repeat(1_000_000)) < 20_000);
+    assert!(bytes(200, &"X".repeat(500)) < 300_000);
+}

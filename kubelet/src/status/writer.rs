@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
 use skiff_proto::model::{Pod, PodStatus};
-use skiff_proto::resource;
+use skiff_proto::{Status, resource};
 use tokio::sync::watch;
 
 use super::conditions::{is_ours, of_others};
@@ -92,6 +92,11 @@ fn is_about_to_start(status: &PodStatus) -> bool {
             .all(|state| state.waiting.as_ref().is_some_and(|state| waiting(&state.reason)))
 }
 
+/// Whether it is the status itself that the API does not take: malformed, too large or invalid.
+fn is_refusal(status: &Status) -> bool {
+    matches!(status.code, 400 | 413 | 422)
+}
+
 /// A handle on the task that writes. The task ends when the handle is dropped.
 pub struct Writer {
     wanted: watch::Sender<Arc<PodStatus>>,
@@ -104,7 +109,7 @@ impl Writer {
         let pod = in_api.borrow_and_update().clone();
         let begin = Arc::new(pod.status.clone());
         let (wanted, updates) = watch::channel(begin.clone());
-        let (done, written) = watch::channel(begin);
+        let (done, written) = watch::channel(begin.clone());
         let mut target = Target::one(&resource::PODS, &pod.metadata.namespace, &pod.metadata.name);
         target.subresource = "status".into();
         let task = Task {
@@ -113,6 +118,7 @@ impl Writer {
             uid: pod.metadata.uid.clone(),
             updates,
             done,
+            told: begin,
             in_api,
             awaited: 0,
             corrected: None,
@@ -149,7 +155,10 @@ struct Task {
     target: Target,
     uid: String,
     updates: watch::Receiver<Arc<PodStatus>>,
+    /// What nobody has to wait for any more.
     done: watch::Sender<Arc<PodStatus>>,
+    /// What patches begin from. It is behind `done` while the API refuses that.
+    told: Arc<PodStatus>,
     in_api: watch::Receiver<Arc<Pod>>,
     /// The version of the last write, until the watch has come so far.
     awaited: u64,
@@ -200,13 +209,17 @@ impl Task {
         Some(body)
     }
 
+    fn settle(&mut self, status: Arc<PodStatus>) {
+        self.told = status.clone();
+        self.done.send_replace(status);
+    }
+
     async fn write(&mut self) {
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
             let wanted = self.updates.borrow_and_update().clone();
-            let old = self.done.borrow().clone();
-            let body = patch(&self.uid, &old, &wanted).or_else(|| self.correction(&wanted));
-            let Some(body) = body else { return };
+            let body = patch(&self.uid, &self.told, &wanted).or_else(|| self.correction(&wanted));
+            let Some(body) = body else { return self.settle(wanted) };
             let body = Patch::Merge(Bytes::from(body.to_string()));
             match self.api.patch(&self.target, body, &WriteOptions::default()).await {
                 Ok(written) => {
@@ -216,24 +229,28 @@ impl Task {
                         phase = wanted.phase,
                         "status is written"
                     );
-                    self.done.send_replace(wanted);
-                    return;
+                    return self.settle(wanted);
                 }
                 Err(status) if status.is_not_found() || status.is_conflict() => {
                     tracing::debug!(
                         pod = self.target.name,
                         "status not written, pod is gone or has changed: {status}"
                     );
-                    self.done.send_replace(wanted);
-                    return;
+                    return self.settle(wanted);
                 }
                 Err(status) => {
                     let (pod, wait) = (&self.target.name, backoff.next());
                     if !status.is_unavailable() {
                         tracing::warn!(pod, ?wait, "status not written, trying again: {status}");
                     }
-                    // Newer ones do not wait longer for an old failure than the last retry.
-                    tokio::time::sleep(wait).await;
+                    if is_refusal(&status) {
+                        // The pod's end does not wait for it, and the next one may be taken.
+                        self.done.send_replace(wanted);
+                        drop(tokio::time::timeout(wait, self.updates.changed()).await);
+                    } else {
+                        // Newer ones do not wait longer for an old failure than the last retry.
+                        tokio::time::sleep(wait).await;
+                    }
                     if self.updates.has_changed().is_err() {
                         return;
                     }
@@ -245,6 +262,7 @@ impl Task {
 
 #[cfg(test)]
 mod tests {
+    use skiff_client::testing::FakeApi;
     use skiff_proto::Model;
 
     use super::*;
@@ -282,5 +300,23 @@ mod tests {
             )
         );
         assert_eq!(patch("u", &new, &new), None);
+    }
+
+    #[tokio::test]
+    async fn nobody_waits_for_a_status_that_is_refused() {
+        let api = FakeApi::new();
+        let pod = api.put(&resource::PODS, json!({"metadata": {"namespace": "n", "name": "p"}}));
+        let (_in_api, versions) = watch::channel(Arc::new(pod.parse::<Pod>().expect("a pod")));
+        api.fail("patch status", &resource::PODS, 2, Status::request_too_large(1));
+        let writer = Writer::start(api.clone(), versions);
+        let status = || api.value(&resource::PODS, "n", "p")["status"].clone();
+        let first = PodStatus { phase: "Running".into(), ..Default::default() };
+        writer.write(first.clone());
+        writer.flush().await;
+        assert_ne!(status()["phase"], "Running");
+        // What was refused is not taken for written.
+        writer.write(PodStatus { message: "m".into(), ..first });
+        api.until("it is written", |_| status()["message"] == "m").await;
+        assert_eq!(status()["phase"], "Running");
     }
 }
