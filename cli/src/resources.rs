@@ -64,6 +64,8 @@ impl Catalog {
         };
         plain
             .or_else(qualified)
+            // Some kinds have no singular.
+            .filter(|_| !word.is_empty())
             .ok_or_else(|| anyhow::anyhow!("the server doesn't have a resource type {word:?}"))
     }
 
@@ -103,7 +105,7 @@ impl Catalog {
 
     fn types(&self, list: &str) -> anyhow::Result<Vec<ResourceInfo>> {
         let mut found = Vec::new();
-        for word in list.trim_end_matches(',').split(',') {
+        for word in list.split(',') {
             match self.category(word) {
                 category if category.is_empty() => found.push(self.find(word)?.clone()),
                 category => found.extend(category),
@@ -210,6 +212,9 @@ pub(crate) mod tests {
         let catalog = catalog();
         let text = |words_: &str| catalog.asked(&words(words_)).expect_err(words_).to_string();
         assert_eq!(text("widgets"), "the server doesn't have a resource type \"widgets\"");
+        let mut nameless = catalog.infos.clone();
+        nameless[0].singular.clear();
+        assert!(Catalog::new(nameless).asked(&[String::new()]).is_err());
         assert!(text("pod/").contains("single resource and name"));
         assert!(text("pods pod/a").contains("no need to specify a resource type"));
     }

@@ -128,3 +128,16 @@ async fn what_is_forbidden_hides_nothing_else() {
     assert_eq!(run(&api, "get pods,cm -o name", &[]).await, Ok(1));
     assert_eq!(api.calls("list", &CONFIG_MAPS), 1);
 }
+
+#[tokio::test]
+async fn a_pod_that_is_there_is_found_without_a_watch() {
+    let api = cluster();
+    let mut web = deployment("default");
+    web["spec"]["selector"] = json!({"matchLabels": {"app": "web"}});
+    api.put(&DEPLOYMENTS, web);
+    let metadata = json!({"name": "p", "namespace": "default", "labels": {"app": "web"}});
+    api.put(&PODS, json!({"metadata": metadata}));
+    let fault = run(&api, "port-forward deploy/web 80", &[]).await.expect_err("it does not run");
+    assert!(fault.contains("pod is not running"), "{fault}");
+    assert_eq!(api.calls("watch", &PODS), 0);
+}

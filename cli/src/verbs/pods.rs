@@ -50,6 +50,10 @@ impl Patience {
 
 /// Until there is a pod with these labels.
 async fn first(session: &Session, labels: Selector) -> anyhow::Result<()> {
+    // Who may list need not be allowed to watch.
+    if !selected(session, labels.clone()).await?.is_empty() {
+        return Ok(());
+    }
     let place = Target::all(&PODS, &session.namespace);
     loop {
         // Those that are there count as added.

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::connect::{Session, explain};
 use crate::out::{errln, flush, outln};
-use crate::verbs::pods;
+use crate::verbs::{auth, pods};
 
 const PIECE_BYTES: usize = 32 << 10;
 
@@ -55,14 +55,22 @@ impl PortForward {
         }
         let service = self.service(session).await?;
         let target = Target::of(&PODS, &object);
-        // Who may not is told now. Port 0 leads nowhere, so nothing in the pod is troubled.
-        let tried = session.api.port_forward(&target, 0, Box::pin(futures_util::stream::empty()));
-        if let Some(refusal) = tried.await.err().filter(|status| status.code == 403) {
-            return Err(explain(refusal));
-        }
+        let is_denied =
+            auth::is_denied(session, "create", &target.clone().subresource("portforward")).await;
         let mut listeners = JoinSet::new();
         for spec in &self.ports {
             let pair = pair(spec, &pod, service.as_ref())?;
+            if is_denied {
+                // Now, and in the server's words: not once for each connection that comes.
+                let nothing = Box::pin(futures_util::stream::empty());
+                drop(
+                    session
+                        .api
+                        .port_forward(&target, pair.remote, nothing)
+                        .await
+                        .map_err(explain)?,
+                );
+            }
             for listener in self.listen(pair.local).await? {
                 let address = listener.local_addr()?;
                 outln!("Forwarding from {address} -> {}", pair.remote);

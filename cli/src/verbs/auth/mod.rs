@@ -131,6 +131,15 @@ fn rule_table(status: &Value, headers: bool) -> String {
     table::layout(&rules::HEADER, &rules::rows(&Value::Array(all)), headers)
 }
 
+/// Whether the server says that the user may not do this to an object.
+pub async fn is_denied(session: &Session, verb: &str, target: &Target) -> bool {
+    let Target { resource, namespace, name, subresource } = target;
+    let spec = json!({"resourceAttributes": {"verb": verb, "group": resource.group,
+        "resource": resource.plural, "subresource": subresource, "namespace": namespace, "name": name}});
+    let status = ask(session, AUTHORIZATION, "SelfSubjectAccessReview", spec).await;
+    status.is_ok_and(|status| status["allowed"] != true)
+}
+
 async fn whoami(session: &Session, printer: &Printer) -> anyhow::Result<i32> {
     let status = ask(session, "authentication.k8s.io", "SelfSubjectReview", Value::Null).await?;
     if let Some(format) = &printer.format {
