@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::Args;
-use skiff_kubelet::containerd_supervisor;
+use skiff_kubelet::{containerd_supervisor, volume};
 
 use crate::claims::Claims;
 use crate::config::{KUBECONFIG, ServerArgs, ServerConfig};
@@ -148,7 +148,12 @@ async fn pods(config: &ServerConfig) -> anyhow::Result<()> {
 }
 
 fn remove_dir(dir: &std::path::Path) -> anyhow::Result<()> {
-    match std::fs::remove_dir_all(dir) {
+    // What containers have written is in it, of any depth. A link is removed, not followed.
+    let removed = match dir.is_symlink() {
+        true => std::fs::remove_file(dir),
+        false => volume::empty(dir).and_then(|()| std::fs::remove_dir(dir)),
+    };
+    match removed {
         // A disk of its own is mounted there: it is empty, and stays.
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_empty(dir) => Ok(()),
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -218,10 +223,28 @@ mod tests {
             let inner = dir.path().join("inner");
             std::fs::create_dir(&inner).expect("a folder in it");
             mount(tmpfs, &inner, tmpfs, MsFlags::empty(), none).expect("a disk");
+            std::fs::write(inner.join("kept"), "").expect("a file on it");
             remove_dir(dir.path()).expect_err("something is still mounted");
+            assert!(inner.join("kept").exists());
             nix::mount::umount(&inner).expect("unmounted");
             nix::mount::umount(dir.path()).expect("unmounted");
         });
         thread.join().expect("passes");
+    }
+
+    #[test]
+    fn folders_may_be_deeper_than_files_can_be_open() {
+        use nix::fcntl::{OFlag, open, openat};
+        use nix::sys::stat::{Mode, mkdirat};
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut at = open(dir.path(), OFlag::O_DIRECTORY, Mode::empty()).expect("opens");
+        for _ in 0..25_000 {
+            mkdirat(&at, "d", Mode::S_IRWXU).expect("creates");
+            at = openat(&at, "d", OFlag::O_DIRECTORY, Mode::empty()).expect("opens");
+        }
+        drop(at);
+        remove_dir(dir.path()).expect("removed");
+        remove_dir(dir.path()).expect("nothing is fine");
+        assert!(!dir.path().exists());
     }
 }
