@@ -3,10 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use skiff_proto::model::{Ingress, IngressBackend, IngressClass};
+use skiff_proto::model::{INGRESS_CONTROLLER, Ingress, IngressBackend, IngressClass};
 
-/// `spec.controller` of the classes that this cluster's ingress serves.
-const CONTROLLER: &str = "skiff.dev/ingress";
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 pub struct Found<'a> {
@@ -28,7 +26,7 @@ pub fn find<'a>(
 ) -> (Option<Found<'a>>, Vec<String>) {
     let ours: BTreeSet<&str> = classes
         .iter()
-        .filter(|class| class.spec.controller == CONTROLLER)
+        .filter(|class| class.spec.controller == INGRESS_CONTROLLER)
         .map(|class| class.metadata.name.as_str())
         .collect();
     let mut sorted: Vec<&Ingress> = ingresses.iter().collect();
@@ -132,7 +130,8 @@ mod tests {
             let metadata = json!({"namespace": "shop", "name": name});
             serde_json::from_value(json!({"metadata": metadata, "spec": spec})).expect("an Ingress")
         };
-        let class = json!({"metadata": {"name": "skiff"}, "spec": {"controller": CONTROLLER}});
+        let class =
+            json!({"metadata": {"name": "skiff"}, "spec": {"controller": INGRESS_CONTROLLER}});
         let classes = [serde_json::from_value(class).expect("a class")];
         let ingresses = [
             ingress(
