@@ -331,12 +331,13 @@ async fn the_last_descriptors_are_left_to_others() {
     assert_eq!(parse(&read_head(&mut client).await).status, 404);
     let open = |_| std::fs::File::open("/dev/null").expect("opens");
     let taken: Vec<_> = (0..192).map(open).collect();
-    let request = b"GET / HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\n\r\n";
-    client.write_all(request).await.expect("takes it");
-    assert_eq!(parse(&read_head(&mut client).await).status, 502);
+    // Before the first client leaves, whose number would be free then.
     let mut late = TcpStream::connect(ingress.addr).await.expect("listens");
     let end = tokio::time::timeout(PATIENCE, late.read(&mut [0])).await;
     assert_eq!(end.expect("is sent away").expect("reads"), 0);
+    let request = b"GET / HTTP/1.1\r\nHost: web.example\r\nConnection: close\r\n\r\n";
+    client.write_all(request).await.expect("takes it");
+    assert_eq!(parse(&read_head(&mut client).await).status, 502);
     drop(taken);
     assert_eq!(ingress.get("/").await.status, 200);
 }
