@@ -196,6 +196,9 @@ async fn a_namespace_is_emptied_and_removed() {
     api.until("it is given back", |api| there(api, &resource::SERVICE_ACCOUNTS, "default")).await;
     let shop = Target::one(&resource::NAMESPACES, "", "shop");
     api.delete(&shop, &DeleteOptions::default()).await.expect("deleted");
+    let asked = std::time::Instant::now();
+    api.until("its objects go", |api| api.all(&resource::DEPLOYMENTS).is_empty()).await;
+    assert!(asked.elapsed() > Duration::from_secs(3), "who deletes them one by one has time");
     api.until("it is gone", |api| api.value(&resource::NAMESPACES, "", "shop").is_null()).await;
     for served in SERVED.iter().filter(|served| served.namespaced) {
         let of_shop = |o: &Value| o["metadata"]["namespace"] == "shop";

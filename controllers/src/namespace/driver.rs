@@ -20,6 +20,10 @@ use crate::write::{Result, Writer};
 /// For what no event tells about: kinds that are not followed, and requests that failed.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
+/// As upstream. `kubectl delete -f` of a file that begins with its Namespace fails on each object
+/// that has gone before the client comes to it.
+const GRACE: Duration = Duration::from_secs(5);
+
 pub struct NamespaceController {
     writer: Writer,
     caches: Arc<Caches>,
@@ -161,6 +165,12 @@ impl Reconcile for NamespaceController {
         let ours = namespace.value.spec.finalizers.iter().any(|f| f == FINALIZER);
         if !namespace.object.is_terminating() || !ours {
             return Ok(Activation::default());
+        }
+        let asked = namespace.object.index.metadata.deletion_timestamp;
+        // A clock that was set back holds nothing up.
+        let since = asked.and_then(|at| SystemTime::now().duration_since(at.system_time()).ok());
+        if let Some(left) = since.and_then(|since| GRACE.checked_sub(since)) {
+            return Ok(Activation::default().recheck(Some(left)));
         }
         let contents = self.empty(&key.name).await;
         let actions = plan::plan(&namespace.value, &contents, SystemTime::now());
