@@ -234,6 +234,12 @@ fn pages_come_through_the_server(client: &Client<'_>) {
     let place = "get --raw /api/v1/namespaces/default/pods";
     assert_eq!(client.says(&format!("{place}/web/proxy/big")).len(), BODY_BYTES);
     assert!(!client.says(&format!("{place}/web:8080/proxy/cgi-bin/index.cgi")).is_empty());
+    // What listens on the pod's localhost alone is for who may forward ports. An earlier client may
+    // have started this server already.
+    let _ = client.command("exec web -- httpd -p 127.0.0.1:9000 -h /tmp/www").output();
+    client.says("exec web -- wget -qO /dev/null http://127.0.0.1:9000/big");
+    let refused = client.command(&format!("{place}/web:9000/proxy/big")).output().expect("runs");
+    assert!(!refused.status.success());
 }
 
 fn pages_of_the_node(cluster: &Cluster) {

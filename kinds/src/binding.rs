@@ -26,6 +26,8 @@ const RESOURCE: Resource = Resource::new("", "v1", "pods/binding");
 /// What a scheduler asks for.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Binding {
+    /// Of the pod; empty: the one of the request.
+    pub name: String,
     pub node: String,
     /// Empty: any pod of that name.
     pub uid: String,
@@ -49,6 +51,7 @@ impl Binding {
             return Err(invalid(metadata, "target.name", "FieldValueRequired", message));
         }
         Ok(Self {
+            name: text(metadata, "name").to_owned(),
             node: text(target, "name").to_owned(),
             uid: text(metadata, "uid").to_owned(),
             annotations: metadata
@@ -62,6 +65,9 @@ impl Binding {
     /// Gives `pod` to the node; a conflict if it has one, ends, or is gated.
     pub fn apply(&self, pod: &mut Value, now: Timestamp) -> Result<(), Status> {
         let name = text(&pod["metadata"], "name").to_owned();
+        if !self.name.is_empty() && self.name != name {
+            return Err(Status::bad_request("name in URL does not match name in Binding object"));
+        }
         let conflict = |why: String| Err(Status::conflict(&RESOURCE, &name, &why));
         let uid = text(&pod["metadata"], "uid");
         if !self.uid.is_empty() && self.uid != uid {

@@ -52,7 +52,7 @@ pub struct Config {
     /// What an unchanged node status waits for at most.
     pub status_report_interval: Duration,
     pub version: String,
-    /// Common names (or organisations) of client certificates that may use the node server.
+    /// Common names of client certificates that may use the node server.
     pub allowed_clients: Vec<String>,
     /// Container starts at the same time; each costs a shim process and several mounts.
     pub parallel_starts: usize,
@@ -91,7 +91,7 @@ impl Config {
             lease_duration: Duration::from_secs(40),
             status_report_interval: Duration::from_secs(300),
             version: skiff_kit::version::of_kubernetes(),
-            allowed_clients: vec!["skiff-apiserver".into()],
+            allowed_clients: vec![skiff_proto::API_SERVER_NAME.into()],
             parallel_starts: (cpus * 3).div_ceil(2),
             parallel_pulls: 3,
         }

@@ -47,7 +47,10 @@ async fn serve() -> Served {
 
 impl Served {
     async fn client(&self, common_name: &str) -> NodeClient<Channel> {
-        let request = Request { common_name: common_name.into(), ..Default::default() };
+        // The group counts for nothing: a signing request may name any.
+        let organization = Some("skiff-apiserver".into());
+        let request =
+            Request { common_name: common_name.into(), organization, ..Default::default() };
         let identity = self.ca.issue(&request, Duration::from_secs(3600)).expect("a certificate");
         let tls = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(&self.ca.cert_pem))

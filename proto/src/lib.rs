@@ -91,3 +91,6 @@ pub mod grpc {
     /// All file descriptors, for gRPC reflection.
     pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 }
+
+/// The common name in the API servers' certificate. Kubelets let whoever shows it do everything.
+pub const API_SERVER_NAME: &str = "skiff-apiserver";

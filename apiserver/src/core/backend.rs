@@ -175,12 +175,23 @@ impl Core {
     async fn connect(&self, namespace: &str, endpoint: Endpoint) -> Result<Box<dyn Io>, Status> {
         match endpoint {
             Endpoint::Pod(name, port) => {
+                // As upstream, by the pod's addresses: what listens on its localhost alone is for
+                // those who may forward ports.
+                let (pod, _) = self.scheduled_pod(namespace, &name).await?;
+                let addresses = pod.status.pod_ips.iter().filter_map(|own| own.ip.parse().ok());
+                let addresses: Vec<IpAddr> = addresses.filter(|ip| may_be_reached(*ip)).collect();
+                if addresses.is_empty() {
+                    return Err(Status::bad_request(format!(
+                        "pod {name} has no address to be reached at"
+                    )));
+                }
                 let (near, far) = tokio::io::duplex(BUFFER_BYTES);
                 let input = ReaderStream::new(far);
                 let input = futures_util::StreamExt::filter_map(input, |piece| {
                     std::future::ready(piece.ok())
                 });
-                let output = self.port_forward(namespace, &name, port, Box::pin(input)).await?;
+                let output =
+                    self.port_forward(namespace, &name, &addresses, port, Box::pin(input)).await?;
                 let output = StreamReader::new(output.map_err(io::Error::other));
                 Ok(Box::new(tokio::io::join(output, near)))
             }

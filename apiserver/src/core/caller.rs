@@ -274,6 +274,9 @@ impl Api for Caller {
                 self.core.create_token(&self.user, object, &json, options).await
             }
             "trace" if kind.is(&NODES) => self.core.trace(object, json).await,
+            "csi" if kind.is(&NODES) && options.dry_run => {
+                Err(Status::bad_request("a call of a CSI driver has no dry run"))
+            }
             "csi" if kind.is(&NODES) => self.core.csi(object, json).await,
             other if kind.serves(other) => Err(not_allowed()),
             _ => Err(no_resource()),
@@ -407,7 +410,7 @@ impl Api for Caller {
         input: PortInputStream,
     ) -> Result<ByteStream> {
         self.admit_one("create", &target.clone().subresource("portforward")).await?;
-        self.core.port_forward(&target.namespace, &target.name, port, input).await
+        self.core.port_forward(&target.namespace, &target.name, &[], port, input).await
     }
 }
 

@@ -9,10 +9,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use skiff_kit::pki::request::SigningRequest;
 use skiff_kit::pki::signing::Usage;
-use skiff_proto::{Status, Timestamp};
+use skiff_proto::{API_SERVER_NAME, Status, Timestamp};
 
 use super::Core;
 use super::aggregated::AGGREGATOR;
+use crate::join::WITNESS;
 
 /// Users of the API.
 pub const USERS: &str = "kubernetes.io/kube-apiserver-client";
@@ -100,7 +101,8 @@ fn check(
     }
     if signer == USERS {
         return match asked.common_name.as_str() {
-            AGGREGATOR => Err(format!("{AGGREGATOR} is the API server itself")),
+            own @ (AGGREGATOR | API_SERVER_NAME) => Err(format!("{own} is the API server itself")),
+            name if name.starts_with(WITNESS) => Err(format!("{name} is a member of the store")),
             _ => Ok(()),
         };
     }

@@ -162,10 +162,12 @@ impl Core {
         Ok(Box::pin(wire::exec_output(answer.into_inner()).map_err(backend(host))))
     }
 
+    /// To the first of the pod's `addresses` that answers; without any, to its localhost.
     pub(super) async fn port_forward(
         &self,
         namespace: &str,
         name: &str,
+        addresses: &[IpAddr],
         port: u16,
         input: PortInputStream,
     ) -> Result<ByteStream, Status> {
@@ -178,6 +180,7 @@ impl Core {
             pod: name.into(),
             uid,
             port: port.into(),
+            addresses: addresses.iter().map(ToString::to_string).collect(),
         };
         let input = wire::begun_with(Input::Start(start), input.map(Input::Data))
             .map(|input| node::NodePortForwardInput { input: Some(input) });

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use skiff_client::{WriteOptions, Written};
-use skiff_proto::resource::{CERTIFICATE_SIGNING_REQUESTS, PERSISTENT_VOLUMES};
+use skiff_proto::resource::{CERTIFICATE_SIGNING_REQUESTS, NAMESPACES, PERSISTENT_VOLUMES};
 use skiff_proto::{Status, Timestamp};
 
 use super::admission::{Asked, Operation};
@@ -114,7 +114,9 @@ impl Core {
         let (kind, asked) = (target.kind, edit.asked(old));
         create::check_namespace(kind, &mut new, target.namespace)?;
         check_identity(target, &mut new, seen)?;
-        if matches!(edit.part, Part::Main | Part::EphemeralContainers | Part::Resize) {
+        // A namespace's label of its own name is a default, and NetworkPolicies select by that label.
+        let is_whole = matches!(edit.part, Part::Main | Part::EphemeralContainers | Part::Resize);
+        if is_whole || kind.is(&NAMESPACES) {
             kind.apply_defaults(&mut new)?;
         }
         let entries = edit.ownership.of_changed(kind, old, &mut new, edit.part.subresource());
@@ -254,7 +256,7 @@ pub fn settle(kind: &KindRef, new: Value, seen: &Seen) -> Next {
 /// Whether nothing holds an object back that was asked to go.
 fn is_released(kind: &KindRef, object: &Value) -> bool {
     let waits = meta::number(object, "deletionGracePeriodSeconds").unwrap_or(0) > 0;
-    let namespace = kind.is(&skiff_proto::resource::NAMESPACES);
+    let namespace = kind.is(&NAMESPACES);
     meta::has(object, "deletionTimestamp")
         && !waits
         && meta::finalizers(object).is_empty()

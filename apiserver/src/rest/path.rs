@@ -50,6 +50,19 @@ impl Path {
             _ => Self::Server,
         }
     }
+
+    /// What `/api/v1/watch/...` is about: the older way to say `?watch=1`.
+    pub fn watched(&self) -> Option<Target> {
+        let Self::Objects(Target { resource, namespace, name, subresource }) = self else {
+            return None;
+        };
+        if resource.plural != "watch" || !namespace.is_empty() || name.is_empty() {
+            return None;
+        }
+        let rest = std::iter::once(&**name).chain(subresource.split_terminator('/'));
+        let watched = target(&resource.group, &resource.version, &rest.collect::<Vec<_>>());
+        watched.subresource.is_empty().then_some(watched)
+    }
 }
 
 fn target(group: &str, version: &str, rest: &[&str]) -> Target {
@@ -96,6 +109,18 @@ mod tests {
             ("/apis/example.org/v1/widgets/a%3Ab", Target::one(&custom, "", "a:b")),
         ] {
             assert_eq!(Path::parse(path), Path::Objects(target), "{path}");
+        }
+    }
+
+    #[test]
+    fn the_older_way_to_watch() {
+        for (path, watched) in [
+            ("/api/v1/watch/pods", Some(Target::all(&PODS, ""))),
+            ("/api/v1/watch/namespaces/a/pods/web", Some(Target::one(&PODS, "a", "web"))),
+            ("/api/v1/watch/namespaces/a/pods/web/exec", None),
+            ("/api/v1/namespaces/a/watch/pods", None),
+        ] {
+            assert_eq!(Path::parse(path).watched(), watched, "{path}");
         }
     }
 

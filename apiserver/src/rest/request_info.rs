@@ -26,6 +26,9 @@ impl RequestInfo {
     pub fn of<B>(request: &Request<B>) -> Self {
         let path = Path::parse(request.uri().path());
         let query = Query::parse(request.uri().query());
+        if let Some(target) = path.watched().filter(|_| request.method() == Method::GET) {
+            return Self { path: Path::Objects(target), query, verb: Verb::Watch };
+        }
         let target = match &path {
             Path::Objects(target) => Some(target),
             Path::Discovery(_) | Path::Server => None,
@@ -95,6 +98,7 @@ mod tests {
             ("GET /api/v1/pods", Verb::List, UntilRead),
             ("GET /api/v1/pods?watch=1", Verb::Watch, UntilAnswered),
             ("GET /api/v1/pods?w%61tch", Verb::Watch, UntilAnswered),
+            ("GET /api/v1/watch/namespaces/a/pods", Verb::Watch, UntilAnswered),
             ("GET /api/v1/nodes/a?watch=1", Verb::Watch, UntilAnswered),
             ("GET /api/v1/namespaces/a/pods/b/log?follow=1", Verb::Get, UntilAnswered),
             ("GET /api/v1/namespaces/a/pods/b/log", Verb::Get, UntilRead),

@@ -352,3 +352,22 @@ async fn a_scale_is_of_the_object_that_its_writer_has_seen() {
         );
     }
 }
+
+#[tokio::test]
+async fn metadata_that_the_cluster_goes_by_is_not_forged_through_the_status() {
+    let server = Server::start().await;
+    server.pod("web").await;
+    server.bind("web", "n1").await.unwrap();
+    let mirror = json!({"metadata": {"annotations": {"kubernetes.io/config.mirror": "x"}}});
+    for subresource in ["", "status"] {
+        let target = one(&PODS, "web").subresource(subresource);
+        let refused = server.merge(&target, mirror.clone()).await.unwrap_err();
+        assert!(refused.message.ends_with("may not add mirror pod annotation"), "{refused}");
+    }
+    let name = "kubernetes.io/metadata.name";
+    let status =
+        Target::one(&skiff_proto::resource::NAMESPACES, "", "default").subresource("status");
+    let forged =
+        server.merge(&status, json!({"metadata": {"labels": {name: "kube-system"}}})).await;
+    assert_eq!(value(&forged.unwrap())["metadata"]["labels"][name], "default");
+}

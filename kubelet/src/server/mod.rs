@@ -117,7 +117,7 @@ async fn next(links: &mut Option<mpsc::Receiver<Link>>) -> Option<Link> {
     }
 }
 
-/// The common name or one of the organisations must be allowed.
+/// The common name must be allowed. Organisations are users' groups, which signing requests choose.
 pub fn check_client(request: Request<()>, allowed: &[String]) -> Result<Request<()>, Status> {
     let info = request.extensions().get::<TlsConnectInfo<()>>();
     let certs = info.and_then(|info| info.peer_certs());
@@ -126,9 +126,7 @@ pub fn check_client(request: Request<()>, allowed: &[String]) -> Result<Request<
     };
     let peer = skiff_kit::tls::peer(cert)
         .map_err(|why| Status::unauthenticated(format!("client certificate: {why}")))?;
-    let is_allowed =
-        allowed.iter().any(|name| *name == peer.common_name || peer.organizations.contains(name));
-    if is_allowed {
+    if allowed.contains(&peer.common_name) {
         return Ok(request);
     }
     Err(Status::permission_denied(format!(

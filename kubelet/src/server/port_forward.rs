@@ -66,15 +66,21 @@ impl Service {
         let sandbox = sandboxes.into_iter().find(|sandbox| sandbox.phase == Phase::Running);
         let sandbox =
             sandbox.ok_or_else(|| bad(format!("pod {} does not run on this node", start.pod)))?;
-        connect(sandbox.network_namespace, port).await.map_err(internal)
+        let addresses: Result<_, _> = start.addresses.iter().map(|text| text.parse()).collect();
+        let addresses = addresses.map_err(|_| bad("an address is no IP address"))?;
+        connect(sandbox.network_namespace, addresses, port).await.map_err(internal)
     }
 }
 
 /// A namespace belongs to a thread, so a plain one enters it; `None`: the host's.
-async fn connect(namespace: Option<PathBuf>, port: u16) -> io::Result<TcpStream> {
+async fn connect(
+    namespace: Option<PathBuf>,
+    addresses: Vec<IpAddr>,
+    port: u16,
+) -> io::Result<TcpStream> {
     let (sender, connected) = oneshot::channel();
     std::thread::Builder::new().name("port-forward".to_owned()).spawn(move || {
-        let _ = sender.send(connect_here(namespace.as_deref(), port));
+        let _ = sender.send(connect_here(namespace.as_deref(), &addresses, port));
     })?;
     let connection = connected.await.map_err(io::Error::other)??;
     connection.set_nodelay(true)?;
@@ -82,7 +88,11 @@ async fn connect(namespace: Option<PathBuf>, port: u16) -> io::Result<TcpStream>
     TcpStream::from_std(connection)
 }
 
-fn connect_here(namespace: Option<&Path>, port: u16) -> io::Result<StdStream> {
+fn connect_here(
+    namespace: Option<&Path>,
+    addresses: &[IpAddr],
+    port: u16,
+) -> io::Result<StdStream> {
     let place = match namespace {
         Some(path) => {
             setns(File::open(path)?, CloneFlags::CLONE_NEWNET)?;
@@ -92,6 +102,14 @@ fn connect_here(namespace: Option<&Path>, port: u16) -> io::Result<StdStream> {
     };
     let connect =
         |ip: IpAddr| StdStream::connect_timeout(&SocketAddr::new(ip, port), CONNECT_TIMEOUT);
+    if let [first, others @ ..] = addresses {
+        let connected =
+            others.iter().fold(connect(*first), |last, ip| last.or_else(|_| connect(*ip)));
+        let told = |why: io::Error| {
+            io::Error::new(why.kind(), format!("dial tcp {}: {why}", SocketAddr::new(*first, port)))
+        };
+        return connected.map_err(told);
+    }
     connect(Ipv4Addr::LOCALHOST.into()).or_else(|v4| {
         connect(Ipv6Addr::LOCALHOST.into()).map_err(|v6| {
             let why = format!("connect to localhost:{port} {place}: IPv4: {v4}; IPv6: {v6}");
@@ -148,10 +166,10 @@ mod tests {
     async fn a_port_that_nobody_listens_on_is_told_with_its_place() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
         let port = listener.local_addr().expect("an address").port();
-        let connection = connect(None, port).await.expect("connected");
+        let connection = connect(None, Vec::new(), port).await.expect("connected");
         assert_eq!(connection.peer_addr().expect("a peer").port(), port);
         drop(listener);
-        let why = connect(None, port).await.expect_err("refused").to_string();
+        let why = connect(None, Vec::new(), port).await.expect_err("refused").to_string();
         let expected =
             format!("connect to localhost:{port} on the host's network: IPv4: Connection refused");
         assert!(why.starts_with(&expected), "{why}");

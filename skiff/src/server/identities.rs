@@ -219,7 +219,7 @@ pub fn names_of_server(config: &ServerConfig) -> (Vec<String>, Vec<IpAddr>) {
 fn apiserver(config: &ServerConfig, local: &[IpAddr]) -> Request {
     let domain = &config.cluster_domain;
     let mut request = Request {
-        common_name: "skiff-apiserver".into(),
+        common_name: skiff_proto::API_SERVER_NAME.into(),
         organization: None,
         dns_names: ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"]
             .map(str::to_owned)

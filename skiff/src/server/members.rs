@@ -282,6 +282,15 @@ impl Servers for Members {
         address: IpAddr,
         asked: &Asked,
     ) -> Result<HashMap<String, String>, Status> {
+        // Such a certificate opens the store. A user's name is too little proof: others may take it.
+        let (known, _) =
+            self.machine(name).await.map_err(|why| Status::unavailable(why.to_string()))?;
+        let is_member = |id| self.store.members().iter().any(|member| member.id == id);
+        if !known.is_some_and(|known| known.key == asked.key_hash && is_member(known.member)) {
+            let why =
+                format!("{name} with this key is no member of the store: join it with a token");
+            return Err(Status::new(skiff_proto::status::reason::FORBIDDEN, why));
+        }
         let dir = self.config.data_dir.join("tls");
         let sign = |authority: &str, user: String, usage: Usage| {
             let ca = Ca::load_or_create(&dir, authority)?;

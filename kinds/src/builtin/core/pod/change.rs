@@ -12,9 +12,10 @@ pub(super) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let root = Path::ROOT;
     let path = root.field("spec");
+    super::keeps_mirror(&mut errors, new, old);
     let (new, old) = (&new["spec"], &old["spec"]);
     if new == old {
-        return Vec::new();
+        return errors.into_vec();
     }
     for key in ["containers", "initContainers"] {
         if list(new, key).len() != list(old, key).len() {

@@ -158,16 +158,29 @@ fn validate_new(pod: &Value) -> Vec<FieldError> {
     errors.into_vec()
 }
 
+/// On the copy of a pod that a node runs by itself.
+const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// `drain` passes over mirror pods: no other may become one.
+fn keeps_mirror(errors: &mut Errors, new: &Value, old: &Value) {
+    let (new, old) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
+    let why = match (new.get(MIRROR), old.get(MIRROR)) {
+        (new, old) if new == old => return,
+        (_, None) => "may not add mirror pod annotation",
+        _ => "may not remove or update mirror pod annotation",
+    };
+    errors.forbidden(&Path::ROOT.field("metadata").field("annotations").key(MIRROR), why);
+}
+
 /// The annotations that mean something to the cluster.
 fn annotations(errors: &mut Errors, path: &Path<'_>, pod: &Value) {
     let annotations = &pod["metadata"]["annotations"];
     let path = path.field("annotations");
-    let mirror = "kubernetes.io/config.mirror";
-    if let Some(value) = annotations.get(mirror).and_then(Value::as_str)
+    if let Some(value) = annotations.get(MIRROR).and_then(Value::as_str)
         && text(&pod["spec"], "nodeName").is_empty()
     {
         let why = "must set spec.nodeName if mirror pod annotation is set";
-        errors.invalid(&path.key(mirror), value, why);
+        errors.invalid(&path.key(MIRROR), value, why);
     }
     let cost = "controller.kubernetes.io/pod-deletion-cost";
     if let Some(value) = annotations.get(cost).and_then(Value::as_str)
@@ -183,8 +196,9 @@ fn is_padded(number: &str) -> bool {
     digits.len() > 1 && digits.starts_with('0') || number == "-0"
 }
 
-fn validate_status(new: &Value, _old: &Value) -> Vec<FieldError> {
+fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
+    keeps_mirror(&mut errors, new, old);
     let root = Path::ROOT;
     let (status, path) = (&new["status"], root.field("status"));
     addresses::one_of_each_family(&mut errors, &path.field("podIPs"), list(status, "podIPs"));
