@@ -24,6 +24,8 @@ mod user;
 
 use std::process::ExitCode;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
 use crate::command::{Cli, Command};
 
 /// All that the program does; the result is its exit code.
@@ -62,6 +64,7 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = match command {
         Command::Server(_) | Command::Agent(_) | Command::Store(_) | Command::Role(_) => {
             skiff_kit::memory::configure_allocator();
+            allow_many_files();
             systemd::adopt();
             let mut builder = tokio::runtime::Builder::new_multi_thread();
             builder.worker_threads(2);
@@ -70,6 +73,15 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
         _ => tokio::runtime::Builder::new_current_thread(),
     };
     builder.enable_all().build()
+}
+
+/// A shell allows 1,024 open files unless more are asked for, as every Go program does. That would be
+/// some 300 clients of the ingress.
+fn allow_many_files() {
+    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        // With fewer it runs all the same, and the ingress tells how many clients it serves.
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+    }
 }
 
 async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
