@@ -17,9 +17,15 @@ pub const MAX_DEPTH: usize = 120;
 
 /// Refuses a JSON text that is too large (413).
 pub fn check(json: &[u8]) -> Result<(), Status> {
+    Size { bytes: json.len(), objects: 0 }.check()?;
+    check_objects(json)
+}
+
+/// The same, whatever its length.
+pub fn check_objects(json: &[u8]) -> Result<(), Status> {
     // Nearly every text is too short to be worth counting: an object has two bytes at least.
-    let worth_counting = (2 * MAX_OBJECTS..=MAX_BYTES).contains(&json.len());
-    Size { bytes: json.len(), objects: if worth_counting { objects(json) } else { 0 } }.check()
+    let objects = if json.len() > 2 * MAX_OBJECTS { objects(json) } else { 0 };
+    Size { bytes: 0, objects }.check()
 }
 
 /// The opening braces outside of strings.

@@ -75,12 +75,14 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
     builder.enable_all().build()
 }
 
-/// A shell allows 1,024 open files unless more are asked for, as every Go program does. That would be
-/// some 300 clients of the ingress.
+/// A shell allows 1,024 open files unless more are asked for. That would be some 300 clients of the
+/// ingress.
 fn allow_many_files() {
-    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
+    // As in the service's unit. Containers inherit it, and some programs go through every number.
+    const ENOUGH: u64 = 1 << 20;
+    if let Ok((now, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // With fewer it runs all the same, and the ingress tells how many clients it serves.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, most.min(ENOUGH).max(now), most);
     }
 }
 

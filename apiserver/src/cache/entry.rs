@@ -125,8 +125,8 @@ impl Prepared {
     /// `object` must not carry a resourceVersion.
     pub fn new(kind: &KindRef, object: &Value) -> Result<Self, Status> {
         let Printed { json, span, depth } = print(object);
-        // Defaults and patches add to an object. What is stored must fit into an update.
-        size::check(&json)?;
+        // Defaults and patches add to an object. Its bytes are for the store to limit.
+        size::check_objects(&json)?;
         if depth > MAX_DEPTH {
             return Err(Status::bad_request(format!(
                 "{} exceeded max depth: {depth} levels with its managedFields, at most {MAX_DEPTH} are stored",

@@ -178,8 +178,7 @@ impl Core {
                 // As upstream, by the pod's addresses: what listens on its localhost alone is for
                 // those who may forward ports.
                 let (pod, _) = self.scheduled_pod(namespace, &name).await?;
-                let addresses = pod.status.pod_ips.iter().filter_map(|own| own.ip.parse().ok());
-                let addresses: Vec<IpAddr> = addresses.filter(|ip| may_be_reached(*ip)).collect();
+                let addresses = addresses_of(&pod);
                 if addresses.is_empty() {
                     return Err(Status::bad_request(format!(
                         "pod {name} has no address to be reached at"
@@ -207,6 +206,13 @@ impl Core {
             }
         }
     }
+}
+
+/// A pod on the host's network has its node's address, which may be a loopback one.
+fn addresses_of(pod: &Pod) -> Vec<IpAddr> {
+    let of_node = |text: &str| pod.spec.host_network && text == pod.status.host_ip;
+    let allowed = |text: &str| text.parse().ok().filter(|ip| may_be_reached(*ip) || of_node(text));
+    pod.status.pod_ips.iter().filter_map(|own| allowed(&own.ip)).collect()
 }
 
 fn port_of(pod: &Pod, asked: &Asked<'_>) -> Option<u16> {

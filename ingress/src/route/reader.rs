@@ -20,7 +20,7 @@ use crate::told::Told;
 /// That the aliases of one Ingress make of its own: what a few bytes ask for must not fill the
 /// memory.
 const MAX_ALIASED_PATHS: usize = 10_000;
-/// A path counts once more for each so many bytes of its text.
+/// For `MAX_ALIASED_PATHS`, a path counts as one, plus one for each so many bytes of its text.
 const PATH_BYTES: usize = 256;
 /// Of all expressions of one Ingress: a thousand and more of the usual kind.
 const MAX_PATTERNS_BYTES: usize = 16 << 20;

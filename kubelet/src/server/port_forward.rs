@@ -1,5 +1,5 @@
-//! Port-forward: a connection to a port of a pod, made from within the pod's network, so that what
-//! listens on its loopback address alone is reached too.
+//! Port-forward: a connection to a port of a pod, made from within the pod's network. It goes to
+//! the pod's localhost, or for the API server's proxy to the pod's own addresses.
 
 use std::fs::File;
 use std::io;

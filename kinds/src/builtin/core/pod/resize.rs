@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+use super::MIRROR;
 use super::qos_class;
 use crate::FieldError;
 use crate::builtin::core::pod;
@@ -13,7 +14,6 @@ const LISTS: [&str; 2] = ["containers", "initContainers"];
 /// What the request may change of a container.
 const RESIZED: [&str; 2] = ["resources", "resizePolicy"];
 const MUTABLE: [&str; 2] = ["cpu", "memory"];
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// The old pod with what `new` says of its containers' resources. Other containers than before are
 /// taken over, so that the rules can tell.
