@@ -142,7 +142,8 @@ impl File {
         Ok(Self { path, tree, exists: true })
     }
 
-    /// For its owner's eyes only: the keys in it are the user.
+    /// A new file is for its owner's eyes only: the keys in it are the user. An old one keeps its
+    /// mode.
     pub fn save(&self) -> anyhow::Result<()> {
         let text = crate::output::yaml(&self.tree);
         let told = || format!("write kubeconfig {}", self.path.display());
@@ -152,11 +153,33 @@ impl File {
         // A link leads to the file that is meant.
         let path = std::fs::canonicalize(&self.path).or_else(|_| std::path::absolute(&self.path));
         let path = path.with_context(told)?;
-        skiff_kit::pki::write_private(&path, text.as_bytes()).with_context(told)
+        let mode = std::fs::metadata(&path).map(|old| old.permissions());
+        skiff_kit::pki::write_private(&path, text.as_bytes()).with_context(told)?;
+        mode.map_or(Ok(()), |mode| std::fs::set_permissions(&path, mode)).with_context(told)
     }
 }
 
 fn empty() -> Value {
     json!({"apiVersion": "v1", "kind": "Config", "clusters": null, "contexts": null, "users": null,
            "current-context": ""})
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_new_file_is_private_and_an_old_one_keeps_its_mode() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("config");
+        let saved = || {
+            File::load(path.clone()).expect("loads").save().expect("saves");
+            std::fs::metadata(&path).expect("a file").permissions().mode() & 0o777
+        };
+        assert_eq!(saved(), 0o600);
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).expect("a mode");
+        assert_eq!(saved(), 0o640);
+    }
 }

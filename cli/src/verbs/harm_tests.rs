@@ -78,6 +78,7 @@ async fn what_is_unclear_is_refused_and_changes_nothing() {
         ("apply -f FILE --prune --all -l app=a", "cannot set --all and --selector"),
         ("apply -f FILE --force --dry-run=server", "cannot be used with --force"),
         ("scale -f FILE --local --replicas=0", "unknown flag"),
+        ("logs p --since 1s --since-time 2020-01-01T00:00:00Z", "at most one of"),
         ("label cm a --local x=y", "when --local is set"),
     ] {
         let fault = run(&api, line, &[config_map("a"), config_map("b")]).await.expect_err(line);
@@ -140,4 +141,27 @@ async fn a_pod_that_is_there_is_found_without_a_watch() {
     let fault = run(&api, "port-forward deploy/web 80", &[]).await.expect_err("it does not run");
     assert!(fault.contains("pod is not running"), "{fault}");
     assert_eq!(api.calls("watch", &PODS), 0);
+}
+
+#[tokio::test]
+async fn a_disruption_budget_is_not_pruned_unasked() {
+    let (api, budgets) = (cluster(), &skiff_proto::resource::POD_DISRUPTION_BUDGETS);
+    let applied = json!({crate::manifest::LAST_APPLIED: "{}"});
+    let metadata = json!({"name": "old", "namespace": "default", "annotations": applied});
+    api.put(budgets, json!({"metadata": metadata}));
+    api.put(&CONFIG_MAPS, json!({"metadata": metadata}));
+    assert_eq!(run(&api, "apply -f FILE --prune --all", &[config_map("new")]).await, Ok(0));
+    assert_eq!((api.count(budgets), api.count(&CONFIG_MAPS)), (1, 3));
+}
+
+#[tokio::test]
+async fn wait_sees_the_first_object_of_a_selector_come() {
+    let api = cluster();
+    let early = run(&api, "wait cm -l app=z --for=create --timeout=10ms", &[]).await;
+    assert_eq!(early, Err("timed out waiting for the condition".into()));
+    let comes = async {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        api.put(&CONFIG_MAPS, config_map("z"));
+    };
+    assert_eq!(tokio::join!(run(&api, "wait pods,cm -l app=z --for=create", &[]), comes).0, Ok(0));
 }

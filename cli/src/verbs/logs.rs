@@ -80,6 +80,9 @@ struct Log {
 
 impl Logs {
     pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
+        if self.since.is_some_and(|since| since != GoDuration::ZERO) && self.since_time.is_some() {
+            anyhow::bail!("at most one of `sinceTime` or `sinceSeconds` may be specified");
+        }
         let logs = self.logs(self.pods(session).await?)?;
         if self.follow && logs.len() > self.max_log_requests {
             anyhow::bail!(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::StreamExt;
+use futures_util::future::select_all;
 use serde_json::{Value, json};
 use skiff_client::{ResourceInfo, Target, WatchEvent, WatchOptions};
 use skiff_proto::FieldSelector;
@@ -114,7 +115,18 @@ impl Wait {
         let goal = Goal::parse(&self.goal)?;
         let end = Instant::now() + self.timeout.positive().unwrap_or(WEEK);
         let printer = self.printing.printer()?;
-        let found = self.found(session).await?;
+        let mut found = self.found(session).await?;
+        let may_come = goal == Goal::Create && self.files.is_empty();
+        while found.is_empty() && may_come && self.timeout != GoDuration::ZERO {
+            let asked = session.catalog.asked(&self.resources)?;
+            anyhow::ensure!(!asked.is_empty(), "no matching resources found");
+            let first = select_all(asked.iter().map(|one| Box::pin(self.appears(session, one))));
+            match tokio::time::timeout_at(end, first).await {
+                Ok((appeared, ..)) => appeared?,
+                Err(_) => anyhow::bail!("timed out waiting for the condition"),
+            }
+            found = self.found(session).await?;
+        }
         if found.is_empty() && goal != Goal::Delete {
             anyhow::bail!("no matching resources found");
         }
@@ -145,6 +157,20 @@ impl Wait {
             printer.report(&info, &object, "condition met")?;
         }
         Ok(0)
+    }
+
+    /// Ends when there may be an object that the selectors choose.
+    async fn appears(&self, session: &Session, asked: &Asked) -> anyhow::Result<()> {
+        let namespace = session.namespace_of(&asked.info, self.selection.all_namespaces);
+        let place = Target::all(&asked.info.resource, namespace);
+        let chosen = self.selection.options()?;
+        let (objects, resource_version) = session.listed(&place, chosen.clone()).await?;
+        if objects.is_empty() {
+            let (labels, fields) = (chosen.labels, chosen.fields);
+            let options = WatchOptions { labels, fields, resource_version, ..Default::default() };
+            session.api.watch(&place, &options).await.map_err(explain)?.next().await;
+        }
+        Ok(())
     }
 
     async fn found(&self, session: &Session) -> anyhow::Result<Vec<(ResourceInfo, Target)>> {

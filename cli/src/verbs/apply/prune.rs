@@ -9,8 +9,8 @@ use skiff_proto::{Object, Selector};
 use crate::connect::Session;
 use crate::manifest::LAST_APPLIED;
 
-/// Group, version and kind of what is looked through if nobody says.
-const KINDS: [&str; 17] = [
+/// Group, version and kind of what is looked through if nobody says: kubectl's list.
+const KINDS: [&str; 16] = [
     "core/v1/ConfigMap",
     "core/v1/Endpoints",
     "core/v1/Namespace",
@@ -27,7 +27,6 @@ const KINDS: [&str; 17] = [
     "apps/v1/Deployment",
     "apps/v1/ReplicaSet",
     "apps/v1/StatefulSet",
-    "policy/v1/PodDisruptionBudget",
 ];
 
 #[derive(Debug, Clone, Default, Args)]

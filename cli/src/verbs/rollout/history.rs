@@ -4,15 +4,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use skiff_client::{ListOptions, ResourceInfo, Target};
 use skiff_proto::{Object, resource};
 
 use crate::connect::{Session, explain};
+use crate::manifest::LAST_APPLIED;
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const TEMPLATE_HASH: &str = "pod-template-hash";
 const CHANGE_CAUSE: &str = "kubernetes.io/change-cause";
+/// Annotations that tell of the object that has them, and not of a revision.
+const OWN_ANNOTATIONS: [&str; 6] = [
+    LAST_APPLIED,
+    REVISION,
+    "deployment.kubernetes.io/revision-history",
+    "deployment.kubernetes.io/desired-replicas",
+    "deployment.kubernetes.io/max-replicas",
+    "deprecated.deployment.rollback.to",
+];
 
 /// A pod template that a workload had.
 pub struct Revision {
@@ -99,14 +109,40 @@ fn of_revision(mut revision: Value, workload: &Value) -> Option<(i64, Revision)>
     Some((number, Revision { template, object, cause }))
 }
 
-/// Brings a template back as a whole: fields added since then go.
-pub fn undo(template: &Value) -> Value {
-    json!([{"op": "replace", "path": "/spec/template", "value": template}])
+/// Brings a template back as a whole: fields added since then go. A Deployment gets the
+/// annotations of that time, too.
+pub fn undo(workload: &Value, revision: &Revision) -> Value {
+    let template = json!({"op": "replace", "path": "/spec/template", "value": revision.template});
+    if workload["kind"] != "Deployment" {
+        return json!([template]);
+    }
+    let mut annotations = Map::new();
+    for (object, own) in [(workload, true), (&revision.object, false)] {
+        let all = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+        annotations.extend(
+            all.into_iter().filter(|(key, _)| OWN_ANNOTATIONS.contains(&key.as_str()) == own),
+        );
+    }
+    json!([template, {"op": "add", "path": "/metadata/annotations", "value": annotations}])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deployment_gets_the_annotations_of_its_revision() {
+        let then = json!({REVISION: "1", CHANGE_CAUSE: "v1"});
+        let (_, revision) =
+            of_replica_set(json!({"metadata": {"annotations": then}})).expect("one");
+        let now = json!({REVISION: "2", CHANGE_CAUSE: "v2", LAST_APPLIED: "{}", "new": "x"});
+        let patch =
+            undo(&json!({"kind": "Deployment", "metadata": {"annotations": now}}), &revision);
+        assert_eq!(
+            patch[1]["value"],
+            json!({REVISION: "2", CHANGE_CAUSE: "v1", LAST_APPLIED: "{}"})
+        );
+    }
 
     #[test]
     fn templates_come_back_as_their_author_wrote_them() {

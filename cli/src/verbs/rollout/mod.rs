@@ -388,7 +388,7 @@ impl Workload {
             );
             return Ok(());
         }
-        let patch = history::undo(&revision.template).to_string();
+        let patch = history::undo(&history.object, revision).to_string();
         self.patch(session, writer, Patch::Json(Bytes::from(patch)), "rolled back").await
     }
 }
