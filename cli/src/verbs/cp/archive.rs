@@ -3,17 +3,21 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::Context;
 use tar::{Archive, Builder, EntryType};
 
 /// The folder in the container to unpack in, and the name that the copy gets there. `into` is the
-/// source, if the path is a folder that it is copied into.
+/// source, if the path is a folder that it is copied into. `d/.` means what is in `d`, and gets no
+/// name.
 pub fn remote_place(path: &str, into: Option<&Path>) -> anyhow::Result<(String, OsString)> {
     if let Some(source) = into {
-        let name = fs::canonicalize(source)?.file_name().map(ToOwned::to_owned);
+        let name = match source.to_string_lossy().trim_end_matches('/').rsplit('/').next() {
+            Some(".") => Some(OsString::new()),
+            Some("..") => fs::canonicalize(source)?.file_name().map(ToOwned::to_owned),
+            _ => source.file_name().map(ToOwned::to_owned),
+        };
         return Ok((path.to_owned(), name.context("the root folder has no name to copy it to")?));
     }
     let path = Path::new(path);
@@ -40,7 +44,10 @@ pub fn pack(source: &Path, name: &OsString, out: impl Write) -> io::Result<()> {
 
 /// Unpacks what tar made of `source` to `destination`; returns what was left out, and why.
 pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Result<Vec<String>> {
-    let prefix = plain(Path::new(source)).unwrap_or_default();
+    // tar leaves out of its names all up to the last `..`.
+    let prefix = Path::new(source).ancestors().find(|above| above.ends_with(".."));
+    let prefix = prefix.and_then(|above| Path::new(source).strip_prefix(above).ok());
+    let prefix = plain(prefix.unwrap_or(Path::new(source))).unwrap_or_default();
     let mut skipped = Vec::new();
     let mut archive = Archive::new(input);
     for entry in archive.entries()? {
@@ -76,14 +83,12 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Res
     Ok(skipped)
 }
 
+/// The container has no say in modes: an old file keeps its own, a new one follows the umask.
 fn write(entry: &mut tar::Entry<'_, impl Read>, to: &Path) -> io::Result<()> {
     if let Some(folder) = to.parent() {
         fs::create_dir_all(folder)?;
     }
-    let mode = entry.header().mode().unwrap_or(0o644) & 0o777;
-    let mut file = File::create(to)?;
-    io::copy(entry, &mut file)?;
-    file.set_permissions(fs::Permissions::from_mode(mode))
+    io::copy(entry, &mut File::create(to)?).map(drop)
 }
 
 /// The path without its root and without `.`; `None` if it goes up.
@@ -101,7 +106,7 @@ fn plain(path: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
 
@@ -149,7 +154,7 @@ mod tests {
         assert_eq!(fs::read(to.join("x")).expect("x"), b"x");
         assert_eq!(fs::read(to.join("out/y")).expect("y"), b"y");
         let mode = fs::metadata(to.join("x")).expect("x").permissions().mode();
-        assert_eq!(mode & 0o7777, 0o755);
+        assert_eq!(mode & 0o7111, 0);
         assert!(!dir.path().join("up").exists());
         let other = archive(&[("etc/passwd", EntryType::Regular, "x")]);
         let why = unpack(&other[..], "/tmp/a", &to).expect_err("refused").to_string();
@@ -164,6 +169,31 @@ mod tests {
             unpack(&sent[..], "/tmp/x", &dir.path().join(to)).expect("unpacked");
             assert_eq!(fs::read(dir.path().join(expected)).expect("x"), b"x");
         }
+    }
+
+    #[test]
+    fn a_file_from_above_goes_to_its_name_and_keeps_the_mode_there() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let sent = archive(&[("tmp/x", EntryType::Regular, "x")]);
+        for source in ["/tmp/x", "../tmp/x", "/a/../../tmp/x"] {
+            unpack(&sent[..], source, file.path()).expect(source);
+            assert_eq!(fs::read(&file).expect("x"), b"x");
+            assert_eq!(fs::metadata(&file).expect("x").permissions().mode() & 0o7777, 0o600);
+        }
+    }
+
+    #[test]
+    fn a_dot_means_what_is_in_a_folder() {
+        let dir = tempfile::tempdir().expect("a folder");
+        fs::write(dir.path().join("x"), "x").expect("a file");
+        let source = dir.path().join(".");
+        let (folder, name) = remote_place("/tmp", Some(&source)).expect("a place");
+        let mut packed = Vec::new();
+        pack(&source, &name, &mut packed).expect("packed");
+        let mut archive = Archive::new(&packed[..]);
+        let entries = archive.entries().expect("entries").flatten();
+        let names: Vec<_> = entries.map(|one| one.path().expect("a name").into_owned()).collect();
+        assert_eq!((folder.as_str(), names), ("/tmp", vec![PathBuf::from("x")]));
     }
 
     #[test]
