@@ -87,7 +87,7 @@ fn transform(folder: &Folder, resources: &mut Vec<Resource>) -> anyhow::Result<(
     labels::annotations(&rules.common_annotations, resources);
     patches::all(folder, &rules.json_patches, resources)?;
     images::replicas(&rules.replicas, resources)?;
-    images::images(rules.images.iter().chain(&rules.image_tags), resources);
+    images::images(rules.images.iter().chain(&rules.image_tags), resources)?;
     replacements::all(folder, resources)
 }
 

@@ -1,6 +1,7 @@
 //! Images by name, and numbers of replicas.
 
 use anyhow::bail;
+use regex::Regex;
 use serde_json::{Value, json};
 
 use super::fields;
@@ -31,8 +32,28 @@ pub fn replicas(rules: &[Replicas], resources: &mut [Resource]) -> anyhow::Resul
     Ok(())
 }
 
-pub fn images<'a>(rules: impl Iterator<Item = &'a Image>, resources: &mut [Resource]) {
+/// A rule, and the images that it is about.
+struct Rule<'a> {
+    new: &'a Image,
+    pattern: Regex,
+}
+
+impl<'a> Rule<'a> {
+    /// The name is a regular expression for the whole image; tag and digest may be left out.
+    fn new(new: &'a Image) -> anyhow::Result<Self> {
+        let whole = |name: &str| Regex::new(&format!("^{name}(:[^/@]*)?(@.*)?$"));
+        // Go takes the braces of `{{image}}` as they stand.
+        let pattern = whole(&new.name).or_else(|_| whole(&regex::escape(&new.name)))?;
+        Ok(Self { new, pattern })
+    }
+}
+
+pub fn images<'a>(
+    rules: impl Iterator<Item = &'a Image>,
+    resources: &mut [Resource],
+) -> anyhow::Result<()> {
     for rule in rules {
+        let rule = &Rule::new(rule)?;
         for resource in resources.iter_mut() {
             if resource.id().kind != "CustomResourceDefinition" {
                 containers(&mut resource.object, rule);
@@ -42,10 +63,11 @@ pub fn images<'a>(rules: impl Iterator<Item = &'a Image>, resources: &mut [Resou
             }
         }
     }
+    Ok(())
 }
 
 /// Wherever there are containers: custom kinds have them, too.
-fn containers(value: &mut Value, rule: &Image) {
+fn containers(value: &mut Value, rule: &Rule<'_>) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| containers(item, rule)),
         Value::Object(fields) => {
@@ -62,7 +84,7 @@ fn containers(value: &mut Value, rule: &Image) {
     }
 }
 
-fn change(image: &mut Value, rule: &Image) {
+fn change(image: &mut Value, rule: &Rule<'_>) {
     let changed = image.as_str().and_then(|image| changed(image, rule));
     if let Some(changed) = changed {
         *image = changed.into();
@@ -70,12 +92,12 @@ fn change(image: &mut Value, rule: &Image) {
 }
 
 /// `None`: it is another image.
-fn changed(image: &str, rule: &Image) -> Option<String> {
+fn changed(image: &str, Rule { new: rule, pattern }: &Rule<'_>) -> Option<String> {
     let (rest, digest) = image.split_once('@').unwrap_or((image, ""));
     // A colon before the last slash is that of a registry's port.
     let colon = rest.rfind(':').filter(|at| !rest[*at..].contains('/'));
     let (name, tag) = colon.map_or((rest, ""), |at| (&rest[..at], &rest[at + 1..]));
-    if name != rule.name {
+    if !pattern.is_match(image) {
         return None;
     }
     let name = if rule.new_name.is_empty() { name } else { &rule.new_name };
@@ -109,7 +131,12 @@ mod tests {
             ("r:5000/web", rule("r", "", "2", ""), None),
             ("web:1@sha256:a", rule("web", "", "2", ""), Some("web:2")),
             ("web:1", rule("web", "", "", "sha256:b"), Some("web@sha256:b")),
+            ("nginx:1", rule("nginx:1", "", "2", ""), Some("nginx:2")),
+            ("nginx:12", rule("nginx:1", "", "2", ""), None),
+            ("nginx-x:1", rule("nginx.*", "", "2", ""), Some("nginx-x:2")),
+            ("{{web}}", rule("{{web}}", "web", "", ""), Some("web")),
         ] {
+            let rule = Rule::new(&rule).expect("a rule");
             assert_eq!(changed(image, &rule).as_deref(), expected, "{image}");
         }
     }

@@ -38,8 +38,6 @@ pub struct Kustomization {
     pub generator_options: Options,
     pub replacements: Vec<Replacement>,
     pub sort_options: SortOptions,
-    /// Notes of where things came from, which are not made here.
-    pub build_metadata: Vec<String>,
 }
 
 /// A strategic merge patch or a JSON patch, by its shape.

@@ -2,6 +2,7 @@
 //! target.
 
 use anyhow::{Context, bail};
+use json_patch::{AddOperation, PatchOperation};
 use serde_json::{Map, Value};
 
 use super::kustomization::Patch;
@@ -53,8 +54,7 @@ fn one(
             let operations: json_patch::Patch = serde_json::from_value(operations)?;
             for resource in resources.iter_mut().filter(|resource| matcher.matches(resource)) {
                 let before = resource.id();
-                json_patch::patch(&mut resource.object, &operations)
-                    .with_context(|| before.shown())?;
+                operate(&mut resource.object, &operations).with_context(|| before.shown())?;
                 note(resource, before);
             }
             Ok(())
@@ -78,6 +78,35 @@ fn one(
             Ok(())
         }
     }
+}
+
+/// A JSON patch, as lenient as kustomize's: `replace` makes a key that is missing, and every
+/// object has annotations, because kustomize keeps notes of its own there.
+fn operate(object: &mut Value, operations: &[PatchOperation]) -> anyhow::Result<()> {
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata")
+        && metadata.get("annotations").is_none_or(Value::is_null)
+    {
+        metadata.insert("annotations".into(), Map::new().into());
+    }
+    for operation in operations {
+        let mut operation = operation.clone();
+        if let PatchOperation::Replace(replace) = &operation
+            && let Some((parent, _)) = replace.path.as_str().rsplit_once('/')
+            && object.pointer(parent).is_some_and(Value::is_object)
+        {
+            let (path, value) = (replace.path.clone(), replace.value.clone());
+            operation = PatchOperation::Add(AddOperation { path, value });
+        }
+        json_patch::patch(object, &[operation]).map_err(|error| {
+            anyhow::anyhow!("operation failed at path '{}': {}", error.path, error.kind)
+        })?;
+    }
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata")
+        && metadata.get("annotations").and_then(Value::as_object).is_some_and(Map::is_empty)
+    {
+        metadata.remove("annotations");
+    }
+    Ok(())
 }
 
 fn by_its_name(patch: &Value, resources: &mut Vec<Resource>) -> anyhow::Result<()> {
@@ -115,13 +144,18 @@ fn merge(
             && known.resource.group == group
             && known.resource.version == version
     });
+    let mut patch = patch.clone();
+    ports(&mut patch, join_protocol);
+    ports(&mut resource.object, join_protocol);
+    let (patch, old) = (&patch, resource.object.clone());
     match known {
         Some(known) => known
             .strategic_merge(&mut resource.object, patch)
             .map_err(|status| anyhow::anyhow!("{}: {status}", before.shown()))?,
         None => merge_plainly(&mut resource.object, patch),
     }
-    in_order_of_patch(&mut resource.object, patch, "");
+    in_order_of_patch(&mut resource.object, &old, patch, "");
+    ports(&mut resource.object, part_protocol);
     if keep_kind {
         resource.object["kind"] = kind;
     }
@@ -130,6 +164,39 @@ fn merge(
     }
     note(resource, before);
     Ok(())
+}
+
+/// Calls `change` with the number and the protocol of each port of a service or a container.
+fn ports(value: &mut Value, change: fn(&mut Value, &str)) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| ports(item, change)),
+        Value::Object(fields) => {
+            for port in fields.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten()
+            {
+                let protocol = port["protocol"].as_str().unwrap_or("TCP").to_owned();
+                for key in ["port", "containerPort"] {
+                    port.get_mut(key).into_iter().for_each(|number| change(number, &protocol));
+                }
+            }
+            fields.values_mut().for_each(|field| ports(field, change));
+        }
+        _ => {}
+    }
+}
+
+/// The server's merge knows a port by its number, kustomize by number and protocol. So while they
+/// merge, 53 is written `53/UDP`.
+fn join_protocol(number: &mut Value, protocol: &str) {
+    if number.is_u64() && protocol != "TCP" {
+        *number = format!("{number}/{protocol}").into();
+    }
+}
+
+fn part_protocol(number: &mut Value, protocol: &str) {
+    let plain = number.as_str().and_then(|text| text.strip_suffix(protocol)?.strip_suffix('/'));
+    if let Some(plain) = plain.and_then(|plain| plain.parse::<u64>().ok()) {
+        *number = plain.into();
+    }
 }
 
 fn note(resource: &mut Resource, before: Id) {
@@ -157,13 +224,14 @@ fn merge_plainly(value: &mut Value, patch: &Value) {
     }
 }
 
-/// What a patch names stands first in a list, in the patch's order.
-fn in_order_of_patch(value: &mut Value, patch: &Value, field: &str) {
+/// What a patch names stands first in a list, in the patch's order. Among ports with protocols
+/// only the new ones do.
+fn in_order_of_patch(value: &mut Value, old: &Value, patch: &Value, field: &str) {
     match (value, patch) {
         (Value::Object(fields), Value::Object(changes)) => {
             for (field, change) in changes {
                 if let Some(value) = fields.get_mut(field) {
-                    in_order_of_patch(value, change, field);
+                    in_order_of_patch(value, &old[field], change, field);
                 }
             }
         }
@@ -177,14 +245,19 @@ fn in_order_of_patch(value: &mut Value, patch: &Value, field: &str) {
                 "topologySpreadConstraints" => "topologyKey",
                 _ => "name",
             };
-            let place = |item: &Value| {
+            let place = |list: &[Value], item: &Value| {
                 let name = item.get(key)?;
-                changes.iter().position(|change| change.get(key) == Some(name))
+                list.iter().position(|other| other.get(key) == Some(name))
             };
-            items.sort_by_key(|item| place(item).unwrap_or(usize::MAX));
+            let olds = old.as_array().map_or(&[][..], Vec::as_slice);
+            let stay = field == "ports" && items.iter().any(|port| port.get("protocol").is_some());
+            items.sort_by_key(|item| {
+                (place(olds, item).filter(|_| stay), place(changes, item).unwrap_or(usize::MAX))
+            });
             for item in items {
-                if let Some(at) = place(item) {
-                    in_order_of_patch(item, &changes[at], field);
+                if let Some(at) = place(changes, item) {
+                    let old = place(olds, item).map_or(&Value::Null, |at| &old[at]);
+                    in_order_of_patch(item, old, &changes[at], field);
                 }
             }
         }

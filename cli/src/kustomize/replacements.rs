@@ -45,10 +45,16 @@ fn one(entry: &Replacement, resources: &mut [Resource]) -> anyhow::Result<()> {
             let before = resource.id();
             for path in paths {
                 let mut fault = None;
-                let found =
-                    walk(&mut resource.object, &steps(path), target.options.create, &mut |at| {
-                        fault = fault.take().or(put(at, &value, &target.options).err());
-                    });
+                let steps = steps(path);
+                // kustomize makes texts of all annotations in the end.
+                let is_text = matches!(&steps[..], [Step::Key(first), Step::Key(second), _]
+                    if first == "metadata" && second == "annotations");
+                let found = walk(&mut resource.object, &steps, target.options.create, &mut |at| {
+                    if is_text && at.is_null() {
+                        *at = "".into();
+                    }
+                    fault = fault.take().or(put(at, &value, &target.options).err());
+                });
                 if let Some(fault) = fault {
                     return Err(fault);
                 }
@@ -93,7 +99,7 @@ fn value(source: &Source, resources: &[Resource]) -> anyhow::Result<Value> {
     if source.options.delimiter.is_empty() {
         return Ok(value);
     }
-    let text = value.as_str().context("delimiter option can only be used with scalar nodes")?;
+    let text = scalar(&value).context("delimiter option can only be used with scalar nodes")?;
     let index = usize::try_from(source.options.index).ok();
     let piece = index.and_then(|at| text.split(&source.options.delimiter).nth(at));
     let piece = piece.with_context(|| {
@@ -106,21 +112,47 @@ fn value(source: &Source, resources: &[Resource]) -> anyhow::Result<Value> {
 /// the last piece adds one.
 fn put(at: &mut Value, value: &Value, options: &Piece) -> anyhow::Result<()> {
     if options.delimiter.is_empty() {
-        at.clone_from(value);
-        return Ok(());
+        return match scalar(value) {
+            Some(text) if !at.is_array() && !at.is_object() => set_scalar(at, text),
+            _ => {
+                at.clone_from(value);
+                Ok(())
+            }
+        };
     }
-    let (Some(text), Some(value)) = (at.as_str(), value.as_str()) else {
+    let (Some(text), Some(value)) = (scalar(at), scalar(value)) else {
         bail!("delimiter option can only be used with scalar nodes");
     };
     let mut pieces: Vec<&str> = text.split(&options.delimiter).collect();
     match usize::try_from(options.index) {
-        Err(_) => pieces.insert(0, value),
+        Err(_) => pieces.insert(0, &value),
         Ok(index) => match pieces.get_mut(index) {
-            Some(piece) => *piece = value,
-            None => pieces.push(value),
+            Some(piece) => *piece = &value,
+            None => pieces.push(&value),
         },
     }
-    *at = pieces.join(&options.delimiter).into();
+    set_scalar(at, pieces.join(&options.delimiter))
+}
+
+fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// A field keeps its type. A new one gets the type that the text has without quotes.
+fn set_scalar(at: &mut Value, text: String) -> anyhow::Result<()> {
+    let plain = text.parse().ok().filter(|plain: &Value| plain.is_number() || plain.is_boolean());
+    *at = match (&*at, plain) {
+        (Value::String(_), _) | (Value::Null, None) => text.into(),
+        (Value::Null, Some(plain)) | (Value::Bool(_), Some(plain @ Value::Bool(_))) => plain,
+        (Value::Number(old), Some(Value::Number(new))) if old.is_f64() || !new.is_f64() => {
+            new.into()
+        }
+        _ => bail!("cannot decode `{text}` as the type of the value {at} that it replaces"),
+    };
     Ok(())
 }
 
@@ -200,7 +232,7 @@ fn walk(
             fields.values_mut().fold(false, |found, item| walk(item, rest, create, change) | found)
         }
         (Step::Item(key, wanted), Value::Array(items)) => {
-            let is_meant = |item: &Value| item[key].as_str().is_some_and(|is| is == wanted);
+            let is_meant = |item: &Value| scalar(&item[key]).is_some_and(|is| is == *wanted);
             if create && !items.iter().any(is_meant) {
                 items.push(serde_json::json!({key: wanted}));
             }

@@ -1,5 +1,7 @@
 use std::path::Path;
 
+use serde_json::json;
+
 use super::*;
 use crate::goyaml;
 
@@ -34,6 +36,7 @@ fn what_is_wrong_is_told_with_its_place() {
     check("resources: [nope.yaml]", "accumulating resources from 'nope.yaml'");
     check("resources: ['https://example.com/a']", "bases are not fetched");
     check("helmCharts: []", "unknown field `helmCharts`");
+    check("buildMetadata: [originAnnotations]", "unknown field `buildMetadata`");
     check("configMapGenerator: [{name: a, files: [/etc/passwd]}]", "is not in or below");
     check("configMapGenerator: [{name: a, literals: [b]}]", "invalid literal source b");
     check(
@@ -81,5 +84,65 @@ fn a_name_has_a_digest_only_if_base_and_overlay_both_want_one() {
             let built = build(dir.path(), false).expect("builds");
             assert_eq!(built[0]["metadata"]["name"] != "a", has_digest, "{base} {own}");
         }
+    }
+}
+
+/// What the rules make of a service with two ports of one number.
+fn dns(rules: Value) -> anyhow::Result<Value> {
+    let ports = json!([{"name": "t", "port": 53}, {"name": "u", "port": 53, "protocol": "UDP"}]);
+    let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "dns"},
+                         "spec": {"ports": ports}});
+    let (dir, mut rules) = (tempfile::tempdir()?, rules);
+    rules["resources"] = json!(["dns.yaml"]);
+    std::fs::write(dir.path().join("dns.yaml"), service.to_string())?;
+    std::fs::write(dir.path().join("kustomization.yaml"), rules.to_string())?;
+    Ok(build(dir.path(), false)?.remove(0))
+}
+
+fn patched(patch: &Value) -> anyhow::Result<Value> {
+    dns(json!({"patches": [{"target": {"kind": "Service"}, "patch": patch.to_string()}]}))
+}
+
+#[test]
+fn a_port_is_known_by_number_and_protocol() {
+    let ports = json!([{"port": 53, "protocol": "UDP", "targetPort": 5353},
+                       {"port": 53, "protocol": "SCTP"}]);
+    let patch = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "dns"},
+                       "spec": {"ports": ports}});
+    let expected = json!([{"port": 53, "protocol": "SCTP"}, {"name": "t", "port": 53},
+                          {"name": "u", "port": 53, "protocol": "UDP", "targetPort": 5353}]);
+    assert_eq!(patched(&patch).expect("builds")["spec"]["ports"], expected);
+}
+
+#[test]
+fn a_json_patch_makes_a_last_key_and_annotations() {
+    let one = |op: &str, path: &str| patched(&json!([{"op": op, "path": path, "value": "v"}]));
+    let replaced = one("replace", "/spec/x").expect("builds");
+    assert_eq!(replaced["spec"]["x"], "v");
+    assert_eq!(replaced["metadata"], json!({"name": "dns"}));
+    let added = one("add", "/metadata/annotations/a").expect("builds");
+    assert_eq!(added["metadata"]["annotations"], json!({"a": "v"}));
+    assert!(one("replace", "/spec/x/y").is_err() && one("replace", "/spec/ports/2").is_err());
+    assert!(one("add", "/metadata/labels/a").is_err());
+}
+
+#[test]
+fn a_replacement_keeps_the_type_of_its_target() {
+    for (value, path, pointer, expected) in [
+        ("3", "spec.ports.0.port", "/spec/ports/0/port", Some(json!(3))),
+        ("x", "spec.ports.0.port", "", None),
+        ("3", "spec.ports.[port=53].name", "/spec/ports/0/name", Some(json!("3"))),
+        ("true", "spec.new", "/spec/new", Some(json!(true))),
+        ("a: b", "spec.new", "/spec/new", Some(json!("a: b"))),
+        ("3", "metadata.annotations.a", "/metadata/annotations/a", Some(json!("3"))),
+    ] {
+        let target = json!({"select": {"kind": "Service"}, "fieldPaths": [path],
+                            "options": {"create": true}});
+        let built = dns(json!({"replacements": [{"sourceValue": value, "targets": [target]}]}));
+        assert_eq!(
+            built.ok().and_then(|built| built.pointer(pointer).cloned()),
+            expected,
+            "{path}"
+        );
     }
 }
