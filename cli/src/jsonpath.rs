@@ -31,7 +31,7 @@ enum Step {
     Wildcard,
     Recursive(String),
     Index(i64),
-    /// From, to, and every how manyth.
+    /// Start, end and step.
     Slice(Option<i64>, Option<i64>, usize),
     /// `['a.b', 'c']`: all that the first path finds, then all that the second finds.
     Union(Vec<Vec<Step>>),

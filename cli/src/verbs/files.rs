@@ -30,7 +30,7 @@ impl Files {
         self.read_selected(verb, &Selector::default()).await
     }
 
-    /// Those with these labels; none is a fault.
+    /// Those with these labels. Fails if no object has them.
     pub async fn read_selected(
         &self,
         verb: &str,
