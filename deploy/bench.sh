@@ -13,7 +13,8 @@ export KUBECONFIG=$work/kubeconfig
 host() { nsenter --net="/run/netns/$ns" -- "$@"; }
 flags() { echo --data-dir "$work/data" --run-dir "$work/run" --log-dir "$work/pods" --write-kubeconfig "$KUBECONFIG" --node-name bench --node-ip 198.18.255.2; }
 # Not through host(): in the background that is a shell of its own, and a signal would end only that.
-server() { nsenter --net="/run/netns/$ns" -- "$bin" server $(flags) "$@" >>"$work/log" 2>&1 & pid=$!; }
+# On a disk that builds have nearly filled the node would take no pods.
+server() { nsenter --net="/run/netns/$ns" -- "$bin" server $(flags) --eviction-hard 'nodefs.available<16Mi' "$@" >>"$work/log" 2>&1 & pid=$!; }
 image() { host "$bin" image --containerd-address "$work/run/containerd/containerd.sock" --data-dir "$work/data" --run-dir "$work/run" "$@"; }
 stop() { kill "$pid"; wait "$pid" 2>/dev/null || true; }
 clean() { host "$bin" cleanup --data $(flags) >/dev/null; }
