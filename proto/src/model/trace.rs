@@ -30,6 +30,8 @@ model! {
         service: String,
         /// `https://shop.example/cart`: what the node's ingress does with a request for it.
         url: String,
+        /// The ingress of the node at `source` sends it.
+        from_ingress: bool,
     }
     NodeTraceStatus {
         /// The proxy mode whose rules the kernel has; empty: there are none.
