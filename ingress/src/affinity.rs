@@ -6,11 +6,17 @@ use std::net::SocketAddr;
 use http::HeaderMap;
 use http::header::COOKIE;
 
+use crate::annotations::flag;
+use crate::pattern::is_pattern;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Affinity {
     /// The cookie's name.
     pub cookie: String,
-    pub path: String,
+    /// Defaults to the path of the Ingress rule.
+    pub path: Option<String>,
+    /// Sets the `Secure` attribute on plain HTTP too.
+    pub secure: bool,
     /// Without it only the very host gets the cookie back.
     pub domain: Option<String>,
     /// Whether pages of other sites send it along.
@@ -25,7 +31,8 @@ impl Default for Affinity {
     fn default() -> Self {
         Self {
             cookie: "INGRESSCOOKIE".into(),
-            path: "/".into(),
+            path: None,
+            secure: false,
             domain: None,
             same_site: None,
             max_age_seconds: None,
@@ -51,11 +58,11 @@ pub fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 impl Affinity {
     /// Takes the annotation `session-cookie-NAME`.
     pub fn take(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let plain = |byte: u8| byte.is_ascii_graphic() && !b"\",;\\=".contains(&byte);
-        let is_plain = !value.is_empty() && value.bytes().all(plain);
+        let is_plain = is_plain(value);
         match name {
             "name" if is_plain => self.cookie = value.into(),
-            "path" if is_plain && value.starts_with('/') => self.path = value.into(),
+            "path" if is_plain && value.starts_with('/') => self.path = Some(value.into()),
+            "secure" => self.secure = flag(value)?,
             "max-age" | "expires" => {
                 self.max_age_seconds = Some(value.parse().map_err(|_| "is no number of seconds")?);
             }
@@ -76,16 +83,26 @@ impl Affinity {
     }
 
     /// The value of `Set-Cookie`.
-    pub fn set_cookie(&self, id: u64, secure: bool) -> String {
-        let mut text = format!("{}={id:016x}; Path={}", self.cookie, self.path);
+    pub fn set_cookie(&self, id: u64, rule_path: &str, secure: bool) -> String {
+        // Two Ingresses on one host would overwrite each other's cookie if both used `/`.
+        let default = Some(rule_path.trim_end_matches('/'));
+        let default = default.filter(|path| is_plain(path) && !is_pattern(path));
+        let path = self.path.as_deref().or(default).unwrap_or("/");
+        let mut text = format!("{}={id:016x}; Path={path}", self.cookie);
         let mut add = |name: &str, value: &dyn std::fmt::Display| {
             text.push_str(&format!("; {name}={value}"));
         };
         self.domain.iter().for_each(|domain| add("Domain", domain));
         self.max_age_seconds.iter().for_each(|age| add("Max-Age", age));
         self.same_site.iter().for_each(|site| add("SameSite", site));
-        text + if secure { "; Secure; HttpOnly" } else { "; HttpOnly" }
+        text + if secure || self.secure { "; Secure; HttpOnly" } else { "; HttpOnly" }
     }
+}
+
+/// True if the text can be a cookie's name or attribute without quoting.
+fn is_plain(text: &str) -> bool {
+    let plain = |byte: u8| byte.is_ascii_graphic() && !b"\",;\\=".contains(&byte);
+    !text.is_empty() && text.bytes().all(plain)
 }
 
 #[cfg(test)]
@@ -96,11 +113,11 @@ mod tests {
     fn a_cookie_comes_back() {
         let mut affinity = Affinity::default();
         affinity.take("max-age", "60").expect("is taken");
-        let set = affinity.set_cookie(0xabc, true);
+        let set = affinity.set_cookie(0xabc, "/", true);
         assert_eq!(set, "INGRESSCOOKIE=0000000000000abc; Path=/; Max-Age=60; Secure; HttpOnly");
         affinity.take("samesite", "lax").expect("is taken");
         affinity.take("domain", "a.example").expect("is taken");
-        let set = affinity.set_cookie(0xabc, false);
+        let set = affinity.set_cookie(0xabc, "/", false);
         assert!(set.ends_with("; Domain=a.example; Max-Age=60; SameSite=Lax; HttpOnly"), "{set}");
         let mut headers = HeaderMap::new();
         assert_eq!(affinity.known(&headers), None);

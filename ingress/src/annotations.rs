@@ -9,25 +9,42 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use http::StatusCode;
-use http::header::HeaderValue;
 
 use crate::affinity::Affinity;
 use crate::canary;
 use crate::cors::Cors;
 use crate::range::Range;
 use crate::redirect::Redirect;
+use crate::restrictions::{controller_annotation, is_host_wide, may_restrict_access};
+use crate::rewrite::Rewrite;
+use crate::template::Template;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
+const INVALID_REWRITE: &str = "the Ingress has an invalid rewrite-target";
+
+/// Annotations that have no effect without another: the start of the name, the annotation that it
+/// requires, and the message if that is missing.
+const REQUIRED: [(&str, &str, &str); 7] = [
+    ("affinity-", "affinity", "has no effect without affinity"),
+    ("session-cookie-", "affinity", "has no effect without affinity"),
+    ("canary-", "canary", "has no effect without canary"),
+    ("canary-by-header-value", "canary-by-header", "has no effect without canary-by-header"),
+    ("cors-", "enable-cors", "has no effect without enable-cors"),
+    ("permanent-redirect-", "permanent-redirect", "has no effect without permanent-redirect"),
+    ("temporal-redirect-", "temporal-redirect", "has no effect without temporal-redirect"),
+];
 
 /// The conditions that an Ingress' paths are served on.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Policy {
     /// Why nobody is served.
     pub closed: Option<&'static str>,
+    /// The unsupported restriction also applies to other Ingresses on the same hosts.
+    pub closes_host: bool,
     pub to_https: ToHttps,
     /// Paths are regular expressions. `rewrite_target` has the same effect.
     pub use_regex: bool,
-    pub rewrite_target: Option<String>,
+    pub rewrite_target: Option<Rewrite>,
     pub max_body_bytes: Option<u64>,
     /// Until the response begins, and between two pieces of it.
     pub read_timeout: Option<Duration>,
@@ -39,6 +56,8 @@ pub struct Policy {
     /// Of them, those that are not.
     pub denied: Vec<Range>,
     pub protocol: Option<Protocol>,
+    /// `AUTO_HTTP`: requests that arrive over HTTPS are forwarded over HTTPS.
+    pub follows_scheme: bool,
     pub affinity: Option<Affinity>,
     /// It has no route of its own, but some of the requests of another Ingress.
     pub canary: Option<canary::Rule>,
@@ -46,15 +65,15 @@ pub struct Policy {
     /// Everybody is sent elsewhere.
     pub redirect: Option<Redirect>,
     /// Who asks for `/` is sent there.
-    pub app_root: Option<String>,
+    pub app_root: Option<Redirect>,
     /// More hosts with the same rules.
     pub aliases: Vec<String>,
     /// Hosts have a twin with or without `www.`, which sends clients to them.
     pub www: bool,
     /// The host that pods are told.
-    pub upstream_host: Option<HeaderValue>,
+    pub upstream_host: Option<Template>,
     /// The part of the path that a proxy has taken away, for pods that make links.
-    pub forwarded_prefix: Option<HeaderValue>,
+    pub forwarded_prefix: Option<Template>,
     /// Its requests are not written into the access log.
     pub unlogged: bool,
 }
@@ -126,16 +145,50 @@ impl Policy {
 
     /// What annotations say over `defaults`, and what is wrong with them, each named.
     pub fn read(defaults: &Self, annotations: &BTreeMap<String, String>) -> (Self, Vec<String>) {
-        let (mut policy, mut faults) = (defaults.clone(), Vec::new());
-        for (name, value) in annotations {
-            let Some(short) = name.strip_prefix(PREFIX) else { continue };
-            if let Err(why) = policy.take(short, value.trim()) {
-                faults.push(format!("{name}: {why}"));
-            }
+        // A canary inherits everything from its main Ingress, including the defaults.
+        let is_canary = is_canary(annotations);
+        let mut policy = if is_canary { Self::default() } else { defaults.clone() };
+        let mut faults = Vec::new();
+        let get = |name: &str| annotations.get(&format!("{PREFIX}{name}")).map(|v| v.trim());
+        let is_set = |name: &str| get(name).is_some_and(|value| !value.is_empty());
+        for (key, value) in annotations {
+            let value = value.trim();
+            let result = match (key.strip_prefix(PREFIX), controller_annotation(key)) {
+                (Some(name), _) => policy.take_among(name, value, is_canary, is_set),
+                // Charts often repeat an annotation under the prefixes of several controllers.
+                (None, Some(name)) if get(name) != Some(value) => {
+                    Err(policy.unsupported(name, value))
+                }
+                _ => Ok(()),
+            };
+            faults.extend(result.err().map(|why| format!("{key}: {why}")));
         }
         policy.cors = policy.cors.filter(|cors| cors.enabled);
         policy.canary = policy.canary.filter(|canary| canary.enabled);
         (policy, faults)
+    }
+
+    /// Takes one annotation, and checks it against the others of the Ingress.
+    fn take_among(
+        &mut self,
+        name: &str,
+        value: &str,
+        is_canary: bool,
+        is_set: impl Fn(&str) -> bool,
+    ) -> Result<(), &'static str> {
+        // Charts render unset values as empty strings. An empty restriction is still an error.
+        if value.is_empty() && !name.starts_with("auth-") && !name.ends_with("-source-range") {
+            return Ok(());
+        }
+        let missing = REQUIRED.iter().find(|(of, other, _)| name.starts_with(of) && !is_set(other));
+        if let Some(why) = missing.map(|(.., why)| *why).or_else(|| overridden(name, &is_set)) {
+            return Err(why);
+        }
+        self.take(name, value)?;
+        if is_canary && !name.starts_with("canary") {
+            return Err("is ignored: a canary uses the annotations of its main Ingress");
+        }
+        Ok(())
     }
 
     /// One annotation, named without its prefix. They come in the order of the alphabet.
@@ -143,8 +196,14 @@ impl Policy {
         match name {
             "force-ssl-redirect" | "ssl-redirect" => self.take_to_https(name, flag(value)?),
             "use-regex" => self.use_regex = flag(value)?,
-            "rewrite-target" if value.starts_with('/') => self.rewrite_target = Some(value.into()),
-            "rewrite-target" => return Err("must begin with /"),
+            "rewrite-target" => {
+                let rewrite = Rewrite::parse(value);
+                // Without the rewrite, clients would reach paths outside of the target.
+                self.closed = self.closed.or(rewrite.is_err().then_some(INVALID_REWRITE));
+                self.rewrite_target = Some(rewrite.map_err(
+                    |_| "has an unsupported variable or character, so the Ingress is closed",
+                )?);
+            }
             "proxy-body-size" => {
                 let size = bytes(value).ok_or("is no size such as 8m")?;
                 self.max_body_bytes = Some(size).filter(|size| *size > 0);
@@ -157,6 +216,7 @@ impl Policy {
             }
             "denylist-source-range" => self.denied = self.ranges(value)?,
             "backend-protocol" => {
+                self.follows_scheme = value.eq_ignore_ascii_case("AUTO_HTTP");
                 self.protocol = Some(match value.to_ascii_uppercase().as_str() {
                     "HTTP" | "AUTO_HTTP" => Protocol::Http,
                     "HTTPS" => Protocol::Https,
@@ -170,6 +230,7 @@ impl Policy {
             // A client stays with its pod, a new version's or not, as long as that is there.
             "affinity-mode" if ["balanced", "persistent"].contains(&value) => {}
             "affinity-canary-behavior" if value == "sticky" => {}
+            "preserve-trailing-slash" if flag(value)? => {}
             "canary" => self.canary.get_or_insert_default().enabled = flag(value)?,
             "enable-cors" => self.cors.get_or_insert_default().enabled = flag(value)?,
             "enable-access-log" => self.unlogged = !flag(value)?,
@@ -210,8 +271,8 @@ impl Policy {
                     redirect.take_code(value)?;
                 }
             }
-            "app-root" if value.starts_with('/') && HeaderValue::from_str(value).is_ok() => {
-                self.app_root = Some(value.into());
+            "app-root" if value.starts_with('/') => {
+                self.app_root = Some(Redirect::new(StatusCode::FOUND, value)?);
             }
             "app-root" => return Err("must begin with /"),
             "from-to-www-redirect" => self.www = flag(value)?,
@@ -223,14 +284,14 @@ impl Policy {
                     return Err("has what is no name of a host, which is not served");
                 }
             }
-            "upstream-vhost" if is_host(value.split(':').next().unwrap_or_default()) => {
-                self.upstream_host = HeaderValue::from_str(value).ok();
+            "upstream-vhost" => {
+                let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]${}".contains(&byte);
+                if !value.bytes().all(plain) {
+                    return Err("is no name of a host");
+                }
+                self.upstream_host = Some(Template::parse(value)?);
             }
-            "upstream-vhost" => return Err("is no name of a host"),
-            _ => match HeaderValue::from_str(value) {
-                Ok(prefix) if value.starts_with('/') => self.forwarded_prefix = Some(prefix),
-                _ => return Err("must begin with /"),
-            },
+            _ => self.forwarded_prefix = Some(Template::parse(value)?),
         }
         Ok(())
     }
@@ -246,31 +307,39 @@ impl Policy {
         if let Some(name) = name.strip_prefix("canary-") {
             return self.canary.get_or_insert_default().take(name, value);
         }
-        if name.ends_with("-snippet") {
-            return Err("is refused: there is no nginx here, and it would hand the whole edge \
-                        to whoever may write an Ingress");
-        }
-        if name.starts_with("auth-") {
-            self.closed = Some("the Ingress asks to keep clients out in a way not served here");
-            return Err("is not served here, and without it nobody is let in");
-        }
         // Nothing is buffered here, heads of any usual size pass, HTTP/1.1 is always spoken, WebSockets pass without
         // being named, and certificates of pods are not checked.
         match name {
             "client-body-buffer-size"
-            | "connection-proxy-header"
             | "enable-websocket"
             | "proxy-buffer-size"
-            | "proxy-buffering"
             | "proxy-buffers-number"
             | "proxy-busy-buffers-size"
-            | "proxy-http-version"
             | "proxy-max-temp-file-size"
-            | "proxy-request-buffering"
             | "websocket-services" => Ok(()),
-            "proxy-ssl-verify" if value == "off" => Ok(()),
-            _ => Err("has no effect here"),
+            "proxy-buffering" | "proxy-request-buffering" | "proxy-ssl-verify"
+                if value == "off" =>
+            {
+                Ok(())
+            }
+            "proxy-http-version" if value == "1.1" => Ok(()),
+            "connection-proxy-header"
+                if ["keep-alive", "upgrade"].iter().any(|v| v.eq_ignore_ascii_case(value)) =>
+            {
+                Ok(())
+            }
+            _ => Err(self.unsupported(name, value)),
         }
+    }
+
+    /// Closes the Ingress if the annotation may restrict access. Returns the message for the Event.
+    fn unsupported(&mut self, name: &str, value: &str) -> &'static str {
+        if !may_restrict_access(name, value) {
+            return "has no effect here";
+        }
+        self.closed = Some("the Ingress has an unsupported annotation that may restrict access");
+        self.closes_host |= is_host_wide(name);
+        "is not supported and may restrict access, so the Ingress is closed until it is removed"
     }
 
     /// One that cannot be read lets nobody in.
@@ -282,9 +351,38 @@ impl Policy {
         ranges.ok_or("has a range that is no CIDR; nobody is served")
     }
 
+    pub fn closed(why: &'static str) -> Self {
+        Self { closed: Some(why), ..Self::default() }
+    }
+
+    pub fn restricts_access(&self) -> bool {
+        self.closed.is_some() || self.allowed.is_some() || !self.denied.is_empty()
+    }
+
+    /// True if `other` enforces each access restriction of this policy too.
+    pub fn is_enforced_by(&self, other: &Self) -> bool {
+        other.closed.is_some()
+            || self.closed.is_none()
+                && (self.allowed.is_none() || self.allowed == other.allowed)
+                && (self.denied.is_empty() || self.denied == other.denied)
+    }
+
     pub fn admits(&self, client: IpAddr) -> bool {
         let holds = |ranges: &[Range]| ranges.iter().any(|range| range.contains(client));
         self.allowed.as_deref().is_none_or(holds) && !holds(&self.denied)
+    }
+}
+
+/// The message for an annotation or setting that another one takes precedence over.
+pub fn overridden(name: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
+    match name {
+        "whitelist-source-range" if is_set("allowlist-source-range") => {
+            Some("is overridden by allowlist-source-range")
+        }
+        "permanent-redirect" | "permanent-redirect-code" if is_set("temporal-redirect") => {
+            Some("is overridden by temporal-redirect")
+        }
+        _ => None,
     }
 }
 
@@ -304,7 +402,9 @@ pub fn flag(value: &str) -> Result<bool, &'static str> {
 }
 
 fn seconds(value: &str) -> Result<Duration, &'static str> {
-    let seconds = value.parse().ok().filter(|seconds| *seconds > 0);
+    let seconds = value.parse::<u64>().ok().filter(|seconds| *seconds > 0);
+    // A larger value would overflow when it is added to the current time.
+    let seconds = seconds.map(|seconds| seconds.min(u32::MAX.into()));
     seconds.map(Duration::from_secs).ok_or("is no number of seconds above 0")
 }
 
@@ -371,9 +471,11 @@ mod tests {
         cors.enabled = true;
         let expected = Policy {
             closed: None,
+            closes_host: false,
+            follows_scheme: false,
             to_https: ToHttps::Never,
             use_regex: true,
-            rewrite_target: Some("/$2".into()),
+            rewrite_target: Rewrite::parse("/$2").ok(),
             max_body_bytes: Some(8 << 20),
             read_timeout: Some(Duration::from_secs(3600)),
             send_timeout: Some(Duration::from_secs(5)),
@@ -385,11 +487,11 @@ mod tests {
                 "https://new.example$request_uri",
             )
             .ok(),
-            app_root: Some("/app".into()),
+            app_root: Redirect::new(StatusCode::FOUND, "/app").ok(),
             aliases: vec!["b.example".into(), "*.c.example".into()],
             www: true,
-            upstream_host: Some(HeaderValue::from_static("inner.example:8080")),
-            forwarded_prefix: Some(HeaderValue::from_static("/api")),
+            upstream_host: Template::parse("inner.example:8080").ok(),
+            forwarded_prefix: Template::parse("/api").ok(),
             unlogged: true,
             allowed: Some(allowed.iter().filter_map(|range| Range::parse(range)).collect()),
             protocol: Some(Protocol::H2c),
@@ -414,7 +516,7 @@ mod tests {
     fn faults_are_named_and_what_keeps_out_closes() {
         for (name, value, why, closes) in [
             ("ssl-redirect", "no", "is neither true nor false", false),
-            ("rewrite-target", "https://x/", "must begin with /", false),
+            ("rewrite-target", "/$remote_user", "has an unsupported variable", true),
             ("proxy-body-size", "8 MB", "is no size such as 8m", false),
             ("proxy-read-timeout", "60s", "is no number of seconds above 0", false),
             ("backend-protocol", "FCGI", "is none of HTTP, HTTPS, GRPC, GRPCS", false),
@@ -424,13 +526,13 @@ mod tests {
             ("permanent-redirect", "new.example", "is no URL", false),
             ("server-alias", "~^www\\d", "has what is no name of a host", false),
             ("upstream-vhost", "a b", "is no name of a host", false),
-            ("cors-allow-origin", "example", "has no origin", false),
+            ("cors-allow-origin", "example", "has no effect without enable-cors", false),
             ("proxy-send-timeout", "0", "is no number of seconds above 0", false),
-            ("auth-url", "http://auth/", "is not served here, and without it", true),
-            ("configuration-snippet", "return 200;", "is refused: there is no nginx here", false),
-            ("canary-by-header-pattern", "a.*", "has no effect here", false),
+            ("auth-url", "http://auth/", "is not supported and may restrict", true),
+            ("configuration-snippet", "return 200;", "is not supported and may restrict", true),
+            ("canary-by-header-pattern", "a.*", "has no effect without canary", false),
             ("mirror-target", "http://a", "has no effect here", false),
-            ("proxy-ssl-verify", "on", "has no effect here", false),
+            ("proxy-ssl-verify", "on", "is not supported and may restrict", true),
         ] {
             let (policy, faults) = read(&[(name, value)]);
             let expected = format!("{PREFIX}{name}: {why}");

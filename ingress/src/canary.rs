@@ -1,8 +1,8 @@
 //! A second backend for some of the requests of a path: another Ingress has the same host and path
 //! and the annotation `canary: "true"`, as Argo Rollouts and Flagger write it. Pure.
 //!
-//! Whom it is for, the first of these says that has an opinion: a header, a cookie, the pod that a
-//! client came to before, and so many of a hundred.
+//! The first of these that applies selects the backend: the affinity cookie, the canary header, the
+//! canary cookie, and the weight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -33,7 +33,7 @@ impl Default for Rule {
 impl Rule {
     /// Takes the annotation `canary` or `canary-NAME`.
     pub fn take(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let number = |value: &str| value.parse().map_err(|_| "is no number");
+        let number = |value: &str| value.parse::<u32>().map_err(|_| "is no number");
         match name {
             "by-header" => {
                 self.header = Some(value.parse().map_err(|_| "is no name of a header")?);
@@ -41,7 +41,8 @@ impl Rule {
             "by-header-value" => self.value = Some(value.into()),
             "by-cookie" => self.cookie = Some(value.into()),
             "weight" => self.weight = number(value)?,
-            "weight-total" => self.total = number(value)?.max(1),
+            "weight-total" if number(value)? < 100 => return Err("must be at least 100"),
+            "weight-total" => self.total = number(value)?,
             _ => return Err("has no effect here"),
         }
         Ok(())
@@ -111,7 +112,7 @@ impl Canary {
             (is_new || main.target.backing().has(known)).then_some(is_new)
         };
         let by_weight = || self.rule.is_turn(self.turn.fetch_add(1, Ordering::Relaxed));
-        self.rule.asked(headers).or_else(before).unwrap_or_else(by_weight)
+        before().or_else(|| self.rule.asked(headers)).unwrap_or_else(by_weight)
     }
 }
 

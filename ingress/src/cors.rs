@@ -8,12 +8,14 @@ use http::header::{
     HeaderValue, VARY,
 };
 
+use crate::annotations::flag;
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cors {
     /// `cors-*` annotations say nothing unless `enable-cors` does.
     pub enabled: bool,
-    /// Empty: all.
-    origins: Vec<Origin>,
+    /// `None` allows all origins.
+    origins: Option<Vec<Origin>>,
     methods: HeaderValue,
     headers: HeaderValue,
     exposed: Option<HeaderValue>,
@@ -33,7 +35,7 @@ impl Default for Cors {
     fn default() -> Self {
         Self {
             enabled: false,
-            origins: Vec::new(),
+            origins: None,
             methods: HeaderValue::from_static("GET, PUT, POST, DELETE, PATCH, OPTIONS"),
             headers: HeaderValue::from_static(
                 "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,\
@@ -50,17 +52,14 @@ impl Cors {
     /// Takes the annotation `cors-NAME`.
     pub fn take(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         match name {
-            "allow-origin" => {
-                self.origins = origins(value).ok_or("has no origin such as https://a.example")?
-            }
+            "allow-origin" => return self.take_origins(value),
             "allow-methods" => self.methods = words(value)?,
             "allow-headers" => self.headers = words(value)?,
             "expose-headers" => self.exposed = Some(words(value)?),
-            "allow-credentials" => match value {
-                "true" => self.credentials = true,
-                "false" => self.credentials = false,
-                _ => return Err("is neither true nor false"),
-            },
+            "allow-credentials" => {
+                self.credentials = flag(value) == Ok(true);
+                flag(value)?;
+            }
             "max-age" if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit()) => {
                 self.max_age = words(value)?;
             }
@@ -70,13 +69,25 @@ impl Cors {
         Ok(())
     }
 
+    /// An invalid entry is skipped. It never widens the list to all origins.
+    fn take_origins(&mut self, value: &str) -> Result<(), &'static str> {
+        let texts = || value.split(',').map(str::trim).filter(|text| !text.is_empty());
+        if texts().any(|text| text == "*") {
+            self.origins = None;
+            return Ok(());
+        }
+        let origins = self.origins.insert(texts().filter_map(Origin::read).collect());
+        if origins.is_empty() || origins.len() < texts().count() {
+            return Err("skipped an entry that is not an origin such as https://a.example");
+        }
+        Ok(())
+    }
+
     /// What an answer to a page of `origin` says; nothing if it may not ask.
     pub fn allowed(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
-        if self.origins.is_empty() {
-            return Some(HeaderValue::from_static("*"));
-        }
+        let Some(origins) = &self.origins else { return Some(HeaderValue::from_static("*")) };
         let text = origin?.to_str().ok()?.to_ascii_lowercase();
-        self.origins.iter().any(|known| known.is(&text)).then(|| origin.cloned()).flatten()
+        origins.iter().any(|known| known.is(&text)).then(|| origin.cloned()).flatten()
     }
 
     pub fn write(&self, allowed: HeaderValue, headers: &mut HeaderMap) {
@@ -97,19 +108,12 @@ impl Cors {
     }
 }
 
-/// Empty for all of them.
-fn origins(value: &str) -> Option<Vec<Origin>> {
-    let texts = || value.split(',').map(str::trim).filter(|text| !text.is_empty());
-    if texts().any(|text| text == "*") {
-        return Some(Vec::new());
-    }
-    let origins: Option<Vec<Origin>> = texts().map(Origin::read).collect();
-    origins.filter(|origins| !origins.is_empty())
-}
-
 impl Origin {
     fn read(text: &str) -> Option<Self> {
         let text = text.to_ascii_lowercase();
+        if text == "null" {
+            return Some(Self { before: text, behind: None });
+        }
         let (_, host) = text.split_once("://")?;
         if host.is_empty() || host.contains('/') {
             return None;

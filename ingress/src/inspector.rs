@@ -83,7 +83,7 @@ impl Serving {
         }
         told.service.clone_from(&led_to.target.service);
         told.port = led_to.target.port();
-        told.protocol = match led_to.protocol(&led_to.target.backing()) {
+        told.protocol = match led_to.protocol(&led_to.target.backing(), client) {
             Protocol::Http => "",
             Protocol::Https => "HTTPS",
             Protocol::H2c => "HTTP/2 without TLS",

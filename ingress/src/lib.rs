@@ -1,7 +1,7 @@
 //! The ingress: HTTP from outside the cluster to pods, by the rules of Ingress objects.
 //!
 //! `route` with `matcher`, `path`, `pattern`, `claims`, `hosts` and `target`, `annotations` with `canary`, `cors`,
-//! `range` and `redirect`, `settings`, `balancer`, `certificates::table`, `edge::framing`, `edge::head`,
+//! `range`, `redirect`, `restrictions`, `rewrite` and `template`, `settings`, `balancer`, `certificates::table`, `edge::framing`, `edge::head`,
 //! `edge::proxy_protocol`, and `proxy::direct`'s `request` and `response` are pure. `objects` and `secrets` are what
 //! the API shows, `driver` takes each change into the route table, `server` runs the threads, `certificates` are shown to
 //! who speaks TLS, `edge` refuses what is no request, `proxy` passes requests straight to pod addresses, not
@@ -36,6 +36,8 @@ pub mod pattern;
 pub mod proxy;
 pub mod range;
 mod redirect;
+mod restrictions;
+mod rewrite;
 pub mod route;
 pub mod routes;
 mod secrets;
@@ -43,6 +45,7 @@ pub mod server;
 pub mod settings;
 pub mod status;
 pub mod target;
+pub mod template;
 pub mod told;
 
 pub use certificates::{Authority, Own, Reserved};

@@ -1,6 +1,9 @@
 //! Host and path to a backend, with the precedence that the Ingress API documents: an exact
 //! host before a wildcard before a rule without host; the longest path first, and an Exact
 //! path before an equally long Prefix.
+//!
+//! As in ingress-nginx, one regular expression makes all paths of its host case-insensitive
+//! patterns. They are tried in order: Exact paths first, then the longest text.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -9,13 +12,15 @@ use std::sync::Arc;
 
 use crate::hosts::Hosts;
 use crate::path::normal;
-use crate::pattern::Pattern;
+use crate::pattern::{End, Pattern};
 
 /// How a path of a rule matches. ImplementationSpecific is a Prefix here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathType {
     Exact,
     Prefix,
+    /// An expression instead if another path of the host is one.
+    ImplementationSpecific,
 }
 
 /// What of a host is routed.
@@ -34,10 +39,26 @@ impl Path {
     fn identity(&self) -> (u8, &str) {
         match self {
             Self::Plain(PathType::Exact, path) => (0, path),
-            Self::Plain(PathType::Prefix, path) => (1, path.strip_suffix('/').unwrap_or(path)),
-            Self::Regex(text, _) => (2, text),
+            Self::Plain(_, path) => (1, path.strip_suffix('/').unwrap_or(path)),
+            Self::Regex(text, pattern) => match pattern.end {
+                End::Path => (0, text),
+                End::Element if text.len() > 1 => (2, text.strip_suffix('/').unwrap_or(text)),
+                End::Element | End::Anywhere => (2, text),
+            },
             Self::Rest => (3, ""),
         }
+    }
+
+    /// This path on a host that has regular expressions. `compiled` is its own expression, if any.
+    pub fn as_pattern(&self, compiled: Option<&Arc<Pattern>>) -> Self {
+        let Self::Plain(path_type, path) = self else { return self.clone() };
+        let end = match path_type {
+            PathType::Exact => End::Path,
+            PathType::Prefix => End::Element,
+            PathType::ImplementationSpecific => End::Anywhere,
+        };
+        let pattern = compiled.cloned().unwrap_or_else(|| Arc::new(Pattern::literal(path, end)));
+        Self::Regex(path.clone(), pattern)
     }
 }
 
@@ -89,7 +110,10 @@ impl<T> Matcher<T> {
         // What begins with a dot would be a wildcard's key.
         let named = Some(&*host).filter(|host| !host.starts_with('.'));
         let wildcard = named.and_then(|host| Some(&host[host.find('.')?..]));
-        let tiers = [named, wildcard, Some("")].map(|key| self.hosts.get(key?));
+        let tiers = [named, wildcard, Some("")].map(|key| {
+            let paths = self.hosts.get(key?)?;
+            paths.alias_of.as_ref().map_or(Some(paths), |host| self.hosts.get(host))
+        });
         let tiers = || tiers.iter().flatten();
         tiers()
             .find_map(|paths| paths.find(&path))
@@ -106,22 +130,27 @@ pub struct Paths<T> {
     prefix: Box<[(Arc<str>, T)]>,
     /// Length of the longest prefix: longer paths need not be cut slash by slash above it.
     longest: usize,
-    /// With the length of its text, the longest first.
-    regex: Box<[(usize, Arc<Pattern>, T)]>,
+    /// In the order in which they are tried. A host has either these, or `exact` and `prefix`.
+    regex: Box<[(Arc<Pattern>, T)]>,
     /// For what no path matches.
     fallback: Option<T>,
+    /// The key of the host whose paths are used instead.
+    alias_of: Option<Arc<str>>,
 }
 
 impl<T> Paths<T> {
+    pub fn alias_of(host: Arc<str>) -> Self {
+        Self { alias_of: Some(host), ..Self::new([], |_, _, _| {}) }
+    }
+
     /// Of equal paths the first stays; `taken` hears of each other one, and who has it.
     pub fn new(
         routes: impl IntoIterator<Item = (Path, T)>,
         mut taken: impl FnMut(&Path, &T, &T),
     ) -> Self {
-        let mut routes: Vec<(usize, Path, T)> =
-            routes.into_iter().enumerate().map(|(at, (path, to))| (at, path, to)).collect();
-        routes.sort_by(|(_, one, _), (_, other, _)| one.identity().cmp(&other.identity()));
-        routes.dedup_by(|(_, path, to), (_, first, known)| {
+        let mut routes: Vec<(Path, T)> = routes.into_iter().collect();
+        routes.sort_by(|(one, _), (other, _)| one.identity().cmp(&other.identity()));
+        routes.dedup_by(|(path, to), (first, known)| {
             let is_taken = path.identity() == first.identity();
             // A default backend is not claimed, only offered.
             if is_taken && !matches!(path, Path::Rest) {
@@ -131,38 +160,37 @@ impl<T> Paths<T> {
         });
         let (mut exact, mut prefix, mut regex, mut fallback) =
             (Vec::new(), Vec::new(), Vec::new(), None);
-        for (at, path, to) in routes {
+        for (path, to) in routes {
             match path {
                 Path::Plain(PathType::Exact, path) => exact.push((path, to)),
-                Path::Plain(PathType::Prefix, path) => {
+                Path::Plain(_, path) => {
                     let cut = path.strip_suffix('/').map(Arc::from);
                     prefix.push((cut.unwrap_or(path), to));
                 }
-                Path::Regex(text, pattern) => regex.push((Reverse(text.len()), at, pattern, to)),
+                Path::Regex(text, pattern) => regex.push((text, pattern, to)),
                 Path::Rest => fallback = Some(to),
             }
         }
-        regex.sort_by_key(|(length, at, ..)| (*length, *at));
+        regex.sort_by_cached_key(|(text, pattern, _)| priority(text, pattern.end));
         let longest = prefix.iter().map(|(path, _)| path.len()).max().unwrap_or_default();
-        let regex = regex.into_iter().map(|(length, _, regex, to)| (length.0, regex, to)).collect();
-        Self { exact: exact.into(), prefix: prefix.into(), longest, regex, fallback }
+        let regex = regex.into_iter().map(|(_, pattern, to)| (pattern, to)).collect();
+        Self {
+            exact: exact.into(),
+            prefix: prefix.into(),
+            longest,
+            regex,
+            fallback,
+            alias_of: None,
+        }
     }
 
     /// An Exact path is the whole path, so nothing is longer.
     fn find(&self, path: &str) -> Option<&T> {
-        if let Some(found) = find(&self.exact, path) {
-            return Some(found);
-        }
-        let prefix = self.find_prefix(path);
-        let longer = |(length, ..): &&(usize, Arc<Pattern>, T)| {
-            prefix.is_none_or(|(prefix_length, _)| *length > prefix_length)
-        };
-        let mut regex = self.regex.iter().take_while(longer);
-        let regex = regex.find(|(_, regex, _)| regex.is_match(path)).map(|(.., found)| found);
-        regex.or(prefix.map(|(_, found)| found))
+        let regex = || self.regex.iter().find(|(regex, _)| regex.is_match(path)).map(|(_, to)| to);
+        find(&self.exact, path).or_else(regex).or_else(|| self.find_prefix(path))
     }
 
-    fn find_prefix(&self, path: &str) -> Option<(usize, &T)> {
+    fn find_prefix(&self, path: &str) -> Option<&T> {
         if self.prefix.is_empty() {
             return None;
         }
@@ -171,12 +199,20 @@ impl<T> Paths<T> {
             if rest.len() <= self.longest
                 && let Some(found) = find(&self.prefix, rest)
             {
-                return Some((rest.len(), found));
+                return Some(found);
             }
             // Cuts whole elements: /aaa/bbb is no prefix of /aaa/bbbxyz.
             rest = &rest[..rest.rfind('/')?];
         }
     }
+}
+
+/// Lower comes first. ingress-nginx sorts locations by length and then by text, both descending,
+/// and writes a Prefix path with a trailing slash.
+fn priority(text: &str, end: End) -> (bool, Reverse<(usize, String)>) {
+    let slash = if end == End::Element && !text.ends_with('/') { "/" } else { "" };
+    let text = format!("{text}{slash}");
+    (end != End::Path, Reverse((text.len(), text)))
 }
 
 fn find<'p, T>(paths: &'p [(Arc<str>, T)], path: &str) -> Option<&'p T> {
@@ -185,7 +221,7 @@ fn find<'p, T>(paths: &'p [(Arc<str>, T)], path: &str) -> Option<&'p T> {
 }
 
 /// Lower case, without port and without the dot that ends an absolute name.
-fn canonical(host: &str) -> Cow<'_, str> {
+pub fn canonical(host: &str) -> Cow<'_, str> {
     let name = match host.strip_prefix('[') {
         // An IPv6 address; no rule has one as its host.
         Some(_) => host,
@@ -324,14 +360,17 @@ mod tests {
     #[test]
     fn the_longest_expression_goes_before_shorter_ones_and_prefixes() {
         let regex = |text: &str| {
-            Path::Regex(text.into(), Arc::new(Pattern::new(text).expect("an expression")))
+            Path::Regex(
+                text.into(),
+                Arc::new(Pattern::new(text, End::Anywhere).expect("an expression")),
+            )
         };
         let (matcher, late) = matcher(vec![
             ("a", regex("^/api/v[12]"), "old"),
             ("a", regex("^/api/v[12]/users"), "users"),
             ("a", regex("^/api/v[12]"), "new"),
-            ("a", plain(Prefix, "/api/v1/users/long"), "long"),
-            ("a", plain(Exact, "/api/v1"), "exact"),
+            ("a", plain(Prefix, "/api/v1/users/long").as_pattern(None), "long"),
+            ("a", plain(Exact, "/api/v1").as_pattern(None), "exact"),
         ]);
         assert_eq!(late, [["new", "old"]], "the first stays");
         for (path, expected) in [

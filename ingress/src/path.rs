@@ -9,23 +9,31 @@ pub fn normal(path: &str) -> Cow<'_, str> {
     if is_normal(path) {
         return path.into();
     }
+    String::from_utf8_lossy(&normal_bytes(path)).into_owned().into()
+}
+
+/// The same as `normal`, but keeps bytes that are not valid UTF-8.
+pub fn normal_bytes(path: &str) -> Cow<'_, [u8]> {
+    if is_normal(path) {
+        return path.as_bytes().into();
+    }
     let decoded = decoded(path);
-    let mut elements: Vec<&str> = Vec::new();
-    for element in decoded.split('/') {
+    let mut elements: Vec<&[u8]> = Vec::new();
+    for element in decoded.split(|byte| *byte == b'/') {
         match element {
-            "" | "." => {}
-            ".." => drop(elements.pop()),
+            b"" | b"." => {}
+            b".." => drop(elements.pop()),
             name => elements.push(name),
         }
     }
-    let is_folder = ["/", "/.", "/.."].iter().any(|end| decoded.ends_with(end));
-    let mut text = String::with_capacity(decoded.len());
+    let is_folder = ["/", "/.", "/.."].iter().any(|end| decoded.ends_with(end.as_bytes()));
+    let mut text = Vec::with_capacity(decoded.len());
     for element in &elements {
-        text.push('/');
-        text.push_str(element);
+        text.push(b'/');
+        text.extend_from_slice(element);
     }
     if is_folder || elements.is_empty() {
-        text.push('/');
+        text.push(b'/');
     }
     text.into()
 }
@@ -39,7 +47,7 @@ fn is_normal(path: &str) -> bool {
     })
 }
 
-fn decoded(path: &str) -> Cow<'_, str> {
+fn decoded(path: &str) -> Vec<u8> {
     let (mut bytes, mut rest) = (Vec::with_capacity(path.len()), path.as_bytes());
     while let [byte, after @ ..] = rest {
         let digits = after.get(..2).filter(|_| *byte == b'%');
@@ -56,20 +64,18 @@ fn decoded(path: &str) -> Cow<'_, str> {
             }
         }
     }
-    String::from_utf8_lossy(&bytes).into_owned().into()
+    bytes
 }
 
-/// As it stands in a request: the way back from `normal`.
-pub fn encoded(path: &str) -> String {
-    let mut text = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        if byte.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@".contains(&byte) {
-            text.push(char::from(byte));
+/// Appends `bytes` to `text`, and percent-encodes all except letters, digits and `unescaped`.
+pub fn encode(bytes: &[u8], unescaped: &[u8], text: &mut String) {
+    for byte in bytes {
+        if byte.is_ascii_alphanumeric() || unescaped.contains(byte) {
+            text.push(char::from(*byte));
         } else {
             let _ = write!(text, "%{byte:02X}");
         }
     }
-    text
 }
 
 #[cfg(test)]
@@ -101,6 +107,8 @@ mod tests {
         ] {
             assert_eq!(normal(path), expected, "{path}");
         }
-        assert_eq!(encoded("/café?/a b%"), "/caf%C3%A9%3F/a%20b%25");
+        let mut encoded = String::new();
+        encode("/café?/a b%".as_bytes(), b"/", &mut encoded);
+        assert_eq!(encoded, "/caf%C3%A9%3F/a%20b%25");
     }
 }

@@ -25,6 +25,10 @@ impl Range {
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
+        // A wide IPv6 range such as ::/0 does not include IPv4 clients.
+        if address.to_canonical().is_ipv4() && self.prefix < 96 {
+            return false;
+        }
         let differs = self.address ^ number(address);
         differs.checked_shr(128 - self.prefix).unwrap_or(0) == 0
     }

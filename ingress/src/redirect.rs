@@ -1,71 +1,34 @@
 //! Answers that send a client elsewhere, as annotations ask for them. Pure.
 
-use http::header::HeaderValue;
-use http::uri::PathAndQuery;
-use http::{StatusCode, Uri};
+use http::StatusCode;
 
-/// What of nginx' variables may stand in a URL.
-const VARIABLES: [&str; 3] = ["$request_uri", "$scheme", "$host"];
-/// In one URL: each may stand for all that a client has sent.
-const MAX_VARIABLES: usize = 16;
+use crate::rewrite::is_url;
+use crate::template::Template;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redirect {
     pub status: StatusCode,
-    /// With `VARIABLES` in it.
-    url: String,
+    pub location: Template,
 }
 
 impl Redirect {
     pub fn new(status: StatusCode, url: &str) -> Result<Self, &'static str> {
-        let rest = VARIABLES.iter().fold(url.to_owned(), |rest, name| rest.replace(name, ""));
-        if rest.contains('$') {
-            return Err("has a variable other than $scheme, $host and $request_uri");
-        }
-        if url.matches('$').count() > MAX_VARIABLES {
-            return Err("has too many variables");
-        }
-        let begins = ["http://", "https://", "$scheme://", "/"].iter().any(|b| url.starts_with(b));
-        if !begins || HeaderValue::from_str(&rest).is_err() {
+        if !is_url(url) && !url.starts_with('/') {
             return Err("is no URL");
         }
-        Ok(Self { status, url: url.to_owned() })
+        Ok(Self { status, location: Template::parse(url)? })
     }
 
     /// To the same of another host.
     pub fn to_host(host: &str) -> Self {
-        let url = format!("$scheme://{host}$request_uri");
-        Self { status: StatusCode::PERMANENT_REDIRECT, url }
+        Self { status: StatusCode::PERMANENT_REDIRECT, location: Template::with_host(host) }
     }
 
     pub fn take_code(&mut self, value: &str) -> Result<(), &'static str> {
-        let code = value.parse().ok().and_then(|code| StatusCode::from_u16(code).ok());
-        self.status =
-            code.filter(StatusCode::is_redirection).ok_or("is no status from 300 to 399")?;
+        let code = value.parse().ok().filter(|code| (300..=308).contains(code));
+        let code = code.and_then(|code| StatusCode::from_u16(code).ok());
+        self.status = code.ok_or("must be a status code from 300 to 308")?;
         Ok(())
-    }
-
-    /// For a request of this scheme, host and URI.
-    pub fn location(&self, scheme: &str, host: &str, uri: &Uri) -> String {
-        let asked = uri.path_and_query().map_or("/", PathAndQuery::as_str);
-        // What a client sends goes in last: it is not looked at for variables.
-        let (mut text, mut rest) =
-            (String::with_capacity(self.url.len() + asked.len()), &*self.url);
-        while let Some(at) = rest.find('$') {
-            text.push_str(&rest[..at]);
-            let value = |name: &str| match name {
-                "$request_uri" => asked,
-                "$scheme" => scheme,
-                _ => host,
-            };
-            let Some(name) = VARIABLES.iter().find(|name| rest[at..].starts_with(**name)) else {
-                break;
-            };
-            text.push_str(value(name));
-            rest = &rest[at + name.len()..];
-        }
-        text.push_str(rest);
-        text
     }
 }
 
@@ -82,26 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_become_what_was_asked_for() {
-        let uri: Uri = "/a?b=$host".parse().expect("a URI");
-        for (url, expected) in [
-            ("https://new.example", "https://new.example"),
-            ("https://new.example$request_uri", "https://new.example/a?b=$host"),
-            ("$scheme://x.$host/y", "http://x.old.example/y"),
-            ("/here", "/here"),
-        ] {
-            let redirect = Redirect::new(StatusCode::FOUND, url).expect("a URL");
-            assert_eq!(redirect.location("http", "old.example", &uri), expected);
-        }
+    fn invalid_urls_and_codes_are_rejected() {
         let refused = |url| Redirect::new(StatusCode::FOUND, url).expect_err("is refused");
-        assert_eq!(
-            refused("https://x/$args"),
-            "has a variable other than $scheme, $host and $request_uri"
-        );
+        assert_eq!(refused("https://x/$remote_user"), "contains an unsupported variable");
         assert_eq!(refused("new.example"), "is no URL");
-        assert_eq!(refused("https://x/\r\nSet-Cookie: a=b"), "is no URL");
+        assert_eq!(refused("https://x/\r\nSet-Cookie: a=b"), "contains a control character");
         let mut redirect = Redirect::to_host("a.example");
-        assert_eq!(redirect.take_code("200"), Err("is no status from 300 to 399"));
+        assert_eq!(redirect.take_code("200"), Err("must be a status code from 300 to 308"));
         assert_eq!(redirect.take_code("307"), Ok(()));
     }
 

@@ -44,7 +44,7 @@ struct Claim {
     role: Role,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Role {
     /// The path itself.
     Main,
@@ -52,4 +52,8 @@ enum Role {
     Canary,
     /// A host that nobody else has: its clients are sent to its twin with or without `www.`.
     Twin,
+    /// The redirect of `/`, for an Ingress with `app-root` that has no rule for that path.
+    AppRoot,
+    /// Another name for the host with this key, unless an Ingress has a rule for the name.
+    Alias(Arc<str>),
 }

@@ -13,8 +13,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::annotations::{Policy, flag};
+use crate::annotations::{self, Policy, flag};
 use crate::range::Range;
+use crate::restrictions::setting_may_restrict_access;
 
 pub const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "skiff-ingress";
@@ -58,7 +59,11 @@ impl Settings {
     pub fn read(data: &BTreeMap<String, String>) -> (Self, Vec<String>) {
         let (mut settings, mut faults) = (Self::default(), Vec::new());
         for (key, value) in data {
-            if let Err(why) = settings.take(key, value.trim()) {
+            let result = match annotations::overridden(key, |other| data.contains_key(other)) {
+                Some(why) => Err(why),
+                None => settings.take(key, value.trim()),
+            };
+            if let Err(why) = result {
                 faults.push(format!("{key} {why}"));
             }
         }
@@ -83,8 +88,14 @@ impl Settings {
                 };
             }
             // The whole chain is always passed on.
-            "compute-full-forwarded-for" => {}
+            "compute-full-forwarded-for" if flag(value)? => {}
             _ if DEFAULTS.contains(&key) => return self.defaults.take(key, value),
+            _ if setting_may_restrict_access(key, value) => {
+                self.defaults.closed = Some("the ingress has an unsupported access restriction");
+                return Err(
+                    "is not supported and may restrict access, so all Ingresses are closed",
+                );
+            }
             _ => return Err("has no effect here"),
         }
         Ok(())

@@ -96,7 +96,7 @@ impl Proxy {
                 (Ok(response), _) => match wrong(&response, tunnel.is_some()) {
                     None => {
                         let mut response = self.respond(response, guard, tunnel, policy);
-                        keep_client(&mut response, policy, known, endpoint.addr, client);
+                        keep_client(&mut response, route, known, endpoint.addr, client);
                         return response;
                     }
                     Some(why) => return self.fail(route, &endpoint, &Failure::Wrong(why)),
@@ -126,7 +126,9 @@ impl Proxy {
     ) -> Outgoing {
         let (mut parts, body) = request.into_parts();
         headers::to_upstream(&mut parts.headers, client, host, upgrade);
-        headers::by_policy(&mut parts.headers, &route.policy);
+        if let Some(overrides) = parts.extensions.remove::<headers::Overrides>() {
+            overrides.apply(&mut parts.headers);
+        }
         parts.uri = origin_form(&parts.uri);
         parts.version = Version::HTTP_11;
         if protocol.is_http2() {
@@ -329,15 +331,16 @@ fn whole_form(uri: &Uri, host: Option<HeaderValue>, protocol: Protocol) -> Uri {
 /// Gives the client a cookie that leads it back, unless it has that one.
 fn keep_client(
     response: &mut Response<ResponseBody>,
-    policy: &Policy,
+    route: &Route,
     known: Option<u64>,
     endpoint: SocketAddr,
     client: &Client,
 ) {
-    let Some(affinity) = &policy.affinity else { return };
+    let Some(affinity) = &route.policy.affinity else { return };
     let id = affinity::id(endpoint);
     if known != Some(id)
-        && let Ok(cookie) = HeaderValue::try_from(affinity.set_cookie(id, client.is_secure()))
+        && let Ok(cookie) =
+            HeaderValue::try_from(affinity.set_cookie(id, &route.path, client.is_secure()))
     {
         response.headers_mut().append(SET_COOKIE, cookie);
     }

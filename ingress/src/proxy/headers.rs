@@ -26,7 +26,7 @@ pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 use super::forwarded::Via;
-use crate::annotations::Policy;
+use crate::template::{Template, Variables};
 
 /// Who asks, as headers tell it upstream.
 #[derive(Debug, Clone)]
@@ -64,7 +64,7 @@ impl Client {
     }
 }
 
-/// Addresses and numbers are always valid header values.
+/// Addresses, numbers and expanded templates are always valid header values.
 fn header(value: impl ToString) -> HeaderValue {
     HeaderValue::try_from(value.to_string()).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
@@ -131,13 +131,27 @@ pub fn to_upstream(
     headers.insert(HOST, host);
 }
 
-/// What the Ingress itself wants pods to be told.
-pub fn by_policy(headers: &mut HeaderMap, policy: &Policy) {
-    if let Some(host) = &policy.upstream_host {
-        headers.insert(HOST, host.clone());
+/// Request headers that annotations set. They are computed before the path is rewritten, and
+/// applied after `to_upstream`.
+#[derive(Debug, Clone)]
+pub struct Overrides(Vec<(HeaderName, HeaderValue)>);
+
+impl Overrides {
+    pub fn of(variables: &Variables<'_>) -> Option<Self> {
+        let policy = &variables.route.policy;
+        let expand = |(name, template): (HeaderName, &Option<Template>)| {
+            Some((name, header(template.as_ref()?.expand(variables))))
+        };
+        let templates =
+            [(HOST, &policy.upstream_host), (FORWARDED_PREFIX, &policy.forwarded_prefix)];
+        let headers: Vec<_> = templates.into_iter().filter_map(expand).collect();
+        (!headers.is_empty()).then_some(Self(headers))
     }
-    if let Some(prefix) = &policy.forwarded_prefix {
-        headers.insert(FORWARDED_PREFIX, prefix.clone());
+
+    pub fn apply(self, headers: &mut HeaderMap) {
+        for (name, value) in self.0 {
+            headers.insert(name, value);
+        }
     }
 }
 

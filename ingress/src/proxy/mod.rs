@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::header::{HOST, HeaderValue, ORIGIN};
-use http::uri::Authority;
+use http::uri::{Authority, PathAndQuery};
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body, Incoming};
 use skiff_kit::panics;
@@ -27,15 +27,18 @@ use tokio_util::task::TaskTracker;
 
 use self::body::ResponseBody;
 use self::exchange::Exchange;
-use self::headers::Client;
+use self::headers::{Client, Overrides};
 use self::pool::Pool;
 use crate::access_log::{AccessLog, Line};
+use crate::annotations::ToHttps;
 use crate::config::{Limits, MAX_HEADERS};
 use crate::edge::Shared;
 use crate::edge::head::too_many;
+use crate::path::normal;
 use crate::route::RouteTable;
 use crate::route::entry::{Route, https_url};
 use crate::routes::Routes;
+use crate::template::Variables;
 
 /// Of one worker: what all workers count together would slow each of them down.
 type OwnTable = Rc<Arc<RouteTable>>;
@@ -158,21 +161,15 @@ impl Proxy {
         let route = route.of(request.headers());
         asked.route = Some(route);
         let length = request.body().size_hint().lower();
-        if let Some(answer) = stopped(self.https_port, client, name, route, request.uri(), length) {
-            return answer;
-        }
+        let stopped = stopped(self.https_port, client, name, route, request.uri(), length);
         let cors = route.policy.cors.as_ref();
         let cors = cors.and_then(|cors| Some((cors, cors.allowed(request.headers().get(ORIGIN))?)));
-        let mut response = match &cors {
-            Some(_) if request.method() == Method::OPTIONS => answer::preflight(),
-            _ => match route.rewritten(request.uri()) {
-                Some(Err(_)) => answer::bad_request("the path cannot be rewritten"),
-                rewritten => {
-                    if let Some(Ok(uri)) = rewritten {
-                        *request.uri_mut() = uri;
-                    }
-                    self.pass(client, host, route, request).await
-                }
+        let mut response = match stopped {
+            Some(answer) => answer,
+            None if cors.is_some() && request.method() == Method::OPTIONS => answer::preflight(),
+            None => match rewrite(route, client, name, &mut request) {
+                Ok(()) => self.pass(client, host, route, request).await,
+                Err(_) => answer::bad_request("the path cannot be rewritten"),
             },
         };
         if let Some((cors, allowed)) = cors {
@@ -203,7 +200,7 @@ impl Proxy {
         };
         match balancer {
             Ok(balancer) => {
-                let protocol = route.protocol(&to);
+                let protocol = route.protocol(&to, client);
                 self.forward(client, host.clone(), route, balancer, protocol, request).await
             }
             Err(why) => {
@@ -224,6 +221,24 @@ impl Proxy {
     }
 }
 
+/// Applies `rewrite-target`, and attaches the headers that annotations set.
+fn rewrite(
+    route: &Route,
+    client: &Client,
+    host: &str,
+    request: &mut Request<Incoming>,
+) -> Result<(), http::uri::InvalidUri> {
+    let variables = Variables { route, uri: request.uri(), host, is_secure: client.is_secure() };
+    let overrides = Overrides::of(&variables);
+    if let Some(target) = route.rewrite().map(|rewrite| rewrite.expand(&variables)) {
+        *request.uri_mut() = target.parse::<PathAndQuery>()?.into();
+    }
+    if let Some(overrides) = overrides {
+        request.extensions_mut().insert(overrides);
+    }
+    Ok(())
+}
+
 /// What the conditions of the Ingress answer in the pod's stead. `https_port` is where HTTPS is served, if it is.
 pub fn stopped(
     https_port: Option<u16>,
@@ -240,22 +255,22 @@ pub fn stopped(
     if !policy.admits(client.ip) {
         return Some(answer::forbidden());
     }
-    if let Some(port) = https_port.filter(|_| route.to_https && !client.is_secure()) {
+    // A forced redirect also applies when a load balancer in front terminates TLS.
+    let https_port = https_port.or((policy.to_https == ToHttps::Always).then_some(443));
+    if let Some(port) = https_port.filter(|_| !client.is_secure() && route.requires_https(host)) {
         let url = https_url(host, uri, port);
         return Some(url.map_or_else(
             || answer::bad_request("HTTPS is asked for, and the request has no Host header"),
             |url| answer::moved(StatusCode::PERMANENT_REDIRECT, url),
         ));
     }
-    if let Some(redirect) = &policy.redirect {
-        let scheme = if client.is_secure() { "https" } else { "http" };
-        let authority = host.parse::<Authority>().ok();
-        let name = authority.as_ref().map_or("", Authority::host);
-        let url = redirect.location(scheme, name, uri);
-        return Some(answer::moved(redirect.status, url));
+    let variables = Variables { route, uri, host, is_secure: client.is_secure() };
+    let app_root = policy.app_root.as_ref().filter(|_| normal(uri.path()) == "/");
+    if let Some(redirect) = app_root.or(policy.redirect.as_ref()) {
+        return Some(answer::moved(redirect.status, redirect.location.expand(&variables)));
     }
-    if let Some(root) = policy.app_root.as_ref().filter(|_| uri.path() == "/") {
-        return Some(answer::moved(StatusCode::FOUND, root.clone()));
+    if let Some(rewrite) = route.rewrite().filter(|rewrite| rewrite.is_redirect()) {
+        return Some(answer::moved(StatusCode::FOUND, rewrite.expand(&variables)));
     }
     policy.max_body_bytes.filter(|max| body_bytes > *max).map(answer::body_too_large)
 }

@@ -1,6 +1,5 @@
 //! Where a path of an Ingress leads, and on which conditions. Pure.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use http::uri::{Authority, PathAndQuery};
@@ -10,15 +9,12 @@ use skiff_proto::model::Ingress;
 
 use crate::annotations::{Policy, Protocol, ToHttps};
 use crate::canary::Canary;
-use crate::certificates::table::covers;
+use crate::matcher::{canonical, key};
 use crate::metrics::Counts;
-use crate::path::{encoded, normal};
 use crate::pattern::Pattern;
 use crate::proxy::headers::Client;
+use crate::rewrite::Rewrite;
 use crate::target::{Backing, Target};
-
-/// A longer text is no URI to the HTTP library, so it is not written to its end.
-const MAX_URI_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct Route {
@@ -27,8 +23,10 @@ pub struct Route {
     pub counts: Arc<Counts>,
     pub target: Arc<Target>,
     pub policy: Arc<Policy>,
-    /// Whether plain HTTP is sent to HTTPS.
-    pub to_https: bool,
+    /// The hosts for which plain HTTP is redirected to HTTPS.
+    pub to_https: Option<HttpsHosts>,
+    /// The path as the rule has it.
+    pub path: Arc<str>,
     /// Whose groups the rewritten path may use.
     pub pattern: Option<Arc<Pattern>>,
     pub canary: Option<Box<Canary>>,
@@ -42,7 +40,8 @@ impl Route {
             counts: other.counts.clone(),
             target: other.target.clone(),
             policy: self.policy.clone(),
-            to_https: self.to_https,
+            to_https: self.to_https.clone(),
+            path: self.path.clone(),
             pattern: self.pattern.clone(),
             canary: None,
         }
@@ -64,69 +63,56 @@ impl Route {
     }
 
     /// Whether a client's request with such a body only has to be passed on.
-    pub fn only_passes(&self, to: &Backing, client: &Client, body_bytes: u64) -> bool {
+    pub fn only_passes(&self, to: &Backing, client: &Client, host: &str, body_bytes: u64) -> bool {
         self.canary.is_none()
-            && (!self.to_https || client.is_secure())
-            && self.protocol(to) == Protocol::Http
+            && (client.is_secure() || !self.requires_https(host))
+            && self.protocol(to, client) == Protocol::Http
             && self.policy.only_passes()
             && self.policy.max_body_bytes.is_none_or(|max| body_bytes <= max)
             && self.policy.admits(client.ip)
     }
 
-    pub fn protocol(&self, to: &Backing) -> Protocol {
+    pub fn protocol(&self, to: &Backing, client: &Client) -> Protocol {
+        if self.policy.follows_scheme && client.is_secure() {
+            return Protocol::Https;
+        }
         self.policy.protocol.unwrap_or(to.protocol)
     }
 
-    /// What the pod is asked for, if that is something else. The query stays.
-    pub fn rewritten(&self, uri: &Uri) -> Option<Result<Uri, http::uri::InvalidUri>> {
-        let target = self.policy.rewrite_target.as_ref()?;
-        let path = match &self.pattern {
-            Some(pattern) => {
-                let path = match normal(uri.path()) {
-                    Cow::Borrowed(path) => path.into(),
-                    Cow::Owned(path) => encoded(&path),
-                };
-                Cow::Owned(expand(target, pattern, &path))
-            }
-            None => Cow::Borrowed(target.as_str()),
-        };
-        let text = match uri.query() {
-            Some(query) if path.contains('?') => format!("{path}&{query}"),
-            Some(query) => format!("{path}?{query}"),
-            None => path.into_owned(),
-        };
-        Some(text.parse::<PathAndQuery>().map(Uri::from))
+    /// `host` is the request's, which may be an alias of the rule's.
+    pub fn requires_https(&self, host: &str) -> bool {
+        self.to_https.as_ref().is_some_and(|hosts| hosts.contains(host))
+    }
+
+    pub fn rewrite(&self) -> Option<&Rewrite> {
+        self.policy.rewrite_target.as_ref().filter(|rewrite| rewrite.applies_to(&self.path))
     }
 }
 
-/// `$1` to `$9` are what the groups have matched.
-fn expand(target: &str, pattern: &Pattern, path: &str) -> String {
-    let groups = pattern.captures(path);
-    let group = |n: u32| groups.as_ref()?.get(n as usize).map(|found| found.as_bytes());
-    let mut text = String::with_capacity(target.len() + path.len());
-    let mut rest = target.chars().peekable();
-    while let Some(char) = rest.next().filter(|_| text.len() <= MAX_URI_BYTES) {
-        match rest.peek().and_then(|digit| digit.to_digit(10)) {
-            Some(n) if char == '$' => {
-                text.push_str(&String::from_utf8_lossy(group(n).unwrap_or_default()));
-                rest.next();
-            }
-            _ => text.push(char),
-        }
-    }
-    text
-}
+/// Sorted host keys (see `matcher::key`). An empty list stands for all hosts.
+#[derive(Debug, Clone)]
+pub struct HttpsHosts(Arc<[String]>);
 
-/// Whether an Ingress wants `host` to be asked for by HTTPS alone.
-pub fn to_https(ingress: &Ingress, policy: &Policy, host: &str) -> bool {
-    let host = host.to_ascii_lowercase();
-    let named = |of: &String| covers(&of.to_ascii_lowercase(), &host);
-    match policy.to_https {
-        ToHttps::Always => true,
-        ToHttps::Never => false,
-        ToHttps::WithTls => {
-            ingress.spec.tls.iter().any(|tls| tls.hosts.is_empty() || tls.hosts.iter().any(named))
-        }
+impl HttpsHosts {
+    /// The hosts that an Ingress serves over HTTPS only, if there are any.
+    pub fn of(ingress: &Ingress, policy: &Policy) -> Option<Self> {
+        let tls = &ingress.spec.tls;
+        let mut hosts: Vec<String> = match policy.to_https {
+            ToHttps::Never => return None,
+            ToHttps::WithTls if tls.is_empty() => return None,
+            ToHttps::WithTls if tls.iter().all(|tls| !tls.hosts.is_empty()) => {
+                tls.iter().flat_map(|tls| &tls.hosts).map(|host| key(host)).collect()
+            }
+            ToHttps::WithTls | ToHttps::Always => Vec::new(),
+        };
+        hosts.sort();
+        Some(Self(hosts.into()))
+    }
+
+    fn contains(&self, host: &str) -> bool {
+        let host = canonical(host);
+        let has = |key: &str| self.0.binary_search_by(|known| known.as_str().cmp(key)).is_ok();
+        self.0.is_empty() || has(&host) || host.find('.').is_some_and(|dot| has(&host[dot..]))
     }
 }
 
@@ -143,42 +129,7 @@ pub fn https_url(host: &str, uri: &Uri, port: u16) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pattern::is_pattern;
     use serde_json::json;
-
-    fn rewritten(path: &str, target: &str, uri: &str) -> String {
-        let pattern =
-            is_pattern(path).then(|| Arc::new(Pattern::new(path).expect("an expression")));
-        let policy = Policy { rewrite_target: Some(target.into()), ..Policy::default() };
-        let target = Target::new("default/web".into(), Default::default(), Backing::nobody(""));
-        let policy = Arc::new(policy);
-        let (ingress, counts) = (Arc::default(), Arc::default());
-        let route =
-            Route { ingress, counts, target, policy, to_https: false, pattern, canary: None };
-        let uri = route.rewritten(&uri.parse().expect("a URI")).expect("is rewritten");
-        uri.expect("a URI").to_string()
-    }
-
-    #[test]
-    fn paths_are_rewritten_as_ingress_nginx_documents() {
-        for (path, target, asked, expected) in [
-            ("/something(/|$)(.*)", "/$2", "/something", "/"),
-            ("/something(/|$)(.*)", "/$2", "/something/new?a=b", "/new?a=b"),
-            ("/Something(/|$)(.*)", "/x/$2/$3", "/something/new", "/x/new/"),
-            ("/app", "/", "/app/deep?q", "/?q"),
-            ("/app", "/a?b=c", "/app?d", "/a?b=c&d"),
-            ("/app(/|$)(.*)", "/$2", "/x/../%61pp/a%20b/../c%20d", "/c%20d"),
-        ] {
-            assert_eq!(rewritten(path, target, asked), expected, "{path} {asked}");
-        }
-    }
-
-    #[test]
-    fn a_group_that_is_named_again_and_again_makes_no_endless_path() {
-        let pattern = Pattern::new("/(.*)").expect("an expression");
-        let path = expand(&"$1".repeat(1000), &pattern, &format!("/{}", "a".repeat(10_000)));
-        assert!(path.len() < 100_000 && path.parse::<PathAndQuery>().is_err());
-    }
 
     #[test]
     fn hosts_with_tls_are_sent_to_https() {
@@ -187,6 +138,9 @@ mod tests {
         };
         let some = ingress(json!([{"hosts": ["a.example", "*.wild.example"]}]));
         let policy = |to_https| Policy { to_https, ..Policy::default() };
+        let to_https = |ingress: &Ingress, policy: &Policy, host: &str| {
+            HttpsHosts::of(ingress, policy).is_some_and(|hosts| hosts.contains(host))
+        };
         for (host, expected) in [
             ("A.example", true),
             ("b.example", false),

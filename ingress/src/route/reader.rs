@@ -4,24 +4,24 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use skiff_proto::ObjectKey;
-use skiff_proto::model::{Ingress, IngressRule};
+use skiff_proto::model::Ingress;
 
 use super::{Claim, Role, Router};
 use crate::annotations::{self, Policy};
 use crate::matcher::{Path, PathType, key};
 use crate::metrics::Counts;
 use crate::path::normal;
-use crate::pattern::{self, Pattern, is_pattern};
+use crate::pattern::{self, End, Pattern, is_pattern, literal_prefix};
 use crate::redirect::{Redirect, www};
-use crate::route::{Route, entry};
+use crate::route::Route;
+use crate::route::entry::HttpsHosts;
 use crate::target::{Services, Target};
 use crate::told::Told;
 
-/// That the aliases of one Ingress make of its own: what a few bytes ask for must not fill the
-/// memory.
-const MAX_ALIASED_PATHS: usize = 10_000;
-/// For `MAX_ALIASED_PATHS`, a path counts as one, plus one for each so many bytes of its text.
-const PATH_BYTES: usize = 256;
+/// Per Ingress.
+const MAX_ALIASES: usize = 5000;
+/// ACME's HTTP-01 challenges are never redirected to HTTPS, as in ingress-nginx.
+const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
 /// Of all expressions of one Ingress: a thousand and more of the usual kind.
 const MAX_PATTERNS_BYTES: usize = 16 << 20;
 /// Source ranges of all twins of one Ingress, each of which has its own copy.
@@ -36,10 +36,11 @@ pub(super) struct Reader<'r> {
     counts: Arc<Counts>,
     policy: Arc<Policy>,
     role: Role,
+    to_https: Option<HttpsHosts>,
     claims: Vec<(Arc<str>, Claim)>,
     told: Vec<Told>,
     /// The texts of its expressions, and what these take.
-    patterns: HashSet<&'r str>,
+    patterns: HashSet<(&'r str, End)>,
     patterns_bytes: usize,
     twin_ranges: usize,
 }
@@ -63,6 +64,7 @@ impl<'r> Reader<'r> {
             services,
             key,
             counts,
+            to_https: HttpsHosts::of(ingress, &policy),
             policy,
             role,
             claims,
@@ -83,31 +85,42 @@ impl<'r> Reader<'r> {
         let default = ingress.spec.default_backend.as_ref();
         let default =
             default.map(|backend| self.router.targets.of(namespace, backend, self.services));
-        let aliases = self.aliases(&policy);
+        let is_main = self.role == Role::Main;
+        // The aliases stand for the first host in alphabetical order, as in ingress-nginx.
+        let mut aliased: Option<(&String, Arc<Target>)> = None;
         for rule in &ingress.spec.rules {
-            // A rule for all hosts needs no aliases.
-            let aliases = aliases.iter().filter(|_| !rule.host.is_empty());
-            let hosts: Vec<&String> = std::iter::once(&rule.host).chain(aliases).collect();
+            let (host, paths) = (&rule.host, rule.http.iter().flat_map(|http| &http.paths));
             let mut any = default.clone();
-            for path in rule.http.iter().flat_map(|http| &http.paths) {
-                match self.way(&path.path_type, &path.path) {
-                    Ok(way) => {
-                        let to = self.router.targets.of(namespace, &path.backend, self.services);
-                        hosts.iter().for_each(|host| self.claim(host, way.clone(), &to));
-                        any.get_or_insert(to);
-                    }
-                    Err(words) => self.tell("PathInvalid", words),
-                }
+            for path in paths.clone() {
+                let to = self.router.targets.of(namespace, &path.backend, self.services);
+                self.claim_path(host, &path.path_type, &path.path, &to);
+                any.get_or_insert(to);
             }
             if let Some(to) = &default {
-                hosts.iter().for_each(|host| self.claim(host, Path::Rest, to));
+                self.claim(host, Path::Rest, self.route("/", to), self.role.clone());
             }
-            if let Some(to) = any.filter(|_| policy.www && self.role == Role::Main) {
-                hosts.iter().for_each(|host| self.claim_twin(host, &to));
+            let Some(to) = any.filter(|_| is_main) else { continue };
+            if policy.app_root.is_some() && !paths.clone().any(|path| path.path == "/") {
+                let root = Path::Plain(PathType::Exact, "/".into());
+                self.claim(host, root, self.route("/", &to), Role::AppRoot);
+            }
+            if policy.www {
+                self.claim_twin(host, &to);
+            }
+            if !host.is_empty() && aliased.as_ref().is_none_or(|(first, _)| host < *first) {
+                aliased = Some((host, to));
             }
         }
+        match aliased {
+            Some((host, to)) => self.claim_aliases(host, &to),
+            None if is_main && !policy.aliases.is_empty() => {
+                let message = "server-alias: has no effect without a rule that has a host";
+                self.tell("AnnotationsNotServed", message.to_owned());
+            }
+            None => {}
+        }
         if let Some(to) = &default {
-            self.claim("", Path::Rest, to);
+            self.claim("", Path::Rest, self.route("/", to), self.role.clone());
         }
         (self.claims, self.told)
     }
@@ -116,23 +129,65 @@ impl<'r> Reader<'r> {
         self.told.push(Told { ingress: ObjectKey::clone(&self.key), reason, message });
     }
 
-    fn route(&self, host: &str, to: &Arc<Target>, policy: Arc<Policy>) -> Route {
+    fn route(&self, path: &str, to: &Arc<Target>) -> Route {
         Route {
             ingress: self.key.clone(),
             counts: self.counts.clone(),
             target: to.clone(),
-            policy,
-            to_https: entry::to_https(self.ingress, &self.policy, host),
+            policy: self.policy.clone(),
+            to_https: self.to_https.clone().filter(|_| !path.starts_with(ACME_CHALLENGE_PATH)),
+            path: path.into(),
             pattern: None,
             canary: None,
         }
     }
 
-    fn claim(&mut self, host: &str, path: Path, to: &Arc<Target>) {
-        let pattern = if let Path::Regex(_, found) = &path { Some(found.clone()) } else { None };
-        let route = Arc::new(Route { pattern, ..self.route(host, to, self.policy.clone()) });
-        let claim = Claim { path, route, role: self.role };
+    fn claim(&mut self, host: &str, path: Path, route: Route, role: Role) {
+        let claim = Claim { path, route: Arc::new(route), role };
         self.claims.push((self.router.host(key(host)), claim));
+    }
+
+    fn claim_path(&mut self, host: &str, path_type: &str, text: &'r str, to: &Arc<Target>) {
+        let text = if text.is_empty() { "/" } else { text };
+        let mut route = self.route(text, to);
+        let (path_type, end) = match path_type {
+            "Exact" => (PathType::Exact, End::Path),
+            "Prefix" => (PathType::Prefix, End::Anywhere),
+            _ => (PathType::ImplementationSpecific, End::Anywhere),
+        };
+        let normal = normal(text);
+        let normal = if normal == text { route.path.clone() } else { Arc::from(normal) };
+        let path = if !self.policy.use_regex && route.rewrite().is_none() {
+            // Another Ingress on the host may turn this path into an expression.
+            if path_type == PathType::ImplementationSpecific && is_pattern(text) {
+                route.pattern = self.pattern(text, end).ok();
+            }
+            Path::Plain(path_type, normal)
+        } else if !is_pattern(text) {
+            let pattern = Arc::new(Pattern::literal(&normal, end));
+            Path::Regex(normal, pattern)
+        } else {
+            let pattern = match self.pattern(text, end) {
+                Ok(pattern) => pattern,
+                Err(message) if !self.policy.restricts_access() => {
+                    return self.tell("PathInvalid", message);
+                }
+                // Otherwise its requests would fall through to a rule without the restriction.
+                Err(message) => {
+                    let prefix = literal_prefix(text);
+                    let message = format!("{message}; paths that begin with {prefix:?} are closed");
+                    self.tell("PathInvalid", message);
+                    let closed =
+                        Policy::closed("the Ingress has an unsupported regular expression");
+                    route.policy =
+                        Arc::new(Policy { closes_host: self.policy.closes_host, ..closed });
+                    Arc::new(Pattern::literal(prefix, End::Anywhere))
+                }
+            };
+            route.pattern = Some(pattern.clone());
+            Path::Regex(route.path.clone(), pattern)
+        };
+        self.claim(host, path, route, self.role.clone());
     }
 
     /// Who comes to the twin of a host is sent on.
@@ -149,60 +204,48 @@ impl<'r> Reader<'r> {
         let (closed, allowed, denied, unlogged) =
             (*closed, allowed.clone(), denied.clone(), *unlogged);
         let policy = Policy { closed, allowed, denied, unlogged, redirect, ..Policy::default() };
-        let route = Arc::new(self.route(host, to, Arc::new(policy)));
-        let claim = Claim { path: Path::Rest, route, role: Role::Twin };
-        self.claims.push((self.router.host(key(&twin)), claim));
+        let route = Route { policy: Arc::new(policy), ..self.route("/", to) };
+        self.claim(&twin, Path::Rest, route, Role::Twin);
     }
 
-    /// As many as there is room for: each has all paths once more.
-    fn aliases<'p>(&mut self, policy: &'p Policy) -> &'p [String] {
-        let paths = |rule: &IngressRule| {
-            let paths = rule.http.iter().flat_map(|http| &http.paths);
-            1 + paths.map(|path| 1 + path.path.len() / PATH_BYTES).sum::<usize>()
-        };
-        let paths: usize = self.ingress.spec.rules.iter().map(paths).sum();
-        let room = MAX_ALIASED_PATHS / paths.max(1);
-        if policy.aliases.len() > room {
-            let words = format!("server-alias: with {paths} paths only {room} hosts are served");
-            self.tell("AnnotationsNotServed", words);
+    fn claim_aliases(&mut self, host: &str, to: &Arc<Target>) {
+        let policy = self.policy.clone();
+        if policy.aliases.len() > MAX_ALIASES {
+            let message = format!("server-alias: only the first {MAX_ALIASES} hosts are served");
+            self.tell("AnnotationsNotServed", message);
         }
-        &policy.aliases[..policy.aliases.len().min(room)]
-    }
-
-    /// What a path of a rule stands for.
-    fn way(&mut self, path_type: &str, path: &'r str) -> Result<Path, String> {
-        if path_type == "Exact" {
-            return Ok(Path::Plain(PathType::Exact, normal(path).into()));
+        let aliases = policy.aliases.iter().take(MAX_ALIASES);
+        for alias in aliases.filter(|alias| !alias.eq_ignore_ascii_case(host)) {
+            let role = Role::Alias(self.router.host(key(host)));
+            self.claim(alias, Path::Rest, self.route("/", to), role);
+            if policy.www {
+                self.claim_twin(alias, to);
+            }
         }
-        let is_regex = self.policy.use_regex || self.policy.rewrite_target.is_some();
-        if !is_regex || !is_pattern(path) {
-            return Ok(Path::Plain(PathType::Prefix, normal(path).into()));
-        }
-        Ok(Path::Regex(path.into(), self.pattern(path)?))
     }
 
     /// One that another Ingress has, too, counts all the same: what is served does not depend on who came first.
-    fn pattern(&mut self, path: &'r str) -> Result<Arc<Pattern>, String> {
-        let is_new = !self.patterns.contains(path);
+    fn pattern(&mut self, path: &'r str, end: End) -> Result<Arc<Pattern>, String> {
+        let is_new = !self.patterns.contains(&(path, end));
         if is_new && self.patterns_bytes >= MAX_PATTERNS_BYTES {
             let most = MAX_PATTERNS_BYTES >> 20;
             return Err(format!(
                 "its regular expressions take more than {most} MiB: the last ones are not served"
             ));
         }
-        let pattern = match self.router.patterns.get(&path.to_owned()) {
+        let pattern = match self.router.patterns.get(&(path.to_owned(), end)) {
             Some(known) => known,
             None => {
-                let pattern = Arc::new(Pattern::new(path).map_err(|why| {
+                let pattern = Arc::new(Pattern::new(path, end).map_err(|why| {
                     // Finding that out has taken its time, too.
                     self.patterns_bytes += pattern::MAX_BYTES;
                     format!("path {path:?} is no regular expression: {why}")
                 })?);
-                self.router.patterns.put(path.to_owned(), &pattern);
+                self.router.patterns.put((path.to_owned(), end), &pattern);
                 pattern
             }
         };
-        if self.patterns.insert(path) {
+        if self.patterns.insert((path, end)) {
             self.patterns_bytes += pattern.bytes;
         }
         Ok(pattern)

@@ -14,7 +14,7 @@ use crate::annotations::Policy;
 use crate::claims::Claims;
 use crate::intern::Interner;
 use crate::metrics::Metrics;
-use crate::pattern::Pattern;
+use crate::pattern::{End, Pattern};
 use crate::settings::Settings;
 use crate::target::{Services, Targets};
 use crate::told::{Found, Told};
@@ -27,7 +27,7 @@ pub struct Router {
     pub(super) metrics: Arc<Metrics>,
     pub(super) targets: Targets,
     /// By text: many Ingresses have the same few, and each takes some ten thousand bytes.
-    pub(super) patterns: Interner<String, Pattern>,
+    pub(super) patterns: Interner<(String, End), Pattern>,
     claims: Claims<Claim>,
     /// Hosts whose claims are others than in `table`.
     touched: HashSet<Arc<str>>,

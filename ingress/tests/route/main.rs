@@ -351,7 +351,7 @@ fn more_hosts_do_not_multiply_what_is_large() {
     let aliases = list(200, |n| format!("h{n}.example"));
     let long = rule("h", &format!("/{}/", "a".repeat(100_000)), "a");
     let (_, told) = annotated(&[("server-alias", &aliases)], vec![long]);
-    assert!(told[0].ends_with("only 25 hosts are served"), "{told:?}");
+    assert_eq!(told, [""; 0], "aliases share the paths of their host");
     let ranges = list(1000, |n| format!("10.0.{}.{}/32", n / 256, n % 256));
     let all = [
         ("server-alias", &*aliases),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use skiff_client::testing::random::Random;
 use skiff_ingress::settings::Settings;
+use skiff_ingress::template::Variables;
 
 use super::world::World;
 
@@ -176,9 +177,10 @@ fn whatever_stands_in_an_ingress_others_are_served() {
         for _ in 0..20 {
             let (host, path) = (one(&mut random, &HOSTS), one(&mut random, &PATHS));
             if let Some(route) = table.find(&host, &path)
+                && let Some(rewrite) = route.rewrite()
                 && let Ok(uri) = path.parse()
             {
-                let _ = route.rewritten(&uri);
+                rewrite.expand(&Variables { route, uri: &uri, host: &host, is_secure: false });
             }
         }
         assert!(begin.elapsed() < LONG, "seed {seed} took {:?}", begin.elapsed());
@@ -188,7 +190,7 @@ fn whatever_stands_in_an_ingress_others_are_served() {
     }
 }
 
-/// An alias repeats all paths: 250 kB of them, times thousands of paths, would be gigabytes.
+/// Aliases share the paths of their host: a copy for each would take gigabytes.
 #[test]
 fn aliases_do_not_multiply_without_end() {
     let paths: Vec<_> = (0..2000)
@@ -211,5 +213,5 @@ fn aliases_do_not_multiply_without_end() {
     assert!(served("a.example") && served("a0.example") && !served("a9999.example"));
     let told = router.told();
     let told: Vec<&str> = told.iter().map(|told| told.message.as_str()).collect();
-    assert_eq!(told, ["server-alias: with 2001 paths only 4 hosts are served"]);
+    assert_eq!(told, ["server-alias: only the first 5000 hosts are served"]);
 }

@@ -1,6 +1,7 @@
 //! TLS, HTTP/2 and the annotations, with real clients: rustls and hyper here, OpenSSL and curl as
 //! their users call them; `strangers` has more of them.
 
+mod annotations;
 mod checklist;
 mod conformance;
 mod edge;
@@ -82,7 +83,7 @@ async fn what_is_wrong_with_a_secret_is_told_once_and_the_others_go_on() {
     let public = &edge.public.cert_pem;
     let has = |start: &str| edge.events().iter().any(|event| event.starts_with(start));
     for expected in [
-        "AnnotationsNotServed: nginx.ingress.kubernetes.io/configuration-snippet: is refused",
+        "AnnotationsNotServed: nginx.ingress.kubernetes.io/configuration-snippet: is not supported",
         "CertificateExpired: Secret default/ended has a certificate that ended at ",
         "CertificateInvalid: Secret default/strange-key cannot be used: tls.key is not the key",
         "CertificateMended: Secret default/wrong-order has its certificates in the wrong order",

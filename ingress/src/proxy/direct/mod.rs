@@ -182,7 +182,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Way<'_, I> {
             }
         };
         let passes = |(route, to): &(&Arc<Route>, Arc<Backing>)| {
-            route.only_passes(to, client, passed.body_bytes)
+            route.only_passes(to, client, host, passed.body_bytes)
         };
         let Some((route, to)) = route.filter(passes) else {
             return ControlFlow::Break(End::Other);
