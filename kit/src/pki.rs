@@ -55,6 +55,26 @@ pub fn names(cert_pem: &str) -> Result<Request, PkiError> {
     Ok(Request { dns_names: facts.dns_names, ips: facts.ips, ..Request::default() })
 }
 
+/// The key and the names that a certificate was issued for.
+#[derive(Debug, Clone, Default)]
+pub struct Leaf {
+    /// In the format of [`signing::key_hash`].
+    pub key_hash: String,
+    pub dns_names: Vec<String>,
+    pub ips: Vec<IpAddr>,
+    /// True if its extended key usage includes server authentication.
+    pub server_auth: bool,
+}
+
+impl Leaf {
+    /// Parses a certificate in DER. It does not verify the certificate.
+    pub fn read(der: &[u8]) -> Result<Self, PkiError> {
+        let Facts { public_key, dns_names, ips, server_auth, .. } =
+            Facts::from_der(der).map_err(|why| fault("of the peer", why))?;
+        Ok(Self { key_hash: signing::hash(&public_key), dns_names, ips, server_auth })
+    }
+}
+
 /// A certificate with its key, as PEM.
 #[derive(Clone)]
 pub struct Identity {
@@ -266,14 +286,19 @@ struct Facts {
     issuer_key: Vec<u8>,
     dns_names: Vec<String>,
     ips: Vec<IpAddr>,
+    server_auth: bool,
 }
 
 impl Facts {
     fn read(pem: &str) -> Result<Self, String> {
-        use x509_parser::prelude::{GeneralName, ParsedExtension};
         let (_, block) =
             x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| e.to_string())?;
-        let cert = block.parse_x509().map_err(|e| e.to_string())?;
+        Self::from_der(&block.contents)
+    }
+
+    fn from_der(der: &[u8]) -> Result<Self, String> {
+        use x509_parser::prelude::{GeneralName, ParsedExtension};
+        let (_, cert) = x509_parser::parse_x509_certificate(der).map_err(|e| e.to_string())?;
         let at = |t: x509_parser::time::ASN1Time| SystemTime::from(t.to_datetime());
         let mut facts = Self {
             not_before: at(cert.validity().not_before),
@@ -283,6 +308,7 @@ impl Facts {
             issuer_key: Vec::new(),
             dns_names: Vec::new(),
             ips: Vec::new(),
+            server_auth: false,
         };
         for extension in cert.extensions() {
             match extension.parsed_extension() {
@@ -291,6 +317,7 @@ impl Facts {
                     facts.issuer_key =
                         id.key_identifier.as_ref().map(|k| k.0.to_vec()).unwrap_or_default();
                 }
+                ParsedExtension::ExtendedKeyUsage(usage) => facts.server_auth = usage.server_auth,
                 ParsedExtension::SubjectAlternativeName(names) => {
                     for name in &names.general_names {
                         match name {

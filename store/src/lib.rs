@@ -37,6 +37,7 @@ pub mod snapshot;
 mod store;
 mod vital;
 pub mod wal;
+mod witness_certificate;
 
 pub use crate::mvcc::alarm::{AlarmChange, RaisedAlarm};
 pub use config::{AutoCompaction, Config, ConfigError, EngineKind, InitialMember, InitialState};
@@ -50,3 +51,4 @@ pub use store::{
     HashKv, Identity, Member, MemberError, OpenError, RestoreOptions, SnapshotStatus, Status,
     Store, WatchHandle,
 };
+pub use witness_certificate::WitnessCertificate;

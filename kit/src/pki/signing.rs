@@ -129,7 +129,7 @@ pub fn with_key_hash(bundle_pem: &str, wanted: &str) -> Option<String> {
     super::certificates(bundle_pem).find(|pem| key_hash(pem).is_ok_and(|hash| hash == wanted))
 }
 
-fn hash(key: &[u8]) -> String {
+pub(super) fn hash(key: &[u8]) -> String {
     Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -56,6 +56,7 @@ impl Identities {
             let request = Request {
                 common_name: name.into(),
                 organization: group.map(str::to_owned),
+                // The store treats a `skiff-store-peer` certificate with one name as a witness's.
                 dns_names: vec!["localhost".into(), config.node_name.clone()],
                 ips: local.clone(),
             };

@@ -21,7 +21,7 @@ use skiff_store::kv::{
     Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op, PutRequest,
     RangeRequest, Revision, TxnRequest,
 };
-use skiff_store::{Member, MemberError, PeerTls, Store, serve_peers};
+use skiff_store::{Member, MemberError, PeerTls, Store, WitnessCertificate, serve_peers};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +55,11 @@ pub fn peer_url(config: &ServerConfig) -> String {
 fn address_of(peer_url: &str) -> Option<IpAddr> {
     let place = peer_url.strip_prefix("https://")?.parse::<SocketAddr>();
     place.ok().map(|place| place.ip())
+}
+
+/// A member that has started and serves no clients.
+fn is_witness(member: &Member) -> bool {
+    !member.node.name.is_empty() && member.node.client_urls.is_empty()
 }
 
 impl Members {
@@ -282,15 +287,20 @@ impl Servers for Members {
         address: IpAddr,
         asked: &Asked,
     ) -> Result<HashMap<String, String>, Status> {
-        // Such a certificate opens the store. A user's name is too little proof: others may take it.
+        // The certificate grants a vote, so it is issued only for the member's own key and address.
         let (known, _) =
             self.machine(name).await.map_err(|why| Status::unavailable(why.to_string()))?;
-        let is_member = |id| self.store.members().iter().any(|member| member.id == id);
-        if !known.is_some_and(|known| known.key == asked.key_hash && is_member(known.member)) {
-            let why =
-                format!("{name} with this key is no member of the store: join it with a token");
+        let id = known.filter(|known| known.key == asked.key_hash).map(|known| known.member);
+        let member = self.store.members().into_iter().find(|member| {
+            let urls = &member.node.peer_urls;
+            Some(member.id) == id && urls.iter().any(|url| address_of(url) == Some(address))
+        });
+        let Some(member) = member else {
+            let why = format!(
+                "the store has no member {name} with this key at {address}: join it with a token"
+            );
             return Err(Status::new(skiff_proto::status::reason::FORBIDDEN, why));
-        }
+        };
         let dir = self.config.data_dir.join("tls");
         let sign = |authority: &str, user: String, usage: Usage| {
             let ca = Ca::load_or_create(&dir, authority)?;
@@ -302,7 +312,8 @@ impl Servers for Members {
         let (ca, client) = sign("cluster-ca", format!("{WITNESS}{name}"), Usage::Client)
             .map_err(Status::internal)?;
         let (store_ca, peer) =
-            sign("store-ca", "skiff-store-peer".into(), Usage::Both).map_err(Status::internal)?;
+            sign("store-ca", WitnessCertificate::common_name(member.id), Usage::Both)
+                .map_err(Status::internal)?;
         let authority = key_hash(&ca).map_err(Status::internal)?;
         // As a server says it of itself: see `authorities`.
         let put = Op::Put(put(format!("{TAKEN_UP}{name}").into(), authority.into()));
@@ -319,8 +330,7 @@ impl Servers for Members {
         let seen = asked.into_iter().map(|(member, said)| Server {
             leads: member.id == leader,
             votes: !member.is_learner,
-            // Clients find no data there.
-            witness: !member.node.name.is_empty() && member.node.client_urls.is_empty(),
+            witness: is_witness(&member),
             name: member.node.name,
             address: member.node.peer_urls.join(","),
             answers: said.is_ok(),
@@ -334,7 +344,9 @@ impl Servers for Members {
     fn places(&self) -> (Vec<String>, Vec<IpAddr>) {
         let members = self.store.members();
         let names = members.iter().map(|member| member.node.name.clone());
-        let urls = members.iter().flat_map(|member| &member.node.peer_urls);
+        // A witness serves no API, and may share its address with a node.
+        let servers = members.iter().filter(|member| !is_witness(member));
+        let urls = servers.flat_map(|member| &member.node.peer_urls);
         let addresses = urls.filter_map(|url| address_of(url)).filter(|at| !is_special(*at));
         (names.filter(|name| !name.is_empty()).collect(), addresses.collect())
     }

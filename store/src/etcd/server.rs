@@ -22,6 +22,7 @@ use super::EtcdServer;
 use super::authority::Mended;
 use super::calls::{Beginner, WithCalls};
 use super::services::Services;
+use crate::WitnessCertificate;
 use crate::store::Store;
 
 /// Open connections; each costs some 50 KiB with TLS and HTTP/2 buffers. Who comes later waits.
@@ -48,8 +49,8 @@ pub enum ServeError {
 }
 
 /// Serves etcd's clients until `shutdown`, then lets running calls finish for a moment;
-/// streams end at once. Whom `tls` lets in may do everything; without it anybody may who
-/// can connect, so the listener must be on loopback.
+/// streams end at once. Every client that `tls` accepts has full access, except a witness.
+/// Without TLS every client has, so the listener must be on loopback.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn serve(
     store: Arc<Store>,
@@ -182,6 +183,11 @@ impl Server {
             stream = handshake => stream.map_err(|_| "the TLS handshake timed out")??,
             () = self.shutdown.cancelled() => return Ok(()),
         };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        if let Some(witness) = WitnessCertificate::read(chain)? {
+            tracing::warn!(witness = witness.name, "rejected a witness on the etcd client port");
+            return Ok(());
+        }
         self.http(stream).await
     }
 

@@ -134,7 +134,7 @@ impl Store {
 }
 
 impl Inner {
-    pub(super) fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<Member> {
         let members = {
             let metrics = self.raft.server_metrics();
             metrics.borrow_watched().membership_config.clone()

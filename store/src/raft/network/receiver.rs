@@ -13,6 +13,7 @@ use super::envelope::{Envelope, Refusal, encode_answer};
 use super::forward::Forwarded;
 use super::transport::Method;
 use super::{forward, messages};
+use crate::WitnessCertificate;
 use crate::command::Proposal;
 use crate::raft::types::{AppliedTo, MemberId, StoredMembership};
 use crate::replica::Replica;
@@ -24,6 +25,8 @@ use crate::wal::disk::Stream;
 #[derive(Clone)]
 pub struct Receiver {
     inner: Arc<Inner>,
+    /// Set if the caller authenticated as a witness.
+    witness: Option<Arc<WitnessCertificate>>,
 }
 
 fn unable(error: impl std::fmt::Display) -> Refusal {
@@ -32,7 +35,12 @@ fn unable(error: impl std::fmt::Display) -> Refusal {
 
 impl Receiver {
     pub(crate) fn new(inner: Arc<Inner>) -> Self {
-        Self { inner }
+        Self { inner, witness: None }
+    }
+
+    /// The receiver for one caller. A witness gets only the calls that its certificate allows.
+    pub(super) fn restricted_to(&self, witness: Option<WitnessCertificate>) -> Self {
+        Self { inner: self.inner.clone(), witness: witness.map(Arc::new) }
     }
 
     /// The answer to one call. What cannot be taken is refused, in the answer's bytes.
@@ -57,6 +65,7 @@ impl Receiver {
         data: impl futures_util::Stream<Item = Result<Bytes, E>>,
     ) -> Bytes {
         let answer = match self.open(false, header) {
+            Ok(_) if self.witness.is_some() => Err(unable("a witness may not send a snapshot")),
             Ok((_, header)) => self.take_snapshot(header, data).await,
             Err(refusal) => Err(refusal),
         };
@@ -94,7 +103,27 @@ impl Receiver {
         }
     }
 
+    /// A witness must be a current member, call as itself, and request only what it needs.
+    fn authorize(&self, from: MemberId, method: Method, body: &Bytes) -> Result<(), Refusal> {
+        let Some(witness) = &self.witness else { return Ok(()) };
+        // A request for the member list names no sender.
+        if method != Method::Members {
+            // From this error a witness learns that it was removed.
+            self.check_member(from)?;
+            let sender = self.inner.members().into_iter().find(|member| member.id == from);
+            if !sender.is_some_and(|sender| witness.belongs_to(&sender)) {
+                let name = &witness.name;
+                return Err(unable(format!("witness {name} may not call as member {from:x}")));
+            }
+        }
+        match witness.allows(from, method, body) {
+            true => Ok(()),
+            false => Err(unable(format!("a witness may not make this {method:?} call"))),
+        }
+    }
+
     async fn take(&self, from: MemberId, method: Method, body: Bytes) -> Result<Bytes, Refusal> {
+        self.authorize(from, method, &body)?;
         let inner = &self.inner;
         match method {
             Method::AppendEntries | Method::Heartbeat => {

@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::receiver::Receiver;
 use super::transport::Method;
 use super::{MAX_MESSAGE_BYTES, PeerTls, WINDOW_BYTES};
+use crate::WitnessCertificate;
 use crate::store::Store;
 
 /// Takes what other members send.
@@ -37,6 +38,13 @@ impl PeerService {
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
+
+    /// The receiver with the permissions of the request's client certificate.
+    fn receiver<T>(&self, request: &Request<T>) -> Result<Receiver, Status> {
+        let witness = WitnessCertificate::read(&request.peer_certs().unwrap_or_default());
+        let witness = witness.map_err(|error| Status::unauthenticated(error.to_string()))?;
+        Ok(self.receiver.restricted_to(witness))
+    }
 }
 
 type Answered = Result<Response<Message>, Status>;
@@ -49,7 +57,7 @@ impl Raft for PeerService {
         &self,
         request: Request<Streaming<Call>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let receiver = self.receiver.clone();
+        let receiver = self.receiver(&request)?;
         let calls = request.into_inner().take_until(self.shutdown.clone().cancelled_owned());
         let answers = calls.map_ok(move |call| {
             let receiver = receiver.clone();
@@ -71,12 +79,13 @@ impl Raft for PeerService {
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> Answered {
+        let receiver = self.receiver(&request)?;
         let mut chunks = request.into_inner();
         let first = chunks.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
         let rest = chunks.map(|chunk| chunk.map(|chunk| chunk.data));
         let data = futures_util::stream::iter([Ok::<Bytes, Status>(first.data)]).chain(rest);
-        let body = self.receiver.snapshot(first.header, data).await;
+        let body = receiver.snapshot(first.header, data).await;
         Ok(Response::new(Message { body }))
     }
 }
