@@ -51,9 +51,8 @@ impl Draft {
         if !status.success() {
             bail!("there was a problem with the editor {editor:?}");
         }
-        let text = std::fs::read_to_string(&self.path);
-        let text = text.with_context(|| format!("read {}", self.path.display()))?;
-        Ok(text.replace("\r\n", "\n"))
+        let text = skiff_kit::text::read(&self.path, skiff_kit::text::Format::Lines);
+        text.with_context(|| format!("read {}", self.path.display()))
     }
 
     pub fn done(self) {

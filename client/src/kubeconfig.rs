@@ -138,12 +138,18 @@ impl Kubeconfig {
 
     pub fn load(path: &Path) -> Result<Self, KubeconfigError> {
         let text = read(path)?;
-        let mut config: Self = serde_saphyr::from_str(&text).map_err(|error| {
-            // The parser's own words quote the file, and keys are in it.
-            let at =
-                error.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
-            KubeconfigError::Syntax { path: path.into(), why: format!("it is no kubeconfig{at}") }
-        })?;
+        let options = serde_saphyr::options! { emit_comments: false };
+        let invalid = |why| KubeconfigError::Syntax { path: path.into(), why };
+        let mut documents: Vec<Self> = serde_saphyr::from_multiple_with_options(&text, options)
+            .map_err(|error| {
+                // The parser's own words quote the file, and keys are in it.
+                let at = error.location().map(|at| format!(" at line {}", at.line()));
+                invalid(format!("it is no kubeconfig{}", at.unwrap_or_default()))
+            })?;
+        if documents.len() > 1 {
+            return Err(invalid("found a second YAML document where one was expected".to_owned()));
+        }
+        let mut config = documents.pop().unwrap_or_default();
         config.path = path.into();
         Ok(config)
     }
@@ -229,11 +235,8 @@ impl Kubeconfig {
 }
 
 fn read(path: &Path) -> Result<String, KubeconfigError> {
-    std::fs::read_to_string(path).map_err(|source| KubeconfigError::Io {
-        operation: "reading",
-        path: path.into(),
-        source,
-    })
+    skiff_kit::text::read(path, skiff_kit::text::Format::Commented)
+        .map_err(|source| KubeconfigError::Io { operation: "reading", path: path.into(), source })
 }
 
 #[cfg(test)]
@@ -296,5 +299,17 @@ current-context: dev
         assert_eq!(config.to_endpoint("dev").expect("an endpoint"), server());
         let missing = config.to_endpoint("prod").expect_err("no such context");
         assert!(missing.to_string().contains("context \"prod\" is not in it"), "{missing}");
+    }
+
+    #[test]
+    fn a_kubeconfig_saved_by_powershell_with_many_comments_loads() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let comments = "# retired\r\n".repeat(200);
+        let entry = "- {name: dev, context: {cluster: k, user: u, namespace: web}}";
+        let text = format!("\u{feff}contexts:\r\n{comments}{entry}\r\n---\r\n");
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(dir.path().join("config"), bytes).expect("writes");
+        let config = Kubeconfig::load(&dir.path().join("config")).expect("loads");
+        assert_eq!(config.context("dev").expect("exists").namespace, "web");
     }
 }

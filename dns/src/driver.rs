@@ -169,7 +169,8 @@ impl Follow for Pods {
             return Ok(());
         };
         let addresses = pod.status.pod_ips.iter().filter_map(|ip| ip.ip.parse().ok()).collect();
-        let host = std::fs::read_to_string(&self.resolv_conf).unwrap_or_default();
+        let host = skiff_kit::text::read(&self.resolv_conf, skiff_kit::text::Format::Commented)
+            .unwrap_or_default();
         let cluster = ClusterDns { servers: &self.servers, domain: &self.domain };
         let (conf, _) =
             ResolvConf::of_pod(&pod.spec, &key.namespace, cluster, &ResolvConf::parse(&host));
@@ -196,7 +197,11 @@ impl Follow for Settled {
         };
         match Settings::read(&data) {
             Ok(settings) => {
-                let Settings { upstreams, domains, hosts } = settings;
+                let ignored = settings.ineffective_entries(&self.resolver.directory().zone);
+                if let Some(object) = object.filter(|_| !ignored.is_empty()) {
+                    self.recorder.warning(&reference(object), "EntriesIgnored", ignored.join("; "));
+                }
+                let Settings { upstreams, domains, hosts, .. } = settings;
                 self.resolver.forwarder().configure(upstreams, domains);
                 self.resolver.change().hosts = hosts;
                 // What others said before is not what these would say.

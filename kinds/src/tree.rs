@@ -191,17 +191,23 @@ where
     use serde_saphyr::{DuplicateKeyPolicy, budget, options};
     let options = options! {
         legacy_octal_numbers: true,
+        // Comments that the parser keeps count against a limit of 32 in a row.
+        emit_comments: false,
         strict_booleans: booleans == Booleans::Yaml12,
         budget: budget! {
             max_depth: MAX_DEPTH,
             max_nodes: max_nodes,
             max_events: MAX_YAML_EVENTS,
             max_recorded_anchor_events: MAX_ANCHORED_EVENTS,
+            // The limits above also count what aliases expand to.
+            enforce_alias_anchor_ratio: false,
         },
         duplicate_keys: if STRICT { DuplicateKeyPolicy::Error } else { DuplicateKeyPolicy::LastWins },
     };
-    let read: Result<Tree<STRICT>, _> = serde_saphyr::from_str_with_options(text, options);
-    read.map(|tree| tree.0).map_err(|error| match error.to_string() {
+    // This skips empty documents, such as the one after a trailing `---`.
+    let read: Result<Vec<Tree<STRICT>>, _> =
+        serde_saphyr::from_multiple_with_options(text, options);
+    let mut documents = read.map_err(|error| match error.to_string() {
         // As go-yaml has it.
         text if text.contains("RecordedAnchorEvents") => {
             "yaml: document contains excessive aliasing".to_owned()
@@ -213,7 +219,11 @@ where
             format!("yaml: the document has more than {max_nodes} keys and values")
         }
         text => text.replace(", set DuplicateKeyPolicy in Options if acceptable", ""),
-    })
+    })?;
+    if documents.len() > 1 {
+        return Err("yaml: found a second document where one was expected".to_owned());
+    }
+    Ok(documents.pop().map_or(Value::Null, |tree| tree.0))
 }
 
 /// A value as YAML. Long lines stay whole, so that they can be searched.
@@ -329,7 +339,7 @@ impl<'de, const STRICT: bool> Visitor<'de> for Reader<STRICT> {
 }
 
 /// A number as Go writes it into JSON; `None`: it has no such form.
-fn float(number: f64) -> Option<Value> {
+pub(crate) fn float(number: f64) -> Option<Value> {
     // Whole numbers have no exponent below 1e21; larger ones than these fit no integer here.
     const INTEGERS: f64 = 18_446_744_073_709_551_616.0;
     if number.fract() == 0.0 && number.abs() < INTEGERS {
@@ -554,5 +564,25 @@ mod tests {
         }
         let deep = "[".repeat(10_000);
         assert!(json_stream(&deep, Duplicates::Refused).remove(0).is_err());
+    }
+
+    #[test]
+    fn any_number_of_comment_lines_may_precede_an_entry() {
+        let comments = "# - ../optional\n".repeat(500);
+        let text = format!("list:\n{comments}- a\nmap:\n{comments}  k: [\n{comments}  1]\n");
+        assert_eq!(yaml(&text), Ok(json!({"list": ["a"], "map": {"k": [1]}})));
+    }
+
+    #[test]
+    fn one_anchor_may_have_many_aliases() {
+        let text = format!("- &name x\n{}", "- *name\n".repeat(500));
+        assert_eq!(yaml(&text), Ok(json!(vec!["x"; 501])));
+    }
+
+    #[test]
+    fn a_second_document_is_named() {
+        let expected = "yaml: found a second document where one was expected";
+        assert_eq!(yaml("a: 1\n---\nb: 2\n"), Err(expected.to_owned()));
+        assert_eq!(yaml("---\na: 1\n---\n"), Ok(json!({"a": 1})));
     }
 }

@@ -1,4 +1,4 @@
-//! Domain-free parts: addresses and their ranges, service graph, backoff, caught panics, tasks, PKI and TLS, corked streams, metrics, telemetry, versions.
+//! Domain-free parts: addresses and their ranges, service graph, backoff, caught panics, tasks, PKI and TLS, corked streams, metrics, telemetry, text decoding, versions.
 
 pub mod address;
 pub mod backoff;
@@ -11,6 +11,7 @@ pub mod panics;
 pub mod pki;
 pub mod task;
 pub mod telemetry;
+pub mod text;
 pub mod tls;
 pub mod version;
 

@@ -162,7 +162,8 @@ async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
     let secure = args.endpoints.iter().any(|url| url.starts_with("https://"));
     let read = |flag: &str, given: &Option<PathBuf>, default: &str| {
         let path = given.clone().unwrap_or_else(|| tls.join(default));
-        std::fs::read_to_string(&path).with_context(|| format!("read {flag} {}", path.display()))
+        skiff_kit::text::read(&path, skiff_kit::text::Format::Commented)
+            .with_context(|| format!("read {flag} {}", path.display()))
     };
     let tls_options = match secure {
         true => Some(Tls {

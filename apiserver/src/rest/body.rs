@@ -88,8 +88,10 @@ pub async fn from_yaml(body: Bytes, duplicates: Duplicates) -> Result<Bytes, Sta
 
 fn yaml(body: &[u8], duplicates: Duplicates) -> Result<Bytes, Status> {
     let broken = |why: String| Status::bad_request(format!("error converting YAML to JSON: {why}"));
-    let text = std::str::from_utf8(body).map_err(|error| broken(error.to_string()))?;
-    let value = tree::from_yaml_of_request(text, duplicates).map_err(broken)?;
+    // Like kube-apiserver, this reads UTF-16 and rejects invalid UTF-8 even in a comment.
+    let text = skiff_kit::text::decode(body, skiff_kit::text::Format::Verbatim);
+    let text = text.map_err(|error| broken(error.to_string()))?;
+    let value = tree::from_yaml_of_request(&text, duplicates).map_err(broken)?;
     Ok(value.to_string().into())
 }
 
@@ -120,5 +122,13 @@ mod tests {
         assert_eq!((refused.code, refused.reason.as_str()), (415, "UnsupportedMediaType"));
         let deep = "? ".repeat(95).leak();
         assert!(read("application/yaml", deep).await.is_err(), "no map is a key");
+    }
+
+    #[test]
+    fn yaml_bodies_may_be_utf16() {
+        let body: Vec<u8> = "\u{feff}a: ø\r\n".encode_utf16().flat_map(u16::to_be_bytes).collect();
+        assert_eq!(yaml(&body, Duplicates::Refused), Ok(Bytes::from(r#"{"a":"ø"}"#)));
+        let rejected = yaml(b"a: 1\nb: \xf8\n", Duplicates::Refused).expect_err("not UTF-8");
+        assert!(rejected.message.contains("line 2 is not valid UTF-8"), "{}", rejected.message);
     }
 }

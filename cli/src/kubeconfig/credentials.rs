@@ -65,7 +65,8 @@ pub fn caller(config: &Value, global: &Global) -> anyhow::Result<Caller> {
             ("password", &global.password),
         ],
     );
-    if global.insecure_skip_tls_verify || cluster["insecure-skip-tls-verify"] == true {
+    if global.insecure_skip_tls_verify == Some(true) || cluster["insecure-skip-tls-verify"] == true
+    {
         bail!(
             "connections without verification are not made: name the cluster's authority with --certificate-authority"
         );
@@ -114,9 +115,8 @@ fn pem(fields: &Value, key: &str) -> anyhow::Result<String> {
     }
     match text(fields, &[key]) {
         "" => Ok(String::new()),
-        path => {
-            std::fs::read_to_string(path).with_context(|| format!("unable to read {key} {path}"))
-        }
+        path => skiff_kit::text::read(path, skiff_kit::text::Format::Commented)
+            .with_context(|| format!("unable to read {key} {path}")),
     }
 }
 
@@ -125,7 +125,7 @@ fn said(user: &Value, global: &Global) -> anyhow::Result<Said> {
     let mut say = |name: &str, value: String| headers.push((name.to_owned(), value));
     let token = match (text(user, &["token"]), text(user, &["tokenFile"])) {
         ("", "") => String::new(),
-        ("", path) => std::fs::read_to_string(path)
+        ("", path) => skiff_kit::text::read(path, skiff_kit::text::Format::Lines)
             .with_context(|| format!("unable to read the token in {path}"))?
             .trim()
             .to_owned(),

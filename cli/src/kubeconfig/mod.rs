@@ -66,6 +66,13 @@ impl Files {
         &mut self.files[at]
     }
 
+    /// The file whose current context is in force.
+    pub fn with_current_context(&mut self) -> Option<&mut File> {
+        let is_set =
+            |tree: &Value| tree["current-context"].as_str().is_some_and(|name| !name.is_empty());
+        self.files.iter_mut().find(|file| is_set(&file.tree))
+    }
+
     /// What messages call them.
     pub fn shown(&self) -> String {
         self.files[self.default()].path.display().to_string()
@@ -114,6 +121,15 @@ fn paths(global: &Global) -> Vec<PathBuf> {
     vec![there.or(of_user.filter(|_| program() == "kubectl")).unwrap_or(of_server)]
 }
 
+/// The part of a YAML error that is safe to show. The rest quotes the file, which holds keys.
+fn cause(error: &str) -> Option<String> {
+    if error.starts_with("yaml: ") {
+        return Some(format!(": {error}"));
+    }
+    let line: usize = error.split_once("line ")?.1.split(' ').next()?.parse().ok()?;
+    Some(format!(": invalid YAML at line {line}"))
+}
+
 impl File {
     fn load(path: PathBuf) -> anyhow::Result<Self> {
         let size = match std::fs::metadata(&path) {
@@ -126,19 +142,17 @@ impl File {
             }
         };
         anyhow::ensure!(size <= MAX_BYTES, "kubeconfig {} is too large", path.display());
-        let text = std::fs::read_to_string(&path)
+        let text = skiff_kit::text::read(&path, skiff_kit::text::Format::Commented)
             .with_context(|| format!("read kubeconfig {}", path.display()))?;
-        // The parser's own words would quote the file, and keys are in it.
-        let tree = crate::manifest::from_yaml(&text)
-            .ok()
-            .map(|tree| if tree.is_null() { empty() } else { tree })
-            .filter(Value::is_object)
-            .ok_or_else(|| {
-                anyhow::anyhow!(
-                    "error loading config file \"{}\": it is no kubeconfig",
-                    path.display()
-                )
-            })?;
+        let tree = match crate::manifest::from_yaml(&text) {
+            Ok(Value::Null) => empty(),
+            Ok(tree @ Value::Object(_)) => tree,
+            other => anyhow::bail!(
+                "error loading config file \"{}\": it is no kubeconfig{}",
+                path.display(),
+                other.err().as_deref().and_then(cause).unwrap_or_default()
+            ),
+        };
         Ok(Self { path, tree, exists: true })
     }
 

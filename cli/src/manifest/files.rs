@@ -79,9 +79,9 @@ pub fn text(source: String, bytes: Vec<u8>) -> anyhow::Result<Text> {
     if bytes.len() as u64 > MAX_TEXT_BYTES {
         bail!("{source} is too large: a manifest has at most {} MiB", MAX_TEXT_BYTES >> 20);
     }
-    let text = String::from_utf8(bytes)
-        .map_err(|error| anyhow::anyhow!("error parsing {source}: it is no UTF-8: {error}"))?;
-    Ok(Text { source, text: text.trim_start_matches('\u{feff}').to_owned() })
+    let text = skiff_kit::text::decode(&bytes, skiff_kit::text::Format::Commented)
+        .map_err(|error| anyhow::anyhow!("error parsing {source}: {error}"))?;
+    Ok(Text { source, text: text.into_owned() })
 }
 
 fn files(folder: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
@@ -160,7 +160,7 @@ mod tests {
         for (name, expected) in [
             (path("nope.yaml"), "does not exist"),
             (path(""), "recognized file extensions are [.json .yaml .yml]"),
-            (path("latin1"), "it is no UTF-8"),
+            (path("latin1"), "line 1 is not valid UTF-8"),
             ("/dev/zero".to_owned(), "/dev/zero is too large: a manifest has at most 64 MiB"),
         ] {
             let error = texts(&[name], false).err().expect("refused").to_string();

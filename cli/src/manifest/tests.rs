@@ -110,3 +110,24 @@ fn what_is_no_object_of_any_kind_is_told() {
     assert_eq!(read(""), []);
     assert_eq!(read("---\n---\n# x\n"), []);
 }
+
+#[test]
+fn manifests_read_the_same_however_they_are_saved() {
+    let document = "apiVersion: v1\nkind: ConfigMap\ndata:\n  city: |\n    Tromsø\n";
+    let two = format!("{document}---\n{document}");
+    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"city": "Tromsø\n"}});
+    let utf16 = |text: &str| {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()
+    };
+    for bytes in [
+        utf16(&two.replace('\n', "\r\n")),
+        utf16(&format!("{object}\r\n{object}")),
+        two.replace('\n', "\r").into_bytes(),
+        format!("\u{feff}{document}\u{feff}---\n{document}").into_bytes(),
+        [b"# \xa9 2020\n", two.as_bytes()].concat(),
+        two.replace("data:\n", &format!("data:\n{}", "# note\n".repeat(40))).into_bytes(),
+    ] {
+        let text = files::text("x.yaml".to_owned(), bytes).expect("decodes").text;
+        assert_eq!(read(&text), [Ok(object.clone()), Ok(object.clone())], "{text}");
+    }
+}

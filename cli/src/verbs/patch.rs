@@ -1,7 +1,5 @@
 //! `patch`.
 
-use std::io::Read;
-
 use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
@@ -66,15 +64,15 @@ impl PatchArgs {
                 "must specify --patch or --patch-file containing the contents of the patch"
             ),
             (text, "") => Ok(text.to_owned()),
-            ("", path) => {
-                let mut text = String::new();
-                std::fs::File::open(path)
-                    .and_then(|file| file.take(MAX_PATCH_BYTES).read_to_string(&mut text))
-                    .map_err(|error| {
-                        anyhow::anyhow!("unable to read patch file: {path}: {error}")
-                    })?;
-                Ok(text)
-            }
+            ("", path) => std::fs::File::open(path)
+                .and_then(|file| {
+                    skiff_kit::text::read_from(
+                        file,
+                        MAX_PATCH_BYTES,
+                        skiff_kit::text::Format::Commented,
+                    )
+                })
+                .map_err(|error| anyhow::anyhow!("unable to read patch file: {path}: {error}")),
             _ => anyhow::bail!("cannot specify --patch and --patch-file together"),
         }
     }
@@ -104,7 +102,7 @@ impl PatchArgs {
 }
 
 /// By this program alone.
-fn patched(found: &Found, patch: &Patch) -> anyhow::Result<Value> {
+pub(super) fn patched(found: &Found, patch: &Patch) -> anyhow::Result<Value> {
     let mut object = found.object.clone();
     let resource = &found.info.resource;
     match patch {

@@ -112,7 +112,9 @@ fn connector() -> io::Result<TlsConnector> {
 
 /// Those that this host trusts.
 fn authorities() -> io::Result<String> {
-    let pem = AUTHORITIES.iter().find_map(|path| std::fs::read_to_string(path).ok());
+    let pem = AUTHORITIES
+        .iter()
+        .find_map(|path| skiff_kit::text::read(path, skiff_kit::text::Format::Commented).ok());
     pem.ok_or_else(|| {
         io::Error::other("this host has no list of authorities: install ca-certificates")
     })

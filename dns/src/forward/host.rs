@@ -49,7 +49,8 @@ impl HostServers {
     }
 
     fn read(&self, seen: &mut Seen) {
-        let text = std::fs::read_to_string(&self.path).unwrap_or_default();
+        let text = skiff_kit::text::read(&self.path, skiff_kit::text::Format::Commented)
+            .unwrap_or_default();
         let servers = ResolvConf::parse(&text).nameservers;
         let servers: Vec<Server> = servers
             .iter()

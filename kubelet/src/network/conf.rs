@@ -99,7 +99,8 @@ fn plugin(at: usize, conf: Value) -> Result<Plugin, ConfError> {
 pub(super) fn load(dir: &Path) -> Result<Conf, ConfError> {
     let mut faults = Vec::new();
     for path in files(dir) {
-        let text = std::fs::read_to_string(&path).map_err(ConfError::from);
+        let text =
+            skiff_kit::text::read(&path, skiff_kit::text::Format::Lines).map_err(ConfError::from);
         match text.and_then(|text| Conf::parse(&text)) {
             Ok(conf) => return Ok(conf),
             Err(why) => faults.push(format!("{}: {why}", path.display())),

@@ -101,11 +101,13 @@ impl ServerArgs {
     }
 
     fn of_file(path: &Path) -> anyhow::Result<Self> {
-        let text = std::fs::read_to_string(path)?;
-        let keys: Option<BTreeMap<String, Value>> =
-            serde_saphyr::from_str(&text).context("does not read")?;
+        let text = skiff_kit::text::read(path, skiff_kit::text::Format::Commented)?;
+        let options = serde_saphyr::options! { emit_comments: false };
+        let documents: Vec<BTreeMap<String, Value>> =
+            serde_saphyr::from_multiple_with_options(&text, options).context("does not read")?;
+        ensure!(documents.len() <= 1, "found a second YAML document where one was expected");
         let mut flags = Vec::new();
-        for (key, value) in keys.unwrap_or_default() {
+        for (key, value) in documents.into_iter().flatten() {
             match value {
                 Value::Null | Value::Bool(false) => {}
                 Value::Bool(true) => flags.push(format!("--{key}")),
@@ -134,6 +136,7 @@ impl ServerArgs {
         let (own, mut nodes) = (self.clone(), Self::of_nodes(settings));
         nodes.disable.extend(own.disable);
         nodes.backend = own.backend.over(nodes.backend);
+        nodes.pods = own.pods.over(nodes.pods);
         add_family(&mut nodes.pod_range.cluster_cidr, own.pod_range.cluster_cidr);
         add_family(&mut nodes.services.service_cidr, own.services.service_cidr);
         // Of servers that knew one family.
@@ -176,6 +179,10 @@ impl ServerArgs {
                 service_cidr: list(settings, "service-cidr"),
                 cluster_domain: text("cluster-domain"),
                 cluster_dns: list(settings, "cluster-dns"),
+            },
+            pods: PodArgs {
+                ingress_policy_namespace: list(settings, "ingress-policy-namespace"),
+                ..PodArgs::default()
             },
             disable: list(settings, "disable"),
             ..Self::default()

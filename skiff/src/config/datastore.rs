@@ -65,7 +65,7 @@ impl Datastore {
     /// With what the files hold.
     pub fn options(&self) -> anyhow::Result<Options> {
         let read = |flag: &str, path: &PathBuf| {
-            std::fs::read_to_string(path)
+            skiff_kit::text::read(path, skiff_kit::text::Format::Commented)
                 .with_context(|| format!("read --datastore-{flag} {}", path.display()))
         };
         let identity = match &self.identity {

@@ -29,7 +29,7 @@ const MAX_ROUNDS: u32 = 100 * ROUNDS;
 
 /// The passphrase in a file, without the line's end.
 pub fn passphrase(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path)
+    let text = skiff_kit::text::read(path, skiff_kit::text::Format::Verbatim)
         .with_context(|| format!("read the passphrase in {}", path.display()))?;
     let passphrase = text.trim_end_matches(['\r', '\n']).to_owned();
     ensure!(!passphrase.is_empty(), "the passphrase in {} is empty", path.display());
@@ -66,16 +66,23 @@ pub fn open(file: &Path, passphrase_file: Option<&Path>, dir: &Path) -> anyhow::
     let mut start = [0; MAGIC.len()];
     let sealed = input.read_exact(&mut start).is_ok() && start == *MAGIC;
     if !sealed {
+        skiff_store::snapshot::format::reject_newer(&start, MAGIC)?;
         return Ok(Readable { path: file.to_owned(), _held: None });
     }
     let Some(passphrase_file) = passphrase_file else {
         bail!("{} is encrypted: give --passphrase-file", file.display());
     };
-    let hidden = Hidden::new(dir)?;
-    let output = BufWriter::new(&hidden.0);
-    unseal(BufReader::new(input), output, &passphrase(passphrase_file)?)
-        .with_context(|| format!("decrypt {}", file.display()))?;
-    Ok(Readable { path: hidden.path(), _held: Some(hidden) })
+    let passphrase = passphrase(passphrase_file)?;
+    let decrypt = |passphrase: &str| -> anyhow::Result<Readable> {
+        let hidden = Hidden::new(dir)?;
+        io::Seek::seek(&mut &input, io::SeekFrom::Start(MAGIC.len() as u64))?;
+        unseal(BufReader::new(&input), BufWriter::new(&hidden.0), passphrase)?;
+        Ok(Readable { path: hidden.path(), _held: Some(hidden) })
+    };
+    decrypt(&passphrase)
+        // Earlier releases took the byte order mark of a passphrase file as part of the passphrase.
+        .or_else(|error| decrypt(&format!("\u{feff}{passphrase}")).map_err(|_| error))
+        .with_context(|| format!("decrypt {}", file.display()))
 }
 
 /// Seals the backup in `plain`, and gives it its name when it is whole.
@@ -199,5 +206,17 @@ mod tests {
             [&whole[..head], &whole[head + piece..head + 2 * piece], &whole[head..head + piece]];
         assert!(opened(&exchanged.concat(), "correct horse").is_err());
         assert_eq!(opened(&sealed(b""), "correct horse"), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_passphrase_but_old_snapshots_open() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| dir.path().join(name);
+        std::fs::write(path("plain"), "content").expect("writes");
+        std::fs::write(path("passphrase"), "\u{feff}secret\r\n").expect("writes");
+        assert_eq!(passphrase(&path("passphrase")).expect("reads"), "secret");
+        close(&path("plain"), &path("old"), "\u{feff}secret").expect("encrypts");
+        let opened = open(&path("old"), Some(&path("passphrase")), dir.path()).expect("opens");
+        assert_eq!(std::fs::read(&opened.path).expect("reads"), b"content");
     }
 }

@@ -346,7 +346,10 @@ fn tls(flags: [&str; 3], files: [&Option<PathBuf>; 3], faults: &mut Vec<String>)
     let before = faults.len();
     let mut texts = Vec::new();
     for (flag, file) in flags.iter().zip(files) {
-        match file.as_ref().map(std::fs::read_to_string) {
+        match file
+            .as_ref()
+            .map(|path| skiff_kit::text::read(path, skiff_kit::text::Format::Commented))
+        {
             Some(Ok(text)) => texts.push(text),
             Some(Err(error)) => {
                 let path = file.as_deref().unwrap_or_else(|| "".as_ref()).display();

@@ -53,8 +53,9 @@ impl Sources {
             add(literal(source)?)?;
         }
         for path in &self.from_env_file {
-            let text = String::from_utf8(contents(Path::new(path))?)
-                .map_err(|_| anyhow::anyhow!("env file {path} contains invalid utf8 bytes"))?;
+            let bytes = contents(Path::new(path))?;
+            let text = skiff_kit::text::decode(&bytes, skiff_kit::text::Format::Lines)
+                .with_context(|| format!("env file {path}"))?;
             env_lines(path, &text)?.into_iter().try_for_each(&mut add)?;
         }
         Ok(data)
@@ -133,7 +134,7 @@ pub fn contents(path: &Path) -> anyhow::Result<Vec<u8>> {
 /// environment.
 fn env_lines(path: &str, text: &str) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     let mut found = Vec::new();
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;

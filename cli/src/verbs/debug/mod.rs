@@ -210,11 +210,15 @@ impl Debug {
 
     /// What `--custom` puts over the container.
     fn custom(&self) -> anyhow::Result<Option<Value>> {
-        use std::io::Read;
         let Some(path) = &self.custom else { return Ok(None) };
-        let mut text = String::new();
-        std::fs::File::open(path)
-            .and_then(|file| file.take(MAX_CUSTOM_BYTES).read_to_string(&mut text))
+        let text = std::fs::File::open(path)
+            .and_then(|file| {
+                skiff_kit::text::read_from(
+                    file,
+                    MAX_CUSTOM_BYTES,
+                    skiff_kit::text::Format::Commented,
+                )
+            })
             .map_err(|error| {
                 anyhow::anyhow!("must pass a container spec json file for custom profile: {error}")
             })?;
