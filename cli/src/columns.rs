@@ -89,6 +89,7 @@ fn printed(cell: &Value) -> String {
             Some((first, _)) => format!("{}...", tame(first)),
             None => tame(text),
         },
+        Value::Number(_) => crate::gojson::shown(cell),
         other => other.to_string(),
     }
 }

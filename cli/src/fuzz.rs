@@ -7,9 +7,10 @@ use std::time::SystemTime;
 
 use serde_json::{Map, Value, json};
 
+use skiff_kinds::json_path::Template;
+
 use crate::columns::{self, Style};
 use crate::describe::{Related, Traffic, describe};
-use crate::jsonpath::Template;
 use crate::manifest::{self, Document};
 use crate::output;
 use crate::verbs::{apply, pods};
@@ -261,10 +262,10 @@ fn objects_of_any_shape_are_printed() {
             }
             let _ = output::json(&odd);
             output::yaml(&odd);
-            template.render(&odd);
+            let _ = template.render(&odd);
             pods::container(&odd, None);
             for goal in ["condition=Ready", "jsonpath={.status.phase}=x"] {
-                crate::verbs::wait::Goal::parse(goal).expect("parses").reached(&odd);
+                let _ = crate::verbs::wait::Goal::parse(goal).expect("parses").reached(&odd);
             }
         });
     }

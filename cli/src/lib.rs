@@ -1,6 +1,6 @@
 //! The kubectl-like client: verbs, flags and output that kubectl users know, over gRPC.
 //!
-//! What is printed is made by pure functions (`columns`, `describe`, `jsonpath`, `manifest`);
+//! What is printed is made by pure functions (`columns`, `describe`, `manifest`);
 //! `verbs` reads flags, calls the API and prints.
 
 #![allow(clippy::result_large_err)]
@@ -14,10 +14,9 @@ pub mod explain;
 mod flags;
 use skiff_proto::go_duration as duration;
 mod global;
-pub mod gojson;
+use skiff_kinds::gojson;
 pub mod gotemplate;
 pub mod goyaml;
-pub mod jsonpath;
 pub mod kubeconfig;
 mod kustomize;
 pub mod machines;
@@ -27,6 +26,7 @@ pub mod output;
 mod plugin;
 pub mod resources;
 mod rules;
+mod spaced_values;
 pub mod table;
 pub mod tabs;
 mod terminal;

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use clap::Args;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
+use skiff_kinds::json_path;
+use skiff_kit::text::Format as TextFormat;
 
 use crate::manifest::text;
 use crate::out::{out, outln};
 use crate::resources::singular_name;
-use crate::{gojson, gotemplate, goyaml, jsonpath, table};
+use crate::{gojson, gotemplate, goyaml, table};
 
 /// A file with a template or with columns.
 const MAX_TEMPLATE_BYTES: u64 = 1 << 20;
@@ -22,12 +24,12 @@ pub enum Format {
     Json,
     Yaml,
     Name,
-    JsonPath(jsonpath::Template),
+    JsonPath(json_path::Template),
     /// What the paths find, as a list.
-    JsonPathAsJson(jsonpath::Template),
+    JsonPathAsJson(json_path::Template),
     GoTemplate(gotemplate::Template),
     /// Header and path of each column.
-    Columns(Vec<(String, jsonpath::Template)>),
+    Columns(Vec<(String, json_path::Template)>),
 }
 
 // The flags that say how objects are printed.
@@ -132,7 +134,12 @@ impl Format {
             None => Err(format!("template format specified but no {what} given")),
         };
         let parsed = |text: &str| {
-            let parsed = jsonpath::Template::parse(text);
+            // Unlike kubectl, which prints a template without braces as it is, take it as a path.
+            let parsed = match text.contains('{') {
+                true => json_path::Template::parse(text),
+                false if text.starts_with(['$', '@', '[']) => json_path::Template::expression(text),
+                false => json_path::Template::path(text),
+            };
             parsed.map_err(|why| format!("error parsing jsonpath {text}, {why}"))
         };
         let go = |text: &str| {
@@ -142,13 +149,17 @@ impl Format {
         match kind {
             "jsonpath" => Ok(Self::JsonPath(parsed(given("template")?)?)),
             "jsonpath-as-json" => Ok(Self::JsonPathAsJson(parsed(given("template")?)?)),
-            "jsonpath-file" => Ok(Self::JsonPath(parsed(&read(given("template")?)?)?)),
+            "jsonpath-file" => {
+                Ok(Self::JsonPath(parsed(&read(given("template")?, TextFormat::Verbatim)?)?))
+            }
             "go-template" | "template" => Ok(Self::GoTemplate(go(given("template")?)?)),
             "go-template-file" | "templatefile" => {
-                Ok(Self::GoTemplate(go(&read(given("template")?)?)?))
+                Ok(Self::GoTemplate(go(&read(given("template")?, TextFormat::Verbatim)?)?))
             }
             "custom-columns" => columns(value.unwrap_or_default()).map(Self::Columns),
-            "custom-columns-file" => columns_of_file(&read(given("template")?)?).map(Self::Columns),
+            "custom-columns-file" => {
+                columns_of_file(&read(given("template")?, TextFormat::Lines)?).map(Self::Columns)
+            }
             "wide" => Ok(Self::Wide),
             "json" => Ok(Self::Json),
             "yaml" => Ok(Self::Yaml),
@@ -161,14 +172,22 @@ impl Format {
 
     /// A document as it is printed; `Wide` and `Name` are no forms of a document.
     pub fn render(&self, document: &Value, with_headers: bool) -> anyhow::Result<String> {
-        if let Self::JsonPath(template) | Self::JsonPathAsJson(template) = self {
-            template.check(document).map_err(anyhow::Error::msg)?;
-        }
+        let failed = |template: &json_path::Template, error| {
+            let source = template.source();
+            anyhow::anyhow!(
+                "error executing jsonpath {source:?}: Error executing template: {error}"
+            )
+        };
         Ok(match self {
             Self::Yaml => yaml(document),
-            Self::JsonPath(template) => template.render(document),
+            Self::JsonPath(template) => {
+                template.render(document).map_err(|error| failed(template, error))?
+            }
             Self::JsonPathAsJson(template) => {
-                json(&template.find(document).into_iter().cloned().collect())?
+                let results =
+                    template.results(document).map_err(|error| failed(template, error))?;
+                let list = |values: Vec<&Value>| values.into_iter().cloned().collect();
+                results.into_iter().map(|values| gojson::indented(&list(values))).collect()
             }
             Self::GoTemplate(template) => template
                 .render(document)
@@ -178,29 +197,41 @@ impl Format {
                     Some(items) => items.iter().collect(),
                     None => vec![document],
                 };
-                rows(columns, &items, with_headers)
+                rows(columns, &items, with_headers)?
             }
             Self::Json | Self::Wide | Self::Name => json(document)?,
         })
     }
 }
 
-fn rows(columns: &[(String, jsonpath::Template)], items: &[&Value], headers: bool) -> String {
+fn rows(
+    columns: &[(String, json_path::Template)],
+    items: &[&Value],
+    headers: bool,
+) -> Result<String, json_path::Error> {
+    const NONE: &str = "<none>";
     let header: Vec<&str> = columns.iter().map(|(header, _)| header.as_str()).collect();
-    let cell = |(_, path): &(String, jsonpath::Template), item: &Value| {
-        let found: Vec<String> = path.find(item).into_iter().map(gojson::shown).collect();
-        if found.is_empty() { "<none>".to_owned() } else { found.join(",") }
+    let shown =
+        |value: &Value| if value.is_null() { NONE.to_owned() } else { gojson::shown(value) };
+    let cell = |(_, path): &(String, json_path::Template), item: &Value| {
+        let found: Vec<String> = path.find(item)?.into_iter().map(shown).collect();
+        Ok(if found.is_empty() { NONE.to_owned() } else { found.join(",") })
     };
     let row = |item: &&Value| columns.iter().map(|column| cell(column, item)).collect();
-    table::layout(&header, &items.iter().map(row).collect::<Vec<_>>(), headers)
+    let rows: Result<Vec<Vec<String>>, json_path::Error> = items.iter().map(row).collect();
+    Ok(table::layout(&header, &rows?, headers))
 }
 
-fn columns(spec: &str) -> Result<Vec<(String, jsonpath::Template)>, String> {
+fn column((header, path): (&str, &str)) -> Result<(String, json_path::Template), String> {
+    Ok((header.to_owned(), json_path::Template::path(path).map_err(|error| error.to_string())?))
+}
+
+fn columns(spec: &str) -> Result<Vec<(String, json_path::Template)>, String> {
     if spec.is_empty() {
         return Err("custom-columns format specified but no custom columns given".to_owned());
     }
     let column = |part: &str| match part.split_once(':') {
-        Some((header, path)) => Ok((header.to_owned(), jsonpath::Template::path(path)?)),
+        Some(pair) => column(pair),
         None => Err(format!(
             "unexpected custom-columns spec: {part}, expected <header>:<json-path-expr>"
         )),
@@ -209,7 +240,7 @@ fn columns(spec: &str) -> Result<Vec<(String, jsonpath::Template)>, String> {
 }
 
 /// A line of headers and a line of paths.
-fn columns_of_file(text: &str) -> Result<Vec<(String, jsonpath::Template)>, String> {
+fn columns_of_file(text: &str) -> Result<Vec<(String, json_path::Template)>, String> {
     let mut lines = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let (headers, paths) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
     if headers.len() != paths.len() || headers.is_empty() {
@@ -219,28 +250,18 @@ fn columns_of_file(text: &str) -> Result<Vec<(String, jsonpath::Template)>, Stri
             paths.len()
         ));
     }
-    let column =
-        |(header, path): (&str, &str)| Ok((header.to_owned(), jsonpath::Template::path(path)?));
     headers.into_iter().zip(paths).map(column).collect()
 }
 
-fn read(path: &str) -> Result<String, String> {
-    let fault = |why: &dyn std::fmt::Display| format!("error reading template {path}, {why}");
-    let size = std::fs::metadata(path).map_err(|error| fault(&error))?.len();
-    if size > MAX_TEMPLATE_BYTES {
-        return Err(fault(&"it is too large"));
-    }
-    std::fs::read_to_string(path).map_err(|error| fault(&error))
+fn read(path: &str, format: TextFormat) -> Result<String, String> {
+    std::fs::File::open(path)
+        .and_then(|file| skiff_kit::text::read_from(file, MAX_TEMPLATE_BYTES, format))
+        .map_err(|error| format!("error reading template {path}, {error}"))
 }
 
 /// Indented by four spaces, as kubectl prints JSON.
 pub fn json(value: &Value) -> anyhow::Result<String> {
-    use serde::Serialize;
-    let mut bytes = Vec::new();
-    let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, formatter))?;
-    bytes.push(b'\n');
-    Ok(gojson::escaped(&String::from_utf8(bytes)?))
+    Ok(gojson::indented(value))
 }
 
 pub fn yaml(value: &Value) -> String {

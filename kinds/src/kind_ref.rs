@@ -252,7 +252,7 @@ impl KindRef {
 
     /// A selectable field as upstream compares it: numbers and booleans in their text form,
     /// what is absent as the text of its zero value. `None`: it cannot be selected by.
-    pub fn field_text<'a>(&self, object: &'a Value, path: &str) -> Option<Cow<'a, str>> {
+    pub fn field_text<'a>(&'a self, object: &'a Value, path: &str) -> Option<Cow<'a, str>> {
         match self {
             Builtin(kind) => kind.field_text(object, path),
             Custom(kind) => kind.version().field_text(object, path),

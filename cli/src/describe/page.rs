@@ -95,7 +95,7 @@ fn cut(line: &str) -> String {
 pub fn shown(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
-        Value::String(text) => text.clone(),
+        Value::String(_) | Value::Number(_) => crate::gojson::shown(value),
         other => other.to_string(),
     }
 }

@@ -8,10 +8,13 @@ use super::functions;
 use super::{Node, Operand, Pipeline};
 use crate::gojson;
 
+/// The largest integer that `range` counts to.
+const MAX_RANGE_COUNT: i64 = 1_000_000;
+
 /// What a pipeline yields.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Datum<'a> {
-    /// A part of the document, whose numbers are floats.
+    /// A part of the document.
     Tree(&'a Value),
     Text(Cow<'a, str>),
     Int(i64),
@@ -27,7 +30,10 @@ impl<'a> Datum<'a> {
         match self {
             Self::Tree(Value::String(text)) => Self::Text(Cow::Borrowed(text)),
             Self::Tree(Value::Bool(on)) => Self::Bool(*on),
-            Self::Tree(Value::Number(number)) => Self::Float(number.as_f64().unwrap_or(0.0)),
+            Self::Tree(Value::Number(number)) => match number.as_i64() {
+                Some(integer) => Self::Int(integer),
+                None => Self::Float(number.as_f64().unwrap_or(0.0)),
+            },
             other => other.clone(),
         }
     }
@@ -56,10 +62,11 @@ impl<'a> Datum<'a> {
         }
     }
 
-    fn type_name(&self) -> &'static str {
-        match self.plain() {
-            Self::Tree(Value::Array(_)) => "[]interface {}",
-            Self::Tree(_) | Self::Absent => "interface {}",
+    /// The Go type.
+    pub fn type_name(&self) -> &'static str {
+        match self {
+            Self::Tree(value) => gojson::type_name(value),
+            Self::Absent => "<nil>",
             Self::Text(_) => "string",
             Self::Int(_) => "int",
             Self::Float(_) => "float64",
@@ -154,6 +161,9 @@ impl<'a> Renderer<'a> {
             Datum::Tree(Value::Object(fields)) => {
                 let text = |key: &'a String| Datum::Text(Cow::Borrowed(key));
                 fields.iter().map(|(key, value)| (text(key), Datum::Tree(value))).collect()
+            }
+            Datum::Int(count @ ..=MAX_RANGE_COUNT) => {
+                (0..count).map(|n| (Datum::Int(n), Datum::Int(n))).collect()
             }
             Datum::Absent | Datum::Tree(Value::Null) => Vec::new(),
             other => return Err(format!("range can't iterate over {}", other.shown())),

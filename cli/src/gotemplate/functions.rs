@@ -2,14 +2,13 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::iter::Peekable;
-use std::str::Chars;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::eval::Datum;
+use super::printf::printf;
 
 const KNOWN: [&str; 19] = [
     "and",
@@ -32,8 +31,6 @@ const KNOWN: [&str; 19] = [
     "base64decode",
     "urlquery",
 ];
-/// Of a width or precision: more is a mistake.
-const MAX_WIDTH: usize = 10_000;
 
 pub fn is_known(name: &str) -> bool {
     KNOWN.contains(&name)
@@ -110,14 +107,12 @@ fn number(value: &Datum<'_>) -> Option<f64> {
     }
 }
 
-/// Numbers by value, wherever they came from: a template cannot know that a document's are floats.
+/// Unlike in Go, an integer can be compared with a float.
 fn order(left: &Datum<'_>, right: &Datum<'_>) -> Option<Ordering> {
-    if let (Some(left), Some(right)) = (number(left), number(right)) {
-        return left.partial_cmp(&right);
-    }
     match (left.plain(), right.plain()) {
+        (Datum::Int(left), Datum::Int(right)) => Some(left.cmp(&right)),
         (Datum::Text(left), Datum::Text(right)) => Some(left.cmp(&right)),
-        _ => None,
+        _ => number(left)?.partial_cmp(&number(right)?),
     }
 }
 
@@ -200,66 +195,4 @@ fn url_query(text: &str) -> String {
         }
     }
     out
-}
-
-/// `%s %v %d %f %q %t %x %%`, with flags, width and precision.
-fn printf(format: &str, arguments: &[Datum<'_>]) -> String {
-    let mut out = String::new();
-    let mut arguments = arguments.iter();
-    let mut chars = format.chars().peekable();
-    while let Some(c) = chars.next() {
-        if c != '%' {
-            out.push(c);
-            continue;
-        }
-        let mut flags = String::new();
-        while let Some(flag) = chars.next_if(|c| "-+ 0#".contains(*c)) {
-            flags.push(flag);
-        }
-        let width = digits(&mut chars).unwrap_or(0);
-        let precision = chars.next_if_eq(&'.').map(|_| digits(&mut chars).unwrap_or(0));
-        let text = match chars.next() {
-            Some('%') => "%".to_owned(),
-            None => "%!(NOVERB)".to_owned(),
-            Some(verb) => match arguments.next() {
-                Some(argument) => formatted(verb, precision, argument),
-                None => format!("%!{verb}(MISSING)"),
-            },
-        };
-        let missing = width.saturating_sub(text.chars().count());
-        let fill = if flags.contains('0') && !flags.contains('-') { '0' } else { ' ' };
-        let fill = std::iter::repeat_n(fill, missing);
-        if flags.contains('-') {
-            out.push_str(&text);
-            out.extend(fill);
-        } else {
-            out.extend(fill);
-            out.push_str(&text);
-        }
-    }
-    out
-}
-
-fn digits(chars: &mut Peekable<Chars<'_>>) -> Option<usize> {
-    let mut digits = String::new();
-    while let Some(digit) = chars.next_if(char::is_ascii_digit) {
-        digits.push(digit);
-    }
-    digits.parse::<usize>().ok().map(|count| count.min(MAX_WIDTH))
-}
-
-fn formatted(verb: char, precision: Option<usize>, argument: &Datum<'_>) -> String {
-    match (verb, argument.plain()) {
-        ('v', _) => argument.shown(),
-        ('s', Datum::Text(text)) => match precision {
-            Some(count) => text.chars().take(count).collect(),
-            None => text.into_owned(),
-        },
-        ('q', Datum::Text(text)) => format!("{text:?}"),
-        ('t', Datum::Bool(on)) => on.to_string(),
-        ('d', Datum::Int(number)) => number.to_string(),
-        ('x', Datum::Int(number)) => format!("{number:x}"),
-        ('f', Datum::Float(number)) => format!("{number:.*}", precision.unwrap_or(6)),
-        (verb, other) => format!("%!{verb}({})", other.shown()),
-    }
 }

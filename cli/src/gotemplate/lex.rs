@@ -153,7 +153,15 @@ fn number(text: &str) -> Result<(Token, &str), String> {
     };
     let end = text.char_indices().take_while(part).last().map_or(0, |(at, c)| at + c.len_utf8());
     let (digits, rest) = text.split_at(end);
-    if let Ok(number) = digits.parse() {
+    let bare = digits.trim_start_matches(['+', '-']).replace('_', "").to_ascii_lowercase();
+    let (radix, magnitude) = match bare.split_at_checked(2) {
+        Some(("0x", rest)) => (16, rest),
+        Some(("0o", rest)) => (8, rest),
+        Some(("0b", rest)) => (2, rest),
+        _ => (if bare.starts_with('0') { 8 } else { 10 }, bare.as_str()),
+    };
+    let sign = if digits.starts_with('-') { "-" } else { "" };
+    if let Ok(number) = i64::from_str_radix(&format!("{sign}{magnitude}"), radix) {
         return Ok((Token::Int(number), rest));
     }
     let number = digits.parse().map_err(|_| format!("bad number syntax: {digits:?}"))?;
@@ -162,32 +170,21 @@ fn number(text: &str) -> Result<(Token, &str), String> {
 
 fn quoted(text: &str) -> Result<(Token, &str), String> {
     let open = text.chars().next().unwrap_or('"');
-    let mut out = String::new();
-    let mut chars = text[1..].char_indices();
-    while let Some((at, c)) = chars.next() {
-        match c {
-            c if c == open => {
-                let rest = &text[at + 2..];
-                let token = match open {
-                    '\'' => Token::Int(out.chars().next().map_or(0, |c| i64::from(u32::from(c)))),
-                    _ => Token::Text(out),
-                };
-                return Ok((token, rest));
-            }
-            '\\' if open != '`' => match chars.next().map(|(_, c)| c) {
-                Some('n') => out.push('\n'),
-                Some('t') => out.push('\t'),
-                Some('r') => out.push('\r'),
-                Some('u') => {
-                    let digits: String = chars.by_ref().take(4).map(|(_, c)| c).collect();
-                    let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
-                    out.push(code.ok_or_else(|| format!("invalid escape \\u{digits}"))?);
-                }
-                Some(c @ ('\\' | '"' | '\'')) => out.push(c),
-                other => return Err(format!("invalid escape {other:?} in a quoted string")),
-            },
-            c => out.push(c),
-        }
-    }
-    Err("unterminated quoted string".to_owned())
+    let mut escaped = false;
+    let end = text[1..].find(|c| {
+        let closes = c == open && !escaped;
+        escaped = c == '\\' && !escaped && open != '`';
+        closes
+    });
+    let (inside, rest) = text[1..].split_at(end.ok_or("unterminated quoted string")?);
+    let value = match open {
+        '`' => inside.to_owned(),
+        _ => crate::gojson::unescape(inside, open)
+            .ok_or_else(|| format!("invalid escape in the quoted string {open}{inside}{open}"))?,
+    };
+    let token = match open {
+        '\'' => Token::Int(value.chars().next().map_or(0, |c| i64::from(u32::from(c)))),
+        _ => Token::Text(value),
+    };
+    Ok((token, &rest[1..]))
 }

@@ -6,6 +6,7 @@ mod eval;
 mod functions;
 mod lex;
 mod parse;
+mod printf;
 
 use serde_json::Value;
 
@@ -85,7 +86,7 @@ mod tests {
         });
         for (template, expected) in [
             ("kind is {{.kind}}", "kind is List"),
-            ("{{.n}} {{.big}} {{.missing}} {{.off}}", "3 1e+06 <no value> false"),
+            ("{{.n}} {{.big}} {{.missing}} {{.off}}", "3 1000000 <no value> false"),
             ("{{range .items}}{{.metadata.name}}\n{{end}}", "a\nb\n"),
             ("{{range .items}}{{.metadata.name}}{{\"\\n\"}}{{end}}", "a\nb\n"),
             ("{{range $i, $e := .items}}{{$i}}={{$e.metadata.name}},{{end}}", "0=a,1=b,"),
@@ -150,5 +151,25 @@ mod tests {
         let template = Template { strict: true, ..Template::parse("{{.x}}").expect("parses") };
         let error = template.render(&json!({"a": 1})).expect_err("missing");
         assert_eq!(error, "map has no entry for key \"x\"");
+    }
+
+    /// Each output is that of kubectl 1.34.
+    #[test]
+    fn integers_stay_integers() {
+        let data = json!({"uid": 1000680000, "id": 9007199254740993_i64, "two": 2, "half": -2.5});
+        for (template, expected) in [
+            ("{{.uid}} {{.id}} {{print .uid}}", "1000680000 9007199254740993 1000680000"),
+            ("{{eq .id 9007199254740992}} {{gt .id 9007199254740992}}", "false true"),
+            (
+                r#"{{printf "%d %x %+04d %T" .uid .uid .two .two}}"#,
+                "1000680000 3ba52a40 +002 int64",
+            ),
+            (r#"{{printf "%08.2f %e" .half .half}}"#, "-0002.50 -2.500000e+00"),
+            (r#"{{printf "%f %d" .two .half 7}}"#, "%!f(int64=2) %!d(float64=-2.5)%!(EXTRA int=7)"),
+            ("{{range .two}}{{.}},{{end}} {{0644}} {{0x10}} {{1_000}}", "0,1, 420 16 1000"),
+            (r#"{{printf "%q" "\033[1m\t"}}"#, r#""\x1b[1m\t""#),
+        ] {
+            assert_eq!(render(template, &data).as_deref(), Ok(expected), "{template}");
+        }
     }
 }

@@ -89,6 +89,34 @@ fn templates_and_columns() {
 fn columns_of_a_file() {
     let columns = columns_of_file("NAME  KIND\nmetadata.name  .kind\n").expect("columns");
     let object = json!({"kind": "Pod", "metadata": {"name": "a"}});
-    assert_eq!(rows(&columns, &[&object], true), "NAME   KIND\na      Pod\n");
+    assert_eq!(rows(&columns, &[&object], true).expect("prints"), "NAME   KIND\na      Pod\n");
     assert!(columns_of_file("A B\n.a\n").is_err());
+}
+
+/// Each output is that of kubectl 1.34.
+#[test]
+fn numbers_print_as_in_kubectl_in_every_format() {
+    let object = json!({"n": [1000680000, 1500000.5, 0.00001], "null": null});
+    for (format, expected) in [
+        ("go-template={{index .n 0}} {{.n}}", "1000680000 [1000680000 1.5000005e+06 1e-05]"),
+        ("jsonpath={.n[*]} {.n}", "1000680000 1.5000005e+06 1e-05 [1000680000,1500000.5,0.00001]"),
+        ("jsonpath-as-json={.n[0]}{.n[2]}", "[\n    1000680000\n]\n[\n    0.00001\n]\n"),
+        (
+            "custom-columns=N:.n[:2],Z:.null",
+            "N                          Z\n1000680000,1.5000005e+06   <none>\n",
+        ),
+        (
+            "json",
+            "{\n    \"n\": [\n        1000680000,\n        1500000.5,\n        0.00001\n    ],\n    \"null\": null\n}\n",
+        ),
+    ] {
+        assert_eq!(rendered(format, &object).as_deref(), Ok(expected), "{format}");
+    }
+}
+
+#[test]
+fn a_jsonpath_without_braces_is_a_path() {
+    for format in ["jsonpath=.a.b", "jsonpath=a.b", "jsonpath=$.a.b"] {
+        assert_eq!(rendered(format, &json!({"a": {"b": "x"}})).as_deref(), Ok("x"), "{format}");
+    }
 }

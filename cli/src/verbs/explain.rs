@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
 use skiff_client::rest::Rest;
+use skiff_kinds::json_path::Template;
 
 use crate::connect::{Session, explain as told};
 use crate::explain::{Question, explain, openapi_v2};
@@ -44,7 +45,12 @@ impl Explain {
         if self.max_depth > 0 && !self.recursive {
             anyhow::bail!("--max-depth requires --recursive");
         }
-        let (mut info, path) = match split(session, asked) {
+        let template =
+            Template::expression(&format!(".{}", asked.strip_suffix('.').unwrap_or(asked)))?;
+        let Some(fields) = template.fields() else {
+            anyhow::bail!("invalid jsonpath syntax, all nodes must be field nodes");
+        };
+        let (mut info, path) = match split(session, &fields) {
             Ok(found) => found,
             Err(error) => {
                 errln!("{error}");
@@ -83,9 +89,8 @@ impl Explain {
 /// `deployments.apps.spec.template`: the kind, with its group if that is said, and the path.
 fn split<'a>(
     session: &'a Session,
-    asked: &'a str,
+    parts: &[&'a str],
 ) -> anyhow::Result<(&'a ResourceInfo, Vec<&'a str>)> {
-    let parts: Vec<&str> = asked.split('.').filter(|part| !part.is_empty()).collect();
     let (kind, path) = parts.split_first().unwrap_or((&"", &[]));
     for behind in (1..=path.len()).rev() {
         let (group, rest) = path.split_at(behind);

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_proto::{Timestamp, duration};
 
-use super::errors::go_float;
-use super::json_path::JsonPath;
+use crate::gojson;
+use crate::json_path::{self, Template};
 use crate::validation::{list, number, text};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -19,7 +19,7 @@ pub struct Column {
     pub priority: i32,
     /// `.spec.replicas`
     pub json_path: Box<str>,
-    path: JsonPath,
+    path: Template,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,14 +60,12 @@ impl ColumnKind {
     }
 }
 
-/// The columns of a version, after `Name`. If there are none, or one of them cannot be
-/// followed, a table shows the age alone.
+/// The columns of a version, after `Name`. As in kube-apiserver, an invalid path ends the list.
+/// Without columns, a table shows the age.
 pub(super) fn columns(version: &Value) -> Box<[Column]> {
-    let columns = list(version, "additionalPrinterColumns").iter().map(column);
-    match columns.collect::<Option<Box<[Column]>>>() {
-        Some(columns) if !columns.is_empty() => columns,
-        _ => age().into_iter().collect(),
-    }
+    let columns: Box<[Column]> =
+        list(version, "additionalPrinterColumns").iter().map_while(column).collect();
+    if columns.is_empty() { age().into_iter().collect() } else { columns }
 }
 
 fn column(column: &Value) -> Option<Column> {
@@ -84,7 +82,7 @@ fn column(column: &Value) -> Option<Column> {
         description: description.into(),
         priority: number(column, "priority").and_then(|n| i32::try_from(n).ok()).unwrap_or(0),
         json_path: path.into(),
-        path: JsonPath::parse(path).ok()?,
+        path: Template::expression(path).ok()?,
     })
 }
 
@@ -98,7 +96,7 @@ fn age() -> Option<Column> {
         description: description.into(),
         priority: 0,
         json_path: CREATION.into(),
-        path: JsonPath::parse(CREATION).ok()?,
+        path: Template::expression(CREATION).ok()?,
     })
 }
 
@@ -123,7 +121,7 @@ impl Column {
     }
 
     pub fn cell(&self, object: &Value) -> Cell {
-        let Some(value) = self.path.find(object).filter(|value| !value.is_null()) else {
+        let Some(value) = self.path.first(object).filter(|value| !value.is_null()) else {
             return Cell::Empty;
         };
         match (self.kind, value) {
@@ -135,7 +133,7 @@ impl Column {
                 number.as_f64().map_or(Cell::Empty, Cell::Number)
             }
             (ColumnKind::Boolean, Value::Bool(on)) => Cell::Boolean(*on),
-            (ColumnKind::String, value) => Cell::Text(printed(value)),
+            (ColumnKind::String, value) => Cell::Text(json_path::text(value)),
             (ColumnKind::Date, Value::String(text)) => {
                 Timestamp::parse(text).map_or(Cell::InvalidDate, Cell::Date)
             }
@@ -150,7 +148,7 @@ impl Cell {
         match self {
             Self::Empty => Value::Null,
             Self::Integer(number) => (*number).into(),
-            Self::Number(number) => (*number).into(),
+            Self::Number(number) => crate::tree::float(*number).unwrap_or_default(),
             Self::Boolean(on) => (*on).into(),
             Self::Text(_) | Self::Date(_) | Self::InvalidDate => self.text(now).into(),
         }
@@ -161,21 +159,12 @@ impl Cell {
         match self {
             Self::Empty => String::new(),
             Self::Integer(number) => number.to_string(),
-            Self::Number(number) => go_float(*number),
+            Self::Number(number) => gojson::float(*number),
             Self::Text(text) => text.clone(),
             Self::Boolean(on) => on.to_string(),
             Self::Date(at) => duration::human(at.elapsed_at(now)),
             Self::InvalidDate => "<invalid>".to_owned(),
         }
-    }
-}
-
-/// A value as Go prints it: a text as it is, a list or an object as JSON.
-pub(super) fn printed(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Number(number) if number.is_f64() => go_float(number.as_f64().unwrap_or_default()),
-        value => value.to_string(),
     }
 }
 
@@ -216,8 +205,7 @@ mod tests {
     #[test]
     fn without_columns_the_age_is_shown() {
         let bad = json!({"additionalPrinterColumns": [
-            {"name": "A", "type": "string", "jsonPath": ".a"},
-            {"name": "B", "type": "string", "jsonPath": ".b[?(x)]"},
+            {"name": "B", "type": "string", "jsonPath": ".b[x]"},
         ]});
         for version in [json!({}), bad] {
             let columns = columns(&version);
@@ -228,5 +216,20 @@ mod tests {
             let now = Timestamp::parse(at).expect("a time").system_time();
             assert_eq!(cell.text(now + Duration::from_secs(5)), "5s");
         }
+    }
+
+    /// The cells are those of kube-apiserver 1.34.
+    #[test]
+    fn paths_have_the_full_syntax_and_an_invalid_one_ends_the_columns() {
+        let paths = [".l[1,0]", ".o[?(@.a==@.b)].a", ".f", ".h", ".l[5]", "['a.b']", ".l[x]", ".f"];
+        let list = paths.map(|path| json!({"name": "C", "type": "string", "jsonPath": path}));
+        let object = json!({"l": [1, 2.5], "o": [{"a": 1, "b": 2}, {"a": 3, "b": 3}],
+            "f": 1500000.5, "h": ["<"], "a.b": "dotted"});
+        let columns = columns(&json!({"additionalPrinterColumns": list}));
+        let texts: Vec<String> = columns
+            .iter()
+            .map(|column| column.cell(&object).text(SystemTime::UNIX_EPOCH))
+            .collect();
+        assert_eq!(texts, ["2.5", "3", "1.5000005e+06", r#"["\u003c"]"#, "", ""]);
     }
 }

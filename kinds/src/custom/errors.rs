@@ -112,10 +112,7 @@ pub(super) fn cut(mut text: String) -> String {
 pub(super) fn shown(value: &Value) -> String {
     match value {
         Value::Null => "\"null\"".to_owned(),
-        Value::Number(number) => match number.as_f64() {
-            Some(float) if number.is_f64() => go_float(float),
-            _ => number.to_string(),
-        },
+        Value::Number(_) => crate::gojson::shown(value),
         value => {
             let mut short = Short(Vec::new());
             let whole = serde_json::to_writer(&mut short, value).is_ok();
@@ -144,21 +141,6 @@ impl io::Write for Short {
     }
 }
 
-/// A number as Go's `%v` prints it: no point if it is whole, an exponent if it is huge or tiny.
-pub(super) fn go_float(number: f64) -> String {
-    let size = number.abs();
-    if size == 0.0 || (1e-4..1e21).contains(&size) {
-        return number.to_string();
-    }
-    let text = format!("{number:e}");
-    let Some((digits, exponent)) = text.split_once('e') else { return text };
-    let (sign, exponent) = match exponent.strip_prefix('-') {
-        Some(exponent) => ('-', exponent),
-        None => ('+', exponent),
-    };
-    format!("{digits}e{sign}{exponent:0>2}")
-}
-
 /// A path, seen from what it stands in: `status`, or `spec.versions[0].schema...`.
 pub(super) struct Below<'a>(pub(super) &'a str, pub(super) &'a Path<'a>);
 
@@ -181,14 +163,11 @@ mod tests {
     #[test]
     fn numbers_as_go_prints_them() {
         for (number, expected) in [
-            (10.0, "10"),
-            (0.5, "0.5"),
-            (1e20, "100000000000000000000"),
-            (1e21, "1e+21"),
-            (-2.5e-7, "-2.5e-07"),
-            (0.0, "0"),
+            (json!(3000000), "3000000"),
+            (json!(3000000.5), "3.0000005e+06"),
+            (json!(-2.5e-7), "-2.5e-07"),
         ] {
-            assert_eq!(go_float(number), expected);
+            assert_eq!(shown(&number), expected);
         }
     }
 

@@ -8,7 +8,6 @@ pub mod definition;
 mod errors;
 pub mod formats;
 mod json;
-pub mod json_path;
 mod kind;
 pub mod lists;
 mod metadata;

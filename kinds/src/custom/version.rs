@@ -7,15 +7,15 @@ use serde_json::Value;
 use skiff_proto::status::{Cause, Details, reason};
 use skiff_proto::{FieldValidation, Status};
 
-use super::columns::{Cell, Column, columns, printed};
+use super::columns::{Cell, Column, columns};
 use super::errors::Errors;
-use super::json_path::JsonPath;
 use super::metadata::{Document, cannot_be_handled, judge, read_document};
 use super::scale::Scale;
 use super::schema::Type;
 use super::{defaults, lists, metadata, prune, validate};
 use crate::builtin::shared::meta::validate_meta_update;
 use crate::decode::Identity;
+use crate::json_path::{self, Template};
 use crate::rules::put;
 use crate::validation::{flag, list, text};
 use crate::{FieldError, lookup};
@@ -52,7 +52,7 @@ pub struct Version {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selectable {
     pub name: Box<str>,
-    path: JsonPath,
+    path: Template,
 }
 
 impl Version {
@@ -61,7 +61,7 @@ impl Version {
         let selectable = list(version, "selectableFields").iter().filter_map(|field| {
             let path = text(field, "jsonPath");
             let name = path.strip_prefix('.').unwrap_or(path).into();
-            Some(Selectable { name, path: JsonPath::parse(path).ok()? })
+            Some(Selectable { name, path: Template::expression(path).ok()? })
         });
         Self {
             names,
@@ -88,12 +88,31 @@ impl Version {
         bytes: &[u8],
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), Status> {
+        self.decode_with(bytes, validation, defaults::prune_nulls)
+    }
+
+    /// Like `decode`, for the result of a server-side apply. A null in a non-nullable field stays,
+    /// so that validation rejects it as kube-apiserver does.
+    pub fn decode_applied(
+        &self,
+        bytes: &[u8],
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
+        self.decode_with(bytes, validation, defaults::prune_untyped_nulls)
+    }
+
+    fn decode_with(
+        &self,
+        bytes: &[u8],
+        validation: FieldValidation,
+        prune_nulls: fn(&mut Value, &Type),
+    ) -> Result<(Value, Vec<String>), Status> {
         let identity =
             Identity { group: &self.names.group, version: &self.name, kind: &self.names.kind };
         let Document { resource, rest, mut warnings } = read_document(identity, bytes, validation)?;
         let mut object = Value::Object(rest);
         let mut unknown = prune::prune(&mut object, &self.type_);
-        defaults::prune_nulls(&mut object, &self.type_);
+        prune_nulls(&mut object, &self.type_);
         metadata::coerce_embedded(&mut object, &self.type_, &mut unknown).map_err(|error| {
             cannot_be_handled(identity, &format!("{}: {}", error.field, error.message))
         })?;
@@ -143,7 +162,10 @@ impl Version {
 
     /// Of an update of the status, everything but the status stays as it was.
     pub fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
-        let status = new.get("status").cloned();
+        // Applying `status: null` to an object without a status changes nothing.
+        let nullable = self.type_.field("status").is_none_or(|status| status.nullable);
+        let keeps_null = nullable || old.get("status").is_some();
+        let status = new.get("status").filter(|status| keeps_null || !status.is_null()).cloned();
         let of_metadata =
             |key: &str| new.get("metadata").and_then(|metadata| metadata.get(key)).cloned();
         let (managed, revision) = (of_metadata("managedFields"), of_metadata("resourceVersion"));
@@ -258,16 +280,16 @@ impl Version {
 
     /// The text of a selectable field as upstream compares it, empty if there is none. `None`:
     /// objects cannot be selected by that field.
-    pub fn field_text<'a>(&self, object: &'a Value, path: &str) -> Option<Cow<'a, str>> {
+    pub fn field_text<'a>(&'a self, object: &'a Value, path: &str) -> Option<Cow<'a, str>> {
         let value = match path {
             "metadata.name" => lookup(object, path),
             "metadata.namespace" if self.names.namespaced => lookup(object, path),
-            path => self.selectable.iter().find(|field| *field.name == *path)?.path.find(object),
+            path => self.selectable.iter().find(|field| *field.name == *path)?.path.first(object),
         };
         Some(match value {
             None | Some(Value::Null) => Cow::Borrowed(""),
             Some(Value::String(text)) => Cow::Borrowed(text),
-            Some(value) => Cow::Owned(printed(value)),
+            Some(value) => Cow::Owned(json_path::text(value)),
         })
     }
 }

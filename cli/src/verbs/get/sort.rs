@@ -3,13 +3,11 @@
 use std::cmp::Ordering;
 
 use serde_json::Value;
+use skiff_kinds::json_path::Template;
 use skiff_proto::Quantity;
-
-use crate::jsonpath::Template;
 
 pub struct Order {
     path: Template,
-    told: String,
 }
 
 impl Order {
@@ -18,23 +16,22 @@ impl Order {
         if path.is_empty() {
             return Ok(None);
         }
-        let bare = path.trim_matches(['{', '}']).trim_start_matches('.');
-        let told = format!("{{.{bare}}}");
-        Ok(Some(Self { path: Template::path(path).map_err(anyhow::Error::msg)?, told }))
+        Ok(Some(Self { path: Template::path(path)? }))
     }
 
     /// Objects without the field come first.
     pub fn sort<T>(&self, items: &mut [T], object: impl Fn(&T) -> &Value) -> anyhow::Result<()> {
-        let key = |item: &T| self.path.find(object(item)).first().map(|value| Key::of(value));
-        let nowhere = items.iter().all(|item| key(item).is_none());
+        let key = |item: &T| Ok(self.path.find(object(item))?.first().map(|value| Key::of(value)));
+        let keys: Vec<Option<Key>> = items.iter().map(key).collect::<anyhow::Result<_>>()?;
+        let nowhere = keys.iter().all(Option::is_none);
         if nowhere && items.len() > 1 {
             anyhow::bail!(
                 "couldn't find any field with path {:?} in the list of objects",
-                self.told
+                self.path.source()
             );
         }
         let mut order: Vec<(Key, usize)> =
-            items.iter().map(|item| key(item).unwrap_or(Key::Absent)).zip(0..).collect();
+            keys.into_iter().map(|key| key.unwrap_or(Key::Absent)).zip(0..).collect();
         order.sort_by(|(a, _), (b, _)| a.compare(b));
         // Each item goes to its place; what is swapped away is looked up where it went.
         for place in 0..order.len() {
@@ -54,7 +51,8 @@ impl Order {
 enum Key {
     Absent,
     Bool(bool),
-    Number(f64),
+    /// The integer orders numbers that are too large for a float to tell apart.
+    Number(f64, Option<i64>),
     Quantity(Quantity),
     Text(String),
     /// Lists and objects stay as they came.
@@ -66,7 +64,9 @@ impl Key {
         match value {
             Value::Null => Self::Absent,
             Value::Bool(on) => Self::Bool(*on),
-            Value::Number(number) => Self::Number(number.as_f64().unwrap_or_default()),
+            Value::Number(number) => {
+                Self::Number(number.as_f64().unwrap_or_default(), number.as_i64())
+            }
             Value::String(text) => {
                 Quantity::parse(text).map_or_else(|| Self::Text(text.clone()), Self::Quantity)
             }
@@ -78,7 +78,7 @@ impl Key {
         match self {
             Self::Absent => 0,
             Self::Bool(_) => 1,
-            Self::Number(_) => 2,
+            Self::Number(..) => 2,
             Self::Quantity(_) => 3,
             Self::Text(_) => 4,
             Self::Other => 5,
@@ -88,7 +88,9 @@ impl Key {
     fn compare(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
-            (Self::Number(a), Self::Number(b)) => a.total_cmp(b),
+            (Self::Number(a, exact_a), Self::Number(b, exact_b)) => {
+                a.total_cmp(b).then(exact_a.cmp(exact_b))
+            }
             (Self::Quantity(a), Self::Quantity(b)) => a.cmp(b),
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
             _ => self.class().cmp(&other.class()),
@@ -152,5 +154,13 @@ mod tests {
             order.sort(&mut items, |item| item).expect_err("nowhere").to_string(),
             "couldn't find any field with path \"{.x.y}\" in the list of objects"
         );
+    }
+
+    #[test]
+    fn large_integers_are_ordered_exactly() {
+        let mut items = [1, 0].map(|n| json!({"x": (1_i64 << 60) + n}));
+        let order = Order::of("x").expect("a path").expect("an order");
+        order.sort(&mut items, |item| item).expect("sorts");
+        assert_eq!(items[0]["x"], 1_i64 << 60);
     }
 }

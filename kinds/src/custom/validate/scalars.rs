@@ -3,9 +3,9 @@
 use serde_json::{Number, Value};
 
 use super::Checker;
-use crate::custom::errors::go_float;
 use crate::custom::formats::Format;
 use crate::custom::schema::{Bound, Checks, Shape, Type};
+use crate::gojson;
 use crate::path::Path;
 
 /// The largest number up to which every integer has a floating-point number of its own.
@@ -185,7 +185,7 @@ impl Checker<'_> {
             Some(number) => (broken(number.cmp(&(limit as i64))), (limit as i64).to_string()),
             None => {
                 let number = value.as_f64().unwrap_or(0.0);
-                (number.partial_cmp(&limit).is_some_and(broken), go_float(limit))
+                (number.partial_cmp(&limit).is_some_and(broken), gojson::float(limit))
             }
         };
         if broken {
@@ -209,7 +209,7 @@ impl Checker<'_> {
             None => {
                 let number = value.as_f64().unwrap_or(0.0);
                 let times = if factor < 1.0 { 1.0 / factor * number } else { number / factor };
-                (factor, is_whole(times), go_float(factor))
+                (factor, is_whole(times), gojson::float(factor))
             }
         };
         if factor <= 0.0 {

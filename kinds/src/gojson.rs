@@ -16,6 +16,38 @@ pub fn text(value: &Value) -> String {
     escaped(&String::from_utf8_lossy(&bytes))
 }
 
+/// JSON indented by four spaces and ended by a newline, as kubectl prints it.
+pub fn indented(value: &Value) -> String {
+    let mut out = String::new();
+    indent(value, "\n", &mut out);
+    out + "\n"
+}
+
+/// `newline` ends a line and indents the next one to the level of `value`.
+fn indent(value: &Value, newline: &str, out: &mut String) {
+    let (open, members, close): (_, Vec<_>, _) = match value {
+        Value::Array(items) if !items.is_empty() => {
+            ('[', items.iter().map(|item| (None, item)).collect(), ']')
+        }
+        Value::Object(fields) if !fields.is_empty() => {
+            ('{', fields.iter().map(|(key, field)| (Some(key), field)).collect(), '}')
+        }
+        _ => return out.push_str(&text(value)),
+    };
+    let inner = format!("{newline}    ");
+    for (position, (key, member)) in members.into_iter().enumerate() {
+        out.push(if position == 0 { open } else { ',' });
+        out.push_str(&inner);
+        if let Some(key) = key {
+            out.push_str(&text(&key.as_str().into()));
+            out.push_str(": ");
+        }
+        indent(member, &inner, out);
+    }
+    out.push_str(newline);
+    out.push(close);
+}
+
 /// What Go escapes beyond the rules of JSON, so that a text may stand in a page of HTML. None of
 /// these characters stands outside of strings.
 pub fn escaped(json: &str) -> String {
@@ -39,14 +71,15 @@ impl Formatter for Numbers {
     fn write_f64<W: ?Sized + Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
         let size = value.abs();
         let plain = size == 0.0 || (1e-6..1e21).contains(&size);
-        writer.write_all(if plain { format!("{value}") } else { exponent(value, 1) }.as_bytes())
+        writer.write_all(
+            if plain { format!("{value}") } else { exponent(&format!("{value:e}"), 1) }.as_bytes(),
+        )
     }
 }
 
-/// `1e+21`, with at least so many digits behind the sign.
-fn exponent(value: f64, digits: usize) -> String {
-    let text = format!("{value:e}");
-    let (number, power) = text.split_once('e').unwrap_or((&text, "0"));
+/// Rewrites Rust's `1e21` as `1e+21`, with at least `digits` digits in the exponent.
+pub fn exponent(text: &str, digits: usize) -> String {
+    let (number, power) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, power) = power.strip_prefix('-').map_or(('+', power), |power| ('-', power));
     format!("{number}e{sign}{power:0>digits$}")
 }
@@ -56,7 +89,7 @@ pub fn quantity(text: &str) -> Option<String> {
     Some(Quantity::parse(text)?.plus(&Quantity::default()).to_string())
 }
 
-/// A value as `%v` prints it: `map[a:1 b:[x y]]`. A number of a document is a float there.
+/// A value as `%v` prints it: `map[a:1 b:[x y]]`.
 pub fn shown(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".to_owned(),
@@ -68,15 +101,58 @@ pub fn shown(value: &Value) -> String {
             let field = |(key, value): (&String, &Value)| format!("{key}:{}", shown(value));
             format!("map[{}]", fields.iter().map(field).collect::<Vec<_>>().join(" "))
         }
+        Value::Number(number) if number.is_f64() => float(number.as_f64().unwrap_or_default()),
         other => other.to_string(),
     }
+}
+
+/// The Go type that holds a value of an unstructured object.
+pub fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "<nil>",
+        Value::Bool(_) => "bool",
+        Value::Number(number) if number.is_i64() => "int64",
+        Value::Number(_) => "float64",
+        Value::String(_) => "string",
+        Value::Array(_) => "[]interface {}",
+        Value::Object(_) => "map[string]interface {}",
+    }
+}
+
+/// Resolves the escapes between the quotes of a Go string literal. `None` if one is invalid.
+pub fn unescape(mut rest: &str, quote: char) -> Option<String> {
+    let mut bytes = Vec::new();
+    while let Some((plain, escape)) = rest.split_once('\\') {
+        bytes.extend(plain.bytes());
+        let number = |start: usize, end: usize, radix: u32| {
+            let digits = escape.get(start..end).filter(|digits| !digits.starts_with('+'))?;
+            Some((u32::from_str_radix(digits, radix).ok()?, end))
+        };
+        let letter = escape.chars().next()?;
+        let (code, length) = match letter {
+            'x' => number(1, 3, 16)?,
+            'u' => number(1, 5, 16)?,
+            'U' => number(1, 9, 16)?,
+            '0'..='7' => number(0, 3, 8)?,
+            _ if letter == quote || letter == '\\' => (letter.into(), 1),
+            // Their codes are 7 to 13.
+            _ => (7 + "abtnvfr".find(letter)? as u32, 1),
+        };
+        match letter {
+            'u' | 'U' => bytes.extend(char::from_u32(code)?.to_string().bytes()),
+            _ => bytes.push(u8::try_from(code).ok()?),
+        }
+        rest = &escape[length..];
+    }
+    bytes.extend(rest.bytes());
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// A float as `%v` prints it: `3`, `0.5`, and from a million on `1e+06`.
 pub fn float(value: f64) -> String {
     let size = value.abs();
     let plain = size == 0.0 || (1e-4..1e6).contains(&size);
-    if plain { format!("{value}") } else { exponent(value, 2) }
+    if plain { format!("{value}") } else { exponent(&format!("{value:e}"), 2) }
 }
 
 #[cfg(test)]
