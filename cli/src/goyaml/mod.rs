@@ -25,6 +25,17 @@ pub fn text(value: &Value) -> String {
     writer.out
 }
 
+/// `yaml.v2` sorts punctuation before digits and digits before letters, and numbers by value.
+fn key_order(key: &str) -> Vec<(u8, u64, usize)> {
+    let chars: Vec<char> = key.chars().collect();
+    let tokens = chars.chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
+    let rank = |token: &[char]| match token[0] {
+        '0'..='9' => (1, String::from_iter(token).parse().unwrap_or(u64::MAX), token.len()),
+        c => (if c.is_alphabetic() { 2 } else { 0 }, u64::from(c), 0),
+    };
+    tokens.map(rank).collect()
+}
+
 struct Writer {
     out: String,
     /// Characters of this line so far.
@@ -53,7 +64,9 @@ impl Writer {
     fn block(&mut self, value: &Value, indent: usize, here: bool) {
         match value {
             Value::Object(fields) => {
-                for (n, (key, value)) in fields.iter().enumerate() {
+                let mut fields: Vec<_> = fields.iter().collect();
+                fields.sort_by_cached_key(|(key, _)| key_order(key));
+                for (n, (key, value)) in fields.into_iter().enumerate() {
                     if n > 0 || !here {
                         self.line(indent);
                     }
