@@ -1,177 +1,181 @@
-//! What a folder stands for: the objects of its resources, bases and generators, changed by its
-//! components and then by its own rules.
+//! Collects the objects of a kustomization from its resources, bases and generators, then runs
+//! its components and its transformers on them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 
-use super::kustomization::Behavior;
-use super::read::Folder;
+use super::config::Config;
+use super::kustomization::{Behavior, Var};
+use super::provenance::Origin;
+use super::read::{Folder, is_inline, objects};
 use super::resource::{Resource, map_at};
-use super::{generate, images, labels, names, patches, replacements};
+use super::transformers::{self, Transformer};
+use super::{decode, defaults, generate, vars};
 
 /// Bases of bases.
 const MAX_DEPTH: usize = 50;
 
-pub fn folder(path: &Path, anywhere: bool) -> anyhow::Result<Vec<Resource>> {
-    let mut resources = Vec::new();
-    let order = enter((path, anywhere), "Kustomization", &mut Vec::new(), &mut resources)?;
-    sort(&order, &mut resources)?;
-    Ok(resources)
+/// The result of a kustomization. An overlay inherits the configuration and vars of its bases.
+#[derive(Default)]
+pub struct Accumulator {
+    pub resources: Vec<Resource>,
+    pub config: Config,
+    pub vars: Vec<Var>,
 }
 
-/// `around`: the folders that this one is a part of. Returns the order that it asks for.
-fn enter(
-    (path, anywhere): (&Path, bool),
-    kind: &str,
-    around: &mut Vec<PathBuf>,
-    resources: &mut Vec<Resource>,
-) -> anyhow::Result<String> {
-    let folder = Folder::open(path, anywhere)?;
-    if around.contains(&folder.path) {
-        bail!("cycle detected: '{}' is a part of itself", folder.path.display());
+impl Accumulator {
+    /// `parents` are the directories that include this one.
+    pub fn add(&mut self, folder: &Folder, parents: &[PathBuf]) -> anyhow::Result<()> {
+        if parents.contains(&folder.path) {
+            bail!("cycle detected: '{}' is a part of itself", folder.path.display());
+        }
+        ensure!(parents.len() < MAX_DEPTH, "more than {MAX_DEPTH} bases within each other");
+        let parents = &[parents, std::slice::from_ref(&folder.path)].concat();
+        let rules = &folder.kustomization;
+        for name in rules.resources.iter().chain(&rules.bases) {
+            let added = self.add_resource(folder, name, parents);
+            added.with_context(|| format!("accumulating resources from '{name}'"))?;
+        }
+        self.config.merge(configuration(folder)?)?;
+        for generated in generate::all(folder)? {
+            self.absorb(generated)?;
+        }
+        for manifest in manifests(folder, &rules.generators, parents)? {
+            let generated = generate::from_manifest(folder, &manifest);
+            self.absorb(generated.with_context(|| manifest.id().shown())?)?;
+        }
+        for name in &rules.components {
+            let added = folder.child(name, true).and_then(|child| self.add(&child, parents));
+            added.with_context(|| format!("accumulating components from '{name}'"))?;
+        }
+        for (kind, transformer) in transformers::from_fields(rules, &self.config)? {
+            self.transform(folder, &transformer, Origin::builtin(folder.own_origin(), kind))?;
+        }
+        for manifest in manifests(folder, &rules.transformers, parents)? {
+            Transformer::from_manifest(&manifest)
+                .and_then(|one| self.transform(folder, &one, Origin::manifest(&manifest)))
+                .with_context(|| manifest.id().shown())?;
+        }
+        for var in &rules.vars {
+            vars::bind(var, &mut self.resources)?;
+            self.vars.push(var.clone());
+        }
+        Ok(())
     }
-    anyhow::ensure!(around.len() < MAX_DEPTH, "more than {MAX_DEPTH} bases within each other");
-    let own = match folder.kustomization.kind.as_str() {
-        "" => "Kustomization",
-        kind => kind,
-    };
-    if own != kind {
-        bail!("expected kind '{kind}' for path '{}' but got '{own}'", path.display());
-    }
-    around.push(folder.path.clone());
-    let made = within(&folder, around, resources);
-    around.pop();
-    made.map(|()| folder.kustomization.sort_options.order)
-}
 
-fn within(
-    folder: &Folder,
-    around: &mut Vec<PathBuf>,
-    resources: &mut Vec<Resource>,
-) -> anyhow::Result<()> {
-    let rules = &folder.kustomization;
-    for name in rules.resources.iter().chain(&rules.bases) {
-        let path = folder.path.join(name);
-        let mut more = Vec::new();
-        if path.is_file() {
-            let read = folder.objects(name);
-            let objects = read.with_context(|| format!("accumulating resources from '{name}'"))?;
-            more.extend(objects.into_iter().map(Resource::new));
+    /// Adds a file of manifests, or a directory with a kustomization.
+    fn add_resource(
+        &mut self,
+        folder: &Folder,
+        name: &str,
+        parents: &[PathBuf],
+    ) -> anyhow::Result<()> {
+        if folder.path.join(name).is_file() {
+            return self.add_objects(folder.objects(name)?, &folder.origin_of(name));
+        }
+        let mut base = Self::default();
+        base.add(&folder.child(name, false)?, parents)?;
+        base.resources.into_iter().try_for_each(|resource| self.append(resource))?;
+        self.vars.extend(base.vars);
+        self.config.merge(base.config)
+    }
+
+    fn add_objects(&mut self, objects: Vec<serde_json::Value>, path: &str) -> anyhow::Result<()> {
+        let origin = Origin::file(path.to_owned());
+        objects
+            .into_iter()
+            .try_for_each(|object| self.append(Resource::new(object, origin.clone())))
+    }
+
+    fn append(&mut self, new: Resource) -> anyhow::Result<()> {
+        let id = new.id();
+        ensure!(!id.name.is_empty(), "missing metadata.name in an object of kind {}", id.kind);
+        let is_same = |old: &Resource| old.object["metadata"]["name"] == *id.name && old.id() == id;
+        if self.resources.iter().any(is_same) {
+            bail!("may not add resource with an already registered id: {}", id.shown());
+        }
+        self.resources.push(new);
+        Ok(())
+    }
+
+    /// Adds a generated object, or merges it into or replaces an object of a base.
+    fn absorb(&mut self, mut new: Resource) -> anyhow::Result<()> {
+        let id = new.id();
+        let mut found =
+            self.resources.iter_mut().filter(|old| old.is_known_as(|known| *known == id));
+        let old = match (found.next(), found.next(), new.behavior) {
+            (None, _, Behavior::Create) => return self.append(new),
+            (None, _, _) => bail!("id {} does not exist; cannot merge or replace", id.shown()),
+            (Some(_), _, Behavior::Create) => {
+                bail!("id {} exists; behavior must be merge or replace", id.shown())
+            }
+            (Some(_), Some(_), _) => bail!("found multiple objects with the id {}", id.shown()),
+            (Some(old), None, _) => old,
+        };
+        let mut merged = old.object["metadata"].clone();
+        for key in ["labels", "annotations"] {
+            if let Some(fields) = new.object["metadata"][key].as_object() {
+                map_at(&mut merged, key).extend(fields.clone());
+            }
+        }
+        new.object["metadata"] = merged;
+        if new.behavior == Behavior::Merge {
+            for key in ["data", "binaryData"] {
+                let Some(before) = old.object[key].as_object() else { continue };
+                for (name, value) in before {
+                    map_at(&mut new.object, key).entry(name).or_insert(value.clone());
+                }
+            }
         } else {
-            let at = if name.contains("://") { PathBuf::from(name) } else { path };
-            let entered = enter((&at, folder.anywhere), "Kustomization", around, &mut more);
-            entered.with_context(|| format!("accumulating resources from '{name}'"))?;
+            old.origin = new.origin;
         }
-        more.into_iter().try_for_each(|resource| absorb(resources, resource))?;
+        old.object = new.object;
+        // The name gets a hash only if both the base and the overlay want one.
+        old.hashed &= new.hashed;
+        Ok(())
     }
-    for made in generate::all(folder)? {
-        absorb(resources, made)?;
+
+    fn transform(
+        &mut self,
+        folder: &Folder,
+        transformer: &Transformer,
+        origin: Origin,
+    ) -> anyhow::Result<()> {
+        transformer.apply(folder, &mut self.resources)?;
+        // kustomize records a transformer on every object, changed or not.
+        let origin = std::rc::Rc::new(origin);
+        self.resources.iter_mut().for_each(|one| one.transformations.push(origin.clone()));
+        Ok(())
     }
-    for name in &rules.components {
-        let entered =
-            enter((&folder.path.join(name), folder.anywhere), "Component", around, resources);
-        entered.with_context(|| format!("accumulating components from '{name}'"))?;
-    }
-    transform(folder, resources)
 }
 
-/// In upstream's order: each sees what those before it have made.
-fn transform(folder: &Folder, resources: &mut Vec<Resource>) -> anyhow::Result<()> {
-    let rules = &folder.kustomization;
-    patches::strategic(folder, resources)?;
-    patches::all(folder, &rules.patches, resources)?;
-    names::set_namespace(&rules.namespace, resources);
-    names::add_affixes(&rules.name_prefix, &rules.name_suffix, resources);
-    labels::labels(rules, resources);
-    labels::annotations(&rules.common_annotations, resources);
-    patches::all(folder, &rules.json_patches, resources)?;
-    images::replicas(&rules.replicas, resources)?;
-    images::images(rules.images.iter().chain(&rules.image_tags), resources)?;
-    replacements::all(folder, resources)
+/// The default field specs and those of the kustomization's `configurations`.
+fn configuration(folder: &Folder) -> anyhow::Result<Config> {
+    let mut custom = Config::default();
+    for name in &folder.kustomization.configurations {
+        let merged = folder.yaml(name).and_then(|tree| custom.merge(decode::strict(tree)?));
+        merged.with_context(|| format!("reading the configuration '{name}'"))?;
+    }
+    let mut config = defaults::config();
+    config.merge(custom)?;
+    Ok(config)
 }
 
-/// One more object, or a new one in the place of a base's.
-fn absorb(resources: &mut Vec<Resource>, mut new: Resource) -> anyhow::Result<()> {
-    let id = new.id();
-    let old = resources.iter_mut().find(|old| old.is_known_as(|known| *known == id));
-    match (old, new.behavior) {
-        (None, Behavior::Create) => resources.push(new),
-        (None, _) => bail!("id {} does not exist; cannot merge or replace", id.shown()),
-        (Some(_), Behavior::Create) => {
-            bail!("may not add resource with an already registered id: {}", id.shown())
-        }
-        (Some(old), behavior) => {
-            let mut merged = old.object["metadata"].clone();
-            for key in ["labels", "annotations"] {
-                if let Some(fields) = new.object["metadata"][key].as_object() {
-                    map_at(&mut merged, key).extend(fields.clone());
-                }
-            }
-            new.object["metadata"] = merged;
-            if behavior == Behavior::Merge {
-                for key in ["data", "binaryData"] {
-                    let Some(before) = old.object[key].as_object() else { continue };
-                    for (name, value) in before {
-                        map_at(&mut new.object, key).entry(name).or_insert(value.clone());
-                    }
-                }
-            }
-            old.object = new.object;
-            // Who has asked for the plain name, in the base or here, keeps it.
-            old.hashed &= new.hashed;
-        }
+/// Loads the entries of `transformers` or `generators`: inline manifests first, as in kustomize,
+/// then files and directories.
+fn manifests(
+    folder: &Folder,
+    entries: &[String],
+    parents: &[PathBuf],
+) -> anyhow::Result<Vec<Resource>> {
+    let (inline, names): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| is_inline(entry));
+    let mut all = Accumulator::default();
+    for text in inline {
+        all.add_objects(objects("an inline manifest", text)?, &folder.own_origin())?;
     }
-    Ok(())
-}
-
-/// Kinds that others need, first; those that may refuse others, last.
-const FIRST: [&str; 22] = [
-    "Namespace",
-    "ResourceQuota",
-    "StorageClass",
-    "CustomResourceDefinition",
-    "ServiceAccount",
-    "PodSecurityPolicy",
-    "Role",
-    "ClusterRole",
-    "RoleBinding",
-    "ClusterRoleBinding",
-    "ConfigMap",
-    "Secret",
-    "Endpoints",
-    "Service",
-    "LimitRange",
-    "PriorityClass",
-    "PersistentVolume",
-    "PersistentVolumeClaim",
-    "Deployment",
-    "StatefulSet",
-    "CronJob",
-    "PodDisruptionBudget",
-];
-const LAST: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
-
-/// After the names that they had in the end, before digests.
-fn sort(order: &str, resources: &mut [Resource]) -> anyhow::Result<()> {
-    match order {
-        "fifo" => Ok(()),
-        "" | "legacy" => {
-            let place = |kind: &str| match FIRST.iter().position(|known| *known == kind) {
-                Some(at) => at,
-                None => FIRST.len() + usize::from(LAST.contains(&kind)),
-            };
-            resources.sort_by_cached_key(|resource| {
-                let id = resource.id();
-                let version = id.api_version.rsplit('/').next().unwrap_or_default().to_owned();
-                // What has none comes last.
-                let last =
-                    |text: &str| if text.is_empty() { "~".to_owned() } else { text.to_owned() };
-                let (group, namespace) = (last(id.group()), last(&id.namespace));
-                (place(&id.kind), group, version, id.kind, namespace, id.name)
-            });
-            Ok(())
-        }
-        other => bail!("the sortOptions.order must be legacy or fifo, not {other:?}"),
+    for name in names {
+        all.add_resource(folder, name, parents).with_context(|| format!("loading '{name}'"))?;
     }
+    Ok(all.resources)
 }

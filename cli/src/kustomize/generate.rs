@@ -8,8 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::kustomization::{Generator, Options, Pairs};
-use super::read::Folder;
+use super::provenance::Origin;
+use super::read::{Folder, unsupported};
 use super::resource::{Resource, map_at};
+use super::{decode, transformers};
 
 /// Longer values in base64 stand in lines of this length, as upstream's do: their digest is of the
 /// lines, too.
@@ -24,20 +26,45 @@ pub fn all(folder: &Folder) -> anyhow::Result<Vec<Resource>> {
         [("ConfigMap", &rules.config_map_generator), ("Secret", &rules.secret_generator)]
     {
         for generator in generators {
-            let object = object(folder, kind, generator);
-            let mut resource = Resource::new(
-                object.with_context(|| format!("generate {kind} {:?}", generator.name))?,
-            );
-            let common = &rules.generator_options;
-            let options = &generator.options;
-            resource.hashed =
-                !(options.disable_name_suffix_hash || common.disable_name_suffix_hash);
-            resource.behavior = generator.behavior;
-            dress(&mut resource, common, options);
-            made.push(resource);
+            let origin = Origin::builtin(folder.own_origin(), &format!("{kind}Generator"));
+            made.push(one(folder, kind, generator, &rules.generator_options, origin)?);
         }
     }
     Ok(made)
+}
+
+/// Runs an entry of `generators`. The kustomization's `generatorOptions` do not apply to it.
+pub fn from_manifest(folder: &Folder, manifest: &Resource) -> anyhow::Result<Resource> {
+    let settings = transformers::builtin_settings(manifest)?;
+    let kind = match manifest.id().kind.as_str() {
+        "ConfigMapGenerator" => "ConfigMap",
+        "SecretGenerator" => "Secret",
+        other => return Err(unsupported(&format!("the generator {other}"))),
+    };
+    let mut generator: Generator = decode::lenient(settings)?;
+    for (own, key) in [(&mut generator.name, "name"), (&mut generator.namespace, "namespace")] {
+        if own.is_empty() {
+            own.push_str(manifest.object["metadata"][key].as_str().unwrap_or_default());
+        }
+    }
+    one(folder, kind, &generator, &Options::default(), Origin::manifest(manifest))
+}
+
+fn one(
+    folder: &Folder,
+    kind: &str,
+    generator: &Generator,
+    common: &Options,
+    origin: Origin,
+) -> anyhow::Result<Resource> {
+    let object = object(folder, kind, generator);
+    let object = object.with_context(|| format!("generate {kind} {:?}", generator.name))?;
+    let mut resource = Resource::new(object, origin);
+    let options = &generator.options;
+    resource.hashed = !(options.disable_name_suffix_hash || common.disable_name_suffix_hash);
+    resource.behavior = generator.behavior;
+    dress(&mut resource, common, options);
+    Ok(resource)
 }
 
 /// The generator's own options count before the common ones.
@@ -98,7 +125,7 @@ fn data(folder: &Folder, generator: &Generator) -> anyhow::Result<Data> {
     let mut pairs = Vec::new();
     let env = Some(&generator.env).filter(|env| !env.is_empty());
     for name in generator.envs.iter().chain(env) {
-        pairs.extend(env_lines(&folder.text(name)?)?);
+        pairs.extend(env_lines(&folder.decoded(name, skiff_kit::text::Format::Lines)?)?);
     }
     for literal in &generator.literals {
         let Some((key, value)) = literal.split_once('=').filter(|(key, _)| !key.is_empty()) else {
@@ -139,7 +166,7 @@ fn unquoted(text: &str) -> &str {
 }
 
 fn env_lines(text: &str) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
+    let lines = text.lines().map(str::trim_start);
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let pair = |line: &str| {
         let (key, value) = line.split_once('=').unwrap_or((line, ""));

@@ -4,30 +4,26 @@ use anyhow::bail;
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::fields;
+use super::fields::FieldSpec;
 use super::kustomization::{Image, Replicas};
 use super::resource::Resource;
 
-const WITH_REPLICAS: [&str; 4] =
-    ["Deployment", "ReplicationController", "ReplicaSet", "StatefulSet"];
-const VOLUMES: [&str; 2] =
-    ["spec/volumes/image/reference", "spec/template/spec/volumes/image/reference"];
-
-pub fn replicas(rules: &[Replicas], resources: &mut [Resource]) -> anyhow::Result<()> {
-    for rule in rules {
-        let mut found = false;
+pub fn replicas(
+    rule: &Replicas,
+    specs: &[FieldSpec],
+    resources: &mut [Resource],
+) -> anyhow::Result<()> {
+    let mut found = false;
+    for spec in specs {
         for resource in resources.iter_mut() {
-            let kind = resource.id().kind;
-            if WITH_REPLICAS.contains(&kind.as_str())
-                && resource.is_known_as(|id| id.name == rule.name)
-            {
-                resource.object["spec"]["replicas"] = json!(rule.count);
+            if resource.is_known_as(|id| id.name == rule.name && spec.gvk().selects(id.gvk())) {
+                spec.set(&mut resource.object, |_| json!(rule.count))?;
                 found = true;
             }
         }
-        if !found {
-            bail!("resource with name {} does not match a config with replicas", rule.name);
-        }
+    }
+    if !found {
+        bail!("resource with name {} does not match a config with replicas", rule.name);
     }
     Ok(())
 }
@@ -48,19 +44,16 @@ impl<'a> Rule<'a> {
     }
 }
 
-pub fn images<'a>(
-    rules: impl Iterator<Item = &'a Image>,
-    resources: &mut [Resource],
-) -> anyhow::Result<()> {
-    for rule in rules {
-        let rule = &Rule::new(rule)?;
-        for resource in resources.iter_mut() {
-            if resource.id().kind != "CustomResourceDefinition" {
-                containers(&mut resource.object, rule);
-            }
-            for path in VOLUMES {
-                fields::change(&mut resource.object, path, None, &mut |image| change(image, rule));
-            }
+pub fn image(rule: &Image, specs: &[FieldSpec], resources: &mut [Resource]) -> anyhow::Result<()> {
+    let rule = &Rule::new(rule)?;
+    for resource in resources.iter_mut().filter(|one| one.id().kind != "CustomResourceDefinition") {
+        containers(&mut resource.object, rule);
+        for spec in specs {
+            spec.visit(&mut resource.object, None, &mut |image| {
+                anyhow::ensure!(!image.is_object() && !image.is_array(), "expected a scalar");
+                change(image, rule);
+                Ok(())
+            })?;
         }
     }
     Ok(())

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::fields::FieldSpec;
+
 pub type Pairs = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Kustomization {
     pub api_version: String,
     /// Kustomization or Component.
@@ -38,11 +40,53 @@ pub struct Kustomization {
     pub generator_options: Options,
     pub replacements: Vec<Replacement>,
     pub sort_options: SortOptions,
+    /// Files with more fields for the transformers to change.
+    pub configurations: Vec<String>,
+    /// Manifests of built-in generators: files, directories or inline YAML.
+    pub generators: Vec<String>,
+    /// Manifests of built-in transformers: files, directories or inline YAML.
+    pub transformers: Vec<String>,
+    pub vars: Vec<Var>,
+    pub build_metadata: Vec<BuildMetadata>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BuildMetadata {
+    OriginAnnotations,
+    TransformerAnnotations,
+    ManagedByLabel,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Var {
+    pub name: String,
+    pub objref: ObjectRef,
+    pub fieldref: FieldRef,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ObjectRef {
+    /// Overrides `group` and `version`.
+    pub api_version: String,
+    pub group: String,
+    pub version: String,
+    pub kind: String,
+    pub name: String,
+    pub namespace: String,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FieldRef {
+    pub field_path: String,
 }
 
 /// A strategic merge patch or a JSON patch, by its shape.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Patch {
     pub path: String,
     pub patch: String,
@@ -52,7 +96,7 @@ pub struct Patch {
 
 /// Empty: any. Names are regular expressions.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Selector {
     pub group: String,
     pub version: String,
@@ -64,7 +108,7 @@ pub struct Selector {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Labels {
     pub pairs: Pairs,
     pub include_selectors: bool,
@@ -73,17 +117,7 @@ pub struct Labels {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub struct FieldSpec {
-    pub group: String,
-    pub version: String,
-    pub kind: String,
-    pub path: String,
-    pub create: bool,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Image {
     pub name: String,
     pub new_name: String,
@@ -93,14 +127,14 @@ pub struct Image {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct Replicas {
     pub name: String,
     pub count: i64,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Generator {
     pub name: String,
     pub namespace: String,
@@ -121,13 +155,14 @@ pub struct Generator {
 #[serde(rename_all = "lowercase")]
 pub enum Behavior {
     #[default]
+    #[serde(alias = "")]
     Create,
     Replace,
     Merge,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Options {
     pub labels: Pairs,
     pub annotations: Pairs,
@@ -136,7 +171,7 @@ pub struct Options {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Replacement {
     /// A file with replacements instead.
     pub path: String,
@@ -146,7 +181,7 @@ pub struct Replacement {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Source {
     pub group: String,
     pub version: String,
@@ -158,7 +193,7 @@ pub struct Source {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct ReplacementTarget {
     pub select: Selector,
     pub reject: Vec<Selector>,
@@ -168,7 +203,7 @@ pub struct ReplacementTarget {
 
 /// Only a piece of a text, between delimiters.
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Piece {
     pub delimiter: String,
     pub index: i64,
@@ -177,9 +212,16 @@ pub struct Piece {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+#[serde(rename_all = "camelCase", default)]
 pub struct SortOptions {
     /// `fifo` or `legacy`.
     pub order: String,
-    pub legacy_sort_options: Value,
+    pub legacy_sort_options: Option<KindOrder>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KindOrder {
+    pub order_first: Vec<String>,
+    pub order_last: Vec<String>,
 }

@@ -6,38 +6,35 @@ use json_patch::{AddOperation, PatchOperation};
 use serde_json::{Map, Value};
 
 use super::kustomization::Patch;
-use super::read::{Folder, objects};
+use super::read::{Folder, is_inline, objects};
 use super::resource::{Id, Resource};
 use super::selector::Matcher;
 use crate::manifest;
 
 /// The old list of strategic patches: files, or the patches themselves.
-pub fn strategic(folder: &Folder, resources: &mut Vec<Resource>) -> anyhow::Result<()> {
-    for entry in &folder.kustomization.patches_strategic_merge {
-        let patches = match folder.path.join(entry).is_file() {
-            true => folder.objects(entry)?,
-            false => objects("patchesStrategicMerge", entry)?,
+pub fn strategic(
+    folder: &Folder,
+    entries: &[String],
+    resources: &mut Vec<Resource>,
+) -> anyhow::Result<()> {
+    for entry in entries {
+        let patches = match is_inline(entry) {
+            true => objects("patchesStrategicMerge", entry)?,
+            false => folder.objects(entry)?,
         };
         patches.iter().try_for_each(|patch| by_its_name(patch, resources))?;
     }
     Ok(())
 }
 
-pub fn all(
-    folder: &Folder,
-    patches: &[Patch],
-    resources: &mut Vec<Resource>,
-) -> anyhow::Result<()> {
-    for patch in patches {
-        let (source, text) = match (patch.path.as_str(), patch.patch.trim()) {
-            ("", "") => bail!("must specify one of patch and path in a patch"),
-            ("", text) => ("the kustomization", text.to_owned()),
-            (path, "") => (path, folder.text(path)?),
-            _ => bail!("patch and path can't be set at the same time"),
-        };
-        one(patch, source, &text, resources).with_context(|| format!("patch of {source}"))?;
-    }
-    Ok(())
+pub fn apply(folder: &Folder, patch: &Patch, resources: &mut Vec<Resource>) -> anyhow::Result<()> {
+    let (source, text) = match (patch.path.as_str(), patch.patch.trim()) {
+        ("", "") => bail!("must specify one of patch and path in a patch"),
+        ("", text) => ("the kustomization", text.to_owned()),
+        (path, "") => (path, folder.text(path)?),
+        _ => bail!("patch and path can't be set at the same time"),
+    };
+    one(patch, source, &text, resources).with_context(|| format!("patch of {source}"))
 }
 
 fn one(
@@ -112,9 +109,11 @@ fn operate(object: &mut Value, operations: &[PatchOperation]) -> anyhow::Result<
 fn by_its_name(patch: &Value, resources: &mut Vec<Resource>) -> anyhow::Result<()> {
     let id = Id::of(patch);
     let is_meant = |resource: &Resource| resource.is_known_as(|known| *known == id);
-    match resources.iter().position(is_meant) {
-        Some(at) => merge(patch, (true, true), at, resources),
-        None => {
+    let mut found = resources.iter().enumerate().filter(|(_, resource)| is_meant(resource));
+    match (found.next().map(|(at, _)| at), found.next().is_some()) {
+        (Some(at), false) => merge(patch, (true, true), at, resources),
+        (Some(_), true) => bail!("multiple matches for the strategic merge patch {}", id.shown()),
+        (None, _) => {
             bail!("no resource matches strategic merge patch {:?}: no matches for Id", id.shown())
         }
     }
@@ -156,6 +155,15 @@ fn merge(
     }
     in_order_of_patch(&mut resource.object, &old, patch, "");
     ports(&mut resource.object, part_protocol);
+    // A patch never moves its target to another API version or namespace.
+    for (parent, key) in [("", "apiVersion"), ("/metadata", "namespace")] {
+        if let Some(Value::Object(fields)) = resource.object.pointer_mut(parent) {
+            match old.pointer(&format!("{parent}/{key}")) {
+                Some(value) => fields.insert(key.to_owned(), value.clone()),
+                None => fields.remove(key),
+            };
+        }
+    }
     if keep_kind {
         resource.object["kind"] = kind;
     }

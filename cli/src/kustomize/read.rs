@@ -7,11 +7,16 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use super::kustomization::Kustomization;
+use super::{decode, provenance};
 use crate::manifest;
 
 const NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 /// One file.
 const MAX_FILE_BYTES: u64 = 64 << 20;
+
+/// Fields of a kustomization that run other programs or need OpenAPI schemas.
+const UNSUPPORTED: [&str; 6] =
+    ["helmCharts", "helmGlobals", "helmChartInflationGenerator", "validators", "crds", "openapi"];
 
 #[derive(Debug)]
 pub struct Folder {
@@ -19,6 +24,10 @@ pub struct Folder {
     pub kustomization: Kustomization,
     /// Its files may lie elsewhere.
     pub anywhere: bool,
+    /// The name of the kustomization file.
+    file_name: &'static str,
+    /// The path from the directory that is built, as the kustomizations spell it.
+    relative: String,
 }
 
 impl Folder {
@@ -37,14 +46,38 @@ impl Folder {
                 false => bail!("Found multiple kustomization files: {told}"),
             }
         };
-        let mut folder = Self { path, kustomization: Kustomization::default(), anywhere };
-        let tree = manifest::from_yaml(&folder.text(name)?);
-        let tree = tree.map_err(|why| anyhow::anyhow!("invalid Kustomization in {told}: {why}"))?;
-        let tree =
-            if tree.is_null() { Value::Object(Default::default()) } else { without_nulls(tree) };
-        folder.kustomization = serde_json::from_value(tree)
-            .map_err(|why| anyhow::anyhow!("invalid Kustomization in {told}: {why}"))?;
+        let (kustomization, relative) = Default::default();
+        let mut folder = Self { path, kustomization, anywhere, file_name: name, relative };
+        let parsed = folder.yaml(name).and_then(kustomization_from);
+        folder.kustomization =
+            parsed.with_context(|| format!("invalid Kustomization in {told}"))?;
         Ok(folder)
+    }
+
+    /// Opens a base or a component.
+    pub fn child(&self, name: &str, is_component: bool) -> anyhow::Result<Self> {
+        let path = if name.contains("://") { PathBuf::from(name) } else { self.path.join(name) };
+        let child = Self::open(&path, self.anywhere)?;
+        let expected = if is_component { "Component" } else { "Kustomization" };
+        let kind = &child.kustomization.kind;
+        if kind != expected {
+            bail!("expected kind '{expected}' for path '{}' but got '{kind}'", path.display());
+        }
+        Ok(Self { relative: self.origin_of(name), ..child })
+    }
+
+    /// The path of a file from the directory that is built.
+    pub fn origin_of(&self, name: &str) -> String {
+        provenance::join(&self.relative, name)
+    }
+
+    /// The same for the kustomization file.
+    pub fn own_origin(&self) -> String {
+        self.origin_of(self.file_name)
+    }
+
+    pub fn yaml(&self, name: &str) -> anyhow::Result<Value> {
+        manifest::from_yaml(&self.text(name)?).map_err(anyhow::Error::msg)
     }
 
     pub fn bytes(&self, name: &str) -> anyhow::Result<Vec<u8>> {
@@ -64,7 +97,14 @@ impl Folder {
     }
 
     pub fn text(&self, name: &str) -> anyhow::Result<String> {
-        String::from_utf8(self.bytes(name)?).with_context(|| format!("{name} is no UTF-8"))
+        self.decoded(name, skiff_kit::text::Format::Commented)
+    }
+
+    pub fn decoded(&self, name: &str, format: skiff_kit::text::Format) -> anyhow::Result<String> {
+        let bytes = self.bytes(name)?;
+        Ok(skiff_kit::text::decode(&bytes, format)
+            .with_context(|| format!("read {name}"))?
+            .into_owned())
     }
 
     pub fn objects(&self, name: &str) -> anyhow::Result<Vec<Value>> {
@@ -72,16 +112,44 @@ impl Folder {
     }
 }
 
-/// A key without a value is as one that is not there.
-fn without_nulls(tree: Value) -> Value {
-    match tree {
-        Value::Object(fields) => {
-            let there = fields.into_iter().filter(|(_, value)| !value.is_null());
-            there.map(|(key, value)| (key, without_nulls(value))).collect()
+/// True if a list entry holds YAML rather than a path.
+pub fn is_inline(entry: &str) -> bool {
+    entry.contains('\n') || entry.starts_with('{')
+}
+
+pub fn unsupported(what: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "{what} is not supported: build this directory with `kubectl kustomize` and pass the output to `skiff apply -f -`"
+    )
+}
+
+fn kustomization_from(mut tree: Value) -> anyhow::Result<Kustomization> {
+    let is_set = |value: &Value| !value.is_null() && *value != "";
+    let is_type =
+        |key: &str| ["apiVersion", "kind"].iter().any(|one| one.eq_ignore_ascii_case(key));
+    let mut fields = tree.as_object().into_iter().flatten();
+    let has_content = fields.any(|(key, value)| !is_type(key) && is_set(value));
+    for field in UNSUPPORTED {
+        let value = tree.as_object_mut().and_then(|fields| fields.remove(field));
+        if value.is_some_and(|value| is_set(&value) && value != Value::Array(Vec::new())) {
+            return Err(unsupported(&format!("the field `{field}`")));
         }
-        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
-        other => other,
     }
+    let mut kustomization: Kustomization = decode::strict(tree)?;
+    anyhow::ensure!(has_content, "kustomization.yaml is empty");
+    let Kustomization { kind, api_version, .. } = &mut kustomization;
+    if kind.is_empty() {
+        kind.push_str("Kustomization");
+    }
+    let expected = match kind.as_str() {
+        "Kustomization" => "kustomize.config.k8s.io/v1beta1",
+        "Component" => "kustomize.config.k8s.io/v1alpha1",
+        _ => bail!("kind should be Kustomization or Component"),
+    };
+    if !api_version.is_empty() && api_version != expected {
+        bail!("apiVersion for {kind} should be {expected}");
+    }
+    Ok(kustomization)
 }
 
 pub fn objects(source: &str, text: &str) -> anyhow::Result<Vec<Value>> {

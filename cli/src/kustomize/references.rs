@@ -1,252 +1,158 @@
-//! Names that others call an object by follow when its name changes.
+//! Updates references to objects whose name or namespace has changed.
 
+use anyhow::{Context, bail};
 use serde_json::Value;
 
-use super::fields;
-use super::resource::{Id, Resource};
+use super::config::NameReference;
+use super::fields::FieldSpec;
+use super::resource::{Gvk, Id, Resource};
+use crate::manifest::text;
 
-/// The spec of pods, by the kind that has them.
-const PODS: [(&str, &str); 9] = [
-    ("Pod", "spec"),
-    ("PodTemplate", "template/spec"),
-    ("ReplicationController", "spec/template/spec"),
-    ("Deployment", "spec/template/spec"),
-    ("ReplicaSet", "spec/template/spec"),
-    ("DaemonSet", "spec/template/spec"),
-    ("StatefulSet", "spec/template/spec"),
-    ("Job", "spec/template/spec"),
-    ("CronJob", "spec/jobTemplate/spec/template/spec"),
-];
-
-/// Where objects of one kind are named.
-struct Named {
-    kind: &'static str,
-    /// Below the spec of pods.
-    in_pods: &'static [&'static str],
-    /// By the kind that names them.
-    elsewhere: &'static [(&'static str, &'static str)],
+/// The current and previous identities of one object.
+struct Identity {
+    now: Id,
+    before: Vec<Id>,
+    /// As the object states it: unlike in an `Id`, empty differs from `default`.
+    namespace: String,
+    namespaced: bool,
+    affixes: (Vec<String>, Vec<String>),
 }
 
-const fn scaled(kind: &'static str) -> Named {
-    Named {
-        kind,
-        in_pods: &[],
-        elsewhere: &[("HorizontalPodAutoscaler", "spec/scaleTargetRef/name")],
+impl Identity {
+    fn of(resource: &Resource) -> Self {
+        Self {
+            now: resource.id(),
+            before: resource.before.clone(),
+            namespace: text(&resource.object, &["metadata", "namespace"]).to_owned(),
+            namespaced: resource.is_namespaced(),
+            affixes: resource.affixes.clone(),
+        }
+    }
+
+    fn original(&self) -> &Id {
+        self.before.first().unwrap_or(&self.now)
     }
 }
 
-const NAMED: [Named; 16] = [
-    scaled("Deployment"),
-    scaled("ReplicationController"),
-    scaled("ReplicaSet"),
-    scaled("StatefulSet"),
-    Named {
-        kind: "ConfigMap",
-        in_pods: &[
-            "volumes/configMap/name",
-            "containers/env/valueFrom/configMapKeyRef/name",
-            "initContainers/env/valueFrom/configMapKeyRef/name",
-            "containers/envFrom/configMapRef/name",
-            "initContainers/envFrom/configMapRef/name",
-            "volumes/projected/sources/configMap/name",
-        ],
-        elsewhere: &[
-            ("Role", "rules/resourceNames"),
-            ("ClusterRole", "rules/resourceNames"),
-            (
-                "Ingress",
-                r"metadata/annotations/nginx.ingress.kubernetes.io\/fastcgi-params-configmap",
-            ),
-        ],
-    },
-    Named {
-        kind: "Secret",
-        in_pods: &[
-            "volumes/secret/secretName",
-            "containers/env/valueFrom/secretKeyRef/name",
-            "initContainers/env/valueFrom/secretKeyRef/name",
-            "containers/envFrom/secretRef/name",
-            "initContainers/envFrom/secretRef/name",
-            "imagePullSecrets/name",
-            "volumes/projected/sources/secret/name",
-        ],
-        elsewhere: &[
-            ("Ingress", "spec/tls/secretName"),
-            ("Ingress", r"metadata/annotations/ingress.kubernetes.io\/auth-secret"),
-            ("Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-secret"),
-            ("Ingress", r"metadata/annotations/nginx.ingress.kubernetes.io\/auth-tls-secret"),
-            ("ServiceAccount", "imagePullSecrets/name"),
-            ("StorageClass", "parameters/secretName"),
-            ("Role", "rules/resourceNames"),
-            ("ClusterRole", "rules/resourceNames"),
-        ],
-    },
-    Named {
-        kind: "Service",
-        in_pods: &[],
-        elsewhere: &[
-            ("StatefulSet", "spec/serviceName"),
-            ("Ingress", "spec/rules/http/paths/backend/service/name"),
-            ("Ingress", "spec/defaultBackend/service/name"),
-            ("APIService", "spec/service/name"),
-            ("ValidatingWebhookConfiguration", "webhooks/clientConfig/service"),
-            ("MutatingWebhookConfiguration", "webhooks/clientConfig/service"),
-        ],
-    },
-    Named { kind: "Role", in_pods: &[], elsewhere: &[("RoleBinding", "roleRef/name")] },
-    Named {
-        kind: "ClusterRole",
-        in_pods: &[],
-        elsewhere: &[("RoleBinding", "roleRef/name"), ("ClusterRoleBinding", "roleRef/name")],
-    },
-    Named {
-        kind: "ServiceAccount",
-        in_pods: &["serviceAccountName"],
-        elsewhere: &[("RoleBinding", "subjects"), ("ClusterRoleBinding", "subjects")],
-    },
-    Named {
-        kind: "PersistentVolumeClaim",
-        in_pods: &["volumes/persistentVolumeClaim/claimName"],
-        elsewhere: &[],
-    },
-    Named {
-        kind: "PersistentVolume",
-        in_pods: &[],
-        elsewhere: &[
-            ("PersistentVolumeClaim", "spec/volumeName"),
-            ("ClusterRole", "rules/resourceNames"),
-        ],
-    },
-    Named {
-        kind: "StorageClass",
-        in_pods: &[],
-        elsewhere: &[
-            ("PersistentVolume", "spec/storageClassName"),
-            ("PersistentVolumeClaim", "spec/storageClassName"),
-            ("StatefulSet", "spec/volumeClaimTemplates/spec/storageClassName"),
-        ],
-    },
-    Named { kind: "PriorityClass", in_pods: &["priorityClassName"], elsewhere: &[] },
-    Named {
-        kind: "IngressClass",
-        in_pods: &[],
-        elsewhere: &[("Ingress", "spec/ingressClassName")],
-    },
-    Named {
-        kind: "ValidatingAdmissionPolicy",
-        in_pods: &[],
-        elsewhere: &[("ValidatingAdmissionPolicyBinding", "spec/policyName")],
-    },
-];
-
-/// An object whose name or namespace has changed.
-struct Renamed {
-    before: Vec<Id>,
-    now: Id,
-    affixes: (Vec<String>, Vec<String>),
-    namespaced: bool,
+pub fn update(references: &[NameReference], resources: &mut [Resource]) -> anyhow::Result<()> {
+    let all: Vec<Identity> = resources.iter().map(Identity::of).collect();
+    for (resource, referrer) in resources.iter_mut().zip(&all) {
+        let object = &mut resource.object;
+        let visible = visible_from(referrer, object, &all);
+        let role = object["roleRef"].clone();
+        for reference in references {
+            let specs = reference.field_specs.iter();
+            for spec in specs.filter(|spec| spec.gvk().selects(referrer.original().gvk())) {
+                let mut kinds = vec![reference.gvk()];
+                if spec.path.ends_with("roleRef/name") {
+                    let (group, kind) = (text(&role, &["apiGroup"]), text(&role, &["kind"]));
+                    kinds.push(Gvk { group, version: "", kind });
+                }
+                let lookup = Lookup { referrer, visible: &visible, kinds };
+                // The original kind counts, even if a patch has changed it.
+                FieldSpec::everywhere(&spec.path)
+                    .visit(object, None, &mut |field| lookup.follow(field))?;
+            }
+        }
+    }
+    Ok(())
 }
 
-pub fn mend(resources: &mut [Resource]) {
-    let renamed = resources.iter().filter(|resource| !resource.before.is_empty());
-    let renamed = renamed.map(|resource| Renamed {
-        before: resource.before.clone(),
-        now: resource.id(),
-        affixes: resource.affixes.clone(),
-        namespaced: resource.is_namespaced(),
-    });
-    let renamed: Vec<Renamed> = renamed.collect();
-    for resource in resources {
-        let user = User {
-            id: resource.id(),
-            namespaced: resource.is_namespaced(),
-            affixes: resource.affixes.clone(),
-            role: resource.object["roleRef"]["kind"].as_str().map(str::to_owned),
+/// The objects that `referrer` can name. A RoleBinding also reaches into its subjects' namespaces.
+fn visible_from<'a>(referrer: &Identity, object: &Value, all: &'a [Identity]) -> Vec<&'a Identity> {
+    let subjects = object["subjects"].as_array().filter(|_| referrer.now.kind == "RoleBinding");
+    let accounts = subjects.into_iter().flatten().filter(|one| one["kind"] == "ServiceAccount");
+    let namespaces: Vec<&str> = accounts.filter_map(|one| one["namespace"].as_str()).collect();
+    let is_visible = |other: &&Identity| {
+        shares_scope(referrer, other) || namespaces.contains(&other.namespace.as_str())
+    };
+    all.iter().filter(is_visible).collect()
+}
+
+fn shares_scope(one: &Identity, other: &Identity) -> bool {
+    !one.namespaced || !other.namespaced || one.now.namespace == other.now.namespace
+}
+
+struct Lookup<'a> {
+    referrer: &'a Identity,
+    visible: &'a [&'a Identity],
+    /// The target must match each of these.
+    kinds: Vec<Gvk<'a>>,
+}
+
+impl Lookup<'_> {
+    /// Updates a name, a map with `name` and `namespace`, or a list of either.
+    fn follow(&self, field: &mut Value) -> anyhow::Result<()> {
+        match field {
+            Value::Array(items) => items.iter_mut().try_for_each(|item| self.follow(item))?,
+            Value::String(name) => {
+                if let Some(target) = self.find(name, self.visible, |a, b| a.name == b.name)? {
+                    name.clone_from(&target.now.name);
+                }
+            }
+            Value::Object(fields) => {
+                let name = fields.get("name").context("the reference has no 'name' field")?;
+                let candidates = match fields.get("namespace").and_then(Value::as_str) {
+                    Some(namespace) => self.in_namespace(namespace),
+                    None => self.visible.to_vec(),
+                };
+                let same = |a: &Id, b: &Id| a.name == b.name && a.namespace == b.namespace;
+                let name = name.as_str().unwrap_or_default();
+                if let Some(target) = self.find(name, &candidates, same)? {
+                    fields.insert("name".to_owned(), target.now.name.as_str().into());
+                    if !target.namespace.is_empty() {
+                        fields.insert("namespace".to_owned(), target.namespace.as_str().into());
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The objects that started in the namespace or, if there are none, that are in it now.
+    fn in_namespace(&self, namespace: &str) -> Vec<&Identity> {
+        let matching = |id: fn(&Identity) -> &Id| -> Vec<&Identity> {
+            let is_in = |one: &&Identity| match id(one).namespace.as_str() {
+                "" => one.namespaced && namespace == "default",
+                own => own == namespace,
+            };
+            self.visible.iter().copied().filter(is_in).collect()
         };
-        for named in &NAMED {
-            for path in paths(named, &user.id.kind) {
-                fields::change(&mut resource.object, &path, None, &mut |place| {
-                    follow(place, named.kind, &user, &renamed);
+        let original = matching(Identity::original);
+        if original.is_empty() { matching(|one| &one.now) } else { original }
+    }
+
+    /// The object that once had this name. Among several, the one with the referrer's prefixes
+    /// and suffixes.
+    fn find<'a>(
+        &self,
+        name: &str,
+        candidates: &[&'a Identity],
+        equivalent: fn(&Id, &Id) -> bool,
+    ) -> anyhow::Result<Option<&'a Identity>> {
+        let matches = |one: &&Identity| {
+            one.before.iter().any(|id| id.name == name)
+                && self.kinds.iter().all(|kind| one.before.iter().any(|id| kind.selects(id.gvk())))
+                && (shares_scope(self.referrer, one) || one.now.kind == "ServiceAccount")
+        };
+        let mut found: Vec<&Identity> = candidates.iter().copied().filter(matches).collect();
+        for empty_matches in [true, false] {
+            let same_ending = |a: &[String], b: &[String]| match a.is_empty() == b.is_empty() {
+                true => a.ends_with(b) || b.ends_with(a),
+                false => empty_matches,
+            };
+            let (prefixes, suffixes) = &self.referrer.affixes;
+            if found.len() > 1 {
+                found.retain(|one| {
+                    same_ending(&one.affixes.0, prefixes) && same_ending(&one.affixes.1, suffixes)
                 });
             }
         }
-    }
-}
-
-fn paths(named: &Named, kind: &str) -> Vec<String> {
-    let pods = PODS.iter().filter(|(owner, _)| *owner == kind);
-    let in_pods =
-        pods.flat_map(|(_, spec)| named.in_pods.iter().map(move |path| format!("{spec}/{path}")));
-    let elsewhere = named.elsewhere.iter().filter(|(owner, _)| *owner == kind);
-    in_pods.chain(elsewhere.map(|(_, path)| (*path).to_owned())).collect()
-}
-
-/// Who names others.
-struct User {
-    id: Id,
-    namespaced: bool,
-    affixes: (Vec<String>, Vec<String>),
-    /// The kind of role that a binding gives.
-    role: Option<String>,
-}
-
-/// A name, a list of names, or a map with `name` and `namespace`.
-fn follow(place: &mut Value, kind: &str, user: &User, renamed: &[Renamed]) {
-    match place {
-        Value::Array(items) => {
-            items.iter_mut().for_each(|item| follow(item, kind, user, renamed));
+        if found.windows(2).any(|pair| !equivalent(&pair[0].now, &pair[1].now)) {
+            let ids: Vec<String> = found.iter().map(|one| one.now.shown()).collect();
+            bail!("found multiple possible referrals: {}", ids.join(", "));
         }
-        Value::String(name) => {
-            if let Some(found) = find(name, None, kind, user, renamed) {
-                name.clone_from(&found.now.name);
-            }
-        }
-        Value::Object(fields) => {
-            let name = fields.get("name").and_then(Value::as_str).unwrap_or_default();
-            let namespace = fields.get("namespace").and_then(Value::as_str);
-            if let Some(found) = find(name, namespace, kind, user, renamed) {
-                fields.insert("name".to_owned(), found.now.name.as_str().into());
-                if !found.now.namespace.is_empty() {
-                    fields.insert("namespace".to_owned(), found.now.namespace.as_str().into());
-                }
-            }
-        }
-        _ => {}
-    }
-}
-
-/// The one object that was called so. Of several, the one that went the same way as its user.
-fn find<'a>(
-    name: &str,
-    namespace: Option<&str>,
-    kind: &str,
-    user: &User,
-    renamed: &'a [Renamed],
-) -> Option<&'a Renamed> {
-    let in_namespace = |one: &&Renamed| {
-        let wanted = namespace.map(|wanted| if wanted == "default" { "" } else { wanted });
-        let is = |id: &Id| wanted.is_none_or(|wanted| wanted == id.namespace);
-        is(&one.now) || one.before.iter().any(is)
-    };
-    let may_see = |one: &&Renamed| {
-        let free = !user.namespaced || !one.namespaced || kind == "ServiceAccount";
-        free || one.now.namespace == user.id.namespace
-    };
-    let is_role = !kind.ends_with("Role") || user.role.as_deref().is_none_or(|role| role == kind);
-    let was = |one: &&Renamed| one.before.iter().any(|id| id.name == name && id.kind == kind);
-    let all: Vec<&Renamed> = renamed
-        .iter()
-        .filter(was)
-        .filter(in_namespace)
-        .filter(may_see)
-        .filter(|_| is_role)
-        .collect();
-    if let [only] = all.as_slice() {
-        return Some(only);
-    }
-    let same_way: Vec<&&Renamed> = all.iter().filter(|one| one.affixes == user.affixes).collect();
-    match same_way.as_slice() {
-        [first, rest @ ..] if rest.iter().all(|one| one.now.name == first.now.name) => Some(first),
-        _ => None,
+        Ok(found.first().copied())
     }
 }

@@ -3,25 +3,29 @@
 use anyhow::{Context, bail};
 use serde_json::{Map, Value};
 
+use super::decode;
+use super::fields::scalar;
 use super::kustomization::{Piece, Replacement, Selector, Source};
 use super::read::Folder;
 use super::resource::Resource;
 use super::selector::Matcher;
-use crate::manifest;
 
 const NAME: &str = "metadata.name";
 
-pub fn all(folder: &Folder, resources: &mut [Resource]) -> anyhow::Result<()> {
-    for entry in &folder.kustomization.replacements {
+pub fn all(
+    folder: &Folder,
+    entries: &[Replacement],
+    resources: &mut [Resource],
+) -> anyhow::Result<()> {
+    for entry in entries {
         if entry.path.is_empty() {
             one(entry, resources)?;
             continue;
         }
-        let tree = manifest::from_yaml(&folder.text(&entry.path)?);
-        let tree = tree.map_err(anyhow::Error::msg)?;
+        let tree = folder.yaml(&entry.path)?;
         let several = if tree.is_array() { tree } else { Value::Array(vec![tree]) };
         let several: Vec<Replacement> =
-            serde_json::from_value(several).with_context(|| format!("read {}", entry.path))?;
+            decode::lenient(several).with_context(|| format!("read {}", entry.path))?;
         several.iter().try_for_each(|entry| one(entry, resources))?;
     }
     Ok(())
@@ -37,7 +41,8 @@ fn one(entry: &Replacement, resources: &mut [Resource]) -> anyhow::Result<()> {
         let rejected =
             target.reject.iter().map(Matcher::new).collect::<anyhow::Result<Vec<_>>>()?;
         let is_meant = |resource: &&mut Resource| {
-            matcher.matches(resource) && !rejected.iter().any(|other| other.matches(resource))
+            matcher.matches_any_name(resource)
+                && !rejected.iter().any(|other| other.matches_any_name(resource))
         };
         let name = [NAME.to_owned()];
         let paths = if target.field_paths.is_empty() { &name[..] } else { &target.field_paths };
@@ -81,7 +86,7 @@ fn value(source: &Source, resources: &[Resource]) -> anyhow::Result<Value> {
         ..Selector::default()
     };
     let matcher = Matcher::new(&selector)?;
-    let mut found = resources.iter().filter(|resource| matcher.matches(resource));
+    let mut found = resources.iter().filter(|resource| matcher.matches_any_name(resource));
     let told = format!("{} {:?}", source.kind, source.name);
     let resource = match (found.next(), found.next()) {
         (Some(only), None) => only,
@@ -89,11 +94,7 @@ fn value(source: &Source, resources: &[Resource]) -> anyhow::Result<Value> {
         (Some(_), Some(_)) => bail!("multiple matches for selector {told}"),
     };
     let path = if source.field_path.is_empty() { NAME } else { &source.field_path };
-    let mut values = Vec::new();
-    walk(&mut resource.object.clone(), &steps(path), false, &mut |value| {
-        values.push(value.clone())
-    });
-    let Some(value) = values.into_iter().next() else {
+    let Some(value) = lookup(&resource.object, path) else {
         bail!("fieldPath `{path}` is missing for replacement source {told}");
     };
     if source.options.delimiter.is_empty() {
@@ -108,6 +109,16 @@ fn value(source: &Source, resources: &[Resource]) -> anyhow::Result<Value> {
     Ok(piece.into())
 }
 
+/// The first value at a dotted path. An empty path means the object's name.
+pub fn lookup(object: &Value, path: &str) -> Option<Value> {
+    let steps = steps(if path.is_empty() { NAME } else { path });
+    let mut first = None;
+    walk(&mut object.clone(), &steps, false, &mut |value| {
+        first.get_or_insert_with(|| value.take());
+    });
+    first
+}
+
 /// The whole value, or one piece of the text that is there. An index before the first or behind
 /// the last piece adds one.
 fn put(at: &mut Value, value: &Value, options: &Piece) -> anyhow::Result<()> {
@@ -120,7 +131,8 @@ fn put(at: &mut Value, value: &Value, options: &Piece) -> anyhow::Result<()> {
             }
         };
     }
-    let (Some(text), Some(value)) = (scalar(at), scalar(value)) else {
+    let text = if at.is_null() { Some(String::new()) } else { scalar(at) };
+    let (Some(text), Some(value)) = (text, scalar(value)) else {
         bail!("delimiter option can only be used with scalar nodes");
     };
     let mut pieces: Vec<&str> = text.split(&options.delimiter).collect();
@@ -132,14 +144,6 @@ fn put(at: &mut Value, value: &Value, options: &Piece) -> anyhow::Result<()> {
         },
     }
     set_scalar(at, pieces.join(&options.delimiter))
-}
-
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        _ => None,
-    }
 }
 
 /// A field keeps its type. A new one gets the type that the text has without quotes.
@@ -166,9 +170,10 @@ enum Step {
 }
 
 /// `spec.containers.[name=web].image`; a dot of a key is written `\.` or stands in brackets.
+/// A leading dot is optional.
 fn steps(path: &str) -> Vec<Step> {
     let mut parts = vec![String::new()];
-    let (mut brackets, mut chars) = (0_usize, path.chars());
+    let (mut brackets, mut chars) = (0_usize, path.strip_prefix('.').unwrap_or(path).chars());
     while let Some(c) = chars.next() {
         match c {
             '.' if brackets == 0 => {

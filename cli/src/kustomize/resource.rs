@@ -1,26 +1,64 @@
 //! One object on its way, with the names that it had before.
 
+use std::rc::Rc;
+
 use serde_json::{Map, Value};
 
 use super::kustomization::Behavior;
+use super::provenance::Origin;
 use crate::manifest::text;
 
 /// Kinds without a namespace that people have in such folders. Custom ones are taken to have one,
 /// as upstream does.
-const CLUSTER_KINDS: [&str; 10] = [
+const CLUSTER_KINDS: [&str; 12] = [
     "APIService",
     "CSIDriver",
     "CSINode",
     "ClusterTrustBundle",
     "MutatingWebhookConfiguration",
+    "PodSecurityPolicy",
     "RuntimeClass",
     "ValidatingAdmissionPolicy",
     "ValidatingAdmissionPolicyBinding",
     "ValidatingWebhookConfiguration",
+    "VolumeAttachment",
     "VolumeAttributesClass",
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Group, version and kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Gvk<'a> {
+    pub group: &'a str,
+    pub version: &'a str,
+    pub kind: &'a str,
+}
+
+impl<'a> Gvk<'a> {
+    fn new(api_version: &'a str, kind: &'a str) -> Self {
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        Self { group, version, kind }
+    }
+
+    pub fn of(object: &'a Value) -> Self {
+        Self::new(text(object, &["apiVersion"]), text(object, &["kind"]))
+    }
+
+    /// Uses `self` as a selector, in which an empty part matches anything.
+    pub fn selects(self, other: Gvk<'_>) -> bool {
+        let fits = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
+        fits(self.kind, other.kind)
+            && fits(self.group, other.group)
+            && fits(self.version, other.version)
+    }
+
+    fn is_namespaced(self) -> bool {
+        let mut kinds = skiff_kinds::kinds().iter();
+        let known = kinds.find(|one| one.kind == self.kind && one.resource.group == self.group);
+        known.map_or(!CLUSTER_KINDS.contains(&self.kind), |known| known.namespaced)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Id {
     pub api_version: String,
     pub kind: String,
@@ -32,17 +70,18 @@ pub struct Id {
 impl Id {
     pub fn of(object: &Value) -> Self {
         let namespace = text(object, &["metadata", "namespace"]);
+        let is_none = matches!(namespace, "" | "default") || !Gvk::of(object).is_namespaced();
         let own = |path: &[&str]| text(object, path).to_owned();
         Self {
             api_version: own(&["apiVersion"]),
             kind: own(&["kind"]),
-            namespace: if namespace == "default" { String::new() } else { namespace.to_owned() },
+            namespace: if is_none { String::new() } else { namespace.to_owned() },
             name: own(&["metadata", "name"]),
         }
     }
 
-    pub fn group(&self) -> &str {
-        self.api_version.split_once('/').map_or("", |(group, _)| group)
+    pub fn gvk(&self) -> Gvk<'_> {
+        Gvk::new(&self.api_version, &self.kind)
     }
 
     pub fn shown(&self) -> String {
@@ -62,16 +101,23 @@ pub struct Resource {
     /// Its name ends with a digest of its content.
     pub hashed: bool,
     pub behavior: Behavior,
+    /// The names of the vars that take their value from this object.
+    pub vars: Vec<String>,
+    pub origin: Origin,
+    pub transformations: Vec<Rc<Origin>>,
 }
 
 impl Resource {
-    pub fn new(object: Value) -> Self {
+    pub fn new(object: Value, origin: Origin) -> Self {
         Self {
             object,
             before: Vec::new(),
             affixes: Default::default(),
             hashed: false,
             behavior: Behavior::Create,
+            vars: Vec::new(),
+            origin,
+            transformations: Vec::new(),
         }
     }
 
@@ -89,19 +135,15 @@ impl Resource {
     }
 
     pub fn is_namespaced(&self) -> bool {
-        let id = self.id();
-        let known = skiff_kinds::kinds()
-            .iter()
-            .find(|known| known.kind == id.kind && known.resource.api_version() == id.api_version);
-        known.map_or(!CLUSTER_KINDS.contains(&id.kind.as_str()), |known| known.namespaced)
+        Gvk::of(&self.object).is_namespaced()
     }
 
-    pub fn rename(&mut self, name: String) {
+    /// Call this before changing the name or namespace, so that references follow.
+    pub fn remember_id(&mut self) {
         let id = self.id();
         if !self.before.contains(&id) {
             self.before.push(id);
         }
-        self.metadata().insert("name".to_owned(), name.into());
     }
 
     pub fn metadata(&mut self) -> &mut Map<String, Value> {

@@ -9,10 +9,19 @@ fn folder(name: &str) -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kustomize").join(name)
 }
 
-/// `NAME.expected.yaml` is what kubectl 1.33 (kustomize 5.6) prints for the folder.
+/// `NAME.expected.yaml` is what kubectl 1.34 (kustomize 5.7) prints for the folder.
 #[test]
 fn folders_as_kubectl_builds_them() {
-    for name in ["overlay", "patched"] {
+    for name in [
+        "overlay",
+        "patched",
+        "configured",
+        "builtins",
+        "vars",
+        "provenance",
+        "empty-values",
+        "layers",
+    ] {
         let built = build(&folder(name), false).unwrap_or_else(|error| panic!("{name}: {error:#}"));
         let printed: Vec<String> = built.iter().map(goyaml::text).collect();
         let expected = std::fs::read_to_string(folder(&format!("{name}.expected.yaml")));
@@ -35,8 +44,6 @@ fn what_is_wrong_is_told_with_its_place() {
     check("resources: [.]", "cycle detected");
     check("resources: [nope.yaml]", "accumulating resources from 'nope.yaml'");
     check("resources: ['https://example.com/a']", "bases are not fetched");
-    check("helmCharts: []", "unknown field `helmCharts`");
-    check("buildMetadata: [originAnnotations]", "unknown field `buildMetadata`");
     check("configMapGenerator: [{name: a, files: [/etc/passwd]}]", "is not in or below");
     check("configMapGenerator: [{name: a, literals: [b]}]", "invalid literal source b");
     check(
@@ -48,6 +55,71 @@ fn what_is_wrong_is_told_with_its_place() {
     let empty = tempfile::tempdir().expect("a folder");
     let none = build(empty.path(), false).expect_err("no kustomization");
     assert!(format!("{none:#}").contains("unable to find one of 'kustomization.yaml'"), "{none:#}");
+}
+
+#[test]
+fn invalid_and_unsupported_settings_are_rejected() {
+    let pod = |namespace| json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": namespace}});
+    let inline = |field: &str, api_version: &str, kind: &str| {
+        let manifest = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "x"}});
+        json!({field: [manifest.to_string()]}).to_string()
+    };
+    let var = |namespace: &str, path: &str| {
+        let objref =
+            json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "namespace": namespace});
+        json!({"name": "V", "objref": objref, "fieldref": {"fieldPath": path}})
+    };
+    let vars = |vars: &[Value]| json!({"resources": ["pods.yaml"], "vars": vars}).to_string();
+    let labels = |path: &str| {
+        let labels = json!({"pairs": {"a": "b"}, "fields": [{"path": path}]});
+        json!({"resources": ["pods.yaml"], "labels": [labels]}).to_string()
+    };
+    let pointer = "`kubectl kustomize`";
+    for (kustomization, expected) in [
+        ("", "kustomization.yaml is empty"),
+        ("# comment\nkind: Kustomization\nresources:", "kustomization.yaml is empty"),
+        ("{apiVersion: v1, resources: []}", "apiVersion for Kustomization should be"),
+        ("images: [{name: a, newTag: 2}]", "newTag: invalid type"),
+        ("buildMetadata: [everything]", "unknown variant `everything`"),
+        ("helmCharts: [{name: a}]", pointer),
+        ("validators: [a.yaml]", pointer),
+        ("openapi: {path: a.json}", pointer),
+        (&inline("transformers", "plugins.test/v1", "LabelTransformer"), pointer),
+        (&inline("generators", "builtin", "HelmChartInflationGenerator"), pointer),
+        (&inline("transformers", "builtin", "PrefixTransformer"), "must specify fieldSpecs"),
+        ("patchesStrategicMerge: [missing.yaml]", "missing.yaml: No such file"),
+        ("{resources: [ambiguous.yaml], namePrefix: x-}", "multiple possible referrals"),
+        ("transformers: [.]", "cycle detected"),
+        ("configurations: [misspelled.yaml]", "unknown field `nameReferences`"),
+        ("configurations: [conflict.yaml]", "conflicting fieldspecs"),
+        (&labels("metadata/name"), "expected a map"),
+        (&labels(&"a/".repeat(100_000)), "more than 100 steps"),
+        ("{resources: [pods.yaml], namespace: c}", "ID conflict"),
+        (&vars(&[var("", "")]), "matches several objects"),
+        (&vars(&[var("c", "")]), "cannot be mapped to a field"),
+        (&vars(&[var("a", "spec.missing")]), "of var 'V' not found"),
+        (&vars(&[var("a", ""), var("b", "")]), "var 'V' already encountered"),
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let write = |name, text: &str| std::fs::write(dir.path().join(name), text).expect(name);
+        write("kustomization.yaml", kustomization);
+        write("pods.yaml", &format!("{}\n---\n{}", pod("a"), pod("b")));
+        let account = |namespace| {
+            let metadata = json!({"name": "robot", "namespace": namespace});
+            json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})
+        };
+        let binding = json!({"apiVersion": "rbac.authorization.k8s.io/v1",
+                             "kind": "ClusterRoleBinding", "metadata": {"name": "view"},
+                             "subjects": [{"kind": "ServiceAccount", "name": "robot"}]});
+        write(
+            "ambiguous.yaml",
+            &[account("a"), account("b"), binding].map(|one| one.to_string()).join("\n---\n"),
+        );
+        write("misspelled.yaml", "nameReferences: []");
+        write("conflict.yaml", "commonLabels: [{path: metadata/labels, create: false}]");
+        let error = format!("{:#}", build(dir.path(), false).expect_err(kustomization));
+        assert!(error.contains(expected), "{kustomization}: {error}");
+    }
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn documents(source: &str, text: &str, reader: Reader) -> Vec<Parsed> {
         for value in values(&body, reader) {
             match value {
                 Ok(Value::Null) => {}
-                Ok(object) => flatten(source, object, &mut documents),
+                Ok(object) => flatten(source, object, reader, &mut documents),
                 Err(error) => documents.push(Err(anyhow::anyhow!(
                     "error parsing {source}: document {}: {error}",
                     number + 1
@@ -147,13 +147,20 @@ fn split(text: &str) -> Vec<String> {
 }
 
 /// A List, or a list of one kind, is what its items are.
-fn flatten(source: &str, object: Value, documents: &mut Vec<Parsed>) {
+fn flatten(source: &str, mut object: Value, reader: Reader, documents: &mut Vec<Parsed>) {
+    // kustomize reads annotations as strings, and its patches need no apiVersion.
+    let is_kustomize = matches!(reader, Reader::Kustomize);
+    if is_kustomize && let Some(Value::Object(map)) = object.pointer_mut("/metadata/annotations") {
+        for value in map.values_mut().filter(|value| value.is_number() || value.is_boolean()) {
+            *value = value.to_string().into();
+        }
+    }
     let refused = |why: String| Err(anyhow::anyhow!("unable to decode {source:?}: {why}"));
     if let Some(why) = check::fault(&object) {
         return documents.push(refused(why));
     }
     let (kind, version) = (text(&object, &["kind"]), text(&object, &["apiVersion"]));
-    if version.is_empty() {
+    if version.is_empty() && !is_kustomize {
         return documents.push(refused("apiVersion not set".to_owned()));
     }
     let items = match object.get("items") {
@@ -177,7 +184,7 @@ fn flatten(source: &str, object: Value, documents: &mut Vec<Parsed>) {
             fields.insert("kind".to_owned(), kind.into());
             fields.insert("apiVersion".to_owned(), version.into());
         }
-        flatten(source, item, documents);
+        flatten(source, item, reader, documents);
     }
 }
 

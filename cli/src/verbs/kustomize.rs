@@ -54,9 +54,7 @@ struct Plugins {
 impl Kustomize {
     pub fn run(self) -> anyhow::Result<i32> {
         if self.plugins.enable_alpha_plugins || self.plugins.enable_helm {
-            anyhow::bail!(
-                "functions and charts are not run: make their manifests with their own programs, and name those as resources"
-            );
+            return Err(kustomize::unsupported("running plugins or Helm"));
         }
         let anywhere = self.load_restrictor == "LoadRestrictionsNone";
         let objects = kustomize::build(&self.folder, anywhere)?;

@@ -1,0 +1,5 @@
+resources: [fleet.yaml]
+configurations: [fields.yaml]
+configMapGenerator:
+- name: charts
+  literals: [sea=north]

@@ -1,0 +1,2 @@
+varReference:
+- {kind: Pod, path: spec/subdomain}

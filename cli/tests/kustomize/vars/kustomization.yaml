@@ -1,0 +1,4 @@
+resources: [base]
+configurations: [fields.yaml]
+namePrefix: test-
+namespace: shop
