@@ -279,6 +279,22 @@ impl Entry {
         read().unwrap_or_default()
     }
 
+    /// True if the answer section has an A or AAAA record. A CNAME alone is not an address.
+    pub fn has_address(&self) -> bool {
+        let find = || {
+            let mut at = skip(&self.message, QUESTION_AT)? + 4;
+            for _ in 0..u16_at(&self.message, Section::Answer as usize)? {
+                let record = Record::read(&self.message, at)?;
+                if matches!(record.kind, kind::A | kind::AAAA) {
+                    return Some(());
+                }
+                at = record.data.end;
+            }
+            None
+        };
+        find().is_some()
+    }
+
     /// Whether a message is cut short and its sender wants to be asked by TCP.
     pub fn is_truncated(message: &[u8]) -> bool {
         u16_at(message, 2).is_some_and(|flags| flags & flag::TRUNCATED != 0)

@@ -27,7 +27,7 @@ impl Directory {
 
     pub fn find<'a>(&'a self, name: &'a Name) -> Node<'a> {
         match self.zone.find(name) {
-            Node::Foreign => match self.hosts.get(name.as_bytes()) {
+            Node::Foreign => match self.host(name) {
                 Some(addresses) => {
                     Node::Found { apex: 0, what: What::Addresses(addresses.clone()) }
                 }
@@ -35,6 +35,15 @@ impl Directory {
             },
             node => node,
         }
+    }
+
+    /// The entry for this name, or else the closest wildcard above it.
+    fn host(&self, name: &Name) -> Option<&Vec<IpAddr>> {
+        if self.hosts.is_empty() {
+            return None;
+        }
+        let wildcard = |label| self.hosts.get(Name::joined(b"\x01*", name.tail(label))?.as_bytes());
+        self.hosts.get(name.as_bytes()).or_else(|| (1..name.labels()).find_map(wildcard))
     }
 
     /// The names that a pod's resolver would ask for next, when the one it asks for is missing.

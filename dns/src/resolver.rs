@@ -22,12 +22,12 @@ use crate::wire::{
     Fault, Name, Owner, QUESTION_AT, Query, Section, Writer, kind, rcode, u16_at, writer,
 };
 use crate::zone::records::{NameAt, TTL};
-use crate::zone::{Node, Zone};
+use crate::zone::{Node, What, Zone};
 
 /// Names that lead from one to the next; more are a circle.
 const MAX_ALIASES: usize = 8;
-/// What may be fetched for one question: a search list has 32 names, and an alias may follow.
-const MAX_FETCHES: usize = 40;
+/// What may be fetched for one question: A and AAAA for 32 search domains, and an alias.
+const MAX_FETCHES: usize = 72;
 /// Owners in another's chain of names that are looked for before one is written in full.
 const MAX_PLACES: usize = 16;
 
@@ -207,22 +207,33 @@ impl Resolver {
     }
 
     /// What the client's own resolver would come to with its search list.
+    ///
+    /// The first name with an address of either family wins, so the A and AAAA queries of one
+    /// lookup get the same CNAME.
     fn search(&self, directory: &Directory, query: &Query<'_>, client: IpAddr) -> Search {
         if !matches!(query.kind, kind::A | kind::AAAA) {
             return Search::Missing;
         }
+        let other_kind = if query.kind == kind::A { kind::AAAA } else { kind::A };
         let mut failed = false;
         for name in directory.next_names(client, &query.name) {
             match directory.find(&name) {
-                Node::Missing { .. } => {}
+                Node::Missing { .. } | Node::Found { what: What::Branch, .. } => {}
                 Node::Foreign => {
-                    let question = Question::plain(name, query.kind);
-                    let found =
-                        self.cache().get(&question.key(), self.now()).map(|k| k.entry.rcode());
-                    match found {
-                        None => return Search::Ask(question),
-                        Some(rcode::NOERROR) => return Search::Next(question.name),
-                        Some(code) => failed |= code != rcode::NXDOMAIN,
+                    for kind in [query.kind, other_kind] {
+                        let question = Question::plain(name.clone(), kind);
+                        let mut cache = self.cache();
+                        let Some(known) = cache.get(&question.key(), self.now()) else {
+                            return Search::Ask(question);
+                        };
+                        match known.entry.rcode() {
+                            rcode::NOERROR if known.entry.has_address() => {
+                                return Search::Next(name);
+                            }
+                            rcode::NOERROR => {}
+                            rcode::NXDOMAIN => break,
+                            _ => failed = true,
+                        }
                     }
                 }
                 Node::Alias(_) | Node::Found { .. } => return Search::Next(name),

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use crate::directory::Hosts;
 use crate::forward::Server;
 use crate::wire::Name;
+use crate::zone::{Node, Zone};
 
 /// For one domain.
 const MAX_SERVERS: usize = 16;
@@ -25,6 +26,8 @@ pub struct Settings {
     pub upstreams: Vec<Server>,
     pub domains: Vec<(Name, Vec<Server>)>,
     pub hosts: Hosts,
+    /// Addresses in `hosts` that have no name.
+    unnamed: Vec<IpAddr>,
 }
 
 impl Settings {
@@ -38,12 +41,36 @@ impl Settings {
                     Err(error) => faults.push(format!("{key} is no JSON list of servers: {error}")),
                 },
                 "stubDomains" => settings.domains = read_domains(key, value, &mut faults),
-                "hosts" => settings.hosts = read_hosts(value, &mut faults),
+                "hosts" => settings.hosts = read_hosts(value, &mut settings.unnamed, &mut faults),
                 _ => faults
                     .push(format!("{key} is none of upstreamNameservers, stubDomains and hosts")),
             }
         }
         if faults.is_empty() { Ok(settings) } else { Err(faults) }
+    }
+
+    /// Describes the entries that are well-formed, but can never match a query.
+    pub fn ineffective_entries(&self, zone: &Zone) -> Vec<String> {
+        let check = |key: &str, name: &Name, allows_wildcard: bool| {
+            let is_wildcard = allows_wildcard && name.labels() > 1 && name.label(0) == b"*";
+            let mut labels = usize::from(is_wildcard)..name.labels();
+            let why = if labels.any(|label| name.label(label).contains(&b'*')) {
+                "has an unsupported wildcard"
+            } else if !matches!(zone.find(name), Node::Foreign) {
+                "is in the cluster's own zone"
+            } else {
+                return None;
+            };
+            Some(format!("{key}: {name} {why}"))
+        };
+        let hosts = self.hosts.keys().filter_map(|name| Name::read(name, 0));
+        let mut entries: Vec<String> =
+            hosts.filter_map(|(name, _)| check("hosts", &name, true)).collect();
+        entries.extend(self.unnamed.iter().map(|address| format!("hosts: {address} has no name")));
+        entries
+            .extend(self.domains.iter().filter_map(|(name, _)| check("stubDomains", name, false)));
+        entries.sort();
+        entries
     }
 }
 
@@ -81,7 +108,7 @@ fn read_domains(key: &str, value: &str, faults: &mut Vec<String>) -> Vec<(Name, 
     read
 }
 
-fn read_hosts(text: &str, faults: &mut Vec<String>) -> Hosts {
+fn read_hosts(text: &str, unnamed: &mut Vec<IpAddr>, faults: &mut Vec<String>) -> Hosts {
     let mut hosts = Hosts::new();
     for line in text.lines() {
         let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
@@ -90,6 +117,9 @@ fn read_hosts(text: &str, faults: &mut Vec<String>) -> Hosts {
             faults.push(format!("hosts: {first:?} is no address"));
             continue;
         };
+        if words.clone().next().is_none() {
+            unnamed.push(address);
+        }
         for word in words {
             match Name::from_text(word) {
                 Some(name) => hosts.entry(name.as_bytes().into()).or_default().push(address),

@@ -18,6 +18,7 @@ spec:
   terminationGracePeriodSeconds: 0
   hostname: client
   subdomain: peers
+  dnsConfig: {searches: [empty.example.org]}
   containers:
     - name: main
       image: skiff.local/demo-web:1
@@ -65,6 +66,8 @@ impl Outside {
             "--user=root",
             "--host-record=www.example.org,192.0.2.80",
             "--local=/example.org/",
+            // The name exists in the client's last search domain, but has no address there.
+            "--txt-record=www.example.org.empty.example.org,nothing",
         ]);
         let settings = r#"
 apiVersion: v1

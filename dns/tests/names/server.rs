@@ -44,7 +44,7 @@ impl Server {
             &PODS,
             json!({"apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": "client", "namespace": "default"},
-            "spec": {"nodeName": "n1", "containers": []},
+            "spec": {"nodeName": "n1", "containers": [], "dnsConfig": {"searches": ["empty.example"]}},
             "status": {"podIPs": [{"ip": "127.0.0.1"}]}}),
         );
         configure(&api, settings);
@@ -240,6 +240,49 @@ async fn a_pods_search_list_is_followed_at_once() {
         assert_eq!(answer, "NXDOMAIN\nns cluster.local. SOA ns.dns.cluster.local.");
     }
     assert_eq!(upstream.asked("redis."), 0);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_search_skips_names_without_addresses_for_both_families() {
+    let upstream = Upstream::start().await;
+    let server = Server::with(&upstream).await;
+    for (name, target) in [
+        ("www.example.org", "www.example.org."),
+        ("alias.example.org", "alias.example.org."),
+        ("v4.example.org", "v4.example.org.empty.example."),
+        ("v6.example.org", "v6.example.org.empty.example."),
+    ] {
+        let searched = format!("{name}.default.svc.cluster.local");
+        for kind in ["AAAA", "A"] {
+            let answer = server.ask(&format!("{searched} {kind}")).await;
+            let expected = format!("{searched}. CNAME {target}");
+            assert_eq!(answer.lines().nth(1), Some(&*expected), "{name} {kind}");
+        }
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hosts_may_be_wildcards_and_entries_without_effect_are_reported() {
+    let hosts = "192.0.2.1 *.apps.test\n192.0.2.2 *.eu.apps.test db.apps.test\n\
+                 192.0.2.3 db*.test web.default.svc.cluster.local\n192.0.2.4";
+    let domains = json!({"*.corp.test": ["127.0.0.1:9"], "cluster.local": ["127.0.0.1:9"]});
+    let server = Server::start(json!({"hosts": hosts, "stubDomains": domains.to_string()})).await;
+    for (name, last) in [("a", 1), ("a.b", 1), ("a.eu", 2), ("db", 2)] {
+        let expected = format!("NOERROR\n{name}.apps.test. A 192.0.2.{last}");
+        assert_eq!(server.ask(&format!("{name}.apps.test A")).await, expected);
+    }
+    assert_eq!(server.ask("apps.test A").await, "SERVFAIL", "not matched, and no upstream");
+    let entries =
+        ["db*.test", "web.default.svc", "192.0.2.4", "*.corp.test", "stubDomains: cluster.local"];
+    let reported = |api: &FakeApi| {
+        api.all(&EVENTS).iter().any(|event| {
+            let message = event["message"].as_str().unwrap_or_default();
+            event["reason"] == "EntriesIgnored" && entries.iter().all(|e| message.contains(e))
+        })
+    };
+    server.api.until("an Event lists the entries", reported).await;
     server.stop().await;
 }
 

@@ -108,6 +108,21 @@ impl Upstream {
         let mut at = QUESTION_AT;
         let mut addresses = match name.as_str() {
             "www.example.org." | "api.corp.example." => 1,
+            "v4.example.org.empty.example." | "v4.example.org." | "v6.example.org." => 1,
+            "v6.example.org.empty.example." => {
+                if query.kind == kind::AAAA {
+                    to.record(Section::Answer, Owner::At(at), kind::AAAA, ttl, &[&[0x20; 16]]);
+                }
+                0
+            }
+            // A wildcard CNAME to a name without addresses.
+            "alias.example.org.empty.example." => {
+                let target = Name::from_text("empty.example").expect("a name");
+                to.record(Section::Answer, Owner::At(at), kind::CNAME, ttl, &[target.as_bytes()]);
+                0
+            }
+            // A zone that never responds with NXDOMAIN.
+            name if name.ends_with(".empty.example.") => 0,
             "many.example.org." => 100,
             "alias.example.org." => {
                 let target = Name::from_text("www.example.org").expect("a name");

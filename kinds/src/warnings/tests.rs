@@ -98,6 +98,21 @@ fn files_of_a_volume_that_lie_over_each_other_are_told() {
 }
 
 #[test]
+fn config_maps_of_other_dns_servers_point_to_skiff_dns() {
+    for (namespace, name, count) in [
+        ("kube-system", "coredns-custom", 1),
+        ("kube-system", "kube-dns", 1),
+        ("kube-system", "skiff-dns", 0),
+        ("default", "coredns", 0),
+    ] {
+        let object = json!({"metadata": {"namespace": namespace, "name": name}});
+        let warnings = of("ConfigMap", &object, true);
+        assert_eq!(warnings.len(), count, "{namespace}/{name}");
+        assert!(warnings.iter().all(|warning| warning.ends_with("kube-system/skiff-dns")));
+    }
+}
+
+#[test]
 fn names_and_classes() {
     let job = json!({"metadata": {"name": "certgen-v1.25.0"}});
     let told = "metadata.name: this is used in Pod names and hostnames, which can result in surprising behavior; a DNS label is recommended: [must not contain dots]";

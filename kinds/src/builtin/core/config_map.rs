@@ -8,7 +8,7 @@ use crate::columns::{Column, Columns, age, name, size};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::Rules;
-use crate::validation::{Errors, flag, map};
+use crate::validation::{Errors, flag, map, text};
 use crate::{DefaultRoles, FieldError, Kind};
 
 pub(crate) static KIND: Kind = Kind {
@@ -28,7 +28,20 @@ pub(crate) static KIND: Kind = Kind {
     selectable: &[],
 };
 
-static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
+static RULES: Rules = Rules { validate, validate_change, spec_warnings, ..Rules::DEFAULT };
+
+/// Guides for other distributions configure DNS in ConfigMaps that skiff does not read.
+fn spec_warnings(config_map: &Value, _is_new: bool) -> Vec<String> {
+    let (metadata, mut warnings) = (&config_map["metadata"], Vec::new());
+    let is_for_dns = ["coredns", "coredns-custom", "kube-dns"].contains(&text(metadata, "name"));
+    if is_for_dns && text(metadata, "namespace") == "kube-system" {
+        warnings.push(
+            "skiff's built-in DNS server does not read this ConfigMap; unless you run your own DNS server, set hosts, stubDomains or upstreamNameservers in kube-system/skiff-dns"
+                .to_owned(),
+        );
+    }
+    warnings
+}
 
 tables! {
     /// Settings for programs, as names and texts.
