@@ -39,12 +39,12 @@ pub struct Wider {
 // Whom a role is given to.
 #[derive(Debug, Clone, Args)]
 pub struct Whom {
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long)]
     user: Vec<String>,
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long)]
     group: Vec<String>,
     /// NAMESPACE:NAME
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long)]
     serviceaccount: Vec<String>,
 }
 
@@ -65,6 +65,12 @@ pub fn cluster_role(
     let mut role = json!({"apiVersion": API_VERSION, "kind": "ClusterRole",
                           "metadata": {"name": name}, "rules": null});
     if !wider.aggregation_rule.is_empty() {
+        let rule = [&wider.urls, &allowed.verb, &allowed.resource, &allowed.resource_name];
+        if rule.iter().any(|values| !values.is_empty()) {
+            bail!(
+                "aggregation rule must be specified without nonResourceURLs, verbs, resources or resourceNames"
+            );
+        }
         let mut labels = BTreeMap::new();
         for pair in &wider.aggregation_rule {
             let Some((key, value)) = pair.split_once('=') else {
@@ -94,9 +100,10 @@ fn rules(catalog: &Catalog, allowed: &Allowed) -> anyhow::Result<Vec<Value>> {
     let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for word in &allowed.resource {
         let (resource, subresource) = word.split_once('/').unwrap_or((word, ""));
-        let (group, plural) = match resource {
-            "*" => ("*".to_owned(), "*".to_owned()),
-            resource => {
+        let (group, plural) = match resource.split_once('.').unwrap_or((resource, "")) {
+            // `*` is every resource of the core group, and only `*.*` is that of every group.
+            ("*", group) => (group.to_owned(), "*".to_owned()),
+            _ => {
                 let found = &catalog.find(resource)?.resource;
                 (found.group.to_string(), found.plural.to_string())
             }

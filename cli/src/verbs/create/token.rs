@@ -17,7 +17,7 @@ pub struct Token {
     /// The service account
     name: String,
     /// Whom it is for [default: the API server]
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long)]
     audience: Vec<String>,
     /// How long it is good: 10m, 1h30m [default: an hour]
     #[arg(long)]
