@@ -66,8 +66,8 @@ pub struct Global {
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
     /// Not served: every connection is verified
-    #[arg(long, global = true, hide = true)]
-    pub insecure_skip_tls_verify: bool,
+    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::flags::truth)]
+    pub insecure_skip_tls_verify: Option<bool>,
     /// User name of basic authentication
     #[arg(long, global = true, hide = true)]
     pub username: Option<String>,

@@ -85,35 +85,67 @@ pub fn redacted(mut config: Value) -> Value {
     config
 }
 
-/// A property such as `contexts.dev.namespace` or `current-context`. Names may have dots in them:
-/// one that is there is taken first, else the last part is the field.
+/// A property such as `contexts.dev.namespace` or `current-context`. A name may contain dots: it
+/// ends before the first part that is a field.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Property<'a> {
     Top(&'a str),
-    Entry { list: &'static str, name: &'a str, field: Option<&'a str> },
+    List(&'static str),
+    Entry { list: &'static str, name: &'a str, field: Option<(&'a str, FieldType)> },
 }
 
-pub fn property<'a>(config: &Value, path: &'a str) -> Result<Property<'a>, String> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FieldType {
+    Text,
+    Bool,
+    /// Stored as base64.
+    Bytes,
+    /// A map or a list, which can only be unset.
+    Structured,
+}
+
+fn field_type(list: &str, field: &str) -> Option<FieldType> {
+    Some(match (list, field) {
+        ("clusters", "server" | "tls-server-name" | "certificate-authority" | "proxy-url")
+        | ("contexts", "cluster" | "user" | "namespace")
+        | ("users", "client-certificate" | "client-key" | "token" | "tokenFile")
+        | ("users", "username" | "password" | "as" | "as-uid") => FieldType::Text,
+        ("clusters", "insecure-skip-tls-verify" | "disable-compression") => FieldType::Bool,
+        ("clusters", "certificate-authority-data")
+        | ("users", "client-certificate-data" | "client-key-data") => FieldType::Bytes,
+        ("users", "as-groups" | "as-user-extra" | "auth-provider" | "exec") | (_, "extensions") => {
+            FieldType::Structured
+        }
+        _ => return None,
+    })
+}
+
+pub fn property(path: &str) -> Result<Property<'_>, String> {
     let unknown = || {
         format!(
             "unable to parse path {path:?}: expected current-context, or clusters, contexts or users with .NAME.FIELD"
         )
     };
-    let Some((list, rest)) = path.split_once('.') else {
-        return match path {
-            "current-context" | "kind" | "apiVersion" => Ok(Property::Top(path)),
-            _ => Err(unknown()),
-        };
-    };
-    let (list, _) = LISTS.iter().find(|(known, _)| *known == list).ok_or_else(unknown)?;
-    let names = config[*list].as_array().into_iter().flatten().filter_map(|e| e["name"].as_str());
-    let known = names.filter_map(|name| {
-        let behind = rest.strip_prefix(name)?;
-        (behind.is_empty() || behind.starts_with('.')).then_some(name.len())
-    });
-    let end = known.max().or_else(|| rest.rfind('.')).unwrap_or(rest.len());
-    let field = rest.get(end + 1..).filter(|field| !field.is_empty());
-    Ok(Property::Entry { list, name: &rest[..end], field })
+    if matches!(path, "current-context" | "kind" | "apiVersion") {
+        return Ok(Property::Top(path));
+    }
+    let (list, rest) = path.split_once('.').map_or((path, None), |(list, rest)| (list, Some(rest)));
+    let (list, _) = LISTS.into_iter().find(|(known, _)| *known == list).ok_or_else(unknown)?;
+    let Some(rest) = rest else { return Ok(Property::List(list)) };
+    for (at, _) in rest.match_indices('.') {
+        let tail = &rest[at + 1..];
+        // kubectl's paths have `act-as` where the file has `as`.
+        let tail = tail.strip_prefix("act-").filter(|tail| tail.starts_with("as")).unwrap_or(tail);
+        let field = tail.split('.').next().unwrap_or(tail);
+        match field_type(list, field) {
+            Some(_) if field != tail => return Err(unknown()),
+            Some(kind) => {
+                return Ok(Property::Entry { list, name: &rest[..at], field: Some((field, kind)) });
+            }
+            None => {}
+        }
+    }
+    Ok(Property::Entry { list, name: rest, field: None })
 }
 
 #[cfg(test)]
@@ -156,16 +188,17 @@ mod tests {
 
     #[test]
     fn names_with_dots_are_found() {
-        let config = config();
-        let entry = |list, name, field| Ok(Property::Entry { list, name, field });
+        let entry = |list, name, field: Option<&'static str>| {
+            Ok(Property::Entry { list, name, field: field.map(|field| (field, FieldType::Text)) })
+        };
         for (path, expected) in [
             ("current-context", Ok(Property::Top("current-context"))),
             ("clusters.k.example.server", entry("clusters", "k.example", Some("server"))),
             ("clusters.k.example", entry("clusters", "k.example", None)),
             ("contexts.new.one.namespace", entry("contexts", "new.one", Some("namespace"))),
         ] {
-            assert_eq!(property(&config, path), expected);
+            assert_eq!(property(path), expected);
         }
-        assert!(property(&config, "nope.x").is_err());
+        assert!(property("nope.x").is_err());
     }
 }

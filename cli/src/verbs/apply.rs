@@ -21,15 +21,16 @@ pub(crate) use record::{Recording, last_applied, recorded, unrecorded};
 
 use super::delete::Leaving;
 use super::files::Files;
-use super::objects::outcome;
+use super::objects::{Found, outcome};
+use super::patch::patched;
 use super::together;
-use super::writing::Validation;
+use super::writing::{Validation, create_body};
 use crate::connect::{Session, explain, told};
 use crate::manifest::{Document, LAST_APPLIED, text};
-use crate::out::{errln, outln};
+use crate::out::errln;
 use crate::output::{self, Format, Printing};
 use crate::program;
-use crate::resources::{check_name, singular_name};
+use crate::resources::check_name;
 
 /// Tries while others change the object, as kubectl's.
 const MAX_ATTEMPTS: usize = 5;
@@ -154,6 +155,7 @@ impl Apply {
         let read = self.files.read_selected("apply", &selector).await?;
         let targets = read.iter().flatten().flat_map(|one| locate(session, one, namespace));
         applied.extend(targets.map(|(_, target)| target));
+        let prunable = self.prune.collections(session, &applied)?;
         for group in together::groups(read) {
             let one = |document| self.document(session, document, namespace, &options);
             let mut done = together::each(group, one);
@@ -166,7 +168,7 @@ impl Apply {
         }
         self.print_shown()?;
         if errors.is_empty() {
-            self.remove_unnamed(session, &applied, &selector).await?;
+            self.remove_unnamed(session, prunable, &applied, &selector).await?;
         }
         Ok(outcome(&errors))
     }
@@ -189,10 +191,11 @@ impl Apply {
         loop {
             attempt += 1;
             let done = match live(session, &target).await? {
-                Some(_) if self.is_client() => Ok((document.object.clone(), "configured")),
-                None if self.is_client() => Ok((document.object.clone(), "created")),
+                Some(live) if self.is_client() => Ok(preview((info, &target), &wanted, live)?),
+                None if self.is_client() => Ok((without_nulls(wanted.clone()), "created")),
                 None => {
-                    let made = create(session, &target, &wanted, options).await;
+                    let made =
+                        create(session, &target, without_nulls(wanted.clone()), options).await;
                     made.map(|made| (made, "created")).map_err(|status| ("creating", status))
                 }
                 Some(live) => {
@@ -240,15 +243,12 @@ impl Apply {
     ) -> anyhow::Result<Value> {
         let old = live(session, target).await?;
         self.remove(session, target).await?;
-        let refused = match create(session, target, wanted, options).await {
+        let refused = match create(session, target, wanted.clone(), options).await {
             Ok(made) => return Ok(made),
             Err(status) => explain_for("creating", document, status),
         };
-        let Some(mut old) = old else { return Err(refused) };
-        if let Some(metadata) = old.get_mut("metadata").and_then(Value::as_object_mut) {
-            metadata.remove("resourceVersion");
-        }
-        match create(session, target, &old, options).await {
+        let Some(old) = old else { return Err(refused) };
+        match create(session, target, old, options).await {
             Ok(_) => Err(refused),
             Err(status) => anyhow::bail!(
                 "{refused}\nadditionally, an error occurred attempting to restore the original object: {status}"
@@ -291,20 +291,27 @@ impl Apply {
     async fn remove_unnamed(
         &self,
         session: &Session,
+        collections: Vec<(&ResourceInfo, Target)>,
         applied: &[Target],
         selector: &Selector,
     ) -> anyhow::Result<()> {
         let options = self.delete_options()?;
+        let printer = self.printing.printer()?;
         let mut going = Vec::new();
-        for (info, object) in self.prune.found(session, applied, selector).await? {
-            let target = Target::of(&info.resource, &object);
-            let left = match self.is_client() {
-                true => None,
-                false => Some(session.api.delete(&target, &options).await.map_err(explain)?),
-            };
-            outln!("{} pruned{}", singular_name(info, object.name()), self.suffix());
-            if let Some(Deleted::Terminating(object)) = left.filter(|_| !options.dry_run) {
-                going.push((target, object));
+        for (info, collection) in collections {
+            for object in Prune::stale(session, &collection, applied, selector).await? {
+                let target = Target::of(&info.resource, &object);
+                if !self.is_client() {
+                    match session.api.delete(&target, &options).await {
+                        Ok(Deleted::Terminating(left)) if !options.dry_run => {
+                            going.push((target, left));
+                        }
+                        // The garbage collector removes the dependents of a pruned owner.
+                        Err(status) if !status.is_not_found() => return Err(explain(status)),
+                        _ => {}
+                    }
+                }
+                printer.report(info, &object.parse()?, &format!("pruned{}", self.suffix()))?;
             }
         }
         if self.wait { self.leaving.wait(session, &going).await } else { Ok(()) }
@@ -346,12 +353,37 @@ impl Apply {
 async fn create(
     session: &Session,
     target: &Target,
-    wanted: &Value,
+    wanted: Value,
     options: &WriteOptions,
 ) -> Result<Value, Status> {
     let place = Target { name: String::new(), ..target.clone() };
-    let made = session.api.create(&place, body(wanted), options).await?;
+    let made = session.api.create(&place, create_body(wanted), options).await?;
     told(made).parse().map_err(Status::internal)
+}
+
+/// In a manifest, null means that a field is absent, also when the object is first created.
+pub(crate) fn without_nulls(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            let fields = fields.into_iter().filter(|(_, value)| !value.is_null());
+            fields.map(|(key, value)| (key, without_nulls(value))).collect()
+        }
+        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
+        scalar => scalar,
+    }
+}
+
+/// What `change` would return, computed without the server.
+fn preview(
+    (info, target): (&ResourceInfo, &Target),
+    wanted: &Value,
+    live: Value,
+) -> anyhow::Result<(Value, &'static str)> {
+    let Some(patch) = patch(info, &last_applied(&live).unwrap_or_default(), wanted, &live) else {
+        return Ok((live, "unchanged"));
+    };
+    let found = Found { info: info.clone(), target: target.clone(), object: live };
+    Ok((patched(&found, &patch)?, "configured"))
 }
 
 /// The object as it is then, and whether it is another now.
@@ -366,12 +398,21 @@ async fn change(
     if last.is_none() {
         warn_of_no_record(info, &target.name);
     }
+    let is_terminating = live["metadata"]["deletionTimestamp"].is_string();
+    if is_terminating {
+        errln!(
+            "Warning: Detected changes to resource {} which is currently being deleted.",
+            target.name
+        );
+    }
     let Some(patch) = patch(info, &last.unwrap_or_default(), wanted, &live) else {
         return Ok((live, "unchanged"));
     };
     let patched = session.api.patch(target, patch, options).await?;
     let after: Value = told(patched).parse().map_err(Status::internal)?;
-    let what = if is_unchanged(&live, &after) { "unchanged" } else { "configured" };
+    // A patch that removes the last finalizer deletes the object, and may return its old state.
+    let what =
+        if !is_terminating && is_unchanged(&live, &after) { "unchanged" } else { "configured" };
     Ok((after, what))
 }
 

@@ -140,6 +140,14 @@ impl Delete {
         let namespaces = all.iter().map(|doomed| &doomed.target);
         let namespaces = namespaces.filter(|target| target.resource == NAMESPACES);
         let namespaces: Vec<String> = namespaces.map(|target| target.name.clone()).collect();
+        if namespace.is_some()
+            && !self.selection.all_namespaces
+            && all.iter().any(|doomed| !doomed.info.namespaced)
+        {
+            errln!(
+                "Warning: deleting cluster-scoped resources, not scoped to the provided namespace"
+            );
+        }
         for doomed in all {
             if self.dry_run.is_client() {
                 self.tell(&doomed);
@@ -166,8 +174,15 @@ impl Delete {
             }
         }
         failed |= outcome(&unknown) != 0;
+        // As with kubectl, a user who may delete objects but not read them does not wait.
         if self.wait && !options.dry_run {
-            self.leaving.wait(session, &going).await?;
+            let mut readable = Vec::new();
+            for (target, object) in going {
+                if !session.api.get(&target).await.is_err_and(|e| matches!(e.code, 403 | 404)) {
+                    readable.push((target, object));
+                }
+            }
+            self.leaving.wait(session, &readable).await?;
         }
         Ok(i32::from(failed))
     }
@@ -196,7 +211,7 @@ impl Delete {
             (_, true, n) if n != -1 => {
                 anyhow::bail!("--now and --grace-period cannot be specified together")
             }
-            (true, _, n) if n > 0 => anyhow::bail!(
+            (true, now, n) if now || n > 0 => anyhow::bail!(
                 "--force and --grace-period greater than 0 cannot be specified together"
             ),
             (true, _, _) => {

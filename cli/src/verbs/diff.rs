@@ -12,8 +12,10 @@ use skiff_proto::Selector;
 
 use super::apply::{
     Prune, body, explain_for, labels, last_applied, locate, patch, prefixed, unrecorded,
+    without_nulls,
 };
 use super::files::Files;
+use super::writing::create_body;
 use crate::connect::{Session, explain};
 use crate::manifest::{Document, text};
 use crate::out::{errln, out};
@@ -103,10 +105,12 @@ impl Diff {
             self.write(&folders.merged.join(&name), merged)?;
             applied.push(target);
         }
-        for (info, object) in self.prune.found(session, &applied, &selector).await? {
-            let name = file_name(info, &Target::of(&info.resource, &object));
-            let (_, live) = masked(None, object.parse()?);
-            self.write(&folders.live.join(name), live)?;
+        for (info, collection) in self.prune.collections(session, &applied)? {
+            for object in Prune::stale(session, &collection, &applied, &selector).await? {
+                let name = file_name(info, &Target::of(&info.resource, &object));
+                let (_, live) = masked(None, object.parse()?);
+                self.write(&folders.live.join(name), live)?;
+            }
         }
         compare(&folders)
     }
@@ -140,7 +144,7 @@ impl Diff {
             Some(patch) => session.api.patch(target, patch, &options).await,
             None => {
                 let place = Target { name: String::new(), ..target.clone() };
-                session.api.create(&place, body(&wanted), &options).await
+                session.api.create(&place, create_body(without_nulls(wanted)), &options).await
             }
         };
         let written = written.map_err(|status| match self.server_side {

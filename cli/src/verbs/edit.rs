@@ -4,9 +4,9 @@ use clap::Args;
 use serde_json::Value;
 use skiff_client::Patch;
 
-use super::apply::{Recording, patch, recorded};
+use super::apply::{Recording, recorded};
 use super::objects::{Chosen, Found};
-use super::writing::{Validation, Writer, Writing};
+use super::writing::{Validation, Writer, Writing, difference};
 use crate::connect::{Invalid, Session};
 use crate::editor::{Draft, Editing, without_comments};
 use crate::manifest::{self, Document, Parsed};
@@ -130,7 +130,7 @@ impl Edit {
         if self.recording.save_config && edited != one.object {
             edited = recorded(&edited, "")?;
         }
-        let sent = patch(&one.info, &one.object, &edited, &one.object);
+        let sent = difference(&one.info, &one.object, &edited);
         if let Some(Patch::Strategic(patch) | Patch::Merge(patch)) =
             sent.filter(|_| self.output_patch)
         {

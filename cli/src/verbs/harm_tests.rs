@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use skiff_client::Target;
 use skiff_client::testing::FakeApi;
 use skiff_proto::Status;
-use skiff_proto::resource::{CONFIG_MAPS, DEPLOYMENTS, EVENTS, NODES, PODS};
+use skiff_proto::resource::{CONFIG_MAPS, DAEMON_SETS, DEPLOYMENTS, EVENTS, NODES, PODS};
 
 use crate::connect::Session;
 use crate::resources::Catalog;
@@ -164,4 +165,68 @@ async fn wait_sees_the_first_object_of_a_selector_come() {
         api.put(&CONFIG_MAPS, config_map("z"));
     };
     assert_eq!(tokio::join!(run(&api, "wait pods,cm -l app=z --for=create", &[]), comes).0, Ok(0));
+}
+
+#[tokio::test]
+async fn wait_requires_every_condition() {
+    let api = cluster();
+    let wait = "wait cm/a --timeout=0 --for=create --for=jsonpath={.metadata.name}";
+    for (values, code) in [("=a", 0), ("=b", 1), ("=b --for=create", 1)] {
+        assert_eq!(run(&api, &format!("{wait}{values}"), &[]).await, Ok(code), "{values}");
+    }
+}
+
+#[tokio::test]
+async fn a_client_dry_run_of_apply_merges_with_the_live_object() {
+    let api = cluster();
+    api.edit(&Target::one(&CONFIG_MAPS, "default", "a"), |map| map["data"] = json!({"live": "1"}));
+    let before = api.all(&CONFIG_MAPS);
+    let mut manifest = config_map("a");
+    manifest["data"] = json!({"new": "2"});
+    // The template fails unless the printed object has both keys.
+    let line = "apply -f FILE --dry-run=client --allow-missing-template-keys=false -o jsonpath={.data.live}{.data.new}";
+    assert_eq!(run(&api, line, &[manifest]).await, Ok(0));
+    assert_eq!(api.all(&CONFIG_MAPS), before);
+}
+
+#[tokio::test]
+async fn taint_retries_when_the_node_changes_meanwhile() {
+    let api = cluster();
+    api.fail("patch", &NODES, 1, Status::modified(&NODES, "n1"));
+    assert_eq!(run(&api, "taint node n1 a:NoSchedule", &[]).await, Ok(0));
+    assert_eq!(api.value(&NODES, "", "n1")["spec"]["taints"][0]["key"], "a");
+}
+
+/// A pod on the node `n1` whose controller has the kind DaemonSet.
+fn daemon_pod(name: &str, api_version: &str) -> Value {
+    let owner = json!({"apiVersion": api_version, "kind": "DaemonSet", "name": name, "uid": name,
+                       "controller": true});
+    json!({"metadata": {"name": name, "namespace": "default", "ownerReferences": [owner]},
+           "spec": {"nodeName": "n1"}})
+}
+
+#[tokio::test]
+async fn drain_leaves_only_pods_of_existing_daemon_sets() {
+    let api = cluster();
+    api.put(&DAEMON_SETS, json!({"metadata": {"name": "managed", "namespace": "default"}}));
+    api.put(&PODS, daemon_pod("managed", "apps/v1"));
+    api.put(&PODS, daemon_pod("orphan", "apps/v1"));
+    api.put(&PODS, daemon_pod("custom", "example.org/v1"));
+    let drain = "drain n1 --ignore-daemonsets --disable-eviction --grace-period=0";
+    assert_eq!((run(&api, drain, &[]).await, api.count(&PODS)), (Ok(1), 3));
+    assert_eq!(run(&api, &format!("{drain} --force"), &[]).await, Ok(0));
+    let left = api.all(&PODS);
+    assert_eq!(left.iter().map(crate::output::name).collect::<Vec<_>>(), ["managed"]);
+}
+
+#[tokio::test]
+async fn drain_stops_waiting_for_a_pod_that_does_not_terminate() {
+    let api = cluster();
+    let mut stuck = daemon_pod("stuck", "example.org/v1");
+    stuck["metadata"]["ownerReferences"][0]["kind"] = json!("Custom");
+    stuck["metadata"]["finalizers"] = json!(["example.org/hold"]);
+    api.put(&PODS, stuck);
+    let drain = "drain n1 --disable-eviction --grace-period=0 --skip-wait-for-delete-timeout=1";
+    assert_eq!(run(&api, &format!("{drain} --timeout=20s"), &[]).await, Ok(0));
+    assert!(api.value(&PODS, "default", "stuck")["metadata"]["deletionTimestamp"].is_string());
 }

@@ -48,16 +48,6 @@ impl Chosen {
         missing.into_iter().next().map_or(Ok(found), Err)
     }
 
-    /// The same; without names and selector all objects of the type.
-    pub async fn find_all(
-        mut self,
-        session: &Session,
-        words: &[String],
-    ) -> anyhow::Result<Vec<Found>> {
-        self.all = self.selection.is_empty();
-        self.find(session, words).await
-    }
-
     /// What is there, and what the server says of each name that it does not have: one that is
     /// missing holds up no other.
     pub async fn found(

@@ -13,6 +13,7 @@ use super::writing::{Validation, Writer, Writing};
 use crate::connect::{Session, explain, told};
 use crate::manifest::{Document, text};
 use crate::out::{errln, outln};
+use crate::resources::singular_name;
 
 #[derive(Debug, Args)]
 pub struct Replace {
@@ -96,7 +97,10 @@ impl Replace {
         for (info, target) in all {
             match session.api.delete(&target, &options).await {
                 Ok(left) => {
-                    outln!("{}", sentence(info, &target, "deleted"));
+                    match self.writing.output() {
+                        Some("name") => outln!("{}", singular_name(info, &target.name)),
+                        _ => outln!("{}", sentence(info, &target, "deleted")),
+                    }
                     if let Deleted::Terminating(object) = left {
                         going.push((target, object));
                     }
@@ -118,16 +122,6 @@ impl Replace {
         if info.namespaced {
             document.object["metadata"]["namespace"] = json!(target.namespace);
         }
-        let live = match self.force {
-            true => None,
-            false => Some(
-                session
-                    .api
-                    .get(&target)
-                    .await
-                    .map_err(|status| explain_for("replacing", &document, status))?,
-            ),
-        };
         document.object = self.recording.of(document.object)?;
         if self.force {
             let made = writer.create(session, &target, document.object.clone()).await;
@@ -137,13 +131,13 @@ impl Replace {
         if writer.dry_run.is_client() {
             return writer.report(info, &document.object, "replaced");
         }
-        let target = Target { subresource: self.subresource.clone(), ..target };
-        if text(&document.object, &["metadata", "resourceVersion"]).is_empty()
-            && let Some(live) = live
-        {
+        if text(&document.object, &["metadata", "resourceVersion"]).is_empty() {
             // What is there now is what is replaced.
+            let live = session.api.get(&target).await;
+            let live = live.map_err(|status| explain_for("replacing", &document, status))?;
             document.object["metadata"]["resourceVersion"] = json!(live.resource_version());
         }
+        let target = Target { subresource: self.subresource.clone(), ..target };
         let json = Bytes::from(document.object.to_string());
         let updated = session.api.update(&target, json, &writer.options).await;
         let updated = updated.map_err(|status| explain_for("replacing", &document, status))?;

@@ -1,23 +1,26 @@
 //! `wait --for=condition=Ready`, `--for=delete`, `--for=jsonpath={.status.phase}=Running`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::StreamExt;
 use futures_util::future::select_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::{ResourceInfo, Target, WatchEvent, WatchOptions};
-use skiff_proto::FieldSelector;
+use skiff_kinds::json_path::Template;
+use skiff_proto::{FieldSelector, Object};
 use tokio::time::Instant;
 
 use super::Selection;
 use super::apply::locate_named;
 use super::files::Files;
+use super::objects::outcome;
 use crate::connect::{Session, explain};
 use crate::duration::GoDuration;
-use crate::jsonpath::Template;
+use crate::gojson;
 use crate::manifest::text;
-use crate::output::Printing;
+use crate::output::{Printer, Printing};
 use crate::resources::Asked;
 
 #[derive(Debug, Args)]
@@ -26,9 +29,9 @@ pub struct Wait {
     resources: Vec<String>,
     #[command(flatten)]
     files: Files,
-    /// delete, condition=NAME[=VALUE], jsonpath='{PATH}'=VALUE
-    #[arg(long = "for")]
-    goal: String,
+    /// create, delete, condition=NAME[=VALUE] or jsonpath='{PATH}'[=VALUE]; repeat it to wait for each in turn
+    #[arg(long = "for", value_name = "CONDITION", required = true)]
+    goals: Vec<String>,
     /// How long at most; 0: look once; negative: a week
     #[arg(long, default_value = "30s", allow_hyphen_values = true)]
     timeout: GoDuration,
@@ -58,105 +61,181 @@ pub enum Goal {
 impl Goal {
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         match text.split_once('=') {
-            None if text == "delete" => Ok(Self::Delete),
-            None if text == "create" => Ok(Self::Create),
+            None if text.eq_ignore_ascii_case("delete") => Ok(Self::Delete),
+            None if text.eq_ignore_ascii_case("create") => Ok(Self::Create),
             Some(("condition", rest)) => {
                 let (name, value) = rest.split_once('=').unwrap_or((rest, "true"));
-                Ok(Self::Condition(name.to_ascii_lowercase(), value.to_ascii_lowercase()))
+                Ok(Self::Condition(name.to_lowercase(), value.to_lowercase()))
             }
             Some(("jsonpath", rest)) => {
-                let (path, value) = match rest.rsplit_once("}=") {
-                    Some((path, value)) => {
-                        (format!("{path}}}"), Some(value.trim_matches('"').to_owned()))
-                    }
-                    None => (rest.to_owned(), None),
-                };
-                Ok(Self::JsonPath(Template::parse(&path).map_err(anyhow::Error::msg)?, value))
+                let (path, value) = split_jsonpath(rest);
+                anyhow::ensure!(!path.is_empty(), "jsonpath expression cannot be empty");
+                let path = Template::path(path)?;
+                let value = value.map(|value| value.trim_matches(['\'', '"']));
+                anyhow::ensure!(
+                    value != Some(""),
+                    "jsonpath wait has to have a value after equal sign, like --for=jsonpath='{{.status.readyReplicas}}'=3"
+                );
+                Ok(Self::JsonPath(path, value.map(str::to_owned)))
             }
             _ => anyhow::bail!("unrecognized condition: {text:?}"),
         }
     }
 
     /// Whether an object that exists has reached the goal.
-    pub fn reached(&self, object: &Value) -> bool {
-        match self {
+    pub fn reached(&self, object: &Value) -> anyhow::Result<bool> {
+        Ok(match self {
             Self::Delete => false,
             Self::Create => true,
-            Self::Condition(name, value) => {
-                let conditions = object["status"]["conditions"].as_array();
-                let lower = |v: &Value| v.as_str().unwrap_or_default().to_ascii_lowercase();
-                // A condition about an older generation says nothing about this one.
-                let generation = object["metadata"]["generation"].as_i64().unwrap_or(0);
-                conditions.into_iter().flatten().any(|c| {
-                    let observed = c["observedGeneration"].as_i64().unwrap_or(generation);
-                    lower(&c["type"]) == *name
-                        && lower(&c["status"]) == *value
-                        && observed >= generation
-                })
-            }
+            Self::Condition(name, value) => has_condition(object, name, value),
             Self::Phase(phases) => phases.contains(&text(object, &["status", "phase"])),
             Self::Replicas(wanted) => {
                 let number = |path: &str| object.pointer(path).and_then(Value::as_i64).unwrap_or(0);
                 number("/status/observedGeneration") >= number("/metadata/generation")
                     && number("/status/replicas") == i64::from(*wanted)
             }
-            Self::JsonPath(template, value) => {
-                let found = template.render(object);
-                value.as_ref().map_or(!found.is_empty(), |value| found == *value)
+            Self::JsonPath(path, value) => has_value(object, path, value.as_deref())?,
+        })
+    }
+}
+
+/// Splits `PATH=VALUE` at the first single `=` that is not part of a filter.
+fn split_jsonpath(text: &str) -> (&str, Option<&str>) {
+    let mut depth = 0_usize;
+    let mut chars = text.char_indices().peekable();
+    while let Some((at, c)) = chars.next() {
+        match c {
+            '[' => depth += 1,
+            ']' => depth = depth.saturating_sub(1),
+            '=' if depth == 0 && chars.next_if(|(_, next)| *next == '=').is_none() => {
+                return (&text[..at], Some(&text[at + 1..]));
             }
+            _ => {}
         }
+    }
+    (text, None)
+}
+
+/// `name` and `status` are in lower case. A condition does not count while the controller has not
+/// observed the object's current generation.
+fn has_condition(object: &Value, name: &str, status: &str) -> bool {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let is_named = |one: &&Value| text(one, &["type"]).to_lowercase() == name;
+    let Some(condition) = conditions.find(|one| is_named(one) && one["status"].is_string()) else {
+        return false;
+    };
+    let observed = condition["observedGeneration"].as_i64();
+    let observed = observed.or_else(|| object["status"]["observedGeneration"].as_i64());
+    let generations = observed.zip(object["metadata"]["generation"].as_i64());
+    generations.is_none_or(|(observed, current)| observed >= current)
+        && text(condition, &["status"]).to_lowercase() == status
+}
+
+/// Whether the path leads to exactly one value, which equals `expected` if that is given.
+fn has_value(object: &Value, path: &Template, expected: Option<&str>) -> anyhow::Result<bool> {
+    match (&path.find(object)?[..], expected) {
+        ([], _) => Ok(false),
+        ([_], None) => Ok(true),
+        ([found], Some(_)) if found.is_object() || found.is_array() => {
+            anyhow::bail!("jsonpath leads to a nested object or list which is not supported")
+        }
+        ([found], Some(expected)) => Ok(gojson::shown(found).trim() == expected.trim()),
+        _ => anyhow::bail!("given jsonpath expression matches more than one value"),
     }
 }
 
 pub const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+const TIMED_OUT: &str = "timed out waiting for the condition";
+
+/// An object to wait for.
+struct Candidate {
+    info: ResourceInfo,
+    target: Target,
+    /// Set if a selector found it. An object that is only named may not exist.
+    listed: Option<Arc<Object>>,
+}
 
 impl Wait {
     pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
-        let goal = Goal::parse(&self.goal)?;
+        let goals = self.goals.iter().map(|goal| Goal::parse(goal));
+        let goals = goals.collect::<anyhow::Result<Vec<_>>>()?;
         let end = Instant::now() + self.timeout.positive().unwrap_or(WEEK);
         let printer = self.printing.printer()?;
+        let found = match goals.contains(&Goal::Create) {
+            true => self.created(session, end).await?,
+            false => self.found(session).await?,
+        };
+        if found.is_empty() && !goals.contains(&Goal::Delete) {
+            anyhow::bail!("no matching resources found");
+        }
+        let mut errors = Vec::new();
+        for candidate in found {
+            errors.extend(self.wait(session, candidate, &goals, end, &printer).await.err());
+        }
+        Ok(outcome(&errors))
+    }
+
+    fn checks_once(&self) -> bool {
+        self.timeout == GoDuration::ZERO
+    }
+
+    /// Waits until one object has reached each goal in turn.
+    async fn wait(
+        &self,
+        session: &Session,
+        Candidate { info, target, listed }: Candidate,
+        goals: &[Goal],
+        end: Instant,
+        printer: &Printer,
+    ) -> anyhow::Result<()> {
+        let mut object = match listed {
+            Some(object) => object,
+            None => match session.api.get(&target).await {
+                Err(status) if status.is_not_found() && goals.contains(&Goal::Delete) => {
+                    return Ok(());
+                }
+                found => found.map_err(explain)?,
+            },
+        };
+        let about = format!("{}/{}", info.resource.plural, target.name);
+        for goal in goals {
+            if self.checks_once() {
+                anyhow::ensure!(goal.reached(&object.parse()?)?, "condition not met for {about}");
+            } else if *goal != Goal::Create {
+                let Ok(last) = tokio::time::timeout_at(end, one(session, &target, goal)).await
+                else {
+                    anyhow::bail!("{TIMED_OUT} on {about}");
+                };
+                object = last?.unwrap_or(object);
+            }
+            printer.report(&info, &object.parse()?, "condition met")?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every named object exists, or until the selectors match one.
+    async fn created(&self, session: &Session, end: Instant) -> anyhow::Result<Vec<Candidate>> {
         let mut found = self.found(session).await?;
-        let may_come = goal == Goal::Create && self.files.is_empty();
-        while found.is_empty() && may_come && self.timeout != GoDuration::ZERO {
+        while found.is_empty() && self.files.is_empty() {
             let asked = session.catalog.asked(&self.resources)?;
             anyhow::ensure!(!asked.is_empty(), "no matching resources found");
             let first = select_all(asked.iter().map(|one| Box::pin(self.appears(session, one))));
-            match tokio::time::timeout_at(end, first).await {
-                Ok((appeared, ..)) => appeared?,
-                Err(_) => anyhow::bail!("timed out waiting for the condition"),
-            }
+            let Ok((appeared, ..)) = tokio::time::timeout_at(end, first).await else {
+                anyhow::bail!(TIMED_OUT);
+            };
+            appeared?;
             found = self.found(session).await?;
         }
-        if found.is_empty() && goal != Goal::Delete {
-            anyhow::bail!("no matching resources found");
-        }
-        for (info, target) in found {
-            // What was never there is no news.
-            if goal == Goal::Delete && session.seen(&target).await?.0.is_none() {
-                continue;
-            }
-            let once = self.timeout == GoDuration::ZERO;
-            let reached = match once {
-                true => look(session, &target, &goal).await?.is_none(),
-                false => match tokio::time::timeout_at(end, one(session, &target, &goal)).await {
-                    Ok(done) => done.map(|()| true)?,
-                    Err(_) => false,
-                },
-            };
-            if !reached {
-                let about = format!("{}/{}", info.resource.plural, target.name);
-                match once {
-                    true => anyhow::bail!("condition not met for {about}"),
-                    false => anyhow::bail!("timed out waiting for the condition on {about}"),
+        for Candidate { target, .. } in found.iter().filter(|one| one.listed.is_none()) {
+            match session.api.get(target).await {
+                Err(status) if status.is_not_found() => {
+                    let created = tokio::time::timeout_at(end, one(session, target, &Goal::Create));
+                    created.await.map_err(|_| anyhow::anyhow!(TIMED_OUT))??;
                 }
+                found => drop(found.map_err(explain)?),
             }
-            let object = match session.api.get(&target).await {
-                Ok(object) if printer.format.is_some() => object.parse()?,
-                _ => json!({"metadata": {"name": target.name}}),
-            };
-            printer.report(&info, &object, "condition met")?;
         }
-        Ok(0)
+        Ok(found)
     }
 
     /// Ends when there may be an object that the selectors choose.
@@ -173,51 +252,48 @@ impl Wait {
         Ok(())
     }
 
-    async fn found(&self, session: &Session) -> anyhow::Result<Vec<(ResourceInfo, Target)>> {
+    async fn found(&self, session: &Session) -> anyhow::Result<Vec<Candidate>> {
         let mut found = Vec::new();
         if !self.files.is_empty() {
             for document in self.files.selected(&self.selection.in_files(&self.resources)?).await? {
                 let (info, target) = locate_named(session, &document?, session.enforced())?;
-                found.push((info.clone(), target));
+                found.push(Candidate { info: info.clone(), target, listed: None });
             }
             return Ok(found);
         }
         for asked in session.catalog.asked(&self.resources)? {
-            let targets = self.targets(session, &asked).await?;
-            found.extend(targets.into_iter().map(|target| (asked.info.clone(), target)));
+            self.selection.check_beside(&asked)?;
+            let mut add =
+                |target, listed| found.push(Candidate { info: asked.info.clone(), target, listed });
+            if !asked.names.is_empty() {
+                asked.names.iter().for_each(|name| add(session.target(&asked.info, name), None));
+            } else if self.all || !self.selection.is_empty() {
+                for object in session.fetch(&asked, &self.selection).await? {
+                    add(Target::of(&asked.info.resource, &object), Some(object));
+                }
+            } else {
+                anyhow::bail!("resource(s) were provided, but no name was specified");
+            }
         }
         Ok(found)
     }
-
-    async fn targets(&self, session: &Session, asked: &Asked) -> anyhow::Result<Vec<Target>> {
-        self.selection.check_beside(asked)?;
-        if !asked.names.is_empty() {
-            let target = |name: &String| session.target(&asked.info, name);
-            return Ok(asked.names.iter().map(target).collect());
-        }
-        if !self.all && self.selection.is_empty() {
-            anyhow::bail!("resource(s) were provided, but no name was specified");
-        }
-        let objects = session.fetch(asked, &self.selection).await?;
-        Ok(objects.iter().map(|o| Target::of(&asked.info.resource, o)).collect())
-    }
 }
 
-/// `None`: the goal is reached; else the version to follow the object from.
-async fn look(session: &Session, target: &Target, goal: &Goal) -> anyhow::Result<Option<String>> {
-    let (object, version) = session.seen(target).await?;
-    match (object, goal) {
-        (Some(object), _) if goal.reached(&object.parse()?) => Ok(None),
-        (None, Goal::Delete) => Ok(None),
-        (Some(_), _) | (None, Goal::Create) => Ok(Some(version)),
-        // The server's own words for what is not there.
-        (None, _) => session.api.get(target).await.map(|_| Some(version)).map_err(explain),
-    }
-}
-
-/// Follows one object until it reaches the goal.
-pub async fn one(session: &Session, target: &Target, goal: &Goal) -> anyhow::Result<()> {
-    while let Some(resource_version) = look(session, target, goal).await? {
+/// Follows one object until it reaches the goal. Returns its state then, unless it is deleted.
+pub async fn one(
+    session: &Session,
+    target: &Target,
+    goal: &Goal,
+) -> anyhow::Result<Option<Arc<Object>>> {
+    loop {
+        let (object, resource_version) = session.seen(target).await?;
+        match (object, goal) {
+            (Some(object), _) if goal.reached(&object.parse()?)? => return Ok(Some(object)),
+            (None, Goal::Delete) => return Ok(None),
+            (Some(_), _) | (None, Goal::Create) => {}
+            // Fails with the server's own message for a missing object.
+            (None, _) => drop(session.api.get(target).await.map_err(explain)?),
+        }
         let options = WatchOptions {
             fields: FieldSelector::equal("metadata.name", &target.name),
             resource_version,
@@ -228,15 +304,14 @@ pub async fn one(session: &Session, target: &Target, goal: &Goal) -> anyhow::Res
         // A watch that breaks begins again with what is there by then.
         while let Some(Ok(event)) = events.next().await {
             match event {
-                WatchEvent::Added(o) | WatchEvent::Modified(o) if goal.reached(&o.parse()?) => {
-                    return Ok(());
+                WatchEvent::Added(o) | WatchEvent::Modified(o) if goal.reached(&o.parse()?)? => {
+                    return Ok(Some(o));
                 }
-                WatchEvent::Deleted(_) if *goal == Goal::Delete => return Ok(()),
+                WatchEvent::Deleted(_) if *goal == Goal::Delete => return Ok(None),
                 _ => {}
             }
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -256,9 +331,11 @@ mod tests {
             ("jsonpath={.status.phase}=Running", true),
             ("jsonpath={.status.phase}=Failed", false),
             ("jsonpath={.status.podIP}", false),
+            (r#"jsonpath={.status.conditions[?(@.type!="Ready")].type}=Available"#, true),
             ("delete", false),
         ] {
-            assert_eq!(Goal::parse(goal).expect(goal).reached(&pod), reached, "{goal}");
+            let found = Goal::parse(goal).expect(goal).reached(&pod).expect(goal);
+            assert_eq!(found, reached, "{goal}");
         }
         assert!(Goal::parse("ready").is_err());
     }

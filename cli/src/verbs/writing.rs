@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use skiff_client::{FieldValidation, Patch, ResourceInfo, Target, WriteOptions};
 use skiff_proto::{Object, Status};
 
-use super::apply::patch;
+use super::apply::{body, patch};
 use crate::connect::{Session, explain, told};
 use crate::output::{Printer, Printing};
 
@@ -126,8 +126,7 @@ impl Writer {
             return Ok(object);
         }
         let place = Target { name: String::new(), ..target.clone() };
-        let json = Bytes::from(object.to_string());
-        let made = session.api.create(&place, json, &self.options).await?;
+        let made = session.api.create(&place, create_body(object), &self.options).await?;
         parsed(&told(made))
     }
 
@@ -139,7 +138,7 @@ impl Writer {
         target: &Target,
         (before, after): (&Value, &Value),
     ) -> anyhow::Result<Option<Value>> {
-        match patch(info, before, after, before) {
+        match difference(info, before, after) {
             None => Ok(None),
             Some(_) if self.dry_run.is_client() => Ok(Some(after.clone())),
             Some(patch) => self.patch(session, target, patch).await.map(Some),
@@ -155,6 +154,36 @@ impl Writer {
         let patched = session.api.patch(target, patch, &self.options).await;
         parsed(&patched.map(told).map_err(explain)?).map_err(explain)
     }
+}
+
+/// The patch that turns `before` into `after`, or `None` if they are equal.
+pub fn difference(info: &ResourceInfo, before: &Value, after: &Value) -> Option<Patch> {
+    match patch(info, before, after, before)? {
+        // Apply reads null as "absent", which would delete the null fields of a custom object.
+        Patch::Merge(_) => merge_patch(before, after).map(|patch| Patch::Merge(body(&patch))),
+        strategic => Some(strategic),
+    }
+}
+
+fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
+    let (Value::Object(old), Value::Object(new)) = (before, after) else {
+        return (before != after).then(|| after.clone());
+    };
+    let removed =
+        old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key.clone(), Value::Null));
+    let changed = new
+        .iter()
+        .filter_map(|(key, value)| Some((key.clone(), merge_patch(&before[key], value)?)));
+    let patch: Map<String, Value> = removed.chain(changed).collect();
+    (!patch.is_empty()).then(|| patch.into())
+}
+
+/// The body of a create request. An exported manifest has a resourceVersion, which servers reject.
+pub fn create_body(mut object: Value) -> Bytes {
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.remove("resourceVersion");
+    }
+    Bytes::from(object.to_string())
 }
 
 fn parsed(object: &Arc<Object>) -> Result<Value, Status> {

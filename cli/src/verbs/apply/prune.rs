@@ -1,5 +1,6 @@
 //! `--prune`: what was applied before and stands in no manifest any more.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Args;
@@ -44,35 +45,53 @@ impl Prune {
         self.prune
     }
 
-    /// What is to go, if anything is: `applied` is in the manifests.
-    pub async fn found<'a>(
+    /// The collections to prune, in kubectl's order: the namespaced kinds in each namespace of
+    /// `applied` and in that of `--namespace`, then the cluster-scoped kinds.
+    pub fn collections<'a>(
         &self,
         session: &'a Session,
         applied: &[Target],
-        labels: &Selector,
-    ) -> anyhow::Result<Vec<(&'a ResourceInfo, Arc<Object>)>> {
-        let mut found = Vec::new();
+    ) -> anyhow::Result<Vec<(&'a ResourceInfo, Target)>> {
         if !self.prune {
-            return Ok(found);
+            return Ok(Vec::new());
         }
-        let mut namespaces: Vec<&str> = applied.iter().map(|target| &*target.namespace).collect();
-        namespaces.sort_unstable();
-        namespaces.dedup();
-        for info in self.infos(session)? {
-            for namespace in namespaces.iter().filter(|one| one.is_empty() != info.namespaced) {
-                let place = Target::all(&info.resource, namespace);
-                let selection = ListOptions { labels: labels.clone(), ..ListOptions::default() };
-                for object in session.list_all(&place, selection).await? {
-                    let target = Target::of(&info.resource, &object);
-                    let tree: serde_json::Value = object.parse()?;
-                    let was_applied = tree["metadata"]["annotations"].get(LAST_APPLIED).is_some();
-                    if was_applied && !applied.contains(&target) {
-                        found.push((info, object));
-                    }
-                }
+        let infos = self.infos(session)?;
+        let namespaces = applied.iter().map(|target| &*target.namespace).chain(session.enforced());
+        let namespaces: BTreeSet<&str> = namespaces.filter(|name| !name.is_empty()).collect();
+        let mut collections = Vec::new();
+        for namespace in namespaces.into_iter().chain([""]) {
+            let in_scope = infos.iter().filter(|info| info.namespaced != namespace.is_empty());
+            collections
+                .extend(in_scope.map(|info| (*info, Target::all(&info.resource, namespace))));
+        }
+        Ok(collections)
+    }
+
+    /// The objects of a collection that were applied earlier and are not among `applied`.
+    pub async fn stale(
+        session: &Session,
+        collection: &Target,
+        applied: &[Target],
+        labels: &Selector,
+    ) -> anyhow::Result<Vec<Arc<Object>>> {
+        // A manifest may use another API version than the allowlist.
+        let resource = collection.resource.group_resource();
+        let kept: BTreeSet<&str> = applied
+            .iter()
+            .filter(|target| target.namespace == collection.namespace)
+            .filter(|target| target.resource.group_resource() == resource)
+            .map(|target| &*target.name)
+            .collect();
+        let selection = ListOptions { labels: labels.clone(), ..ListOptions::default() };
+        let mut stale = Vec::new();
+        for object in session.list_all(collection, selection).await? {
+            let tree: serde_json::Value = object.parse()?;
+            let was_applied = tree["metadata"]["annotations"].get(LAST_APPLIED).is_some();
+            if was_applied && !kept.contains(object.name()) {
+                stale.push(object);
             }
         }
-        Ok(found)
+        Ok(stale)
     }
 
     fn infos<'a>(&self, session: &'a Session) -> anyhow::Result<Vec<&'a ResourceInfo>> {

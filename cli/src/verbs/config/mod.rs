@@ -75,7 +75,7 @@ pub enum Config {
     Set {
         property: String,
         value: String,
-        /// The value is base64 of what is meant
+        /// Take the value of a `-data` field as it is, instead of as base64
         #[arg(long)]
         set_raw_bytes: bool,
     },
@@ -152,7 +152,7 @@ impl Config {
             Self::DeleteCluster { name } => delete(&mut files, "clusters", "cluster", &name)?,
             Self::DeleteUser { name } => delete(&mut files, "users", "user", &name)?,
             Self::Set { property, value, set_raw_bytes } => {
-                set::property(&mut files, &merged, &property, &value, set_raw_bytes)?;
+                set::property(&mut files, &property, &value, set_raw_bytes)?;
             }
             Self::Unset { property } => {
                 unset(&mut files, &merged, &property)?;
@@ -225,6 +225,9 @@ fn contexts(
 }
 
 fn rename(files: &mut Files, merged: &Value, name: &str, new: &str) -> anyhow::Result<()> {
+    if new.is_empty() {
+        bail!("You must specify a new non-empty context name");
+    }
     if entry(merged, "contexts", name).is_none() {
         bail!("cannot rename the context {name:?}, it's not in {}", files.shown());
     }
@@ -258,22 +261,40 @@ fn delete(files: &mut Files, list: &str, what: &str, name: &str) -> anyhow::Resu
 }
 
 fn unset(files: &mut Files, merged: &Value, path: &str) -> anyhow::Result<()> {
-    match edit::property(merged, path).map_err(anyhow::Error::msg)? {
+    match edit::property(path).map_err(anyhow::Error::msg)? {
         Property::Top(key) => {
-            let main = files.main();
-            main.tree[key] = json!("");
-            main.save()
+            let file = match key {
+                "current-context" => files.with_current_context(),
+                _ => Some(files.main()),
+            };
+            file.map_or(Ok(()), |file| {
+                file.tree[key] = json!("");
+                file.save()
+            })
         }
-        Property::Entry { list, name, field } => {
+        Property::List(list) => {
+            let mut entries = merged[list].as_array().into_iter().flatten();
+            entries.try_for_each(|entry| remove(files, list, text(entry, &["name"])))
+        }
+        Property::Entry { list, name, field: None } => remove(files, list, name),
+        Property::Entry { list, name, field: Some((field, _)) } => {
+            if entry(merged, list, name).is_none() {
+                bail!("current map key `{name}` is invalid");
+            }
             let home = files.home(list, name);
-            match field {
-                None => drop(edit::remove(&mut home.tree, list, name)),
-                Some(field) => {
-                    let fields = edit::entry_mut(&mut home.tree, list, name);
-                    fields.map(|(fields, _)| fields.remove(field));
-                }
+            if let Some((fields, _)) = edit::entry_mut(&mut home.tree, list, name) {
+                fields.remove(field);
             }
             home.save()
         }
     }
+}
+
+/// Removes an entry if it exists.
+fn remove(files: &mut Files, list: &str, name: &str) -> anyhow::Result<()> {
+    let home = files.home(list, name);
+    if !edit::remove(&mut home.tree, list, name) {
+        return Ok(());
+    }
+    home.save()
 }

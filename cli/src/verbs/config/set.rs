@@ -7,8 +7,9 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use crate::Global;
+use crate::flags::truth;
 use crate::kubeconfig::Files;
-use crate::kubeconfig::edit::{self, Property, entry_mut};
+use crate::kubeconfig::edit::{self, FieldType, Property, entry_mut};
 use crate::out::outln;
 
 /// Fields that name a file whose content may stand in the kubeconfig itself.
@@ -35,15 +36,15 @@ pub struct User {
     exec_api_version: Option<String>,
     #[arg(long, value_delimiter = ',')]
     exec_arg: Vec<String>,
-    /// NAME=VALUE
+    /// NAME=VALUE, or NAME- to remove a variable
     #[arg(long)]
     exec_env: Vec<String>,
     /// Whether the program may ask the user: Never, IfAvailable, Always
-    #[arg(long, default_value = "IfAvailable", value_parser = ["Never", "IfAvailable", "Always"])]
-    exec_interactive_mode: String,
+    #[arg(long, value_parser = ["Never", "IfAvailable", "Always"])]
+    exec_interactive_mode: Option<String>,
     /// Tell the program which cluster it is for
-    #[arg(long)]
-    exec_provide_cluster_info: bool,
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = truth)]
+    exec_provide_cluster_info: Option<bool>,
     /// Providers are programs today
     #[arg(long, hide = true)]
     auth_provider: Option<String>,
@@ -59,6 +60,9 @@ fn change(
     name: &str,
     change: impl FnOnce(&mut Fields) -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
+    if name.is_empty() {
+        bail!("you must specify a non-empty name");
+    }
     let home = files.home(list, name);
     let Some((fields, there)) = entry_mut(&mut home.tree, list, name) else {
         bail!("{} is no kubeconfig", home.path.display());
@@ -72,7 +76,10 @@ fn put(fields: &mut Fields, pairs: &[(&str, &Option<String>)], embed: bool) -> a
     for (key, value) in pairs {
         let Some(value) = value else { continue };
         let data = format!("{key}-data");
-        if !FILES.contains(key) {
+        // An empty value unsets a field, except those that every entry has.
+        if value.is_empty() && !matches!(*key, "server" | "cluster" | "user") {
+            fields.remove(*key);
+        } else if !FILES.contains(key) {
             fields.insert((*key).to_owned(), json!(value));
         } else if embed {
             let content = std::fs::read(value)
@@ -86,6 +93,10 @@ fn put(fields: &mut Fields, pairs: &[(&str, &Option<String>)], embed: bool) -> a
         }
     }
     Ok(())
+}
+
+fn is_given(flag: &Option<String>) -> bool {
+    flag.as_ref().is_some_and(|value| !value.is_empty())
 }
 
 pub fn context(
@@ -115,8 +126,13 @@ pub fn context(
 
 impl Cluster {
     pub fn set(self, files: &mut Files, global: &Global, name: &str) -> anyhow::Result<()> {
-        if global.insecure_skip_tls_verify && global.certificate_authority.is_some() {
+        let insecure = global.insecure_skip_tls_verify;
+        let has_ca = is_given(&global.certificate_authority);
+        if insecure == Some(true) && has_ca {
             bail!("you cannot specify a certificate authority and insecure mode at the same time");
+        }
+        if self.embed_certs == Some(true) && !has_ca {
+            bail!("you must specify a --certificate-authority to embed");
         }
         let pairs = [
             ("server", &global.server),
@@ -126,11 +142,15 @@ impl Cluster {
         ];
         change(files, "clusters", name, |fields| {
             fields.entry("server").or_insert_with(|| json!(""));
-            if global.insecure_skip_tls_verify {
+            // The name belongs to the old server.
+            if global.server.is_some() {
+                fields.remove("tls-server-name");
+            }
+            if insecure == Some(true) {
                 fields.insert("insecure-skip-tls-verify".to_owned(), json!(true));
                 fields.remove("certificate-authority");
                 fields.remove("certificate-authority-data");
-            } else if global.certificate_authority.is_some() {
+            } else if insecure.is_some() || has_ca {
                 fields.remove("insecure-skip-tls-verify");
             }
             put(fields, &pairs, self.embed_certs == Some(true))
@@ -147,7 +167,15 @@ impl User {
                 "auth providers are gone from kubectl, too: name their program with --exec-command"
             );
         }
-        if global.token.is_some() && global.username.is_some() {
+        if self.embed_certs == Some(true)
+            && !is_given(&global.client_certificate)
+            && !is_given(&global.client_key)
+        {
+            bail!("you must specify a --client-certificate or --client-key to embed");
+        }
+        let has_token = is_given(&global.token);
+        let has_password = is_given(&global.username) || is_given(&global.password);
+        if has_token && has_password {
             bail!(
                 "you cannot specify more than one authentication method at the same time: --token, --username/--password"
             );
@@ -160,52 +188,100 @@ impl User {
             ("password", &global.password),
         ];
         change(files, "users", name, |fields| {
+            // A token and a password replace each other.
+            fields.retain(|key, _| match key.as_str() {
+                "token" => !has_password,
+                "username" | "password" => !has_token,
+                _ => true,
+            });
             put(fields, &pairs, self.embed_certs == Some(true))?;
-            if let Some(command) = &self.exec_command {
-                let version =
-                    self.exec_api_version.as_deref().unwrap_or("client.authentication.k8s.io/v1");
-                let variable = |pair: &String| {
-                    let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-                    json!({"name": name, "value": value})
-                };
-                let env: Vec<Value> = self.exec_env.iter().map(variable).collect();
-                let exec = json!({"apiVersion": version, "command": command, "args": self.exec_arg,
-                    "env": env, "interactiveMode": self.exec_interactive_mode,
-                    "provideClusterInfo": self.exec_provide_cluster_info});
-                fields.insert("exec".to_owned(), exec);
-            }
-            Ok(())
+            self.merge_exec(fields)
         })?;
         outln!("User {name:?} set.");
         Ok(())
     }
+
+    /// Changes the settings of the credential plugin that the flags name, and keeps the others.
+    fn merge_exec(&self, user: &mut Fields) -> anyhow::Result<()> {
+        let flags = [
+            ("command", json!(self.exec_command)),
+            ("apiVersion", json!(self.exec_api_version)),
+            ("interactiveMode", json!(self.exec_interactive_mode)),
+            ("provideClusterInfo", json!(self.exec_provide_cluster_info)),
+        ];
+        let given = flags.into_iter().filter(|(_, value)| !value.is_null());
+        let mut changes: Fields = given.map(|(key, value)| (key.to_owned(), value)).collect();
+        // The arguments of the old command do not apply to a new one.
+        if self.exec_command.is_some() || !self.exec_arg.is_empty() {
+            changes.insert("args".to_owned(), null_if_empty(json!(self.exec_arg)));
+        }
+        if changes.is_empty() && self.exec_env.is_empty() {
+            return Ok(());
+        }
+        let exec = user.entry("exec").or_insert(Value::Null);
+        if exec.is_null() && self.exec_command.is_some() {
+            *exec = json!({"apiVersion": "client.authentication.k8s.io/v1",
+                "interactiveMode": "IfAvailable", "provideClusterInfo": false});
+        }
+        let Some(exec) = exec.as_object_mut() else {
+            bail!("the user has no credential plugin yet: specify --exec-command");
+        };
+        exec.extend(changes);
+        let mut env = exec.get("env").and_then(Value::as_array).cloned().unwrap_or_default();
+        for word in &self.exec_env {
+            match (word.split_once('='), word.strip_suffix('-')) {
+                (Some((name, value)), _) if !name.is_empty() => {
+                    let variable = json!({"name": name, "value": value});
+                    match env.iter_mut().find(|known| known["name"] == name) {
+                        Some(known) => *known = variable,
+                        None => env.push(variable),
+                    }
+                }
+                (None, Some(name)) => env.retain(|known| known["name"] != name),
+                _ => bail!("invalid exec-env format: {word}"),
+            }
+        }
+        exec.insert("env".to_owned(), null_if_empty(env.into()));
+        Ok(())
+    }
 }
 
-pub fn property(
-    files: &mut Files,
-    merged: &Value,
-    path: &str,
-    value: &str,
-    encoded: bool,
-) -> anyhow::Result<()> {
-    let value = match encoded {
-        true => String::from_utf8(STANDARD.decode(value).context("error decoding input value")?)?,
-        false => value.to_owned(),
-    };
-    match edit::property(merged, path).map_err(anyhow::Error::msg)? {
+/// kubectl writes an empty list as null.
+fn null_if_empty(list: Value) -> Value {
+    if list == json!([]) { Value::Null } else { list }
+}
+
+pub fn property(files: &mut Files, path: &str, value: &str, is_raw: bool) -> anyhow::Result<()> {
+    if value.is_empty() {
+        bail!("you cannot use set to unset a property");
+    }
+    match edit::property(path).map_err(anyhow::Error::msg)? {
         Property::Top(key) => {
             let main = files.main();
             main.tree[key] = json!(value);
             main.save()?;
         }
-        Property::Entry { field: None, .. } => bail!("can't set a map to a value: {path}"),
-        Property::Entry { list, name, field: Some(field) } => {
-            let value = match field {
-                "insecure-skip-tls-verify" => json!(value == "true"),
-                field if field.ends_with("-data") && !encoded => json!(STANDARD.encode(value)),
-                _ => json!(value),
+        Property::List(_) | Property::Entry { field: None, .. } => {
+            bail!("can't set a map to a value: {path} does not end in a known field")
+        }
+        Property::Entry { list, name, field: Some((field, kind)) } => {
+            let value = match kind {
+                FieldType::Text => json!(value),
+                FieldType::Bool => {
+                    json!(truth(value).map_err(|why| anyhow::anyhow!("{value:?} is {why}"))?)
+                }
+                FieldType::Bytes if is_raw => json!(STANDARD.encode(value)),
+                FieldType::Bytes => {
+                    // `base64` wraps its output.
+                    let bytes = STANDARD.decode(value.replace(['\r', '\n'], ""));
+                    json!(STANDARD.encode(bytes.context("error decoding input value")?))
+                }
+                FieldType::Structured => bail!("can't set a map or a list to a value: {path}"),
             };
             change(files, list, name, |fields| {
+                if list == "clusters" {
+                    fields.entry("server").or_insert_with(|| json!(""));
+                }
                 fields.insert(field.to_owned(), value);
                 Ok(())
             })?;

@@ -11,7 +11,7 @@ use skiff_client::{DeleteOptions, ListOptions, Target, WriteOptions};
 use skiff_proto::status::reason;
 use skiff_proto::{FieldSelector, Object, Selector, Status, resource};
 
-use super::removal::{Allowed, Removal, removal};
+use super::removal::{Allowed, Removal, daemon_set, removal};
 use super::{Nodes, cordon, suffix};
 use crate::connect::{Session, explain};
 use crate::duration::GoDuration;
@@ -89,8 +89,20 @@ impl Drain {
             fields: FieldSelector::equal("spec.nodeName", node),
             ..Default::default()
         };
-        let pods = session.list_all(&Target::all(&resource::PODS, ""), options).await?;
-        let trees = pods.iter().map(|pod| pod.parse()).collect::<Result<Vec<Value>, _>>()?;
+        let mut pods = session.list_all(&Target::all(&resource::PODS, ""), options).await?;
+        pods.retain(|pod| self.time_to_skip(pod) != Some(Duration::ZERO));
+        let mut trees = Vec::new();
+        for pod in &pods {
+            let mut tree: Value = pod.parse()?;
+            // A pod whose DaemonSet is gone has no controller that would create it again.
+            if let Some(name) = daemon_set(&tree) {
+                let owner = Target::one(&resource::DAEMON_SETS, pod.namespace(), name);
+                if session.api.get(&owner).await.is_err_and(|status| status.is_not_found()) {
+                    tree["metadata"]["ownerReferences"] = Value::Null;
+                }
+            }
+            trees.push(tree);
+        }
         let allowed = Allowed {
             ignore_daemonsets: self.ignore_daemonsets,
             delete_emptydir_data: self.delete_emptydir_data,
@@ -129,9 +141,10 @@ impl Drain {
         let target = Target::of(&resource::PODS, pod);
         loop {
             match self.ask(session, &target, pod).await {
-                Ok(()) if self.dry_run.is_some() => return Ok(()),
                 Ok(()) => break,
                 Err(status) if status.is_not_found() => break,
+                // The pod is deleted with its namespace.
+                Err(status) if is_namespace_terminating(&status) => break,
                 Err(status) if status.is(reason::TOO_MANY_REQUESTS) => {
                     errln!(
                         "error when evicting pods/{name:?} -n {namespace:?} (will retry after 5s): {status}"
@@ -144,17 +157,30 @@ impl Drain {
                 }
             }
         }
-        if self.waits_for(pod, SystemTime::now()) {
-            delete::gone(session, &target, pod).await?;
+        if self.dry_run.is_some() {
+            return Ok(());
         }
-        outln!("pod/{name} {done}");
-        Ok(())
+        let limit = match self.skip_wait_for_delete_timeout {
+            0 => None,
+            _ => session.api.get(&target).await.ok().and_then(|pod| self.time_to_skip(&pod)),
+        };
+        let gone = delete::gone(session, &target, pod);
+        match tokio::time::timeout(limit.unwrap_or(Duration::MAX), gone).await {
+            Ok(gone) => gone.map(|()| outln!("pod/{name} {done}")),
+            Err(_) => {
+                let seconds = self.skip_wait_for_delete_timeout;
+                outln!("pod {name:?} has DeletionTimestamp older than {seconds} seconds, skipping");
+                Ok(())
+            }
+        }
     }
 
-    fn waits_for(&self, pod: &Object, now: SystemTime) -> bool {
-        let end = pod.index.metadata.deletion_timestamp;
-        let late = end.map_or(0, |end| end.elapsed_at(now).as_secs());
-        self.skip_wait_for_delete_timeout == 0 || late <= self.skip_wait_for_delete_timeout
+    /// How long until `--skip-wait-for-delete-timeout` applies to a terminating pod.
+    fn time_to_skip(&self, pod: &Object) -> Option<Duration> {
+        let limit = Duration::from_secs(self.skip_wait_for_delete_timeout);
+        let deleted = pod.index.metadata.deletion_timestamp.filter(|_| !limit.is_zero())?;
+        let skipped = deleted.system_time().checked_add(limit)?;
+        Some(skipped.duration_since(SystemTime::now()).unwrap_or_default())
     }
 
     async fn ask(&self, session: &Session, target: &Target, pod: &Object) -> Result<(), Status> {
@@ -174,4 +200,9 @@ impl Drain {
         let target = target.clone().subresource("eviction");
         session.api.create(&target, Bytes::from(body.to_string()), &options).await.map(drop)
     }
+}
+
+fn is_namespace_terminating(status: &Status) -> bool {
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.reason == "NamespaceTerminating")
 }

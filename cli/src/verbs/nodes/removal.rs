@@ -66,11 +66,19 @@ pub fn removal(pods: &[Value], allowed: Allowed) -> Removal {
     Removal { doomed, warning, faults: lines(faults) }
 }
 
+/// The name of the DaemonSet that controls a pod.
+pub fn daemon_set(pod: &Value) -> Option<&str> {
+    let mut owners = pod["metadata"]["ownerReferences"].as_array()?.iter();
+    let owner = owners.find(|owner| owner["controller"] == true)?;
+    let is_daemon_set = owner["apiVersion"] == "apps/v1" && owner["kind"] == "DaemonSet";
+    is_daemon_set.then(|| text(owner, &["name"]))
+}
+
 fn word(pod: &Value, allowed: Allowed) -> Word {
     let ended = matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed");
     let owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     let owner = owners.clone().find(|owner| owner["controller"] == true);
-    if owner.is_some_and(|owner| owner["kind"] == "DaemonSet") && !ended {
+    if daemon_set(pod).is_some() && !ended {
         return match allowed.ignore_daemonsets {
             true => Word::LeaveBut("ignoring DaemonSet-managed Pods"),
             false => Word::Refuse(
@@ -105,8 +113,8 @@ mod tests {
     use super::*;
 
     fn pod(name: &str, owner: &str, more: Value) -> Value {
-        let owners =
-            if owner.is_empty() { json!([]) } else { json!([{"kind": owner, "controller": true}]) };
+        let reference = json!({"apiVersion": "apps/v1", "kind": owner, "controller": true});
+        let owners = if owner.is_empty() { json!([]) } else { json!([reference]) };
         let mut pod = json!({"metadata": {"name": name, "namespace": "shop", "ownerReferences": owners},
                              "status": {"phase": "Running"}});
         for (key, value) in more.as_object().into_iter().flatten() {

@@ -1,15 +1,20 @@
 //! `taint nodes NODE KEY=VALUE:EFFECT`, and `KEY:EFFECT-` or `KEY-` to remove.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use clap::Args;
 use serde_json::{Value, json};
-use skiff_client::Patch;
-use skiff_proto::Selector;
+use skiff_client::{Patch, Target};
+use skiff_proto::{Object, Selector, resource};
 
 use super::{Nodes, check_kind, selected};
-use crate::connect::Session;
-use crate::verbs::writing::Writing;
+use crate::connect::{Session, explain, told};
+use crate::verbs::apply::body;
+use crate::verbs::objects::outcome;
+use crate::verbs::writing::{Writer, Writing};
 
+/// How often a node is read again when its kubelet or a controller writes it meanwhile.
+const MAX_ATTEMPTS: usize = 10;
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 #[derive(Debug, Args)]
@@ -54,7 +59,7 @@ impl Taint {
         let (changes, mut names): (Vec<String>, Vec<String>) =
             rest.iter().cloned().partition(|word| word.contains([':', '=']) || word.ends_with('-'));
         names.extend(kind.contains('/').then(|| kind.clone()));
-        let changes = changes.iter().map(|text| parse(text)).collect::<anyhow::Result<Vec<_>>>()?;
+        let changes = parse_all(&changes)?;
         if changes.is_empty() {
             anyhow::bail!("at least one taint update is required");
         }
@@ -71,41 +76,77 @@ impl Taint {
             ),
             (false, selector, _) => Nodes { names, selector }.find(session).await?,
         };
+        let sets = changes.iter().any(|change| matches!(change, Change::Set { .. }));
+        let removes = changes.iter().any(|change| matches!(change, Change::Remove { .. }));
+        let word = match (self.overwrite, sets, removes) {
+            (true, ..) | (_, true, true) => "modified",
+            (_, true, false) => "tainted",
+            _ => "untainted",
+        };
+        let mut errors = Vec::new();
         for node in nodes {
-            let mut tree: Value = node.parse()?;
-            let old = tree["spec"]["taints"].as_array().cloned().unwrap_or_default();
-            let new = apply(node.name(), old, &changes, self.overwrite)?;
-            // Taints that the controllers set in between must not be lost.
-            let patch = json!({"metadata": {"resourceVersion": node.resource_version()},
-                               "spec": {"taints": new}});
-            let sets = changes.iter().any(|change| matches!(change, Change::Set { .. }));
-            let removes = changes.iter().any(|change| matches!(change, Change::Remove { .. }));
-            let word = match (sets, removes) {
-                (true, true) => "modified",
-                (true, false) => "tainted",
-                _ => "untainted",
-            };
-            let object = match writer.dry_run.is_client() {
-                true => {
-                    json_patch::merge(&mut tree, &patch);
-                    tree
-                }
-                false => {
-                    let patch = Patch::Merge(Bytes::from(patch.to_string()));
-                    writer.patch(session, &session.target(info, node.name()), patch).await?
-                }
-            };
-            writer.report(info, &object, word)?;
+            match update(session, &writer, node, &changes, self.overwrite).await {
+                Ok(object) => writer.report(info, &object, word)?,
+                Err(error) => errors.push(error),
+            }
         }
-        Ok(0)
+        Ok(outcome(&errors))
     }
+}
+
+/// Returns the node with the changes made.
+async fn update(
+    session: &Session,
+    writer: &Writer,
+    mut node: Arc<Object>,
+    changes: &[Change],
+    overwrite: bool,
+) -> anyhow::Result<Value> {
+    let target = Target::of(&resource::NODES, &node);
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let mut tree: Value = node.parse()?;
+        let old = tree["spec"]["taints"].as_array().cloned().unwrap_or_default();
+        let new = apply(node.name(), old, changes, overwrite)?;
+        // Taints that the controllers set in between must not be lost.
+        let patch = json!({"metadata": {"resourceVersion": node.resource_version()},
+                           "spec": {"taints": new}});
+        if writer.dry_run.is_client() {
+            json_patch::merge(&mut tree, &patch);
+            return Ok(tree);
+        }
+        match session.api.patch(&target, Patch::Merge(body(&patch)), &writer.options).await {
+            Err(status) if status.is_conflict() && attempt < MAX_ATTEMPTS => {
+                node = session.api.get(&target).await.map_err(explain)?;
+            }
+            written => return Ok(written.map(told).map_err(explain)?.parse()?),
+        }
+    }
+}
+
+/// Rejects arguments that contradict each other.
+fn parse_all(words: &[String]) -> anyhow::Result<Vec<Change>> {
+    let changes = words.iter().map(|text| parse(text)).collect::<anyhow::Result<Vec<_>>>()?;
+    for (at, change) in changes.iter().enumerate() {
+        let Change::Set { key, effect, .. } = change else { continue };
+        let overlaps = |(other_at, other): (usize, &Change)| {
+            let (Change::Set { key: k, effect: e, .. } | Change::Remove { key: k, effect: e }) =
+                other;
+            other_at != at && k == key && (e.is_empty() || e == effect)
+        };
+        if changes.iter().enumerate().any(overlaps) {
+            anyhow::bail!("the taint {key}:{effect} is changed more than once in the same command");
+        }
+    }
+    Ok(changes)
 }
 
 fn parse(text: &str) -> anyhow::Result<Change> {
     let (body, removes) = text.strip_suffix('-').map_or((text, false), |body| (body, true));
     let (pair, effect) = body.split_once(':').unwrap_or((body, ""));
     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-    if key.is_empty() || !(removes && effect.is_empty() || EFFECTS.contains(&effect)) {
+    if key.is_empty() || !(removes && body == key || EFFECTS.contains(&effect)) {
         anyhow::bail!(
             "invalid taint spec: {text}: expected KEY=VALUE:EFFECT with an effect of {}",
             EFFECTS.join(", ")
@@ -124,6 +165,7 @@ fn apply(
     changes: &[Change],
     overwrite: bool,
 ) -> anyhow::Result<Vec<Value>> {
+    let mut added = Vec::new();
     for change in changes {
         let (Change::Set { key, effect, .. } | Change::Remove { key, effect }) = change;
         let same = |taint: &Value| {
@@ -146,11 +188,11 @@ fn apply(
                 if !value.is_empty() {
                     taint["value"] = json!(value);
                 }
-                taints.push(taint);
+                added.push(taint);
             }
         }
     }
-    Ok(taints)
+    Ok([added, taints].concat())
 }
 
 #[cfg(test)]
@@ -168,7 +210,7 @@ mod tests {
     fn taints_come_change_and_go() {
         let gpu = json!([{"key": "gpu", "value": "a", "effect": "NoSchedule"}]);
         let both = changed(gpu.clone(), "gpu:NoExecute", false).expect("another effect");
-        assert_eq!(both[1], json!({"key": "gpu", "effect": "NoExecute"}));
+        assert_eq!(both[0], json!({"key": "gpu", "effect": "NoExecute"}));
         assert_eq!(changed(both, "gpu-", false), Ok(json!([])));
         assert_eq!(
             changed(gpu.clone(), "gpu=b:NoSchedule", true).expect("changed")[0]["value"],

@@ -16,7 +16,7 @@ use skiff_proto::{FieldSelector, Timestamp};
 
 use super::Selection;
 use super::files::Files;
-use super::objects::Chosen;
+use super::objects::{Chosen, outcome};
 use super::writing::{Writer, Writing};
 use crate::connect::{Lost, Session, explain};
 use crate::describe;
@@ -136,68 +136,110 @@ impl Rollout {
                 }
             }
             Self::Undo { what, to_revision, writing } => {
-                let writer = writing.writer(MANAGER)?;
-                for workload in what.workloads(session).await? {
-                    workload.undo(session, &writer, to_revision).await?;
-                }
+                return what.change(session, &writing, Action::Undo(to_revision)).await;
             }
             Self::Restart { what, writing } => {
-                let writer = writing.writer(MANAGER)?;
-                let now = Timestamp::seconds(SystemTime::now()).to_string();
-                let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
-                let patch =
-                    json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
-                for workload in what.workloads(session).await? {
-                    let paused = "can't restart paused deployment (run rollout resume first)";
-                    workload.refuse(session, true, paused).await?;
-                    workload.change(session, &writer, &patch, "restarted").await?;
-                }
+                return what.change(session, &writing, Action::Restart).await;
             }
             Self::Pause { what, writing } => {
-                let writer = writing.writer(MANAGER)?;
-                for workload in what.workloads(session).await? {
-                    workload.must_pause("pausing")?;
-                    workload.refuse(session, true, "is already paused").await?;
-                    let patch = json!({"spec": {"paused": true}});
-                    workload.change(session, &writer, &patch, "paused").await?;
-                }
+                return what.change(session, &writing, Action::Pause).await;
             }
             Self::Resume { what, writing } => {
-                let writer = writing.writer(MANAGER)?;
-                for workload in what.workloads(session).await? {
-                    workload.must_pause("resuming")?;
-                    workload.refuse(session, false, "is not paused").await?;
-                    let patch = json!({"spec": {"paused": null}});
-                    workload.change(session, &writer, &patch, "resumed").await?;
-                }
+                return what.change(session, &writing, Action::Resume).await;
             }
         }
         Ok(0)
     }
 }
 
+/// The subcommands that change a workload.
+#[derive(Clone, Copy)]
+enum Action {
+    Undo(i64),
+    Restart,
+    Pause,
+    Resume,
+}
+
 impl What {
     async fn workloads(&self, session: &Session) -> anyhow::Result<Vec<Workload>> {
+        let (workloads, errors) = self.found(session).await?;
+        errors.into_iter().next().map_or(Ok(workloads), Err)
+    }
+
+    /// The workloads, and an error for each object that is missing or of another kind.
+    async fn found(
+        &self,
+        session: &Session,
+    ) -> anyhow::Result<(Vec<Workload>, Vec<anyhow::Error>)> {
         if self.resources.is_empty() && self.files.is_empty() {
             anyhow::bail!("required resource not specified");
         }
         let selection = Selection { selector: self.selector.clone(), ..Selection::default() };
         // Without a name all of the type are meant.
-        let chosen = Chosen { files: self.files.clone(), selection, ..Chosen::default() };
+        let all = selection.is_empty();
+        let chosen = Chosen { files: self.files.clone(), all, selection, ..Chosen::default() };
+        let (objects, mut errors) = chosen.found(session, &self.resources).await?;
         let mut workloads = Vec::new();
-        for found in chosen.find_all(session, &self.resources).await? {
+        for found in objects {
             let kind = found.info.kind.as_str();
             if !matches!(kind, "Deployment" | "StatefulSet" | "DaemonSet") {
-                anyhow::bail!("no status viewer has been implemented for {kind}");
+                errors.push(anyhow::anyhow!("no status viewer has been implemented for {kind}"));
+                continue;
             }
             let Target { namespace, name, .. } = found.target;
             workloads.push(Workload { info: found.info, namespace, name });
         }
-        Ok(workloads)
+        Ok((workloads, errors))
+    }
+
+    /// A workload that cannot be changed does not stop the others.
+    async fn change(
+        &self,
+        session: &Session,
+        writing: &Writing,
+        action: Action,
+    ) -> anyhow::Result<i32> {
+        let writer = writing.writer(MANAGER)?;
+        let (workloads, mut errors) = self.found(session).await?;
+        for workload in workloads {
+            errors.extend(workload.perform(session, &writer, action).await.err());
+        }
+        Ok(outcome(&errors))
     }
 }
 
 impl Workload {
+    async fn perform(
+        &self,
+        session: &Session,
+        writer: &Writer,
+        action: Action,
+    ) -> anyhow::Result<()> {
+        match action {
+            Action::Undo(revision) => self.undo(session, writer, revision).await,
+            Action::Restart => {
+                let paused = "can't restart paused deployment (run rollout resume first)";
+                self.refuse(session, true, paused).await?;
+                let now = Timestamp::seconds(SystemTime::now()).to_string();
+                let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
+                let patch =
+                    json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+                self.change(session, writer, &patch, "restarted").await
+            }
+            Action::Pause => {
+                self.must_pause("pausing")?;
+                self.refuse(session, true, "is already paused").await?;
+                self.change(session, writer, &json!({"spec": {"paused": true}}), "paused").await
+            }
+            Action::Resume => {
+                self.must_pause("resuming")?;
+                self.refuse(session, false, "is not paused").await?;
+                self.change(session, writer, &json!({"spec": {"paused": null}}), "resumed").await
+            }
+        }
+    }
+
     fn target(&self) -> Target {
         Target::one(&self.info.resource, &self.namespace, &self.name)
     }

@@ -1,11 +1,9 @@
 //! `set env`: variables of containers, by value or from a ConfigMap or Secret.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
-
 use anyhow::bail;
 use clap::Args;
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Change, containers, resolve};
 use crate::connect::Session;
@@ -52,37 +50,51 @@ pub struct Env {
 
 impl Env {
     pub async fn run(mut self, session: &Session) -> anyhow::Result<i32> {
-        if let Some(at) = self.words.iter().position(|word| word == "-") {
-            self.words.remove(at);
-            let mut text = String::new();
-            std::io::stdin().lock().take(MAX_STDIN_BYTES).read_to_string(&mut text)?;
-            let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-            self.env.extend(lines.filter(|line| !line.is_empty()).map(str::to_owned));
+        // The position of `-` among the arguments does not matter.
+        let reads_stdin = self.words.iter().chain(&self.env).any(|word| word == "-");
+        self.words.retain(|word| word != "-");
+        let (resources, words) = objects::split(&self.words, "env")?;
+        let mut changes: Vec<String> = self.env.iter().filter(|one| *one != "-").cloned().collect();
+        changes.extend(words);
+        if reads_stdin {
+            let text = skiff_kit::text::read_from(
+                std::io::stdin().lock(),
+                MAX_STDIN_BYTES,
+                skiff_kit::text::Format::Lines,
+            )?;
+            let lines = text.lines().filter_map(|line| line.split('#').next());
+            changes.extend(lines.filter(|line| line.contains('=')).map(str::to_owned));
         }
-        let (resources, mut changes) = objects::split(&self.words, "env")?;
-        changes.append(&mut self.env);
         if !self.keys.is_empty() && self.from.is_none() {
             bail!("when specifying --keys, a configmap or secret must be provided with --from");
         }
-        if self.list {
-            return self.show(session, &resources).await;
-        }
         let (mut variables, mut removed) = (Vec::new(), Vec::new());
         for change in &changes {
-            match change.split_once('=') {
-                Some((name, value)) => variables.push(json!({"name": name, "value": value})),
-                None if change.ends_with('-') => removed.push(change.trim_end_matches('-')),
-                None => bail!("environment variables must be of the form key=value: {change}"),
+            match (change.split_once('='), change.strip_suffix('-')) {
+                (Some((name, "")), _) => variables.push(json!({"name": name})),
+                (Some((name, value)), _) => variables.push(json!({"name": name, "value": value})),
+                (None, Some(name)) => removed.push(name),
+                (None, None) => {
+                    bail!("environment variables must be of the form key=value: {change}")
+                }
             }
+        }
+        if variables.iter().any(|variable| removed.contains(&text(variable, &["name"]))) {
+            bail!(
+                "can not both modify and remove the same environment variable in the same command"
+            );
         }
         if let Some(from) = &self.from {
             variables.extend(from_object(session, from, &self.keys).await?);
         }
-        if variables.is_empty() && removed.is_empty() {
+        if variables.is_empty() && removed.is_empty() && !self.list {
             bail!("at least one environment variable must be provided");
         }
         for variable in &mut variables {
             variable["name"] = json!(format!("{}{}", self.prefix, text(variable, &["name"])));
+        }
+        if self.list {
+            return self.show(session, &resources, &variables, &removed).await;
         }
         let edit = |object: &mut Value| {
             let name =
@@ -102,11 +114,19 @@ impl Env {
         self.change.run(session, &resources, "env updated", edit).await
     }
 
-    async fn show(&self, session: &Session, resources: &[String]) -> anyhow::Result<i32> {
+    /// Lists the variables as they would be after the changes.
+    async fn show(
+        &self,
+        session: &Session,
+        resources: &[String],
+        variables: &[Value],
+        removed: &[&str],
+    ) -> anyhow::Result<i32> {
         for mut found in self.change.chosen.find(session, resources).await? {
             let whole = found.object.clone();
             let kind = text(&whole, &["kind"]);
             for container in containers(&mut found.object, &self.containers)? {
+                update(container, variables, removed, self.overwrite)?;
                 let name = text(container, &["name"]);
                 outln!("# {kind} {}, container {name}", found.target.name);
                 let mut faults = BTreeMap::<String, Vec<&str>>::new();
@@ -187,15 +207,21 @@ pub fn update(
     overwrite: bool,
 ) -> anyhow::Result<()> {
     let mut env = container["env"].as_array().cloned().unwrap_or_default();
-    for variable in variables {
-        match env.iter_mut().find(|known| known["name"] == variable["name"]) {
-            Some(known) if !overwrite && known["value"] != variable["value"] => bail!(
-                "'{}' already has a value ({}), and --overwrite is false",
-                text(known, &["name"]),
-                text(known, &["value"])
-            ),
-            Some(known) => known.clone_from(variable),
-            None => env.push(variable.clone()),
+    for (at, variable) in variables.iter().enumerate() {
+        let is_same = |other: &Value| other["name"] == variable["name"];
+        // As with kubectl, the first value for a name wins.
+        if variables[..at].iter().any(is_same) {
+            continue;
+        }
+        if !env.iter().any(is_same) {
+            env.push(variable.clone());
+        }
+        for known in env.iter_mut().filter(|known| is_same(known)) {
+            let (name, value) = (text(known, &["name"]), text(known, &["value"]));
+            if !overwrite && value != text(variable, &["value"]) {
+                bail!("'{name}' already has a value ({value}), and --overwrite is false");
+            }
+            known.clone_from(variable);
         }
     }
     env.retain(|variable| !removed.contains(&text(variable, &["name"])));

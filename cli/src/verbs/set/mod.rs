@@ -8,6 +8,8 @@ mod subjects;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use skiff_proto::Selector;
+use skiff_proto::selector::Requirement;
 
 use super::objects::{self, Chosen, pod_spec};
 use super::writing::Writing;
@@ -60,6 +62,7 @@ pub struct Change {
 }
 
 const SELECTOR: &str = "selector updated";
+const SERVICE_ACCOUNT: &str = "serviceaccount updated";
 
 impl Change {
     /// Changes each object, and says so of those that are others then.
@@ -68,7 +71,7 @@ impl Change {
         session: &Session,
         resources: &[String],
         what: &str,
-        edit: impl Fn(&mut Value) -> anyhow::Result<()>,
+        mut edit: impl FnMut(&mut Value) -> anyhow::Result<()>,
     ) -> anyhow::Result<i32> {
         let writer = self.writing.writer(MANAGER)?;
         let (all, mut errors) = self.chosen.found(session, resources).await?;
@@ -87,8 +90,10 @@ impl Change {
             };
             match changed {
                 Ok(Some(object)) => writer.report(&found.info, &object, what)?,
-                // Upstream says so of a selector even when it was that before.
-                Ok(None) if what == SELECTOR => writer.report(&found.info, &found.object, what)?,
+                // kubectl reports these two even if nothing changed.
+                Ok(None) if matches!(what, SELECTOR | SERVICE_ACCOUNT) => {
+                    writer.report(&found.info, &found.object, what)?;
+                }
                 Ok(None) => {}
                 Err(error) => errors.push(error),
             }
@@ -113,7 +118,7 @@ impl Set {
                 let [labels] = labels.as_slice() else {
                     anyhow::bail!("one selector is required");
                 };
-                let labels = pairs(labels)?;
+                let labels = service_selector(labels)?;
                 let edit = |object: &mut Value| {
                     if object["kind"] != "Service" {
                         anyhow::bail!("setting a selector is only supported for Services");
@@ -134,7 +139,7 @@ impl Set {
                     spec(object)?["serviceAccountName"] = json!(account);
                     Ok(())
                 };
-                change.run(session, &words, "serviceaccount updated", edit).await
+                change.run(session, &words, SERVICE_ACCOUNT, edit).await
             }
         }
     }
@@ -166,6 +171,15 @@ fn fits(name: &str, pattern: &str) -> bool {
             })
         }
     }
+}
+
+/// A Service's selector can only test labels for equality.
+fn service_selector(text: &str) -> anyhow::Result<Value> {
+    let pair = |requirement| match requirement {
+        Requirement::In(key, values) if values.len() == 1 => Ok((key, values.concat())),
+        _ => anyhow::bail!("invalid selector {text:?}: a Service supports only KEY=VALUE"),
+    };
+    Selector::parse(text)?.requirements.into_iter().map(pair).collect()
 }
 
 /// `a=b,c=d`

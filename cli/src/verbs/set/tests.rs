@@ -18,8 +18,8 @@ fn images_of_containers_by_name() {
     assert_eq!(spec["containers"][0].get("image"), None);
     image::edit(&mut object, &["*=z".into()]).expect("found");
     assert_eq!(object["spec"]["template"]["spec"]["containers"][0]["image"], "z");
-    let missing = image::edit(&mut object, &["c=x".into()]).expect_err("missing").to_string();
-    assert_eq!(missing, "unable to find container named \"c\"");
+    let missing = image::edit(&mut object, &["c=x".into()]).expect("a workload");
+    assert_eq!(missing[0].to_string(), "unable to find container named \"c\"");
     assert!(image::edit(&mut json!({"kind": "ConfigMap"}), &["c=x".into()]).is_err());
 }
 
