@@ -136,10 +136,30 @@ fn fits(pattern: &str, text: &str) -> bool {
 
 #[test]
 fn skiff_answers_as_kubectl_does() {
+    compare(&Cluster::start("same"), include_str!("kubectl/same.txt"));
+}
+
+#[test]
+fn skiff_changes_objects_as_kubectl_does() {
+    let cluster = Cluster::start_with("changes", &["--disable-agent"]);
+    compare(&cluster, include_str!("kubectl/changes.txt"));
+}
+
+#[test]
+fn skiff_waits_as_kubectl_does() {
+    compare(&Cluster::start_with("wait", &["--disable-agent"]), include_str!("kubectl/wait.txt"));
+}
+
+#[test]
+fn skiff_reads_files_and_prints_values_as_kubectl_does() {
+    let cluster = Cluster::start_with("formats", &["--disable-agent"]);
+    compare(&cluster, include_str!("kubectl/formats.txt"));
+}
+
+fn compare(cluster: &Cluster, commands: &str) {
     let (minor, program) = kubectl::newest();
     assert!(minor >= same::OLDEST, "kubectl 1.{minor} is too old to compare with");
-    let cluster = Cluster::start("same");
-    let differences = same::compare(&cluster, minor, &program);
+    let differences = same::compare(cluster, minor, &program, commands);
     assert!(differences.is_empty(), "kubectl 1.{minor}:\n{differences}");
 }
 

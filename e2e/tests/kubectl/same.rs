@@ -8,7 +8,8 @@ use std::process::Command;
 
 use skiff_e2e::cluster::{Cluster, binary};
 
-const COMMANDS: &str = include_str!("same.txt");
+/// Shell functions that the commands may use.
+const HELPERS: &str = include_str!("helpers.sh");
 
 /// Older kubectls have other words for much.
 pub const OLDEST: u32 = 32;
@@ -38,10 +39,11 @@ impl Client {
     /// What a command prints, and its exit code.
     fn run(&self, cluster: &Cluster, command: &str) -> String {
         let program = self.program.display();
-        let script = format!("kubectl() {{ {program} \"$@\"; }}\nexec 2>&1\n{command}");
+        let script = format!("kubectl() {{ {program} \"$@\"; }}\nexec 2>&1\n{HELPERS}\n{command}");
         let mut shell: Command = cluster.host.command("bash");
         shell.args(["-c", &script]).env("KUBECONFIG", self.home.join("config"));
-        let done = shell.env("HOME", &self.home).output().expect("bash starts");
+        shell.env("HOME", &self.home).env("NS", self.namespace);
+        let done = shell.output().expect("bash starts");
         let code = done.status.code().unwrap_or(-1);
         format!("{}[{code}]", String::from_utf8_lossy(&done.stdout))
     }
@@ -55,13 +57,13 @@ impl Client {
 }
 
 /// Both as `program` and the link to skiff; every difference is told.
-pub fn compare(cluster: &Cluster, minor: u32, program: &Path) -> String {
+pub fn compare(cluster: &Cluster, minor: u32, program: &Path, commands: &str) -> String {
     let ours = cluster.path("kubectl");
     std::os::unix::fs::symlink(binary(), &ours).expect("a link");
     let theirs = Client::new(cluster, program, "trial-1");
     let ours = Client::new(cluster, &ours, "trial-2");
     let (mut differences, mut compared, mut since) = (String::new(), 0, OLDEST);
-    for line in COMMANDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in commands.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(version) = line.strip_prefix("@ 1.") {
             since = version.parse().expect("a version");
             continue;
@@ -78,7 +80,7 @@ pub fn compare(cluster: &Cluster, minor: u32, program: &Path) -> String {
         }
         since = OLDEST;
     }
-    assert!(compared >= 100, "only {compared} commands were compared");
+    assert!(compared > commands.lines().count() / 2, "only {compared} commands were compared");
     differences
 }
 
