@@ -195,11 +195,13 @@ impl Policy {
     pub fn take(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         match name {
             "force-ssl-redirect" | "ssl-redirect" => self.take_to_https(name, flag(value)?),
-            "use-regex" => self.use_regex = flag(value)?,
+            "use-regex" => self.use_regex |= flag(value)?,
             "rewrite-target" => {
                 let rewrite = Rewrite::parse(value);
                 // Without the rewrite, clients would reach paths outside of the target.
                 self.closed = self.closed.or(rewrite.is_err().then_some(INVALID_REWRITE));
+                // The closed paths are still expressions, or requests would go to other rules.
+                self.use_regex |= rewrite.is_err();
                 self.rewrite_target = Some(rewrite.map_err(
                     |_| "has an unsupported variable or character, so the Ingress is closed",
                 )?);

@@ -142,8 +142,8 @@ async fn rewrite_target_has_the_forms_of_nginx() {
         ("/old/(.*)", "$scheme://new.test/$1?", "/old/a?b=c", "302 http://new.test/a"),
         // nginx sends a request without a leading slash, which is invalid.
         ("/api(/|$)(.*)", "$2", "/api/x", "s0 /x"),
-        // nginx has many more variables.
-        ("/", "/home/$remote_user", "/x", "503"),
+        // nginx has more variables, including named groups.
+        ("/(?<user>.*)", "/home/$user", "/x", "503"),
     ] {
         lab.check(&[(path, ANY, &[("rewrite-target", target)])], &[(request, expected)]).await;
     }
