@@ -113,7 +113,7 @@ impl Core {
             // What was made here need not be read again.
             let entries = field_managers::take(&mut applied);
             let json = serde_json::to_vec(&applied).map_err(Status::internal)?;
-            let (mut new, decoding) = kind.decode(&json, options.field_validation)?;
+            let (mut new, decoding) = edit.ownership.decode(kind, &json, options)?;
             field_managers::put(&mut new, entries);
             let next = self.replace(edit, new, seen, &mut warnings);
             warnings.splice(..0, decoding);

@@ -34,7 +34,7 @@ impl Core {
         options: &WriteOptions,
         ownership: Ownership<'_>,
     ) -> Result<Written, Status> {
-        let (mut object, mut warnings) = kind.decode(json, options.field_validation)?;
+        let (mut object, mut warnings) = ownership.decode(kind, json, options)?;
         let given = field_managers::take(&mut object);
         check_namespace(kind, &mut object, namespace)?;
         let generated = name_object(&mut object);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use skiff_client::WriteOptions;
 use skiff_kinds::KindRef;
 use skiff_kinds::apply::{self, Writer};
-use skiff_proto::Timestamp;
+use skiff_proto::{Status, Timestamp};
 
 use super::meta;
 use super::options::MAX_MANAGER_BYTES;
@@ -48,6 +48,21 @@ pub fn writer<'a>(manager: &'a str, subresource: &'a str) -> Writer<'a> {
 }
 
 impl Ownership<'_> {
+    /// Decodes the object of a write. Server-side apply treats nulls in custom objects differently.
+    pub fn decode(
+        self,
+        kind: &KindRef,
+        json: &[u8],
+        options: &WriteOptions,
+    ) -> Result<(Value, Vec<String>), Status> {
+        match (self, kind) {
+            (Self::Applied, KindRef::Custom(kind)) => {
+                kind.version().decode_applied(json, options.field_validation)
+            }
+            _ => kind.decode(json, options.field_validation),
+        }
+    }
+
     /// The entries of an object about to be made; `given` are those that it came with.
     pub fn of_new(self, kind: &KindRef, object: &mut Value, given: Option<Value>) -> Option<Value> {
         match self {

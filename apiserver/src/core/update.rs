@@ -116,7 +116,8 @@ impl Core {
         check_identity(target, &mut new, seen)?;
         // A namespace's label of its own name is a default, and NetworkPolicies select by that label.
         let is_whole = matches!(edit.part, Part::Main | Part::EphemeralContainers | Part::Resize);
-        if is_whole || kind.is(&NAMESPACES) {
+        // The schema of a custom resource may have defaults in its status.
+        if is_whole || kind.is(&NAMESPACES) || matches!(kind, KindRef::Custom(_)) {
             kind.apply_defaults(&mut new)?;
         }
         let entries = edit.ownership.of_changed(kind, old, &mut new, edit.part.subresource());

@@ -226,3 +226,78 @@ async fn what_is_no_apply_is_refused() {
     server.config_map("a", "1").await;
     assert!(jane.apply(&target, config_map(json!({"x": "1"}))).await.is_ok());
 }
+
+/// Compared with kube-apiserver 1.34, except for the rows that say otherwise.
+#[tokio::test]
+async fn a_null_that_the_schema_forbids_is_rejected() {
+    let server = Server::start().await;
+    let text = json!({"type": "string"});
+    let fields = json!({"type": "object", "properties": {
+        "text": text, "maybe": {"type": "string", "nullable": true},
+        "defaulted": {"type": "string", "default": "d"},
+        "any": {"x-kubernetes-preserve-unknown-fields": true},
+        "port": {"x-kubernetes-int-or-string": true},
+        "map": {"type": "object", "additionalProperties": text}}});
+    let schema = json!({"type": "object", "properties": {"spec": fields, "status": fields}});
+    define(&server, json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "boats.example.com"},
+        "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "boats", "kind": "Boat"},
+            "versions": [{"name": "v1", "served": true, "storage": true,
+                "subresources": {"status": {}}, "schema": {"openAPIV3Schema": schema}}]}})).await;
+    let boats = Resource::new("example.com", "v1", "boats");
+    let entry = json!({"map": {"k": "v"}});
+    // What is applied first, if anything; what is applied then; the result or the rejected field.
+    let cases = [
+        (None, json!({"text": null}), Err(".text")),
+        (None, json!({"port": null}), Err(".port")),
+        (None, json!({"map": {"k": null}}), Err(".map.k")),
+        (
+            None,
+            json!({"maybe": null, "defaulted": null, "any": null}),
+            Ok(json!({"maybe": null, "defaulted": "d"})),
+        ),
+        (Some(json!({"text": "a"})), json!({"text": null}), Err(".text")),
+        (Some(entry.clone()), json!({"map": null}), Err(".map")),
+        (Some(entry.clone()), json!({"text": null}), Err(".text")),
+        // kube-apiserver turns a map that loses its last entry into null, and rejects that.
+        (Some(entry), json!({"map": {}}), Ok(json!({"map": {}, "defaulted": "d"}))),
+    ];
+    let (a, b) = (Applier::new(&server, "a"), Applier::new(&server, "b"));
+    let config = |part: &str, body: &Value| json!({"apiVersion": "example.com/v1", "kind": "Boat", part: body});
+    for (n, (first, then, expected)) in cases.into_iter().enumerate() {
+        let object = one(&boats, &format!("b{n}"));
+        for (part, target) in
+            [("spec", object.clone()), ("status", object.clone().subresource("status"))]
+        {
+            if part == "status" {
+                b.apply(&object, config("spec", &json!({}))).await.unwrap();
+            }
+            if let Some(first) = &first {
+                a.apply(&target, config(part, first)).await.unwrap();
+            }
+            let result = a.apply(&target, config(part, &then)).await;
+            let result =
+                result.map(|written| value(&written.object)[part].take()).map_err(|status| {
+                    assert!(
+                        status.code == 422 && status.message.ends_with(": \"null\""),
+                        "{status}"
+                    );
+                    status.details.unwrap().causes.remove(0).field
+                });
+            assert_eq!(
+                result,
+                expected.clone().map_err(|field| format!("{part}{field}")),
+                "{part}: {then}"
+            );
+        }
+    }
+    let rejected = a.apply(&one(&boats, "null"), config("spec", &Value::Null)).await;
+    assert_eq!(rejected.unwrap_err().code, 422);
+    // A null that the server makes by removing fields is not the client's mistake.
+    let target = one(&boats, "shared");
+    b.apply(&target, config("spec", &json!({"map": {}}))).await.unwrap();
+    a.apply(&target, config("spec", &json!({"map": {"k": "v"}}))).await.unwrap();
+    let applied = a.apply(&target, config("spec", &json!({"text": "a"}))).await.unwrap();
+    assert_eq!(value(&applied.object)["spec"], json!({"text": "a", "defaulted": "d"}));
+    a.apply(&target.subresource("status"), config("status", &Value::Null)).await.unwrap();
+}

@@ -31,6 +31,7 @@ use serde_json::{Map, Value};
 use skiff_proto::{Status, Timestamp};
 
 use crate::KindRef;
+use crate::custom::defaults::prune_nulls;
 pub use last_applied::{MANAGER, hand_over, record};
 pub use managers::is_same;
 
@@ -209,6 +210,14 @@ pub fn apply(
         time: writer.now.to_string(),
         fields: mine.difference(&UNOWNED),
     });
+    if let KindRef::Custom(kind) = kind
+        && !gone.is_empty()
+    {
+        // Removal leaves a null where a map or list became empty. Validation must see only the
+        // nulls that the configuration itself contains.
+        prune_nulls(&mut object, &kind.version().type_);
+        merge::merge(schema, &mut object, config);
+    }
     if writer.manager == last_applied::MANAGER {
         last_applied::renew(&mut object, config);
     }

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use skiff_proto::Status;
 
-use super::schema::Type;
+use super::schema::{Shape, Type};
 use crate::size::Size;
 
 fn forbidden_null(value: &Value, type_: Option<&Type>) -> bool {
@@ -13,18 +13,27 @@ fn forbidden_null(value: &Value, type_: Option<&Type>) -> bool {
 
 /// Drops the nulls that are neither allowed nor have a default.
 pub fn prune_nulls(value: &mut Value, type_: &Type) {
+    prune_nulls_of(value, type_, |_| true);
+}
+
+/// Drops only those that validation would accept: the nulls in fields without a type.
+pub fn prune_untyped_nulls(value: &mut Value, type_: &Type) {
+    prune_nulls_of(value, type_, |field| field.shape == Shape::Any && !field.int_or_string);
+}
+
+fn prune_nulls_of(value: &mut Value, type_: &Type, selected: fn(&Type) -> bool) {
     match value {
         Value::Object(object) => object.retain(|key, value| {
             let Some(below) = type_.below(key) else { return true };
-            if forbidden_null(value, Some(below)) && below.default.is_none() {
+            if forbidden_null(value, Some(below)) && below.default.is_none() && selected(below) {
                 return false;
             }
-            prune_nulls(value, below);
+            prune_nulls_of(value, below, selected);
             true
         }),
         Value::Array(list) => {
             if let Some(items) = &type_.items {
-                list.iter_mut().for_each(|value| prune_nulls(value, items));
+                list.iter_mut().for_each(|value| prune_nulls_of(value, items, selected));
             }
         }
         _ => {}
