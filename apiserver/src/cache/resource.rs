@@ -222,7 +222,8 @@ impl ResourceCache {
                 }
             },
         };
-        let (id, queue) = state.watchers.add(filter.clone(), bookmarks, &self.limits);
+        let (id, queue) =
+            state.watchers.add(filter.clone(), from.unwrap_or(0), bookmarks, &self.limits);
         Ok(Subscription { cache: self.clone(), id, filter, backlog, queue, done: false })
     }
 

@@ -42,6 +42,8 @@ pub struct Watchers {
 #[derive(Debug)]
 struct Watcher {
     filter: Filter,
+    /// The revision that the client already has. It may be ahead of this cache.
+    after: i64,
     bookmarks: bool,
     queue: mpsc::Sender<WatchEvent>,
     queued_bytes: Arc<AtomicUsize>,
@@ -90,12 +92,18 @@ impl Watchers {
         Self { resource, watchers: HashMap::new(), next: 0, bookmarked: Instant::now() }
     }
 
-    pub fn add(&mut self, filter: Filter, bookmarks: bool, limits: &Limits) -> (u64, Queue) {
+    pub fn add(
+        &mut self,
+        filter: Filter,
+        after: i64,
+        bookmarks: bool,
+        limits: &Limits,
+    ) -> (u64, Queue) {
         let (queue, events) = mpsc::channel(limits.queue_events);
         let queued_bytes = Arc::<AtomicUsize>::default();
         let end = Queue { events, bytes: queued_bytes.clone() };
         let limit_bytes = limits.queue_bytes;
-        let watcher = Watcher { filter, bookmarks, queue, queued_bytes, limit_bytes };
+        let watcher = Watcher { filter, after, bookmarks, queue, queued_bytes, limit_bytes };
         self.next += 1;
         self.watchers.insert(self.next, watcher);
         (self.next, end)
@@ -114,6 +122,9 @@ impl Watchers {
     pub fn send(&mut self, change: &Change) {
         let resource = &self.resource;
         self.watchers.retain(|_, watcher| {
+            if change.revision <= watcher.after {
+                return true;
+            }
             let seen = panics::catch(|| {
                 panics::drill("apiserver-watch", format_args!("{resource}/{change}"));
                 change.seen_by(&watcher.filter)
@@ -141,7 +152,7 @@ impl Watchers {
                 resource_version: revision.to_string(),
                 initial_events_end: false,
             };
-            !watcher.bookmarks || watcher.put(bookmark())
+            !watcher.bookmarks || revision < watcher.after || watcher.put(bookmark())
         });
     }
 

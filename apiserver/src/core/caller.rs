@@ -353,6 +353,7 @@ impl Api for Caller {
         if !kind.verbs().contains(&"deletecollection") || of_all_namespaces {
             return Err(not_allowed());
         }
+        check_list(list)?;
         let listed = self.core.list(kind, scope(kind, target), list).await?.items;
         let deletes = listed.into_iter().map(|found| {
             let (core, user) = (self.core.clone(), self.user.clone());

@@ -111,7 +111,7 @@ impl Core {
             Some(path) => KeyRange::One(Bytes::from(prefix + path)),
             None => KeyRange::Between(Bytes::from(prefix.clone()), prefix_end(prefix.as_bytes())),
         };
-        let request = WatchRequest { range, start_revision: from + 1, prev_kv: true };
+        let request = WatchRequest { range, start_revision: from.saturating_add(1), prev_kv: true };
         let watch = self.kv.watch(request).await.map_err(|error| match error {
             KvError::Compacted { compacted, .. } => too_old(from, compacted),
             other => error::status(other),
@@ -164,7 +164,7 @@ impl Direct {
                     self.pending.extend(seen.map(Ok));
                 }
             }
-            WatchMessage::Progress { revision } if self.bookmarks => {
+            WatchMessage::Progress { revision } if self.bookmarks && revision >= self.from => {
                 self.pending.push_back(Ok(bookmark(revision, false)));
             }
             WatchMessage::Progress { .. } => {}

@@ -277,7 +277,7 @@ pub(super) fn begins_with_state(options: &WatchOptions) -> bool {
 }
 
 /// A resourceVersion that a client sends.
-pub(super) fn parse_version(text: &str) -> Result<i64, Status> {
+pub(crate) fn parse_version(text: &str) -> Result<i64, Status> {
     text.parse().ok().filter(|version| *version >= 0).ok_or_else(|| {
         Status::bad_request(format!(
             "resourceVersion: Invalid value: {text:?}: strconv.ParseUint: parsing {text:?}: invalid syntax"

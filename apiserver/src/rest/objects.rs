@@ -28,6 +28,7 @@ use super::view::{Include, View};
 use super::{Answer, Asked, body, method_not_allowed, options, reply, watch};
 use crate::core::Core;
 use crate::core::edge::Edge;
+use crate::core::list::parse_version;
 use crate::core::options::forbidden;
 use crate::server::metrics::Verb;
 
@@ -155,7 +156,21 @@ impl Call {
     }
 
     async fn get(&self) -> Answer {
-        let object = self.api.get(&self.target).await?;
+        let known_revision = self.core.hub().progress();
+        // This read authorizes the request, so it comes before any wait for a resourceVersion.
+        let mut found = self.api.get(&self.target).await;
+        let version = self.query.text("resourceVersion");
+        if !version.is_empty()
+            && found.as_ref().err().is_none_or(|status| status.is_not_found())
+            && self.core.kind(&self.target.resource).is_ok()
+        {
+            let revision = parse_version(version)?;
+            if revision > known_revision {
+                self.core.hub().reached(revision).await?;
+                found = self.api.get(&self.target).await;
+            }
+        }
+        let object = found?;
         self.reply(StatusCode::OK, self.deprecation(), |view| view.one(&object))
     }
 

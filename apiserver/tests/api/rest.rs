@@ -156,3 +156,32 @@ async fn metrics_count_the_requests_of_both_faces() {
     }
     assert!(!text.contains("invented"), "{text}");
 }
+
+#[tokio::test]
+async fn get_checks_the_resource_version() {
+    let tls = TlsServer::with(Config::default()).await;
+    let current = tls.server.config_map("a", "1").await;
+    let admin = admin(&tls);
+    let stranger = Rest::new(&tls.endpoint("jane", None), &Said::default()).unwrap();
+    let cases = [
+        (&admin, "/a?resourceVersion=0".to_owned(), 200),
+        (&admin, format!("/a?resourceVersion={}", current.resource_version()), 200),
+        (&admin, "/a?resourceVersion=999999".to_owned(), 504),
+        (&admin, "/none?resourceVersion=999999".to_owned(), 504),
+        (&admin, "/none?resourceVersion=1".to_owned(), 404),
+        (&admin, "/a?resourceVersion=x".to_owned(), 400),
+        (&stranger, "/a?resourceVersion=999999".to_owned(), 403),
+    ];
+    let requests = cases.iter().map(|(rest, path, code)| async move {
+        let path = format!("/api/v1/namespaces/default/configmaps{path}");
+        assert_eq!(rest.send("GET", &path, "", Bytes::new()).await.unwrap().code, *code, "{path}");
+    });
+    futures_util::future::join_all(requests).await;
+}
+
+#[tokio::test]
+async fn delete_collection_validates_its_list_options() {
+    let tls = TlsServer::with(Config::default()).await;
+    let path = "/api/v1/namespaces/default/configmaps?resourceVersionMatch=Exact";
+    assert_eq!(admin(&tls).send("DELETE", path, "", Bytes::new()).await.unwrap().code, 422);
+}

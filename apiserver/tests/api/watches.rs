@@ -5,7 +5,7 @@ use serde_json::json;
 use skiff_apiserver::Config;
 use skiff_apiserver::cache::Limits;
 use skiff_client::{ListOptions, Target, WatchEvent, WatchOptions};
-use skiff_proto::resource::{CONFIG_MAPS, PODS};
+use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS, PODS};
 use skiff_proto::{FieldSelector, Selector};
 
 use crate::support::{Server, next, one, value};
@@ -156,4 +156,27 @@ async fn watches_end_quietly_when_the_server_stops() {
     let mut watch = server.watch(&CONFIG_MAPS, from("")).await.unwrap();
     server.core.config().shutdown.cancel();
     assert!(watch.next().await.is_none());
+}
+
+/// A client gets such a version from another server, whose cache is ahead of this one's.
+#[tokio::test]
+async fn a_watch_from_a_future_version_skips_the_changes_up_to_it() {
+    let server = Server::start().await;
+    // The first is served from the watch cache, the second from the store.
+    for (resource, kind) in [(CONFIG_MAPS, "ConfigMap"), (ENDPOINTS, "Endpoints")] {
+        let create = async |n: i64| {
+            let object =
+                json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": format!("o{n}")}});
+            let created = server.create(&resource, "default", object).await.unwrap();
+            created.resource_version().parse::<i64>().unwrap()
+        };
+        let future = create(0).await + 20;
+        let mut watch = server.watch(&resource, from(&future.to_string())).await.unwrap();
+        let mut n = 1;
+        while create(n).await <= future {
+            n += 1;
+        }
+        assert_eq!(next(&mut watch).await, format!("ADDED o{n}"));
+        assert!(server.watch(&resource, from(&i64::MAX.to_string())).await.is_ok());
+    }
 }
