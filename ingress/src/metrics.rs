@@ -2,32 +2,20 @@
 //! ingress-nginx' where it counts the same, so that its dashboards go on.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
+use skiff_kit::metrics::{MetricType, Page};
 use skiff_kit::panics;
 use skiff_proto::ObjectKey;
 
-/// Bounds of the histogram in microseconds, and as text in seconds: Prometheus' own.
-const BOUNDS: [(u64, &str); 11] = [
-    (5_000, "0.005"),
-    (10_000, "0.01"),
-    (25_000, "0.025"),
-    (50_000, "0.05"),
-    (100_000, "0.1"),
-    (250_000, "0.25"),
-    (500_000, "0.5"),
-    (1_000_000, "1"),
-    (2_500_000, "2.5"),
-    (5_000_000, "5"),
-    (10_000_000, "10"),
+/// Bounds of the histogram in microseconds: Prometheus' own.
+const BOUNDS: [u64; 11] = [
+    5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
+    10_000_000,
 ];
-
-/// Name, meaning, and where it stands.
-type Total = (&'static str, &'static str, fn(&Counts) -> u64);
 
 /// Of one Ingress.
 #[derive(Debug, Default)]
@@ -47,7 +35,7 @@ impl Counts {
         let class = usize::from(status.as_u16() / 100).clamp(1, 5) - 1;
         self.answers[class].fetch_add(1, Relaxed);
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = BOUNDS.iter().position(|(bound, _)| micros <= *bound);
+        let bucket = BOUNDS.iter().position(|bound| micros <= *bound);
         self.durations[bucket.unwrap_or(BOUNDS.len())].fetch_add(1, Relaxed);
         self.micros.fetch_add(micros, Relaxed);
         self.sent_bytes.fetch_add(sent_bytes, Relaxed);
@@ -60,6 +48,42 @@ impl Counts {
 
     pub fn upstream_errors(&self) -> u64 {
         self.upstream_errors.load(Relaxed)
+    }
+
+    fn write(&self, page: &mut Page, ingress: &ObjectKey) {
+        let labels: [(&str, &str); 2] =
+            [("namespace", &ingress.namespace), ("ingress", &ingress.name)];
+        let mut requests = page.family(
+            "nginx_ingress_controller_requests",
+            "Requests answered.",
+            MetricType::Counter,
+        );
+        for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(&self.answers) {
+            let count = count.load(Relaxed);
+            if count > 0 {
+                requests.sample(&[labels[0], labels[1], ("status", class)], &count);
+            }
+        }
+        let name = "nginx_ingress_controller_request_duration_seconds";
+        let help = "From a request's head to the end of its answer.";
+        let seconds = |micros: u64| micros as f64 / 1e6;
+        let counts = self.durations.each_ref().map(|count| count.load(Relaxed));
+        let sum = seconds(self.micros.load(Relaxed));
+        page.family(name, help, MetricType::Histogram).buckets(
+            &labels,
+            &BOUNDS.map(seconds),
+            &counts,
+            sum,
+        );
+        let help = "Bytes of bodies sent to clients.";
+        page.counter(
+            "skiff_ingress_sent_bytes_total",
+            help,
+            &labels,
+            self.sent_bytes.load(Relaxed),
+        );
+        let help = "Endpoints that could not be reached or gave no usable answer.";
+        page.counter("skiff_ingress_upstream_errors_total", help, &labels, self.upstream_errors());
     }
 }
 
@@ -95,78 +119,20 @@ impl Metrics {
     }
 
     pub fn render(&self) -> String {
-        let mut all = vec![(labels(&ObjectKey::default()), self.others.clone())];
-        all.extend(self.all().iter().map(|(key, counts)| (labels(key), counts.clone())));
-        let mut text = String::new();
-        head(&mut text, "nginx_ingress_controller_requests", "counter", "Requests answered");
-        for (labels, counts) in &all {
-            for (class, count) in counts.answers.iter().enumerate() {
-                let (class, count) = (class + 1, count.load(Relaxed));
-                if count > 0 {
-                    let name = "nginx_ingress_controller_requests";
-                    line(&mut text, name, &format!("{labels},status=\"{class}xx\""), count);
-                }
-            }
-        }
-        durations(&mut text, &all);
-        let totals: [Total; 2] = [
-            ("skiff_ingress_sent_bytes_total", "Bytes of bodies sent to clients", |counts| {
-                counts.sent_bytes.load(Relaxed)
-            }),
-            (
-                "skiff_ingress_upstream_errors_total",
-                "Endpoints that could not be reached or gave no usable answer",
-                Counts::upstream_errors,
-            ),
-        ];
-        for (name, what, value) in totals {
-            head(&mut text, name, "counter", what);
-            all.iter().for_each(|(labels, counts)| line(&mut text, name, labels, value(counts)));
-        }
-        self.render_certificate_ends(&mut text);
-        head(&mut text, "skiff_panics_total", "counter", "Panics that were caught");
-        let _ = writeln!(text, "skiff_panics_total {}", panics::count());
-        text
-    }
-
-    fn render_certificate_ends(&self, text: &mut String) {
+        let mut page = Page::default();
+        self.others.write(&mut page, &ObjectKey::default());
+        let all = self.all().clone();
+        all.iter().for_each(|(ingress, counts)| counts.write(&mut page, ingress));
         let name = "nginx_ingress_controller_ssl_expire_time_seconds";
-        head(text, name, "gauge", "When the certificate of a host ends, in seconds since 1970");
+        let help = "When the certificate of a host ends, in seconds since 1970.";
+        let mut expiry = page.family(name, help, MetricType::Gauge);
         let ends = self.certificate_ends.lock().unwrap_or_else(PoisonError::into_inner);
         for (host, end) in ends.iter() {
             let end = end.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-            line(text, name, &format!("host={host:?}"), end);
+            expiry.sample(&[("host", host)], &end);
         }
-    }
-}
-
-fn labels(ObjectKey { namespace, name }: &ObjectKey) -> String {
-    format!("namespace=\"{namespace}\",ingress=\"{name}\"")
-}
-
-fn head(text: &mut String, name: &str, kind: &str, what: &str) {
-    // A String takes everything.
-    let _ = writeln!(text, "# HELP {name} {what}.\n# TYPE {name} {kind}");
-}
-
-fn line(text: &mut String, name: &str, labels: &str, value: u64) {
-    let _ = writeln!(text, "{name}{{{labels}}} {value}");
-}
-
-fn durations(text: &mut String, all: &[(String, Arc<Counts>)]) {
-    let name = "nginx_ingress_controller_request_duration_seconds";
-    head(text, name, "histogram", "From a request's head to the end of its answer");
-    for (labels, counts) in all {
-        let mut sum = 0;
-        for (count, (_, bound)) in counts.durations.iter().zip(BOUNDS) {
-            sum += count.load(Relaxed);
-            line(text, &format!("{name}_bucket"), &format!("{labels},le=\"{bound}\""), sum);
-        }
-        sum += counts.durations[BOUNDS.len()].load(Relaxed);
-        line(text, &format!("{name}_bucket"), &format!("{labels},le=\"+Inf\""), sum);
-        let seconds = counts.micros.load(Relaxed) as f64 / 1e6;
-        let _ = writeln!(text, "{name}_sum{{{labels}}} {seconds}");
-        line(text, &format!("{name}_count"), labels, sum);
+        page.counter("skiff_panics_total", "Panics that were caught.", &[], panics::count());
+        page.text()
     }
 }
 

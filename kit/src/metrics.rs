@@ -4,12 +4,12 @@
 //! asks for `text`, so nothing ticks. Every `/metrics` page of the process ends with that text.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 type Source = dyn Fn(&mut Page) + Send + Sync;
-/// Names and values. The values are the program's own words, and are not escaped.
+/// Label names and values. A value may be any text: `Page` escapes it.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
 static SOURCES: Mutex<Vec<Weak<Source>>> = Mutex::new(Vec::new());
@@ -74,18 +74,47 @@ impl Histogram {
     }
 }
 
-/// Keeps the samples of a metric together under one heading, as the format demands, whichever
-/// sources they come from.
+/// The only writer of the text format. It keeps the samples of a metric together under one heading,
+/// as the format demands, whichever sources they come from.
 #[derive(Debug, Default)]
-pub struct Page(BTreeMap<&'static str, String>);
+pub struct Page {
+    families: BTreeMap<&'static str, String>,
+    /// What follows each value: nothing, or a space and a timestamp.
+    timestamp: String,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum MetricType {
+    Counter,
+    Gauge,
+    Histogram,
+}
+
+/// The samples of one metric on a `Page`.
+pub struct Family<'a> {
+    name: &'static str,
+    lines: &'a mut String,
+    timestamp: &'a str,
+}
 
 impl Page {
-    pub fn counter(&mut self, name: &'static str, help: &str, labels: Labels<'_>, value: u64) {
-        sample(self.family(name, help, "counter"), name, labels, &value);
+    /// A page whose samples all carry this timestamp.
+    pub fn at(unix_millis: u128) -> Self {
+        Self { timestamp: format!(" {unix_millis}"), ..Self::default() }
     }
 
-    pub fn gauge(&mut self, name: &'static str, help: &str, labels: Labels<'_>, value: usize) {
-        sample(self.family(name, help, "gauge"), name, labels, &value);
+    pub fn counter(&mut self, name: &'static str, help: &str, labels: Labels<'_>, value: u64) {
+        self.family(name, help, MetricType::Counter).sample(labels, &value);
+    }
+
+    pub fn gauge(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        labels: Labels<'_>,
+        value: impl Display,
+    ) {
+        self.family(name, help, MetricType::Gauge).sample(labels, &value);
     }
 
     pub fn histogram(
@@ -96,35 +125,68 @@ impl Page {
         of: &Histogram,
     ) {
         let (counts, sum) = lock(&of.observed).clone();
-        let lines = self.family(name, help, "histogram");
-        let bounds = of.bounds.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
-        let mut total = 0;
-        for (bound, count) in bounds.zip(counts) {
-            total += count;
-            let labels = [labels, &[("le", &bound)]].concat();
-            sample(lines, &format!("{name}_bucket"), &labels, &total);
-        }
-        sample(lines, &format!("{name}_sum"), labels, &sum);
-        sample(lines, &format!("{name}_count"), labels, &total);
+        self.family(name, help, MetricType::Histogram).buckets(labels, of.bounds, &counts, sum);
+    }
+
+    /// Writes the heading of a metric, even if no sample follows.
+    pub fn family(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        metric_type: MetricType,
+    ) -> Family<'_> {
+        let metric_type = match metric_type {
+            MetricType::Counter => "counter",
+            MetricType::Gauge => "gauge",
+            MetricType::Histogram => "histogram",
+        };
+        let heading = || format!("# HELP {name} {help}\n# TYPE {name} {metric_type}\n");
+        let lines = self.families.entry(name).or_insert_with(heading);
+        Family { name, lines, timestamp: &self.timestamp }
     }
 
     pub fn text(self) -> String {
-        self.0.into_values().collect()
-    }
-
-    fn family(&mut self, name: &'static str, help: &str, kind: &str) -> &mut String {
-        let heading = || format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        self.0.entry(name).or_insert_with(heading)
+        self.families.into_values().collect()
     }
 }
 
-fn sample(lines: &mut String, name: &str, labels: Labels<'_>, value: &dyn std::fmt::Display) {
-    let labels: Vec<String> = labels.iter().map(|(key, is)| format!("{key}=\"{is}\"")).collect();
-    // Writing to a string cannot fail.
-    let _ = match labels.is_empty() {
-        true => writeln!(lines, "{name} {value}"),
-        false => writeln!(lines, "{name}{{{}}} {value}", labels.join(",")),
-    };
+impl Family<'_> {
+    pub fn sample(&mut self, labels: Labels<'_>, value: &dyn Display) {
+        self.line("", labels, value);
+    }
+
+    /// One series of a histogram. `counts` is not cumulative: it has one entry per bound, and a last
+    /// one for the values above all bounds.
+    pub fn buckets(&mut self, labels: Labels<'_>, bounds: &[f64], counts: &[u64], sum: f64) {
+        let bounds = bounds.iter().map(f64::to_string).chain(["+Inf".to_owned()]);
+        let mut total = 0;
+        for (bound, count) in bounds.zip(counts) {
+            total += count;
+            self.line("_bucket", &[labels, &[("le", &bound)]].concat(), &total);
+        }
+        self.line("_sum", labels, &sum);
+        self.line("_count", labels, &total);
+    }
+
+    fn line(&mut self, suffix: &str, labels: Labels<'_>, value: &dyn Display) {
+        let Self { name, lines, timestamp } = self;
+        lines.extend([*name, suffix]);
+        for (n, (label, text)) in labels.iter().enumerate() {
+            lines.extend([if n == 0 { "{" } else { "," }, *label, "=\""]);
+            // The format has exactly these three escapes. Prometheus rejects Rust's other ones.
+            for c in text.chars() {
+                match c {
+                    '\n' => lines.push_str("\\n"),
+                    '\\' | '"' => lines.extend(['\\', c]),
+                    _ => lines.push(c),
+                }
+            }
+            lines.push('"');
+        }
+        let end = if labels.is_empty() { "" } else { "}" };
+        // Writing to a string cannot fail.
+        let _ = writeln!(lines, "{end} {value}{timestamp}");
+    }
 }
 
 #[cfg(test)]

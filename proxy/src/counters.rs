@@ -2,11 +2,11 @@
 //! asked when somebody wants to know.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use skiff_kit::metrics::{MetricType, Page};
 use skiff_proto::ObjectKey;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
@@ -85,20 +85,22 @@ impl Owners {
 
 /// In Prometheus' text format.
 pub fn page(traffic: &Traffic) -> String {
-    let mut page = String::new();
+    let mut page = Page::default();
     for (metric, help, read) in METRICS {
-        // Writing to a text cannot fail.
-        let _ = writeln!(page, "# HELP {metric} {help}\n# TYPE {metric} counter");
+        let mut family = page.family(metric, help, MetricType::Counter);
         for (((service, port), endpoint), counts) in traffic {
             let Some(count) = read(counts) else { continue };
-            let (namespace, name) = (&service.namespace, &service.name);
-            let _ = writeln!(
-                page,
-                "{metric}{{namespace=\"{namespace}\",service=\"{name}\",port=\"{port}\",endpoint=\"{endpoint}\"}} {count}"
-            );
+            let endpoint = endpoint.to_string();
+            let labels: [(&str, &str); 4] = [
+                ("namespace", &service.namespace),
+                ("service", &service.name),
+                ("port", port),
+                ("endpoint", &endpoint),
+            ];
+            family.sample(&labels, &count);
         }
     }
-    page
+    page.text()
 }
 
 /// What was asked for, or why it is not known.
@@ -167,10 +169,11 @@ mod tests {
         assert_eq!(lines(counts), [format!("skiff_service_connections_total{labels} 7")]);
         counts.add_traffic(20, 3000);
         assert_eq!(
-            lines(counts)[1..],
+            lines(counts),
             [
-                format!("skiff_service_packets_total{labels} 20"),
                 format!("skiff_service_bytes_total{labels} 3000"),
+                format!("skiff_service_connections_total{labels} 7"),
+                format!("skiff_service_packets_total{labels} 20"),
             ]
         );
     }

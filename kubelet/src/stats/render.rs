@@ -1,9 +1,9 @@
 //! `/stats/summary` and `/metrics/resource` as upstream's kubelet serves them. Pure.
 
-use std::fmt::Write;
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use skiff_kit::metrics::{MetricType, Page};
 use skiff_proto::Timestamp;
 
 use super::rates::Rate;
@@ -74,7 +74,7 @@ fn sum(containers: &[&Container]) -> (Counted, Option<Rate>) {
 }
 
 /// One line of a metric: its labels and its value.
-type Line = (String, f64);
+type Line = (Vec<(&'static str, String)>, f64);
 
 /// Prometheus' text form.
 pub fn metrics(report: &Report) -> String {
@@ -85,17 +85,18 @@ pub fn metrics(report: &Report) -> String {
     let of_containers = |value: &dyn Fn(&Container) -> f64| -> Vec<Line> {
         let all = pods.iter().flat_map(|(_, containers)| containers);
         all.map(|one| {
-            let labels = format!(
-                "{{container={:?},namespace={:?},pod={:?}}}",
-                one.name, one.pod.namespace, one.pod.name
-            );
+            let labels = vec![
+                ("container", one.name.clone()),
+                ("namespace", one.pod.namespace.clone()),
+                ("pod", one.pod.name.clone()),
+            ];
             (labels, value(one))
         })
         .collect()
     };
     let of_pods = |value: &dyn Fn(&Counted) -> f64| -> Vec<Line> {
         let line = |(pod, containers): &(&crate::ports::PodRef, Vec<&Container>)| {
-            let labels = format!("{{namespace={:?},pod={:?}}}", pod.namespace, pod.name);
+            let labels = vec![("namespace", pod.namespace.clone()), ("pod", pod.name.clone())];
             (labels, value(&sum(containers).0))
         };
         pods.iter().map(line).collect()
@@ -103,66 +104,67 @@ pub fn metrics(report: &Report) -> String {
     let cpu = |counted: &Counted| seconds(counted.cpu_nanos);
     let memory = |counted: &Counted| counted.working_set_bytes as f64;
     let started = |one: &Container| one.started.map_or(0.0, |at| millis(at).as_secs_f64());
-    let node = |value: f64| vec![(String::new(), value)];
-    let all: [(&str, &str, &str, Vec<Line>); 8] = [
+    let node = |value: f64| vec![(Vec::new(), value)];
+    let all: [(&str, MetricType, &str, Vec<Line>); 8] = [
         (
             "container_cpu_usage_seconds_total",
-            "counter",
+            MetricType::Counter,
             "Cumulative cpu time consumed by the container in core-seconds",
             of_containers(&|one| cpu(&one.counted)),
         ),
         (
             "container_memory_working_set_bytes",
-            "gauge",
+            MetricType::Gauge,
             "Current working set of the container in bytes",
             of_containers(&|one| memory(&one.counted)),
         ),
         (
             "container_start_time_seconds",
-            "gauge",
+            MetricType::Gauge,
             "Start time of the container since unix epoch in seconds",
             of_containers(&started),
         ),
         (
             "node_cpu_usage_seconds_total",
-            "counter",
+            MetricType::Counter,
             "Cumulative cpu time consumed by the node in core-seconds",
             node(cpu(&report.node)),
         ),
         (
             "node_memory_working_set_bytes",
-            "gauge",
+            MetricType::Gauge,
             "Current working set of the node in bytes",
             node(memory(&report.node)),
         ),
         (
             "pod_cpu_usage_seconds_total",
-            "counter",
+            MetricType::Counter,
             "Cumulative cpu time consumed by the pod in core-seconds",
             of_pods(&cpu),
         ),
         (
             "pod_memory_working_set_bytes",
-            "gauge",
+            MetricType::Gauge,
             "Current working set of the pod in bytes",
             of_pods(&memory),
         ),
         (
             "resource_scrape_error",
-            "gauge",
+            MetricType::Gauge,
             "1 if there was an error while getting container metrics, 0 otherwise",
             node(0.0),
         ),
     ];
-    let mut text = String::new();
+    let mut page = Page::at(now);
     for (name, kind, help, lines) in all {
-        // Writing to a text does not fail.
-        let _ = writeln!(text, "# HELP {name} [STABLE] {help}\n# TYPE {name} {kind}");
+        let mut family = page.family(name, &format!("[STABLE] {help}"), kind);
         for (labels, value) in lines {
-            let _ = writeln!(text, "{name}{labels} {value} {now}");
+            let labels: Vec<_> =
+                labels.iter().map(|(label, text)| (*label, text.as_str())).collect();
+            family.sample(&labels, &value);
         }
     }
-    text
+    page.text()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! How full the volumes of claims are, for those who want to know before they are full. The reader asks
 //! drivers and file systems; the rest is pure.
 
-use std::collections::BTreeSet;
-use std::fmt::Write;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use skiff_kit::metrics::{MetricType, Page};
 use skiff_proto::grpc::csi::v1::VolumeUsage;
 use skiff_proto::grpc::csi::v1::volume_usage::Unit;
 
@@ -111,26 +111,37 @@ pub fn summary(pod: &PodRef, volumes: &[Filled], time: &str) -> Value {
 pub fn metrics(all: &[(PodRef, Vec<Filled>)]) -> String {
     type Figure = fn(&Figures) -> u64;
     let figures: [(&str, &str, Figure); 6] = [
-        ("available_bytes", "Number of available bytes in the volume", |v| v.bytes_available),
-        ("capacity_bytes", "Capacity in bytes of the volume", |v| v.bytes),
-        ("inodes", "Maximum number of inodes in the volume", |v| v.inodes),
-        ("inodes_free", "Number of free inodes in the volume", |v| v.inodes_free),
-        ("inodes_used", "Number of used inodes in the volume", |v| v.inodes - v.inodes_free),
-        ("used_bytes", "Number of used bytes in the volume", |v| v.bytes - v.bytes_free),
+        ("kubelet_volume_stats_available_bytes", "Number of available bytes in the volume", |v| {
+            v.bytes_available
+        }),
+        ("kubelet_volume_stats_capacity_bytes", "Capacity in bytes of the volume", |v| v.bytes),
+        ("kubelet_volume_stats_inodes", "Maximum number of inodes in the volume", |v| v.inodes),
+        ("kubelet_volume_stats_inodes_free", "Number of free inodes in the volume", |v| {
+            v.inodes_free
+        }),
+        ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |v| {
+            v.inodes - v.inodes_free
+        }),
+        ("kubelet_volume_stats_used_bytes", "Number of used bytes in the volume", |v| {
+            v.bytes - v.bytes_free
+        }),
     ];
-    let mut text = String::new();
+    // Pods may share a claim, and a series must appear only once.
+    let mut claims = BTreeMap::new();
+    for (pod, volumes) in all {
+        claims.extend(volumes.iter().map(|one| ((&pod.namespace, &one.claim), &one.figures)));
+    }
+    let mut page = Page::default();
     for (name, help, figure) in figures {
-        let name = format!("kubelet_volume_stats_{name}");
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
-        for (pod, volumes) in all {
-            for one in volumes {
-                let (namespace, claim, value) = (&pod.namespace, &one.claim, figure(&one.figures));
-                let labels = format!("namespace={namespace:?},persistentvolumeclaim={claim:?}");
-                let _ = writeln!(text, "{name}{{{labels}}} {value}");
-            }
+        let mut family = page.family(name, help, MetricType::Gauge);
+        for ((namespace, claim), figures) in &claims {
+            family.sample(
+                &[("namespace", namespace), ("persistentvolumeclaim", claim)],
+                &figure(figures),
+            );
         }
     }
-    text
+    page.text()
 }
 
 #[cfg(test)]
@@ -164,8 +175,8 @@ mod tests {
         let shown = &summary(&pod, std::slice::from_ref(&one), "now")[0];
         assert_eq!((&shown["usedBytes"], &shown["inodesUsed"]), (&json!(60), &json!(3)));
         assert_eq!(shown["pvcRef"], json!({"name": "data", "namespace": "shop"}));
-        let text = metrics(&[(pod, vec![one])]);
+        let text = metrics(&[(pod.clone(), vec![one.clone()]), (pod, vec![one])]);
         let line = r#"kubelet_volume_stats_available_bytes{namespace="shop",persistentvolumeclaim="data"} 30"#;
-        assert!(text.lines().any(|known| known == line), "{text}");
+        assert_eq!(text.lines().filter(|known| *known == line).count(), 1, "{text}");
     }
 }

@@ -1,7 +1,7 @@
 //! `/metrics`, in the text format of Prometheus, under the names that etcd has for the same.
 //! `etcdctl check datascale` reads the memory from here.
 
-use std::fmt::Write;
+use skiff_kit::metrics::Page;
 
 use crate::store::Store;
 
@@ -9,12 +9,8 @@ pub fn render(store: &Store) -> String {
     let status = store.status();
     let (watches, slow) = store.watch_counts();
     let (syncs, written) = store.log_written();
-    let mut text = String::new();
-    let mut put = |name: &str, kind: &str, help: &str, value: u64| {
-        // Writing to a string does not fail.
-        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-    };
-    let mut gauge = |name: &str, help: &str, value: u64| put(name, "gauge", help, value);
+    let mut page = Page::default();
+    let mut gauge = |name: &'static str, help: &str, value: u64| page.gauge(name, help, &[], value);
     let number = |revision: i64| u64::try_from(revision).unwrap_or(0);
     gauge("etcd_server_has_leader", "Whether a leader exists.", (status.leader != 0).into());
     let leads = status.leader == status.member_id;
@@ -43,12 +39,12 @@ pub fn render(store: &Store) -> String {
         gauge("process_resident_memory_bytes", "Resident memory size in bytes.", bytes);
     }
     let help = "Watches that were cut off because they were slow.";
-    put("skiff_store_slow_watches_total", "counter", help, slow);
+    page.counter("skiff_store_slow_watches_total", help, &[], slow);
     let help = "Panics that were caught.";
-    put("skiff_panics_total", "counter", help, skiff_kit::panics::count());
-    put("skiff_store_log_syncs_total", "counter", "Syncs of the log.", syncs);
-    put("skiff_store_log_written_bytes_total", "counter", "Bytes written to the log.", written);
-    text
+    page.counter("skiff_panics_total", help, &[], skiff_kit::panics::count());
+    page.counter("skiff_store_log_syncs_total", "Syncs of the log.", &[], syncs);
+    page.counter("skiff_store_log_written_bytes_total", "Bytes written to the log.", &[], written);
+    page.text()
 }
 
 fn resident_bytes() -> Option<u64> {
