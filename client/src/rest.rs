@@ -101,7 +101,9 @@ impl Rest {
                 Status::unavailable(with_causes(&error.to_string(), Some(&error)))
             })?;
         let warnings = answer.headers().get_all(http::header::WARNING).iter();
-        let warnings = warnings.filter_map(|value| read::warning(value.to_str().ok()?)).collect();
+        let warnings = warnings
+            .filter_map(|value| read::warning(&String::from_utf8_lossy(value.as_bytes())))
+            .collect();
         Ok(Answer { code: answer.status().as_u16(), warnings, body: answer.into_body() })
     }
 

@@ -189,8 +189,20 @@ impl std::error::Error for Status {}
 /// The trailer that carries the Status as JSON beside a gRPC status.
 pub const STATUS_TRAILER: &str = "skiff-status-bin";
 
+/// A gRPC error travels in headers and may quote user input of any size. skiff's client accepts 1 MiB
+/// of headers, which has to hold the trailer in base64 and the percent-encoded `grpc-message`.
+const MAX_TRAILER_BYTES: usize = 512 << 10;
+const MAX_GRPC_MESSAGE_BYTES: usize = 16 << 10;
+
+fn truncate_message(message: &mut String) {
+    if message.len() > MAX_GRPC_MESSAGE_BYTES {
+        let end = (0..=MAX_GRPC_MESSAGE_BYTES).rfind(|at| message.is_char_boundary(*at));
+        message.replace_range(end.unwrap_or(0).., "...");
+    }
+}
+
 impl From<Status> for tonic::Status {
-    fn from(status: Status) -> Self {
+    fn from(mut status: Status) -> Self {
         use tonic::Code;
         let code = match (status.code, status.reason.as_str()) {
             (400 | 422, _) => Code::InvalidArgument,
@@ -207,9 +219,13 @@ impl From<Status> for tonic::Status {
             _ => Code::Internal,
         };
         let mut metadata = tonic::metadata::MetadataMap::new();
-        if let Ok(json) = serde_json::to_vec(&status) {
-            metadata.insert_bin(STATUS_TRAILER, tonic::metadata::MetadataValue::from_bytes(&json));
+        let mut json = serde_json::to_vec(&status).unwrap_or_default();
+        truncate_message(&mut status.message);
+        if json.len() > MAX_TRAILER_BYTES {
+            status.details = None;
+            json = serde_json::to_vec(&status).unwrap_or_default();
         }
+        metadata.insert_bin(STATUS_TRAILER, tonic::metadata::MetadataValue::from_bytes(&json));
         tonic::Status::with_metadata(code, status.message, metadata)
     }
 }

@@ -125,7 +125,7 @@ impl Core {
             let headers = request.headers_mut();
             headers.insert(HOST, host);
             headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-            identify(headers, user);
+            identify(headers, user)?;
             read(self.send(io, request, room).await?).await
         };
         let late = |_| unreachable(format!("no answer within {PATIENCE:?}"));
@@ -207,7 +207,10 @@ fn host(service: &ServiceReference) -> String {
 }
 
 /// Says who asks. What a client says of that itself does not count.
-pub fn identify(headers: &mut HeaderMap, user: &User) {
+///
+/// Fails if headers cannot carry the identity exactly. The other server would act for a different
+/// user: it reads the group " system:masters" without the space.
+pub fn identify(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
     let told = |name: &HeaderName| name.as_str().starts_with("x-remote-");
     let told: Vec<HeaderName> = headers.keys().filter(|name| told(name)).cloned().collect();
     told.iter().for_each(|name| drop(headers.remove(name)));
@@ -218,13 +221,20 @@ pub fn identify(headers: &mut HeaderMap, user: &User) {
     let groups = user.groups.iter().map(|group| ("x-remote-group".to_owned(), group));
     let who = [("x-remote-user", &user.name), ("x-remote-uid", &user.uid)];
     let who = who.into_iter().filter(|(_, value)| !value.is_empty());
-    for (name, value) in
-        who.map(|(name, value)| (name.to_owned(), value)).chain(groups).chain(extra)
-    {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
-            headers.append(name, value);
-        }
+    let fields = who.map(|(name, value)| (name.to_owned(), value)).chain(groups).chain(extra);
+    let fields = fields.map(|(name, value)| {
+        let exact = HeaderValue::try_from(value).ok().filter(|_| value.trim_ascii() == value);
+        HeaderName::try_from(&name).ok().zip(exact).ok_or_else(|| {
+            let message = format!(
+                "cannot forward the user's identity to the aggregated API server: {value:?} is not a valid value for the header {name}"
+            );
+            Status::new(skiff_proto::status::reason::FORBIDDEN, message)
+        })
+    });
+    for (name, value) in fields.collect::<Result<Vec<_>, _>>()? {
+        headers.append(name, value);
     }
+    Ok(())
 }
 
 /// The whole answer, or the failure that it tells.
@@ -311,7 +321,7 @@ mod tests {
         headers.insert("x-remote-extra-a", HeaderValue::from_static("b"));
         let mut user = User::new("jane", &["dev"]);
         user.extra.insert("example.com/pod".into(), vec!["p".into()]);
-        identify(&mut headers, &user);
+        identify(&mut headers, &user).expect("a valid identity");
         let all = |name: &str| {
             let all = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
             all.collect::<Vec<_>>().join(" ")

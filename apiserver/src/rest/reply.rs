@@ -22,8 +22,10 @@ use super::accept::Format;
 const GZIP_BYTES: usize = 128 << 10;
 /// Small enough to stay in the processor's cache on its way through encryption.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Of all warnings together; what is beyond is left out, as upstream does.
-const MAX_WARNING_BYTES: usize = 4 << 10;
+/// As in kube-apiserver: if all warnings together exceed the first limit, each is truncated to the
+/// second, and those that still do not fit are dropped.
+const MAX_WARNINGS_CHARS: usize = 4 << 10;
+const TRUNCATED_WARNING_CHARS: usize = 256;
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
@@ -77,10 +79,16 @@ impl Reply {
 }
 
 pub fn warn(headers: &mut HeaderMap, warnings: &[String]) {
-    let mut told = 0;
+    let total: usize = warnings.iter().map(|warning| warning.chars().count()).sum();
+    let limit = if total > MAX_WARNINGS_CHARS { TRUNCATED_WARNING_CHARS } else { total };
+    let mut written = 0;
     for warning in warnings {
-        told += warning.len();
-        if let Some(value) = warning_value(warning).filter(|_| told <= MAX_WARNING_BYTES) {
+        if written >= MAX_WARNINGS_CHARS {
+            break;
+        }
+        let text: String = warning.chars().take(limit).collect();
+        written += text.chars().count();
+        if let Some(value) = warning_value(&text) {
             headers.append(header::WARNING, value);
         }
     }

@@ -17,7 +17,8 @@ pub fn warning(header: &str) -> Option<String> {
     let mut rest = quoted.chars();
     loop {
         match rest.next()? {
-            '"' => return Some(text),
+            // The text comes from a server and goes to a terminal.
+            '"' => return Some(text.replace(char::is_control, " ")),
             '\\' => text.push(rest.next()?),
             other => text.push(other),
         }

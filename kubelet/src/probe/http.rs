@@ -319,4 +319,28 @@ mod tests {
         let why = ask(head).await.expect("answers").expect_err("refused");
         assert!(!why.to_string().is_empty(), "{why:?}");
     }
+
+    #[test]
+    fn no_character_in_a_probe_splits_a_header_or_the_request_line() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 80));
+        for c in '\0'..='\u{ff}' {
+            let text = &*format!("a{c}b");
+            let breaks_line = matches!(c, '\r' | '\n' | '\0');
+            for (path, name, value) in
+                [(text, "x", "v"), ("/", text, "v"), ("/", "x", text), ("/", "Host", text)]
+            {
+                let headers = &[HttpHeader { name: name.into(), value: value.into() }];
+                match request(&Get { address, tls: false, path, headers, user_agent: "probe" }) {
+                    Ok(request) => {
+                        assert!(
+                            !breaks_line && !request.uri().to_string().contains(' '),
+                            "{text:?}"
+                        );
+                        assert_eq!(request.headers()[name].as_bytes(), value.as_bytes());
+                    }
+                    Err(_) => assert!(!c.is_ascii_alphanumeric(), "{text:?}"),
+                }
+            }
+        }
+    }
 }

@@ -45,7 +45,7 @@ pub async fn pass_on(asked: Asked, by: ApiService) -> Answer {
     let client = upgrading(&mut request);
     let path = request.uri().path().to_owned();
     let mut request = passed_on(request, "", &path)?;
-    identify(request.headers_mut(), &user);
+    identify(request.headers_mut(), &user)?;
     let answer = exchange(&core, io, request.map(Body::new), client, room);
     let response = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
         Status::new(reason::TIMEOUT, "the server of this group did not answer within 60 s")
