@@ -116,6 +116,9 @@ fn a_cluster_on_a_real_etcd_outlives_its_end() {
     assert!(words.contains("cannot be reached") && words.contains(&etcd.url), "{words}");
     let words = cluster.fails(&["-n", "demo", "get", "pods"]);
     assert!(words.contains("cannot be reached"), "{words}");
+    let status = cluster.try_skiff(&["status"]);
+    let report = String::from_utf8_lossy(&status.stdout);
+    assert!(report.contains("The store rejects writes") && !status.status.success(), "{report}");
     etcd.run();
     eventually("the API recovers by itself", SOON, || {
         let scale = ["-n", "demo", "scale", "deployment/web", "--replicas", "2"];
@@ -124,6 +127,8 @@ fn a_cluster_on_a_real_etcd_outlives_its_end() {
         if done.status.success() { Ok(()) } else { Err(said) }
     });
     running(&cluster, 2);
+
+    assert!(cluster.skiff(&["status"]).contains("The node is Ready."));
 
     // The objects are in etcd alone: another server finds them there.
     cluster.stop_server();
@@ -182,4 +187,26 @@ fn a_wrong_datastore_is_one_clear_error() {
     assert!(said.contains("--datastore-certfile") && said.contains(&etcd.url), "{said}");
     let said = refused(&host, &dir, &with(&[(3, "/nowhere/ca.crt")]));
     assert!(said.contains("--datastore-cafile /nowhere/ca.crt"), "{said}");
+}
+
+#[test]
+fn a_service_may_have_more_node_ports_than_etcd_allows_operations() {
+    let host = Host::new("txnops");
+    let mut etcd = Etcd::new(&host);
+    etcd.run();
+    let flags = [etcd.flags(), vec!["--disable-agent".to_owned()]].concat();
+    let cluster = Cluster::start_on(host, folder(), &flags);
+    let service = |name: &str, node_ports: std::ops::Range<u16>| {
+        let ports = node_ports.map(|n| format!("  - {{name: p{n}, port: {n}, nodePort: {n}}}\n"));
+        format!(
+            "apiVersion: v1\nkind: Service\nmetadata: {{name: {name}}}\nspec:\n  type: NodePort\n  ports:\n{}",
+            ports.collect::<String>()
+        )
+    };
+    cluster.apply(&service("first", 30000..31000));
+    let second = service("second", 30999..31129);
+    let error = cluster.apply_fails(&second);
+    assert!(error.contains("30999: provided port is already allocated"), "{error}");
+    cluster.skiff(&["delete", "service", "first"]);
+    cluster.apply(&second);
 }

@@ -46,6 +46,8 @@ pub trait Allocator: Send + Sync {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Allocation {
     taken: Vec<Item>,
+    /// The keys of `taken`, for lookup.
+    taken_keys: Taken,
     released: Vec<Bytes>,
     /// Namespace and name of the object, which stand in the store with each item.
     owner: String,
@@ -79,11 +81,12 @@ impl Refusal {
 
 impl Allocation {
     fn take(&mut self, key: Bytes, requested: Option<FieldError>) {
+        self.taken_keys.insert(key.clone());
         self.taken.push(Item { key, requested });
     }
 
     fn takes(&self, key: &Bytes) -> bool {
-        self.taken.iter().any(|item| item.key == *key)
+        self.taken_keys.contains(key)
     }
 
     /// Nobody may have what is taken.
