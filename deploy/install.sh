@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Installs what a bare Debian 12 lacks to run skiff, and skiff itself as a service. Idempotent; needs root.
+# It never removes or downgrades a package, and it uses a containerd and a runc that are already installed.
 #
 #   install.sh                              the packages alone; with --build, to build it; --demo, to show it
-#   install.sh --test                       also Helm, a current kubectl and an operator, by programs.sh
+#   install.sh --test                       also QEMU, Helm, a current kubectl and an operator, by programs.sh
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
 #   install.sh --server [FLAGS]             and `skiff server FLAGS` as a service that comes back with the host
 #   install.sh --agent --server URL ...     the same for `skiff agent`; a token may be in $SKIFF_TOKEN instead
@@ -19,33 +20,56 @@ conf=/etc/skiff
 
 fail() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
 
-run=(containerd runc iptables nftables iproute2 conntrack ca-certificates)
+run=(iptables nftables iproute2 conntrack ca-certificates)
+# Debian's packages conflict with Docker's containerd.io, which provides both programs.
+command -v containerd >/dev/null || run+=(containerd)
+command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf cpio etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps qemu-system-x86 redis-server systemd vagrant)
-# Each has a service of its name.
+test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf cpio etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
 peers=(haproxy ipvsadm nginx unbound)
+# The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
+declare -A units=([etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
 
 # A kubectl of another source owns the same file.
 command -v kubectl >/dev/null || test+=(kubernetes-client)
 
+installed() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' ok installed$'; }
+
+# A machine that has just booted may be running its daily updates. The host's apt settings must not allow more than this.
+apt_get() {
+    LC_ALL=C DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 -o APT::Get::AutomaticRemove=false \
+        -o APT::Get::allow-downgrades=false -o APT::Get::force-yes=false --no-install-recommends "$@"
+}
+
+# Prints the packages that apt would remove or downgrade in order to install these.
+conflicts() {
+    local plan
+    plan=$(apt_get install --simulate "$@" 2>&1) || fail "apt cannot install $*:"$'\n'"$plan"
+    awk '/^The following packages will be (REMOVED|DOWNGRADED)/ { listed = 1; next } !/^ / { listed = 0 } listed' <<<"$plan" | xargs
+}
+
 packages() {
-    local missing=() package policy=/usr/sbin/policy-rc.d
+    local missing=() package affected policy=${DPKG_ROOT:-}/usr/sbin/policy-rc.d
     for package in "$@"; do
-        dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q '^install ok installed$' || missing+=("$package")
+        installed "$package" || missing+=("$package")
     done
     [ "${#missing[@]}" -gt 0 ] || return 0
-    [ "$(id -u)" -eq 0 ] || fail "not root; run: sudo apt-get install ${missing[*]}"
+    [ "$(id -u)" -eq 0 ] || fail "not root; run: sudo apt-get install --no-remove ${missing[*]}"
     echo "installing: ${missing[*]}"
+    apt_get update -qq
+    affected=$(conflicts "${missing[@]}")
+    [ -z "$affected" ] || fail "installing ${missing[*]} would remove or downgrade: $affected. Nothing was changed." \
+        "Install versions that are compatible with your packages, then run this command again."
     # Debian starts services of packages at once; skiff starts its own containerd.
     if [ ! -e "$policy" ]; then
         printf '#!/bin/sh\nexit 101\n' >"$policy"
         chmod +x "$policy"
-        trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+        trap 'rm -f "${DPKG_ROOT:-}/usr/sbin/policy-rc.d"' EXIT
     fi
-    export DEBIAN_FRONTEND=noninteractive
-    # A machine that has just booted may be at its daily updates.
-    apt-get -o DPkg::Lock::Timeout=300 update -qq
-    apt-get -o DPkg::Lock::Timeout=300 install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    apt_get install -y -q --no-remove "${missing[@]}"
+    for package in "${missing[@]}"; do
+        [ -z "${units[$package]:-}" ] || systemctl disable --quiet "${units[$package]}"
+    done
 }
 
 # Writes stdin to a file unless it is there as it should be; `changed` says whether anything was written.
@@ -149,21 +173,16 @@ case "${1:-}" in
     --server | --agent) role=${1#--}; shift; service "$role" "$@"; exit ;;
     --uninstall) uninstall "${2:-}"; exit ;;
 esac
-wanted=("${run[@]}") new_peers=() programs=()
+wanted=("${run[@]}") programs=()
 for arg in "$@"; do
     case "$arg" in
         --build) wanted+=("${build[@]}") ;;
         --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
-        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(helm kubectl operator) ;;
-        --bench)
-            wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(kubectl kube-apiserver)
-            for peer in "${peers[@]}"; do [ -e "/usr/sbin/$peer" ] || [ -e "/sbin/$peer" ] || new_peers+=("$peer"); done
-            ;;
+        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(qemu helm kubectl operator) ;;
+        --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;
         *) echo "install.sh: unknown argument $arg; see the head of this file" >&2; exit 2 ;;
     esac
 done
 packages "${wanted[@]}"
-# Else they would start with the host, and nginx would take port 80 from the ingress.
-[ "${#new_peers[@]}" -eq 0 ] || systemctl disable --quiet "${new_peers[@]}"
 [ "${#programs[@]}" -eq 0 ] || "$here/programs.sh" "${programs[@]}" >/dev/null ||
     echo "install.sh: the tests and benchmarks that need these programs will fail; all others can run" >&2

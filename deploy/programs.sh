@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
-#   programs.sh [helm] [kubectl] [kube-apiserver] [operator]
+#   programs.sh [helm] [kubectl] [kube-apiserver] [operator] [qemu]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -52,6 +52,32 @@ operator() {
     echo "$folder/bin/with_status"
 }
 
+# The host's QEMU, or Debian's unpacked into the cache. Installing that one could replace other QEMU packages, such as a
+# backported qemu-utils.
+qemu() {
+    local root=$cache/qemu package
+    command -v qemu-system-x86_64 && return
+    if [ ! -x "$root/qemu-system-x86_64" ]; then
+        echo "unpacking: qemu-system-x86 into $root" >&2
+        rm -rf "$root"
+        mkdir -p "$root/debs"
+        apt-get update -qq >&2
+        LC_ALL=C apt-get install --simulate --no-install-recommends qemu-system-x86 | awk '$1 == "Inst" { print $2 }' |
+            (cd "$root/debs" && xargs apt-get download -qq -o APT::Sandbox::User=root >&2)
+        for package in "$root"/debs/*.deb; do dpkg-deb -x "$package" "$root"; done
+        rm -r "$root/debs"
+        cat >"$root/wrapper" <<'WRAPPER'
+#!/bin/sh
+root=$(dirname "$0") lib=lib/$(uname -m)-linux-gnu
+export LD_LIBRARY_PATH="$root/usr/$lib:$root/$lib" QEMU_MODULE_DIR="$root/usr/$lib/qemu"
+exec "$root/usr/bin/qemu-system-x86_64" -L "$root/usr/share/qemu" -L "$root/usr/share/seabios" -L "$root/usr/lib/ipxe/qemu" "$@"
+WRAPPER
+        chmod +x "$root/wrapper"
+        mv "$root/wrapper" "$root/qemu-system-x86_64"
+    fi
+    echo "$root/qemu-system-x86_64"
+}
+
 mkdir -p "$cache"
 for name in "$@"; do
     # Several tests may ask at a time.
@@ -62,6 +88,7 @@ for name in "$@"; do
         kubectl) from_conda_forge kubernetes-client=1.34.3 1.32 kubectl version --client ;;
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
         operator) operator ;;
-        *) fail "$name is none of helm, kubectl, kube-apiserver, operator" ;;
+        qemu) qemu ;;
+        *) fail "$name is none of helm, kubectl, kube-apiserver, operator, qemu" ;;
     esac
 done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # A lab of virtual machines on this one, with Debian's own kernel: for what depends on the kernel, and to see machines
-# boot. `./dev lab vm up 1 1` calls it; $SKIFF is the binary. Needs root, qemu-system-x86, e2fsprogs, kmod, cpio and ruby.
+# boot. `./dev lab vm up 1 1` calls it; $SKIFF is the binary. Needs root, e2fsprogs, kmod, cpio and ruby.
 #
 #   this machine .254 ── skiff-vm ──┬── server-1 .1
 #                                   └── agent-1  .11
@@ -165,10 +165,11 @@ EOF
 }
 
 start() { # HOST: emulated; a host may offer KVM within a machine of its own, where a guest hangs, so it is not taken unasked
-    local dir=$state/hosts/$1 number
+    local dir=$state/hosts/$1 number qemu
+    qemu=$(deploy/programs.sh qemu)
     number=$(address "$1")
     number=${number##*.}
-    setsid nsenter --net="/run/netns/$switch" -- qemu-system-x86_64 -machine "q35,accel=${SKIFF_VM_ACCEL:-tcg}" -cpu max \
+    setsid nsenter --net="/run/netns/$switch" -- "$qemu" -machine "q35,accel=${SKIFF_VM_ACCEL:-tcg}" -cpu max \
         -m "${SKIFF_VM_MEMORY:-1024}" -smp "${SKIFF_VM_CPUS:-2}" -display none -no-reboot -serial "file:$dir/console" -serial pty \
         -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$state/initrd" -append "console=ttyS0 quiet panic=-1" \
         -drive "file=$dir/disk,if=virtio,format=raw,cache=unsafe" -device virtio-rng-pci \

@@ -1,6 +1,6 @@
 //! nfs volumes against a server that dies and comes back. Server and client are those of Debian's kernel,
 //! in a virtual machine: this one's may lack both, and its exports are nobody's to touch. That needs
-//! qemu-system-x86, kmod and cpio.
+//! kmod and cpio.
 
 #[path = "nfs/daemons.rs"]
 mod daemons;

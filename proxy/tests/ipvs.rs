@@ -1,5 +1,5 @@
 //! The IPVS mode against a kernel that has IPVS. Where this one has none, the test runs itself in a virtual machine with
-//! Debian's kernel; that needs qemu-system-x86, kmod and cpio.
+//! Debian's kernel; that needs kmod and cpio.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,6 +16,7 @@ use std::process::Command;
 use agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
 use lab::{Lab, eventually};
 use plan::{service, slice, web};
+use policies::builtins::egress_policies_cover_dns_and_ingress;
 use policies::services::services_lead_to_pods_under_policies;
 use serde_json::json;
 use skiff_client::testing::FakeApi;
@@ -41,7 +42,7 @@ fn ipvs() {
         return;
     }
     // Each is named as it begins: the machine is slow, and its output all that is seen of it.
-    let parts: [Part; 7] = [
+    let parts: [Part; 8] = [
         ("the tracer and the kernel agree", the_tracer_and_the_kernel_agree),
         ("they agree over IPv6", they_agree_over_ipv6),
         ("every way to a Service", every_way_to_a_service),
@@ -49,6 +50,7 @@ fn ipvs() {
         ("connections are counted", connections_are_counted),
         ("no request is lost", no_request_is_lost_while_endpoints_change),
         ("Services under policies", services_lead_to_pods_under_policies),
+        ("DNS and ingress under egress policies", egress_policies_cover_dns_and_ingress),
     ];
     for (name, part) in parts {
         eprintln!("{name}");

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a program in a small virtual machine with Debian's own kernel: `run.sh PROGRAM ARGS`. For what this host's kernel
-# lacks (IPVS), and to see that the rules are read by an older one. Needs root, qemu-system-x86, kmod and cpio.
+# lacks (IPVS), and to see that the rules are read by an older one. Needs root, kmod and cpio.
 # The machine has the programs below, the kernel's network modules, and nothing of this host; it ends with the program.
 # SKIFF_VM_MODULES are loaded in place of those for services; SKIFF_VM_FOLDERS, as fs/nfs, are more of them to take along.
 set -euo pipefail
@@ -79,7 +79,8 @@ chmod +x "$root/init"
 (cd "$root" && find . | cpio -o -H newc --quiet) > "$root.cpio"
 # A host may offer KVM within a machine of its own, where a guest then hangs: so it is not taken unasked.
 accel=${SKIFF_VM_ACCEL:-tcg}
-timeout 900 qemu-system-x86_64 -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
+qemu=$("$(dirname "$0")/../../../deploy/programs.sh" qemu)
+timeout 900 "$qemu" -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
     -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$root.cpio" \
     -append "console=ttyS0 quiet panic=-1" < /dev/null | tee "$root/output"
 grep -q "^ended with 0" "$root/output"
