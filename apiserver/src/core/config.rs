@@ -37,6 +37,8 @@ pub struct Config {
     pub tokens: Option<Arc<Issuer>>,
     /// Health and version are told to who shows no identity, too. Nothing else is.
     pub anonymous_auth: bool,
+    /// Users whose gRPC writes return an `Object` instead of a `WriteResponse`. `*` matches every user.
+    pub legacy_grpc_users: Vec<String>,
     /// Shows kubelets a certificate that they accept, and trusts the CA of theirs; without it, logs and exec say that
     /// they are off.
     pub node_client: Option<rustls::ClientConfig>,
@@ -71,11 +73,12 @@ impl Default for Config {
             trust: None,
             tokens: None,
             anonymous_auth: true,
+            legacy_grpc_users: Vec::new(),
             join: None,
             version: VersionInfo {
                 version: format!("v{}", env!("CARGO_PKG_VERSION")),
                 kubernetes_version: "v1.36.0".into(),
-                platform: "linux/amd64".into(),
+                platform: skiff_kit::version::platform(),
             },
             // Of each resource. 1 MiB holds some hundred changes of pods; 4096 events see
             // `watchers`.

@@ -3,6 +3,8 @@
 
 mod chunks;
 mod convert;
+pub mod legacy;
+mod reflection;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -36,8 +38,6 @@ use chunks::Chunks;
 /// One message from a client: a body that is over upstream's limit still gets its own answer.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
 
-const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
-
 type Answer<T> = Result<Response<T>, tonic::Status>;
 type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, tonic::Status>> + Send>>;
 
@@ -45,6 +45,7 @@ type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, tonic::Status>> + Send>>;
 /// extension, put there by the connection.
 pub struct Services {
     api: ApiServer<ApiHandler>,
+    handler: Arc<ApiHandler>,
     /// Health, joining and tunnels, which are seldom asked; routing a request costs as much as
     /// a lookup in the cache.
     others: Routes,
@@ -65,33 +66,33 @@ pub fn services(core: Arc<Core>) -> Services {
     }
     let tunnels = core.tunnels().clone();
     others = others.add_service(tunnels::service(tunnels, core.config().shutdown.clone()));
-    let api = ApiServer::new(ApiHandler { core }).max_decoding_message_size(MAX_REQUEST_BYTES);
-    Services { api, others }
+    let handler = Arc::new(ApiHandler { core });
+    let api = ApiServer::from_arc(handler.clone()).max_decoding_message_size(MAX_REQUEST_BYTES);
+    Services { api, handler, others }
 }
 
 impl Services {
     pub async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Body> {
         let service = request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/'));
+        let config = self.handler.core.config();
         let answer = match service {
-            Some((<ApiServer<ApiHandler> as NamedService>::NAME, _)) => {
-                self.api.clone().call(request).await
+            Some((<ApiServer<ApiHandler> as NamedService>::NAME, method)) => {
+                match legacy::applies(&request, method, &config.legacy_grpc_users) {
+                    // Boxed to keep the future of every other request small.
+                    true => Ok(Box::pin(legacy::serve(&self.handler, request)).await),
+                    false => self.api.clone().call(request).await,
+                }
             }
-            Some((REFLECTION, _)) => match reflection() {
-                Ok(mut reflection) => reflection.call(request).await,
-                Err(error) => Ok(wire(Status::internal(error)).into_http()),
-            },
+            Some((version @ (reflection::V1 | reflection::V1_ALPHA), _)) => {
+                match reflection::routes(version, config.join.is_some()) {
+                    Ok(mut reflection) => reflection.call(request).await,
+                    Err(error) => Ok(wire(Status::internal(error)).into_http()),
+                }
+            }
             _ => self.others.clone().call(request).await,
         };
         in_our_words(answer.unwrap_or_else(|never| match never {}))
     }
-}
-
-/// Made for each call: its tables take a quarter of a megabyte, and only people with grpcurl ask.
-fn reflection() -> Result<Routes, tonic_reflection::server::Error> {
-    let builder = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(skiff_proto::grpc::DESCRIPTORS)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    builder.build_v1().map(Routes::new)
 }
 
 /// What the path of a call says: its verb, and for how long it counts against its user's share.
