@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skiff_client::grpc::{channel, dialer};
 use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::grpc::join::join_client::JoinClient;
-use skiff_proto::grpc::join::{Server, ServersRequest};
+use skiff_proto::grpc::join::{CheckWritesRequest, Server, ServersRequest};
 use skiff_proto::model::Node;
 use skiff_proto::{Status, resource};
 
@@ -17,6 +17,17 @@ pub async fn servers(global: &Global) -> anyhow::Result<Result<Vec<Server>, Stat
     let (server, _) = connect::server(global)?;
     let answer = JoinClient::new(channel(dialer(&server)?)).servers(ServersRequest {}).await;
     Ok(answer.map(|answer| answer.into_inner().servers).map_err(Status::from))
+}
+
+/// Why the store rejects writes. `None` if it accepts them, if the server predates this check, or if the user may not
+/// run it.
+pub async fn write_error(global: &Global) -> anyhow::Result<Option<Status>> {
+    use tonic::Code::{PermissionDenied, Unauthenticated, Unimplemented};
+    let (server, _) = connect::server(global)?;
+    let checked =
+        JoinClient::new(channel(dialer(&server)?)).check_writes(CheckWritesRequest {}).await;
+    let is_unknown = |code| matches!(code, Unimplemented | PermissionDenied | Unauthenticated);
+    Ok(checked.err().filter(|error| !is_unknown(error.code())).map(Status::from))
 }
 
 /// Whatever the server knows, which may be old.

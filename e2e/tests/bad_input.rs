@@ -133,6 +133,23 @@ fn nobody_anonymous_is_let_in() {
     assert!(text.contains("Unauthorized"), "{text}");
 }
 
+#[test]
+fn check_accepts_the_ports_of_a_running_server_only() {
+    let cluster = Cluster::start_with("check", &["--disable-agent"]);
+    let report = cluster.skiff(&["check"]);
+    let own = format!("port 6443 is used by skiff, pid {}", cluster.server_pid());
+    assert!(report.contains(&own) && report.contains("this host can run skiff"), "{report}");
+
+    let mut other = cluster.host.command("busybox");
+    let mut other = other.args(["httpd", "-f", "-p", "80"]).spawn().expect("httpd starts");
+    let report = skiff_e2e::eventually("httpd", std::time::Duration::from_secs(60), || {
+        let report = String::from_utf8_lossy(&cluster.try_skiff(&["check"]).stdout).into_owned();
+        if report.contains("port 80 is free") { Err(report) } else { Ok(report) }
+    });
+    other.kill().and_then(|()| other.wait()).expect("httpd ends");
+    assert!(report.contains("missing  port 80 ") && report.contains("1 thing"), "{report}");
+}
+
 /// `skiff check | head -1`: nobody is bothered with a panic.
 #[test]
 fn a_reader_that_goes_away_ends_a_command_quietly() {

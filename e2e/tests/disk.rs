@@ -159,6 +159,10 @@ fn a_full_disk_refuses_writes_and_nothing_else() {
         refused.contains("no space left for writes in") && refused.contains(&data),
         "{refused}"
     );
+    let status = cluster.try_skiff(&["status"]);
+    let report = String::from_utf8_lossy(&status.stdout);
+    assert!(report.contains("The store rejects writes") && report.contains(&data), "{report}");
+    assert!(!report.contains("Ready") && status.status.code() == Some(1), "{report}");
     // Reads go on, and so does the pod.
     for name in &acknowledged {
         assert!(names(&cluster).contains(name), "{name} was acknowledged");

@@ -152,6 +152,9 @@ fn a_node_tells_whether_it_has_endpoints(cluster: &Cluster) {
 fn the_cluster_keeps_its_ports(cluster: &Cluster) {
     cluster.apply(&service("edge", 80, "loadBalancerClass: skiff.dev/node"));
     refused(cluster, "edge", "port 80/TCP of the nodes is that of the ingress");
+    for flag in ["--ingress-http-port", "--disable ingress", "--load-balancer-pool"] {
+        refused(cluster, "edge", flag);
+    }
     cluster.apply(&service("etcd", 2380, ""));
     refused(cluster, "etcd", "port 2380/TCP of the nodes is that of the store");
 }

@@ -26,6 +26,27 @@ pub fn of_kubernetes() -> String {
     format!("v{major}.{minor}.0+skiff-v{}", own())
 }
 
+/// This machine's architecture as Kubernetes and OCI images name it, such as `arm64`.
+pub fn architecture() -> &'static str {
+    go_architecture(std::env::consts::ARCH)
+}
+
+/// The platform in version reports, such as `linux/arm64`.
+pub fn platform() -> String {
+    format!("{}/{}", std::env::consts::OS, architecture())
+}
+
+fn go_architecture(rust_name: &str) -> &str {
+    match rust_name {
+        "x86_64" => "amd64",
+        "x86" => "386",
+        "aarch64" => "arm64",
+        "powerpc64" => "ppc64le",
+        "loongarch64" => "loong64",
+        same => same,
+    }
+}
+
 /// What a version that may be empty stands for.
 pub fn told(version: &str) -> &str {
     if version.is_empty() { SILENT } else { version }
@@ -62,6 +83,12 @@ pub fn refusal(own: &str, whose: &str, version: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn architectures_have_their_go_names() {
+        let names = ["x86_64", "aarch64", "powerpc64", "riscv64"].map(go_architecture);
+        assert_eq!(names, ["amd64", "arm64", "ppc64le", "riscv64"]);
+    }
 
     #[test]
     fn neighbours_go_together() {

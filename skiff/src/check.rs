@@ -20,7 +20,7 @@ pub struct CheckArgs {
     /// The server's data folder
     #[arg(long, default_value = "/var/lib/skiff")]
     data_dir: PathBuf,
-    /// Do not look at ports (the server is running)
+    /// Do not check whether the ports are free
     #[arg(long)]
     skip_ports: bool,
     /// That this machine would join: https://HOST:6443
@@ -209,9 +209,19 @@ fn disk(data_dir: &Path) -> Finding {
 fn free(port: u16, what: &str) -> Finding {
     match TcpListener::bind(("0.0.0.0", port)) {
         Ok(_) => Finding::Good(format!("port {port} is free ({what})")),
-        Err(error) => Finding::Missing(
-            format!("port {port} ({what}): {error}"),
-            format!("stop who uses it (ss -ltnp sport = :{port}), or choose another"),
-        ),
+        Err(error) => match crate::port::skiff_listener(port) {
+            Some(pid) => Finding::Good(format!("port {port} is used by skiff, pid {pid} ({what})")),
+            // Without root, low ports cannot be bound and other users' sockets cannot be traced.
+            None if !nix::unistd::geteuid().is_root() => Finding::Warning(
+                format!("port {port} was not checked ({what})"),
+                "run skiff check as root".into(),
+            ),
+            None => Finding::Missing(
+                format!("port {port} ({what}): {error}"),
+                format!(
+                    "stop the program that uses it (ss -ltnp sport = :{port}), or choose another port"
+                ),
+            ),
+        },
     }
 }

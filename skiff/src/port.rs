@@ -6,7 +6,7 @@
 use std::fs;
 use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -46,6 +46,18 @@ pub async fn take(
             bound => return bound.map_err(|error| refusal(address, flag, &error)),
         }
     }
+}
+
+/// The pid of the skiff process that listens on this port.
+pub fn skiff_listener(port: u16) -> Option<u32> {
+    let own = fs::read_link("/proc/self/exe").ok();
+    // An upgrade replaces the file while the old process runs, and the link then ends in " (deleted)".
+    let is_skiff = |program: PathBuf| {
+        Some(&program) == own.as_ref()
+            || program.file_name().is_some_and(|name| name == "skiff" || name == "skiff (deleted)")
+    };
+    let pids = listeners(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)));
+    pids.into_iter().find(|pid| fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(is_skiff))
 }
 
 fn refusal(address: SocketAddr, flag: &str, error: &Error) -> anyhow::Error {

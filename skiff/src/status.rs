@@ -19,14 +19,22 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Err(status) if status.is(reason::NOT_FOUND) => None,
         Err(status) => return Err(explain(status)),
     };
-    let writes = servers.as_ref().is_none_or(|servers| spare(servers).is_some());
+    let has_quorum = servers.as_ref().is_none_or(|servers| spare(servers).is_some());
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
         let header = ["SERVER", "PEERS REACH IT AT", "VERSION", "STATE"];
         print(format_args!("{}\n{}\n", table::layout(&header, &rows, true), verdict(&servers)));
     }
+    let write_error = if has_quorum { machines::write_error(global).await? } else { None };
+    if let Some(error) = &write_error {
+        print(format_args!("The store rejects writes: {error}\n"));
+    }
+    let writes = has_quorum && write_error.is_none();
     let (api, _) = connect::api(global).await?;
     match machines::nodes(&*api).await {
+        Ok(_) if !writes => print(format_args!(
+            "Node status is unknown: nodes cannot report it until writes resume.\n"
+        )),
         Ok(nodes) => print(format_args!("{}\n", of_nodes(&nodes))),
         Err(status) => print(format_args!("The nodes are not known: {status}\n")),
     }
@@ -79,11 +87,11 @@ fn of_nodes(nodes: &[Node]) -> String {
     };
     let missing: Vec<_> = nodes.iter().filter(|node| !is_ready(node)).collect();
     let names: Vec<_> = missing.iter().map(|node| node.metadata.name.as_str()).collect();
-    match names.is_empty() {
-        true => format!("All {} nodes are Ready.", nodes.len()),
-        false => {
-            format!("{} of {} nodes are not Ready: {}.", names.len(), nodes.len(), names.join(", "))
-        }
+    match (names.len(), nodes.len()) {
+        (_, 0) => "The cluster has no nodes.".to_owned(),
+        (0, 1) => "The node is Ready.".to_owned(),
+        (0, all) => format!("All {all} nodes are Ready."),
+        (some, all) => format!("{some} of {all} nodes are not Ready: {}.", names.join(", ")),
     }
 }
 

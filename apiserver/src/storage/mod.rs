@@ -6,6 +6,7 @@ pub mod error;
 pub mod key;
 mod other_keys;
 pub mod print;
+pub mod probe;
 pub mod splice;
 
 pub use other_keys::{Guard, KeyWrite};

@@ -137,7 +137,7 @@ impl Version {
             }
             return Ok(0);
         };
-        let platform = format!("{}/{}", std::env::consts::OS, architecture());
+        let platform = skiff_kit::version::platform();
         let mut versions = json!({"clientVersion": {
             "major": major, "minor": minor, "gitVersion": version::of_kubernetes(),
             "platform": platform}});
@@ -149,14 +149,5 @@ impl Version {
             _ => out!("{}", output::json(&versions)?),
         }
         Ok(0)
-    }
-}
-
-/// As Go calls it.
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
     }
 }

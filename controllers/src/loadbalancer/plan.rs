@@ -75,15 +75,29 @@ pub fn plan(observed: &Observed, listening: &[(String, SocketAddr)]) -> Vec<Acti
             actions.push(Action::Publish(key.clone(), ingress));
         }
         if let Some((holder, (protocol, number))) = conflict {
-            let why = format!(
-                "port {number}/{protocol} of the nodes is {holder}; choose another port, or free that one"
-            );
+            let why =
+                format!("port {number}/{protocol} of the nodes is {holder}. {}", remedies(&holder));
             actions.push(Action::Refuse(key, why));
         }
     }
     let left = observed.services.iter().filter(|service| has_left(service));
     actions.extend(left.map(|service| Action::Publish(service.object.key(), Vec::new())));
     actions
+}
+
+/// How to resolve a port conflict with `holder`.
+fn remedies(holder: &str) -> String {
+    const FLAGS: [(&str, &str); 4] = [
+        ("the ingress", "--ingress-http-port and --ingress-https-port, or --disable ingress"),
+        ("the API server", "--https-listen-port"),
+        ("the kubelet", "--kubelet-port"),
+        ("the store", "--store-peer-port"),
+    ];
+    let free = FLAGS.iter().find(|(component, _)| holder.contains(component));
+    let free = free.map(|(_, flags)| format!(" free the port with {flags},")).unwrap_or_default();
+    format!(
+        "Use another port,{free} or give each Service its own address with skiff server --load-balancer-pool"
+    )
 }
 
 /// Whether a Service shows addresses of the time when it was a load balancer.
@@ -243,8 +257,7 @@ mod tests {
     }
 
     fn refuse(name: &str, port: &str, holder: &str) -> Action {
-        let why =
-            format!("port {port} of the nodes is {holder}; choose another port, or free that one");
+        let why = format!("port {port} of the nodes is {holder}. {}", remedies(holder));
         Action::Refuse(ObjectKey::new("shop", name), why)
     }
 

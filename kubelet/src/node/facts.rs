@@ -31,15 +31,7 @@ pub struct Room {
     pub pids_max: i64,
 }
 
-/// `arm64`, as Go and so Kubernetes names architectures.
-pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        "powerpc64" => "ppc64le",
-        other => other,
-    }
-}
+pub use skiff_kit::version::architecture;
 
 fn read(path: &str) -> String {
     fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()

@@ -140,14 +140,7 @@ pub(in crate::runtime) fn choose<'a>(
         .or_else(|| manifests.iter().find(|one| one.platform.is_none()))
 }
 
-/// This machine's architecture in Go's words.
-pub(in crate::runtime) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
-}
+pub(in crate::runtime) use skiff_kit::version::architecture;
 
 /// An image's configuration file.
 #[derive(Debug, Clone, Default, Deserialize)]
