@@ -13,7 +13,14 @@ use crate::Verb;
 /// Reads a command line: as `clap` has it, or else as Go's programs would.
 pub fn read<C: Parser>(words: &[OsString]) -> Result<C, Error> {
     let words = &without_empty(C::command, words);
-    let alone = alone(&C::command(), words).and_then(|verb| verb.try_get_matches_from(words).ok());
+    let alone = alone(&C::command(), words);
+    let verb = alone.iter().flat_map(Command::get_subcommands).next().map(Command::get_name);
+    let joined = verb.filter(|_| crate::program() != "kubectl");
+    let joined = joined.and_then(|verb| crate::spaced_values::join(verb, words));
+    if let Some(Ok(read)) = joined.map(|words| read(&words)) {
+        return Ok(read);
+    }
+    let alone = alone.and_then(|verb| verb.try_get_matches_from(words).ok());
     if let Some(read) = alone.and_then(|found| C::from_arg_matches(&found).ok()) {
         return Ok(read);
     }
@@ -191,7 +198,7 @@ fn takes_value(arg: &Arg) -> bool {
 }
 
 /// Go's `strconv.ParseBool`.
-fn truth(text: &str) -> Result<bool, String> {
+pub(crate) fn truth(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

@@ -13,6 +13,8 @@ mod image;
 mod kubeconfig;
 mod member;
 mod port;
+#[cfg(test)]
+mod released;
 mod roles;
 mod server;
 mod snapshot;

@@ -40,6 +40,7 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     tell_panics();
     // What all nodes must agree on is known once this one has joined; its folders are its own.
     let config = args.config(&Default::default())?;
+    kept::check_format(&config.data_dir)?;
     let claims = Claims::take(&config)?;
     config.check_node_ip()?;
     // The server that this machine joined through may be gone.

@@ -161,6 +161,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     let mut args = args.with_file()?;
     args.towards = towards(&args.server);
     let config = ServerConfig::from_args(args.clone())?;
+    skiff_store::Store::check_format(&config.data_dir.join("store"))?;
     // Before anything is touched that may be another server's; held until the last part has ended.
     let claims = Claims::take(&config)?;
     config.check_node_ip()?;

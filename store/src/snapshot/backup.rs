@@ -19,7 +19,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::format::{MAGIC as STORE_MAGIC, SnapshotError, SnapshotReader};
+use super::format::{MAGIC as STORE_MAGIC, SnapshotError, SnapshotReader, reject_newer};
 
 const MAGIC: &[u8; 8] = b"SKIFFBK1";
 const FORMAT: u32 = 1;
@@ -164,6 +164,8 @@ pub fn kind(start: &[u8]) -> Result<Kind, SnapshotError> {
     if start.starts_with(STORE_MAGIC) {
         return Ok(Kind::Store);
     }
+    reject_newer(start, MAGIC)?;
+    reject_newer(start, STORE_MAGIC)?;
     let (at, magic) = BOLT_MAGIC;
     let bolt = start.get(at..).is_some_and(|bytes| bytes.starts_with(&magic));
     Err(if bolt { SnapshotError::Etcd } else { SnapshotError::NotASnapshot })
@@ -218,11 +220,17 @@ fn head(input: &mut impl Read) -> Result<(Manifest, Vec<Kept>), SnapshotError> {
     }
     let mut text = vec![0; len as usize];
     input.read_exact(&mut text).map_err(read_error)?;
-    let manifest: Manifest = serde_json::from_slice(&text)
-        .map_err(|_| SnapshotError::Damaged("its manifest does not read"))?;
-    if manifest.format > FORMAT {
-        return Err(SnapshotError::Newer(manifest.format));
+    // The format comes first: a newer release may change every other field.
+    #[derive(Deserialize)]
+    struct Versioned {
+        format: u32,
     }
+    let damaged = |_| SnapshotError::Damaged("its manifest does not read");
+    let Versioned { format } = serde_json::from_slice(&text).map_err(damaged)?;
+    if format > FORMAT {
+        return Err(SnapshotError::Newer(format));
+    }
+    let manifest: Manifest = serde_json::from_slice(&text).map_err(damaged)?;
     let mut files = Vec::new();
     for Entry { name, bytes } in &manifest.files {
         if *bytes > MAX_FILE_BYTES || !is_bare(name) {

@@ -34,7 +34,9 @@ pub enum SnapshotError {
          `etcdctl snapshot restore`, and name that etcd with --datastore-endpoint"
     )]
     Etcd,
-    #[error("snapshot: format {0} is newer than this program knows: restore it with a newer one")]
+    #[error(
+        "snapshot: format {0} is newer than this release supports: restore it with a newer skiff"
+    )]
     Newer(u32),
     #[error("snapshot: damaged: {0}")]
     Damaged(&'static str),
@@ -42,6 +44,17 @@ pub enum SnapshotError {
     Decode(#[from] DecodeError),
     #[error("snapshot: {0}")]
     Engine(#[from] crate::engine::EngineError),
+}
+
+/// Fails if `start` is `magic` with a higher format number as its last character.
+pub fn reject_newer(start: &[u8], magic: &[u8; 8]) -> Result<(), SnapshotError> {
+    let [name @ .., supported] = magic;
+    match start.strip_prefix(name) {
+        Some([format @ b'0'..=b'9', ..]) if format > supported => {
+            Err(SnapshotError::Newer(u32::from(format - b'0')))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn io_error(operation: &'static str) -> impl FnOnce(io::Error) -> SnapshotError {
@@ -140,6 +153,7 @@ impl<R: Read> SnapshotReader<R> {
         let mut hash = Sha256::new();
         let mut magic = [0; 8];
         if input.read_exact(&mut magic).is_err() || &magic != MAGIC {
+            reject_newer(&magic, MAGIC)?;
             return Err(SnapshotError::NotASnapshot);
         }
         hash.update(magic);

@@ -70,22 +70,41 @@ pub(super) async fn wait_for_lock(disk: &dyn Disk, data_dir: &Path) -> Result<Lo
     }
 }
 
+fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, OpenError> {
+    let mut bytes = Vec::new();
+    let read = disk.open(path).and_then(|file| Stream::new(file).read_to_end(&mut bytes));
+    read.map_err(io_error("read", path))?;
+    Ok(bytes)
+}
+
+/// Rejects a directory written in a newer format. Reads only the `format` field, since a newer
+/// release may change all others, and writes nothing.
+pub(super) fn check_format(disk: &dyn Disk, data_dir: &Path) -> Result<(), OpenError> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        format: u32,
+    }
+    let path = data_dir.join("member");
+    if !disk.exists(&path) {
+        return Ok(());
+    }
+    match serde_json::from_slice(&read(disk, &path)?) {
+        Ok(Versioned { format }) if format > FORMAT => {
+            Err(OpenError::NewerFormat { path: data_dir.to_owned(), format, supported: FORMAT })
+        }
+        // `load` reports a damaged file.
+        _ => Ok(()),
+    }
+}
+
 /// Reads who this is, or decides it at the first start.
 pub(super) fn load(disk: &dyn Disk, config: &Config) -> Result<Identity, OpenError> {
     let path = config.data_dir.join("member");
     if disk.exists(&path) {
-        let mut bytes = Vec::new();
-        let read = disk.open(&path).and_then(|file| Stream::new(file).read_to_end(&mut bytes));
-        read.map_err(io_error("read", &path))?;
+        let bytes = read(disk, &path)?;
         let fault = |fault: String| OpenError::Identity { path: path.clone(), fault };
         let mut identity: Identity =
             serde_json::from_slice(&bytes).map_err(|error| fault(error.to_string()))?;
-        if identity.format > FORMAT {
-            return Err(fault(format!(
-                "format {} is newer than this program knows ({FORMAT})",
-                identity.format
-            )));
-        }
         if identity.witness != config.witness {
             let (is, not) = if identity.witness { ("a", "with") } else { ("no", "without") };
             return Err(fault(format!(

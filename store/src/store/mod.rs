@@ -68,6 +68,11 @@ pub enum OpenError {
     Locked { path: PathBuf },
     #[error("store: {path} does not say who this member is: {fault}")]
     Identity { path: PathBuf, fault: String },
+    #[error(
+        "store: {path} has format {format}, which is newer than this release supports ({supported}). \
+         Nothing was changed. Run a newer skiff, or restore a snapshot from this release into an empty directory"
+    )]
+    NewerFormat { path: PathBuf, format: u32, supported: u32 },
     #[error("store: {0}")]
     Log(#[from] WalError),
     #[error("store: {0}")]

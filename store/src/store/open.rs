@@ -39,6 +39,12 @@ impl Store {
         Self::open_on(config, Ports::default()).await
     }
 
+    /// Fails if a newer release wrote the directory. For callers that write files of their own
+    /// before they open the store.
+    pub fn check_format(data_dir: &Path) -> Result<(), OpenError> {
+        identity::check_format(&*Ports::default().disk, data_dir)
+    }
+
     /// On a machine of the caller's choice.
     /// Boxed: see "Build time" in ARCHITECTURE.md.
     pub fn open_on(
@@ -50,6 +56,7 @@ impl Store {
             let config = witness::settings(config);
             let dir = config.data_dir.clone();
             let disk = ports.disk.clone();
+            identity::check_format(&*disk, &dir)?;
             disk.create_folder(&dir.join("log")).map_err(io_error("create", &dir))?;
             if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 // Otherwise a power cut could take the whole new folder along.

@@ -42,6 +42,24 @@ const ASKED_FOR: [Resource; 4] = [
     resource::RUNTIME_CLASSES,
 ];
 
+const DIRECTORY: &str = "agent/kept";
+/// The format of a cache without a `format` file. A release that changes the layout writes its number to that file.
+const FORMAT: u32 = 1;
+
+/// Fails if a newer release wrote the cache, which this one would overwrite.
+pub fn check_format(data_dir: &Path) -> anyhow::Result<()> {
+    let dir = data_dir.join(DIRECTORY);
+    let text = std::fs::read_to_string(dir.join("format")).unwrap_or_default();
+    let format: u32 = text.trim().parse().unwrap_or(FORMAT);
+    anyhow::ensure!(
+        format <= FORMAT,
+        "the offline cache {} has format {format}, which is newer than this release supports ({FORMAT}). Nothing was \
+         changed. Run a newer skiff, or delete that directory: the agent rebuilds it from a server",
+        dir.display()
+    );
+    Ok(())
+}
+
 pub struct Kept {
     api: Arc<dyn Api>,
     shelf: Arc<Shelf>,
@@ -49,7 +67,7 @@ pub struct Kept {
 
 impl Kept {
     pub fn new(api: Arc<dyn Api>, data_dir: &Path) -> Arc<Self> {
-        Arc::new(Self { api, shelf: Arc::new(Shelf::new(data_dir.join("agent/kept"))) })
+        Arc::new(Self { api, shelf: Arc::new(Shelf::new(data_dir.join(DIRECTORY))) })
     }
 
     /// Writes what changes until `shutdown`, and then what is left.
@@ -258,6 +276,39 @@ mod tests {
         let fresh = Kept::new(api.clone(), &dir.path().join("other"));
         names(&fresh).await.expect_err("nothing was kept");
         assert_eq!(names(&rebooted).await.expect("a server"), ["a", "b"]);
+    }
+
+    #[tokio::test]
+    async fn the_cache_of_a_release_serves_pods_nodes_and_tokens() {
+        for archive in crate::released::recorded("agent-cache.tar.gz") {
+            let dir = tempfile::tempdir().expect("a directory");
+            let mut tar = std::process::Command::new("tar");
+            assert!(tar.arg("-xf").arg(archive).current_dir(&dir).status().expect("tar").success());
+            check_format(dir.path()).expect("a known format");
+            let api = FakeApi::new();
+            let away = Status::unavailable("away");
+            api.fail("list", &resource::PODS, 1, away.clone());
+            api.fail("list", &resource::SERVICES, 1, away.clone());
+            api.fail("get", &resource::NODES, 1, away.clone());
+            api.fail("create token", &resource::SERVICE_ACCOUNTS, 1, away);
+            let kept = Kept::new(api, dir.path());
+
+            let fields = FieldSelector::equal("spec.nodeName", "agent-1");
+            let own = ListOptions { fields, ..ListOptions::default() };
+            let pods = kept.list(&Target::all(&resource::PODS, ""), &own).await.expect("pods");
+            assert_eq!(pods.items.len(), 2);
+            let (services, all) = (Target::all(&resource::SERVICES, ""), ListOptions::default());
+            let services = kept.list(&services, &all).await.expect("services");
+            assert!(services.items.iter().any(|service| service.name() == "web"));
+            let node = kept.get(&Target::one(&resource::NODES, "", "agent-1")).await;
+            assert_eq!(node.expect("the node").name(), "agent-1");
+            let account = Target::one(&resource::SERVICE_ACCOUNTS, "released", "default");
+            let spec = json!({"audiences": [], "boundObjectRef": {"uid": pods.items[0].uid()}});
+            let request = json!({"spec": spec}).to_string().into();
+            let (token, options) = (account.subresource("token"), WriteOptions::default());
+            let token = kept.create(&token, request, &options).await.expect("a token");
+            assert_eq!(token.object.index.kind, "TokenRequest");
+        }
     }
 
     #[tokio::test(start_paused = true)]

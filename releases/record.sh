@@ -1,0 +1,112 @@
+#!/usr/bin/env bash
+# Records what a release promises, for the compatibility tests: record.sh COMMIT BINARY
+# BINARY is skiff built from COMMIT. Needs root. README.md describes the files.
+set -euo pipefail
+
+[ $# -eq 2 ] || { echo "usage: record.sh COMMIT BINARY" >&2; exit 2; }
+if [ -z "${SKIFF_RECORD_ISOLATED:-}" ]; then
+    SKIFF_RECORD_ISOLATED=1 exec unshare --net "$0" "$@"
+fi
+commit=$1 skiff=$(readlink -f "$2")
+cd "$(dirname "$0")"
+out=$PWD/$commit work=$(mktemp -d) server='' agent=''
+mkdir -p "$out"
+export KUBECONFIG=$work/kubeconfig
+
+stop() { [ -z "$1" ] || { kill "$1" && wait "$1"; } || true; }
+trap 'stop "$agent"; stop "$server"; rm -rf "$work"' EXIT
+
+eventually() {
+    for _ in $(seq 300); do
+        "$@" >/dev/null 2>&1 && return
+        sleep 0.2
+    done
+    "$@"
+}
+has_flag() { "$skiff" "${@:2}" --help 2>/dev/null | grep -- "$1" >/dev/null; }
+has_pods() { [ "$("$skiff" -n released get pods -o name | wc -l)" -eq 2 ]; }
+archive() { tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$1.tar.gz" -C "$2" "$3"; }
+
+record_protos() {
+    git -C .. archive "$commit" proto/protos | tar -x -C "$work"
+    (cd "$work/proto/protos" && find skiff etcd -name '*.proto' | sort | xargs protoc --descriptor_set_out="$out/protos.pb")
+}
+
+start_server() { # DATA_DIR FLAGS
+    "$skiff" server --disable-agent --node-name server-1 --node-ip 198.18.0.1 --run-dir "$work/run" \
+        --write-kubeconfig "$KUBECONFIG" --data-dir "$@" 2>>"$work/server.log" &
+    server=$!
+    eventually "$skiff" get serviceaccount default
+}
+
+# Sets `kinds` to the kinds that were stored.
+store_objects() {
+    kinds=configmaps,secrets,services,deployments,replicasets,pods,ingresses
+    "$skiff" apply -f objects.yaml
+    "$skiff" -n released patch configmap settings --type merge -p '{"data": {"edited": "yes"}}'
+    "$skiff" -n released delete configmap deleted
+    if "$skiff" api-resources | grep customresourcedefinitions >/dev/null; then
+        "$skiff" apply -f crd.yaml
+        eventually "$skiff" apply --server-side -f custom-object.yaml
+        kinds+=,boats
+    fi
+    eventually has_pods
+    # The controllers and the scheduler write their last status.
+    sleep 5
+}
+
+# A placeholder takes the place of the CAs, so that no key is committed.
+save_snapshot() { # DATA_DIR FILE FLAGS
+    mkdir -p "$work/keyless/tls"
+    echo "restored with the snapshot" >"$work/keyless/tls/placeholder.txt"
+    "$skiff" snapshot save --data-dir "$work/keyless" --cacert "$1/tls/store-ca.crt" \
+        --cert "$1/tls/store-client.crt" --key "$1/tls/store-client.key" "$out/$2" "${@:3}"
+    chmod 644 "$out/$2"
+}
+
+record_store() { # ENGINE
+    local data=$work/$1 engine=()
+    [ "$1" = segments ] || engine=(--store-engine "$1")
+    start_server "$data" "${engine[@]}"
+    store_objects
+    "$skiff" -n released get "$kinds" -o json >"$out/$1.json"
+    if [ "$1" = segments ]; then
+        save_snapshot "$data" snapshot.skiff
+        if has_flag --passphrase-file snapshot save; then
+            echo released >"$work/passphrase"
+            save_snapshot "$data" encrypted.skiff --passphrase-file "$work/passphrase"
+        fi
+    fi
+    stop "$server"
+    server=''
+    archive "$1" "$data" store
+}
+
+record_agent_cache() {
+    local flags=(--data-dir "$work/agent" --run-dir "$work/agent-run" --log-dir "$work/pods")
+    start_server "$work/cluster"
+    "$skiff" agent --server https://198.18.0.1:6443 --token "$("$skiff" token create)" --node-name agent-1 \
+        --node-ip 198.18.0.2 "${flags[@]}" 2>"$work/agent.log" &
+    agent=$!
+    store_objects
+    eventually compgen -G "$work/agent/agent/kept/token_*"
+    stop "$agent"
+    agent=''
+    sed -i -E 's/"(token|machineID|systemUUID|bootID|kernelVersion)":"[^"]*"/"\1":"redacted"/g' "$work"/agent/agent/kept/*
+    archive agent-cache "$work/agent" agent/kept
+    stop "$server"
+    server=''
+    "$skiff" cleanup --data --write-kubeconfig "$KUBECONFIG" "${flags[@]}"
+}
+
+ip link set lo up
+ip link add host0 type veth peer name host1
+ip address add 198.18.0.1/24 dev host0
+ip address add 198.18.0.2/24 dev host0
+ip link set host0 up
+ip link set host1 up
+
+record_protos
+record_store segments
+if has_flag --store-engine server; then record_store sled; fi
+if has_flag --token agent; then record_agent_cache; fi
