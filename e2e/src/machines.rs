@@ -55,6 +55,7 @@ impl Machines {
             server: format!("https://{}:6443", self.server.host.address),
             token: token.to_owned(),
             env: Vec::new(),
+            extra: Vec::new(),
             process: None,
         }
     }
@@ -75,6 +76,8 @@ pub struct Agent {
     pub token: String,
     /// From its next start on.
     pub env: Vec<(String, String)>,
+    /// Additional flags of `skiff agent`.
+    pub extra: Vec<String>,
     process: Option<Child>,
 }
 
@@ -99,7 +102,7 @@ impl Agent {
     pub fn start(&mut self) {
         let log = File::options().create(true).append(true).open(self.path("agent.log"));
         let mut command = self.host.command(&binary().display().to_string());
-        command.args(["agent", "--server", &self.server]).args(self.flags());
+        command.args(["agent", "--server", &self.server]).args(self.flags()).args(&self.extra);
         if !self.token.is_empty() {
             command.args(["--token", &self.token]);
         }

@@ -14,6 +14,8 @@ mod lab;
 mod nat;
 #[path = "machines/parts.rs"]
 mod parts;
+#[path = "machines/policies.rs"]
+mod policies;
 #[path = "machines/quorum.rs"]
 mod quorum;
 #[path = "machines/refused.rs"]

@@ -8,6 +8,7 @@ use crate::counters::Counters;
 use crate::error::ProxyError;
 use crate::ipvs::plan::Scheduler;
 use crate::policy::Gate;
+use crate::policy::builtin::Builtins;
 use crate::reserved::Reserved;
 use crate::settings::{Family, Settings};
 
@@ -86,6 +87,8 @@ pub struct Config {
     pub listening: Vec<SocketAddr>,
     /// Network policies, if they are enforced here: a relay has to ask them itself.
     pub policies: Option<Gate>,
+    /// This node's DNS server and ingress, which network policies match as pods.
+    pub builtins: Builtins,
     /// Where somebody asks how many connections there were.
     pub counters: Counters,
 }
@@ -103,6 +106,7 @@ impl Config {
             localhost_node_ports: true,
             listening: Vec::new(),
             policies: None,
+            builtins: Builtins::default(),
             counters: Counters::default(),
         }
     }

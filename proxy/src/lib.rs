@@ -26,6 +26,7 @@ pub mod counters;
 mod digest;
 pub mod driver;
 pub mod error;
+mod escape;
 mod health_check;
 mod host;
 pub mod iptables;

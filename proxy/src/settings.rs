@@ -82,9 +82,8 @@ impl Settings {
         ranges.any(|range| range.has(address))
     }
 
-    /// Whether a prefix, written `ADDRESS/LENGTH`, is of this family.
+    /// Whether the text is a valid CIDR of this family, and so safe to write into a rule.
     pub fn holds_prefix(&self, prefix: &str) -> bool {
-        let address = prefix.split('/').next().and_then(|address| address.parse().ok());
-        address.is_some_and(|address| self.family.holds(address))
+        Range::of_prefix(prefix).is_some_and(|range| self.family.holds(range.first))
     }
 }

@@ -18,6 +18,8 @@ pub struct Packet {
     pub protocol: Protocol,
     /// Sent by the node itself: walks OUTPUT instead of PREROUTING.
     pub from_node: bool,
+    /// Sent by the ingress of the node at `source`, which sets its own TTL.
+    pub from_ingress: bool,
 }
 
 /// What the node is, as far as the rules look at it.

@@ -39,6 +39,7 @@ fn the_rules_say_so() {
                         destination: address(to, family),
                         protocol: step.protocol,
                         port: step.port,
+                        from_ingress: false,
                     };
                     let what = format!("{}, step {number}: {} to {}", case.name, from.key, to.key);
                     let passes = agreed(&cluster, &rules, &connection, &what);

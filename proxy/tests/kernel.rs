@@ -395,3 +395,36 @@ fn a_change_among_many_services_is_quick() {
     eprintln!("API write to first packet, with the pause between two writes: {moves:?}");
     assert!(moves[0] < Duration::from_secs(1), "{moves:?}");
 }
+
+/// Whatever text a Service holds, iptables loads exactly the rules that a Service with plain text gets.
+#[test]
+fn any_text_is_safe_in_iptables_rules() {
+    use skiff_proxy::iptables::transaction::{Observed, full};
+    let loaded_targets = |[namespace, name, port, range]: [String; 4]| {
+        let mut object = service(
+            &name,
+            json!({
+                "type": "LoadBalancer", "clusterIP": "10.43.0.10",
+                "loadBalancerSourceRanges": [format!("192.0.2.0/24x{range}"), "203.0.113.0/24"],
+                "ports": [{"name": port, "port": 80, "nodePort": 30080}],
+            }),
+        );
+        object["metadata"]["namespace"] = json!(namespace);
+        object["status"] = json!({"loadBalancer": {"ingress": [{"ip": "198.51.100.10"}]}});
+        let script = full(&Observed::default(), &plan::rendered(&[object]));
+        let node = lab::Space::new("text");
+        let loaded = node.within(|| Ok(exec::restore(Family::Ipv4, &script))).unwrap();
+        assert!(loaded.is_ok(), "{loaded:?}\n{script}");
+        let saved = node.run("iptables-save");
+        let rules = saved.lines().filter(|line| line.starts_with("-A "));
+        // Chain names end in a hash of the Service's name.
+        let target = |rule: &str| rule.rsplit_once(" -j ").unwrap().1.chars().take(9).collect();
+        rules.map(target).collect::<Vec<String>>()
+    };
+    let expected = loaded_targets(["shop", "web", "http", ""].map(str::to_owned));
+    for seed in 0..40 {
+        let mut dice = plan::Dice(seed);
+        let texts = [(); 4].map(|()| plan::hostile_text(&mut dice));
+        assert_eq!(loaded_targets(texts.clone()), expected, "{texts:?}");
+    }
+}

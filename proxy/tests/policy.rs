@@ -14,7 +14,8 @@ use std::io;
 use std::time::Duration;
 
 use lab::{Lab, Space, eventually};
-use plan::Dice;
+use plan::{Dice, hostile_text};
+use policies::builtins::{egress_policies_cover_dns_and_ingress, in_namespace};
 use policies::services::{deny, is_open, one_and_two, put, services_lead_to_pods_under_policies};
 use policies::{
     agreed, any_connection, any_namespace, any_pod, any_policy, apply, cluster, namespace, plans,
@@ -26,6 +27,8 @@ use skiff_proto::ObjectKey;
 use skiff_proto::resource::{NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
 use skiff_proxy::model::Protocol;
+use skiff_proxy::policy::builtin::{Builtins, IngressNode};
+use skiff_proxy::policy::exec;
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::verdict::{Connection, decide};
 use skiff_proxy::settings::Family;
@@ -64,6 +67,7 @@ fn connection(cluster: &skiff_proxy::policy::cluster::Cluster, text: &str) -> Co
         destination: address(destination),
         protocol: if protocol == "udp" { Protocol::Udp } else { Protocol::Tcp },
         port: port.parse().unwrap(),
+        from_ingress: false,
     }
 }
 
@@ -220,6 +224,87 @@ fn both_sides_have_to_allow() {
     );
 }
 
+/// Returns which connections between `shop/web` on n1 and the built-in components a rule allows, as both its ingress
+/// and its egress rule. The rules and the reference verdict must agree.
+fn allowed_builtins(peer: Value, ports: Value) -> String {
+    let peers = json!([peer]);
+    let spec = json!({"podSelector": {}, "egress": [{"to": peers, "ports": ports}],
+        "ingress": [{"from": peers, "ports": ports}]});
+    let mut cluster = cluster(&[shop(), vec![policy("shop/test", spec)]].concat());
+    cluster.builtins = Builtins {
+        dns_addresses: vec!["10.43.0.10".parse().unwrap()],
+        ingress_ports: [80].into(),
+        ingress_namespaces: vec!["ingress-nginx".to_owned()],
+    };
+    for (number, ports) in [(1, "80"), (2, "8080"), (3, "")] {
+        let node = json!({
+            "metadata": {"annotations": {"skiff.io/ingress-ports": ports}},
+            "spec": {"podCIDR": format!("10.42.{}.0/24", number - 1)},
+            "status": {"addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}]},
+        });
+        let node = IngressNode::read(&serde_json::from_value(node).unwrap());
+        cluster.ingress_nodes.extend(node.map(|node| (format!("n{number}"), node)));
+    }
+    let plans = plans(&cluster);
+    let (rules, web) = (&tracers(&plans)["n1"], "10.42.0.5");
+    let mut allowed = Vec::new();
+    for (name, source, destination, protocol, port, from_ingress) in [
+        ("dns-udp", web, "10.43.0.10", Protocol::Udp, 53, false),
+        ("dns-tcp", web, "10.43.0.10", Protocol::Tcp, 53, false),
+        ("to-local", web, "192.0.2.1", Protocol::Tcp, 80, false),
+        ("to-remote", web, "192.0.2.2", Protocol::Tcp, 8080, false),
+        ("to-other-port", web, "192.0.2.2", Protocol::Tcp, 80, false),
+        ("from-tunnel", "10.42.1.0", web, Protocol::Tcp, 8080, true),
+        ("from-route", "192.0.2.2", web, Protocol::Tcp, 8080, true),
+        ("from-masqueraded", "10.42.1.0", web, Protocol::Tcp, 8080, false),
+        ("from-node-without-ingress", "192.0.2.3", web, Protocol::Tcp, 8080, true),
+    ] {
+        let is_local = ["10.43.0.10", "192.0.2.1"].contains(&destination);
+        let (source, destination) = (source.parse().unwrap(), destination.parse().unwrap());
+        let connection = Connection { source, destination, protocol, port, from_ingress };
+        let passes = if is_local { rules.delivers(&connection) } else { rules.passes(&connection) };
+        let passes = passes.unwrap();
+        assert_eq!(passes, decide(&cluster, &connection).allows(), "{name}: {peers} {ports}");
+        allowed.extend(passes.then_some(name));
+    }
+    allowed.join(" ")
+}
+
+#[test]
+fn dns_and_ingress_match_as_pods_in_kube_system() {
+    let ingress = "to-local to-remote from-tunnel from-route";
+    let both = format!("dns-udp dns-tcp {ingress}");
+    let labeled = |namespace: &str, key: &str, value: &str| json!({"namespaceSelector": in_namespace(namespace), "podSelector": {"matchLabels": {key: value}}});
+    let name = "app.kubernetes.io/name";
+    let system = json!({"namespaceSelector": in_namespace("kube-system")});
+    for (peer, expected) in [
+        (system.clone(), both.as_str()),
+        (json!({"namespaceSelector": {}}), &both),
+        (json!({"podSelector": {}}), ""),
+        (json!({"namespaceSelector": in_namespace("traefik")}), ""),
+        (json!({"namespaceSelector": in_namespace("ingress-nginx")}), ingress),
+        (json!({"ipBlock": {"cidr": "10.43.0.10/32"}}), "dns-udp dns-tcp"),
+        (json!({"ipBlock": {"cidr": "10.42.1.0/32"}}), "from-tunnel from-masqueraded"),
+        (labeled("kube-system", "k8s-app", "kube-dns"), "dns-udp dns-tcp"),
+        (labeled("kube-system", name, "skiff-ingress"), ingress),
+        (labeled("kube-system", name, "ingress-nginx"), ""),
+        (labeled("ingress-nginx", name, "ingress-nginx"), ingress),
+        (labeled("ingress-nginx", name, "skiff-ingress"), ingress),
+        (labeled("ingress-nginx", "k8s-app", "kube-dns"), ""),
+    ] {
+        assert_eq!(allowed_builtins(peer.clone(), json!([])), expected, "{peer}");
+    }
+    for (port, expected) in [
+        (json!({"protocol": "UDP", "port": 53}), "dns-udp"),
+        (json!({"protocol": "UDP", "port": "dns"}), "dns-udp"),
+        (json!({"protocol": "TCP", "port": "dns-tcp"}), "dns-tcp"),
+        (json!({"protocol": "TCP", "port": "dns"}), ""),
+        (json!({"protocol": "TCP", "port": 80}), "to-local"),
+    ] {
+        assert_eq!(allowed_builtins(system.clone(), json!([port])), expected, "{port}");
+    }
+}
+
 #[test]
 fn golden_text() {
     let dns = json!([{"protocol": "UDP", "port": 53}, {"protocol": "TCP", "port": "dns"}]);
@@ -369,7 +454,13 @@ impl Pods<'_> {
                     let (source_ip, destination) =
                         (source.parse().unwrap(), target.parse().unwrap());
                     let protocol = Protocol::Tcp;
-                    let connection = Connection { source: source_ip, destination, protocol, port };
+                    let connection = Connection {
+                        source: source_ip,
+                        destination,
+                        protocol,
+                        port,
+                        from_ingress: false,
+                    };
                     if decide(&cluster, &connection).allows() {
                         expected.insert(format!("{source} -> {target}:{port}"));
                     }
@@ -440,6 +531,49 @@ fn services_in_userspace_mode() {
 #[test]
 fn services_in_iptables_mode() {
     services_lead_to_pods_under_policies(Mode::Iptables);
+}
+
+#[test]
+fn dns_and_ingress_in_nftables_mode() {
+    egress_policies_cover_dns_and_ingress(Mode::Nftables);
+}
+
+#[test]
+fn dns_and_ingress_in_userspace_mode() {
+    egress_policies_cover_dns_and_ingress(Mode::Userspace);
+}
+
+#[test]
+fn dns_and_ingress_in_iptables_mode() {
+    egress_policies_cover_dns_and_ingress(Mode::Iptables);
+}
+
+/// Whatever text names and labels hold, nft loads exactly the planned chains, rules and elements.
+#[test]
+fn any_text_is_safe_in_nftables_names_and_comments() {
+    let node = Space::new("text");
+    for seed in seeds(60) {
+        let mut dice = Dice(seed);
+        let [namespace, name, key, value, port] = [(); 5].map(|()| hostile_text(&mut dice));
+        let labels = json!({&key: value});
+        let selector = json!({"matchLabels": labels});
+        let peer = json!({"namespaceSelector": selector, "podSelector": selector});
+        let rule = json!({"from": [peer], "ports": [{"protocol": "TCP", "port": port}]});
+        let ports = json!([{"name": port, "containerPort": 80}]);
+        let mut objects = [
+            pod("a/b", "n1", "10.42.0.5", labels, ports),
+            policy("a/b", json!({"podSelector": selector, "ingress": [rule]})),
+        ];
+        for object in &mut objects {
+            object["metadata"]["namespace"] = json!(namespace);
+            object["metadata"]["name"] = json!(name);
+        }
+        let plan = Plan::new(Family::Ipv4, "n1", &cluster(&objects));
+        let loaded = node.within(|| Ok(exec::load(&plan).and_then(|()| exec::is_intact(&plan))));
+        assert!(matches!(loaded, Ok(Ok(true))), "SEED={seed}: {loaded:?}\n{}", plan.script());
+        let chains = node.run("nft list ruleset").matches("\n\tchain ").count();
+        assert_eq!(chains, plan.rules.chains.len(), "SEED={seed}");
+    }
 }
 
 fn table(lab: &Lab) -> bool {

@@ -132,7 +132,14 @@ pub struct Pool {
 
 pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
-    let stream = within_share(socket?)?.connect(addr).await?;
+    let socket = within_share(socket?)?;
+    // NetworkPolicies on other nodes recognize the ingress by this TTL.
+    let (options, ttl) = (socket2::SockRef::from(&socket), skiff_proto::model::INGRESS_TTL.into());
+    match addr {
+        SocketAddr::V4(_) => options.set_ttl_v4(ttl)?,
+        SocketAddr::V6(_) => options.set_unicast_hops_v6(ttl)?,
+    }
+    let stream = socket.connect(addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

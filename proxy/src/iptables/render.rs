@@ -32,6 +32,7 @@ use skiff_proto::ObjectKey;
 
 use crate::backend::LeftOut;
 use crate::digest::fnv1a;
+use crate::escape;
 use crate::iptables::parts::Parts;
 use crate::model::{Endpoint, Policy, Protocol};
 use crate::settings::{Family, MASQUERADE_MARK, OTHER_MARKS, Settings};
@@ -443,7 +444,9 @@ fn to_port(port: &ServicePort, number: u16) -> String {
     format!("-p {protocol} -m {protocol} --dport {number}")
 }
 
-/// Names of objects are DNS labels: nothing in them needs escaping.
+/// The longest comment that iptables keeps.
+const COMMENT_BYTES: usize = 255;
+
 fn comment(text: &str) -> String {
-    format!("-m comment --comment \"{text}\"")
+    format!("-m comment --comment \"{}\"", escape::comment(text, COMMENT_BYTES))
 }

@@ -58,7 +58,7 @@ fn parts(map: &str) -> &'static [Part] {
         "source-ranges" => &[Address, Protocol, Port, Address],
         "affinity" => &[Address, Address, Protocol, Port],
         "hairpin" | "itself" => &[Address, Address],
-        "service-addresses" | "from-pods" | "to-pods" => &[Address],
+        "service-addresses" | "from-pods" | "to-pods" | "ingress-sources" => &[Address],
         map if map.starts_with("pods-") => &[Address],
         map if map.starts_with("ports-") || map.ends_with("-ips") => &[Address, Protocol, Port],
         _ => &[Protocol, Port],

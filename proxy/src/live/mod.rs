@@ -160,7 +160,7 @@ fn packets(question: &NodeTraceSpec) -> Result<(Vec<Packet>, Node), String> {
             true => own_address(destination.ip()).unwrap_or(destination.ip()),
         };
         let from_node = question.source.is_empty() || node.has(source);
-        Ok(Packet { source, destination, protocol, from_node })
+        Ok(Packet { source, destination, protocol, from_node, from_ingress: question.from_ingress })
     };
     let packets = destinations.into_iter().map(packet).collect::<Result<_, String>>()?;
     Ok((packets, node))
@@ -210,7 +210,8 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
             // iptables refuses where policies look, too, and they may come first.
             if status.proxy_mode == "iptables" && outcome.verdict == "rejected" && !packet.from_node
             {
-                let asked = policies.as_ref().map(|of| of.ask(packet, node, packet.destination));
+                let asked =
+                    policies.as_ref().map(|of| of.ask(packet, node, packet.destination, "forward"));
                 outcome.policy = asked.and_then(Result::ok);
             }
             status.outcomes.push(outcome);
@@ -241,14 +242,16 @@ fn go_on(
             Err(why) => unknown.push(format!("who listens on the node: {why}")),
         }
     }
-    let leaves = !is_to_itself(packet, outcome) && !is_for_node(outcome);
-    // What a node sends to its pods, and they to it, no policy decides; nor what a pod sends to itself.
-    if !packet.from_node && leaves {
-        let asked = policies.map(|policies| policies.ask(packet, node, target));
-        outcome.policy = asked.transpose().unwrap_or_else(|why| {
+    // No policy applies to what a node sends to its pods, or to what a pod sends to itself.
+    if !packet.from_node && !is_to_itself(packet, outcome) {
+        let hook = if is_for_node(outcome) { "input" } else { "forward" };
+        let asked = policies.map(|policies| policies.ask(packet, node, target, hook));
+        let policy = asked.transpose().unwrap_or_else(|why| {
             unknown.push(format!("network policies: {why}"));
             None
         });
+        // On the node itself, rules match only the DNS server and the ingress.
+        outcome.policy = policy.filter(|policy| !policy.rules.is_empty());
     }
 }
 

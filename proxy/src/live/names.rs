@@ -81,12 +81,14 @@ pub fn look_up(resolver: &Resolver, name: &str) -> Vec<TracedLookup> {
     let mut lookups = Vec::new();
     for name in resolver.names(name) {
         let mut lookup = TracedLookup { name, ..TracedLookup::default() };
+        let mut is_answered = false;
         for server in &resolver.servers {
             lookup.server = server.to_string();
             match ask(*server, &lookup.name) {
                 Ok((addresses, fault)) => {
                     lookup.addresses = addresses.iter().map(IpAddr::to_string).collect();
                     lookup.fault = fault;
+                    is_answered = true;
                     break;
                 }
                 Err(why) => lookup.fault = why.to_string(),
@@ -94,7 +96,8 @@ pub fn look_up(resolver: &Resolver, name: &str) -> Vec<TracedLookup> {
         }
         let found = !lookup.addresses.is_empty();
         lookups.push(lookup);
-        if found {
+        // The C library also stops searching when no server answers.
+        if found || !is_answered {
             break;
         }
     }

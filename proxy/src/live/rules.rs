@@ -18,7 +18,7 @@ use crate::nftables::exec::{self, Lent};
 use crate::nftables::ruleset::{Balancing, Chain, LOCAL_SLOTS, MOST_ENDPOINTS, TABLE};
 use crate::nftables::tracer::{Maps, Table};
 use crate::nftables::wire::{RawValue, put_address, put_front};
-use crate::policy::rules::TABLE as POLICIES;
+use crate::policy::rules::{INGRESS_PORTS, TABLE as POLICIES};
 use crate::settings::Family;
 use crate::tracer::{Fate, Node, Outcome, Packet};
 use crate::userspace;
@@ -236,12 +236,18 @@ impl Elements {
         let (protocol, to) = (packet.protocol, packet.destination);
         let mut elements = Elements::new(POLICIES, packet)?;
         let ends = [bytes_of(packet.source), bytes_of(to.ip())];
-        let mut port = Vec::new();
-        put_front(&mut port, &Front { address: Some(to.ip()), protocol, port: to.port() });
+        let front = |address| {
+            let mut key = Vec::new();
+            put_front(&mut key, &Front { address, protocol, port: to.port() });
+            [key]
+        };
         for set in sets {
             match &**set {
                 "itself" => drop(elements.find(set, [ends.concat()])?),
-                set if set.starts_with("ports-") => drop(elements.find(set, [port.clone()])?),
+                INGRESS_PORTS => drop(elements.find(set, front(None))?),
+                set if set.starts_with("ports-") || set.ends_with("-ips") => {
+                    elements.find(set, front(Some(to.ip())))?;
+                }
                 set => {
                     for end in &ends {
                         elements.find(set, [end.clone()])?;
@@ -388,10 +394,11 @@ impl Policies {
         packet: &Packet,
         node: &Node,
         target: SocketAddr,
+        hook: &str,
     ) -> Result<TracedPolicy, ProxyError> {
         let packet = Packet { destination: target, ..packet.clone() };
         let maps = Elements::of_policies(&packet, &self.sets)?.maps;
-        let asked = Table::of(&self.chains, Cow::Owned(maps)).steps(&packet, node, "forward");
+        let asked = Table::of(&self.chains, Cow::Owned(maps)).steps(&packet, node, hook);
         let (allowed, rules) = asked.map_err(|why| ProxyError::NotUnderstood(why.to_string()))?;
         Ok(TracedPolicy { allowed, policies: policies_of(&rules), rules })
     }

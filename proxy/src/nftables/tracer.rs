@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_proto::model::INGRESS_TTL;
+
 use crate::digest::fnv1a;
 use crate::nftables::element::{Element, Value, Verdict};
 use crate::nftables::ruleset::{COUNTING, Chain, Ruleset, remembering};
@@ -491,6 +493,11 @@ impl<'a, 'r> Reader<'_, 'a, 'r> {
         let value = match (header, name) {
             ("ip" | "ip6", "saddr") => packet.source.to_string(),
             ("ip" | "ip6", "daddr") => to.ip().to_string(),
+            // After one hop; 64 is the default of Linux.
+            ("ip", "ttl") | ("ip6", "hoplimit") => {
+                let sent = if packet.from_ingress { INGRESS_TTL } else { 64 };
+                (sent - 1).to_string()
+            }
             ("meta", "l4proto") | ("ct", "protocol") => packet.protocol.to_string(),
             ("meta", "mark") => walk.mark.to_string(),
             ("th", "dport") => to.port().to_string(),

@@ -1,11 +1,12 @@
 //! What is known of the cluster: its pods, namespaces and policies. Pure.
 
-use std::collections::{BTreeMap, HashMap};
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
 use skiff_proto::selector::Labels;
 
+use super::builtin::{Builtins, IngressNode};
 use super::model::{Peer, Pod, Policy};
 
 #[derive(Clone, Debug, Default)]
@@ -13,6 +14,10 @@ pub struct Cluster {
     pub namespaces: BTreeMap<String, Labels>,
     pub pods: BTreeMap<ObjectKey, Pod>,
     pub policies: BTreeMap<ObjectKey, Policy>,
+    pub builtins: Builtins,
+    pub ingress_nodes: BTreeMap<String, IngressNode>,
+    /// Where the userspace proxy listens by TCP. It checks policies itself, also on a port that the ingress has.
+    pub relayed: BTreeSet<SocketAddr>,
     /// Which pod has an address.
     owners: HashMap<IpAddr, ObjectKey>,
     /// Pods that this node has just given an address, which the API need not know yet.
@@ -27,6 +32,12 @@ pub struct Arrived {
 }
 
 impl Cluster {
+    /// Forgets all API objects and keeps what this node knows about itself.
+    pub fn clear(&mut self) {
+        let Cluster { builtins, relayed, .. } = std::mem::take(self);
+        *self = Cluster { builtins, relayed, ..Cluster::default() };
+    }
+
     /// Takes in what the API says of a pod. Returns the pods that are not as they were.
     pub fn set_pod(&mut self, key: ObjectKey, pod: Option<Pod>) -> Vec<ObjectKey> {
         let old = self.pods.remove(&key);

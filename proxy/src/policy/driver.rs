@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::exec;
-use super::follow::{NAMESPACES, PODS, POLICIES, Shared, State, follow};
+use super::follow::{NAMESPACES, NODES, PODS, POLICIES, Shared, State, follow};
 use super::gate::{Arrival, Arrivals};
 use super::plan::{Changes, Plan};
 use super::rules::Rules;
@@ -36,6 +36,7 @@ pub fn run(
     Box::pin(async move {
         let families = config.settings()?.iter().map(|settings| settings.family).collect();
         let shared = arrivals.shared.clone();
+        shared.state().cluster.builtins = config.builtins;
         let mut policies = follow(api.clone(), POLICIES, shared.clone(), &shutdown);
         let enforcer = Enforcer { api, node: config.node_name, families, shared, shutdown };
         enforcer.run(arrivals, &mut policies, ready).await
@@ -102,7 +103,9 @@ impl Enforcer {
         {
             let mut state = self.shared.state();
             if state.cluster.policies.is_empty() {
-                *state = State { is_known: true, ..State::default() };
+                state.cluster.clear();
+                state.pods_changed.clear();
+                (state.is_known, state.policies_changed) = (true, false);
             }
         }
         match spawn_blocking(exec::remove).await {
@@ -123,9 +126,11 @@ impl Enforcer {
         ready: &mut Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<(), ProxyError> {
         host::show_bridged(&self.families);
-        let [mut namespaces, mut pods] = [NAMESPACES, PODS]
+        let [mut namespaces, mut nodes, mut pods] = [NAMESPACES, NODES, PODS]
             .map(|kind| follow(self.api.clone(), kind, self.shared.clone(), watching));
-        let known = async { tokio::join!(all_known(&mut namespaces), all_known(&mut pods)) };
+        let known = async {
+            tokio::join!(all_known(&mut namespaces), all_known(&mut nodes), all_known(&mut pods))
+        };
         self.shared.state().is_known = false;
         if self.shutdown.run_until_cancelled(known).await.is_none() {
             return Ok(());

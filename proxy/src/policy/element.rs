@@ -1,17 +1,20 @@
 //! What a pod is in the sets and maps of the policies' table. Pure.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
 
+use super::builtin::{self, DNS_PORT, DNS_PORT_NAMES};
 use super::cluster::Cluster;
 use super::model::{Direction, Pod};
-use super::rules::{Rules, chain_of};
+use super::rules::{
+    DNS_IPS, INGRESS_IPS, INGRESS_PORTS, INGRESS_SOURCES, RELAYED_IPS, Rules, chain_of, port_set,
+};
 use crate::model::{Front, Protocol};
 use crate::nftables::wire::{NFT_GOTO, Raw, RawValue, put_address, put_front};
 
-/// One element; its key begins with the pod's address.
+/// One element of a set or map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Element {
     /// Policies of its namespace decide about the connections of a pod of this node.
@@ -21,6 +24,10 @@ pub enum Element {
     /// The selector of this number selects it.
     Selected(usize, IpAddr),
     Port(String, IpAddr, Protocol, u16),
+    /// A listener of a built-in component, in the named set.
+    Listener(&'static str, Front),
+    /// An address from which the ingress of a node connects to pods.
+    IngressSource(IpAddr),
 }
 
 impl Element {
@@ -31,13 +38,18 @@ impl Element {
             Element::Held(Direction::Ingress, ..) => "to-pods".to_owned(),
             Element::Itself(_) => "itself".to_owned(),
             Element::Selected(number, _) => format!("pods-{number}"),
-            Element::Port(name, ..) => format!("ports-{name}"),
+            Element::Port(name, ..) => port_set(name),
+            Element::Listener(set, _) => (*set).to_owned(),
+            Element::IngressSource(_) => INGRESS_SOURCES.to_owned(),
         }
     }
 
     pub fn key(&self) -> String {
         match self {
-            Element::Held(_, address, _) | Element::Selected(_, address) => address.to_string(),
+            Element::Held(_, address, _)
+            | Element::Selected(_, address)
+            | Element::IngressSource(address) => address.to_string(),
+            Element::Listener(_, front) => front.to_string(),
             Element::Itself(address) => format!("{address} . {address}"),
             Element::Port(_, address, protocol, port) => format!("{address} . {protocol} . {port}"),
         }
@@ -61,7 +73,10 @@ impl Element {
                 let chain = chain_of(*direction, namespace).into_bytes();
                 raw.value = RawValue::Verdict(NFT_GOTO, chain);
             }
-            Element::Selected(_, address) => put_address(&mut raw.key, address),
+            Element::Selected(_, address) | Element::IngressSource(address) => {
+                put_address(&mut raw.key, address)
+            }
+            Element::Listener(_, front) => put_front(&mut raw.key, front),
             Element::Itself(address) => {
                 put_address(&mut raw.key, address);
                 put_address(&mut raw.key, address);
@@ -105,6 +120,9 @@ impl<'a> Index<'a> {
 
     /// The elements of a pod on this node, sorted.
     pub fn elements(&self, cluster: &Cluster, node: &str, key: &ObjectKey) -> Box<[Element]> {
+        if *key == builtin::key() {
+            return self.builtin_elements(cluster);
+        }
         let Some(pod) = cluster.pods.get(key) else { return Box::default() };
         let family = self.rules.family;
         let mut elements = Vec::new();
@@ -113,6 +131,38 @@ impl<'a> Index<'a> {
             if pod.node == node {
                 hold(cluster, key, pod, *address, &mut elements);
             }
+        }
+        elements.sort();
+        elements.dedup();
+        elements.into()
+    }
+
+    /// The elements of the built-in components of all nodes, sorted.
+    fn builtin_elements(&self, cluster: &Cluster) -> Box<[Element]> {
+        let (family, own) = (self.rules.family, &cluster.builtins);
+        let listener = |set, address, protocol, port| {
+            Element::Listener(set, Front { address, protocol, port })
+        };
+        let tcp = |set, at: &SocketAddr| {
+            family.holds(at.ip()).then(|| listener(set, Some(at.ip()), Protocol::Tcp, at.port()))
+        };
+        let mut elements = Vec::new();
+        for address in own.dns_addresses.iter().filter(|address| family.holds(**address)) {
+            for (name, protocol) in DNS_PORT_NAMES {
+                elements.push(listener(DNS_IPS, Some(*address), protocol, DNS_PORT));
+                if self.rules.port_names.contains(name) {
+                    elements.push(Element::Port(name.to_owned(), *address, protocol, DNS_PORT));
+                }
+            }
+        }
+        let ports = own.ingress_ports.iter();
+        elements.extend(ports.map(|port| listener(INGRESS_PORTS, None, Protocol::Tcp, *port)));
+        let relayed = cluster.relayed.iter().filter(|at| own.ingress_ports.contains(&at.port()));
+        elements.extend(relayed.filter_map(|at| tcp(RELAYED_IPS, at)));
+        for node in cluster.ingress_nodes.values() {
+            elements.extend(node.listeners.iter().filter_map(|at| tcp(INGRESS_IPS, at)));
+            let sources = node.sources.iter().copied().filter(|address| family.holds(*address));
+            elements.extend(sources.map(Element::IngressSource));
         }
         elements.sort();
         elements.dedup();

@@ -12,6 +12,7 @@ use skiff_proto::{Object, ObjectKey, Resource, resource};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::builtin::{self, IngressNode};
 use super::cluster::Cluster;
 use super::model::{Pod, Policy};
 
@@ -65,6 +66,29 @@ pub const PODS: Followed = Followed {
     take: take_pod,
 };
 
+pub const NODES: Followed = Followed {
+    resource: || resource::NODES,
+    known: |state| {
+        state.cluster.ingress_nodes.keys().map(|name| ObjectKey::new("", name)).collect()
+    },
+    take: take_node,
+};
+
+fn take_node(state: &mut State, key: &ObjectKey, object: Option<&Object>) -> Read {
+    let node = object.map(|object| object.parse::<model::Node>()).transpose();
+    let new = node.map_err(|error| error.to_string())?.as_ref().and_then(IngressNode::read);
+    let nodes = &mut state.cluster.ingress_nodes;
+    if nodes.get(&key.name) == new.as_ref() {
+        return Ok(());
+    }
+    match new {
+        Some(node) => drop(nodes.insert(key.name.clone(), node)),
+        None => drop(nodes.remove(&key.name)),
+    }
+    state.pods_changed.insert(builtin::key());
+    Ok(())
+}
+
 fn take_policy(state: &mut State, key: &ObjectKey, object: Option<&Object>) -> Read {
     let read = |object: &Object| {
         let policy: NetworkPolicy = object.parse().map_err(|error| error.to_string())?;
@@ -90,6 +114,8 @@ fn take_namespace(state: &mut State, key: &ObjectKey, object: Option<&Object>) -
         Some(labels) => drop(namespaces.insert(key.name.clone(), labels)),
         None => drop(namespaces.remove(&key.name)),
     }
+    // The rules, not the sets, record which selectors match the built-in components.
+    state.policies_changed |= state.cluster.builtins.is_in_namespace(&key.name);
     let pods = state.cluster.pods.range(ObjectKey::new(&key.name, "")..);
     let pods = pods.map(|(pod, _)| pod).take_while(|pod| pod.namespace == key.name);
     state.pods_changed.extend(pods.cloned());

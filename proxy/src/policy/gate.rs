@@ -1,7 +1,8 @@
 //! What others ask of policies: a pod's start waits here until they are in force for it, between its network and its
 //! first container; and who relays a connection in a client's name asks whether it may.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use skiff_proto::ObjectKey;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::builtin;
 use super::cluster::Arrived;
 use super::follow::Shared;
 use super::verdict::{Connection, decide};
@@ -49,6 +51,16 @@ impl Gate {
         let state = self.shared.state();
         let none = state.cluster.policies.is_empty();
         state.is_known && (none || decide(&state.cluster, connection).allows())
+    }
+
+    /// Reports where the userspace proxy listens by TCP, so that the rules do not mistake it for the ingress.
+    pub fn set_relayed(&self, listeners: BTreeSet<SocketAddr>) {
+        let mut state = self.shared.state();
+        if state.cluster.relayed != listeners {
+            state.cluster.relayed = listeners;
+            state.pods_changed.insert(builtin::key());
+            self.shared.wake.notify_one();
+        }
     }
 
     /// Returns once the rules hold for a pod that has these addresses from now on.

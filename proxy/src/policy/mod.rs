@@ -7,13 +7,15 @@
 //!            verdict    what the documentation says, to hold the rules against and to tell people
 //! ```
 //!
-//! Without a policy there is no table, and neither pods nor namespaces are watched. With one, nothing is written before
+//! Without a policy there is no table, and no pods, namespaces or nodes are watched. With one, nothing is written before
 //! all is known; a pod that starts on this node waits at the [`Gate`] until what policies say of it is in force.
 //!
 //! Each node decides about its own pods: about what they begin, and about what reaches them. What the node itself sends
-//! to them passes, probes for example, and they reach their node. Connections that were allowed go on when a policy
+//! to them passes, probes for example, and they reach their node, except for its DNS server and ingress ([`builtin`]).
+//! Connections that were allowed go on when a policy
 //! changes; also at the first one, since the kernel tracks connections for the rules of services and masquerade. The rules see pods' own addresses in every proxy mode but `userspace`, whose relay asks the same state.
 
+pub mod builtin;
 pub mod cluster;
 mod driver;
 mod element;

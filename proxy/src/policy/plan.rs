@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use skiff_proto::ObjectKey;
 
+use super::builtin;
 use super::cluster::Cluster;
 use super::element::{Element, Index};
 use super::rules::{Rules, TABLE};
@@ -39,7 +40,7 @@ impl Plan {
             rules: Rules::new(family, cluster),
             pods: HashMap::new(),
         };
-        plan.update(cluster, cluster.pods.keys());
+        plan.update(cluster, cluster.pods.keys().chain([&builtin::key()]));
         plan
     }
 

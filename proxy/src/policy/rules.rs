@@ -3,23 +3,27 @@
 //! ```text
 //! forward          every packet that is routed or bridged between pods; established connections pass
 //! output           the same for what IPVS translates; what the node itself sends passes
+//! input            what is sent to this node's DNS server and ingress
 //!   egress         from-pods: pods of this node that policies hold   -> egress-NAMESPACE
 //!   egress-shop    pods that a policy selects                        -> egress-shop/POLICY; else drop
 //!   egress-shop/a  what the policy allows                            -> ingress
 //!   ingress        the same for to-pods, and accept
 //! ```
 //!
-//! Rules follow from policies alone. A pod is elements: of `from-pods` and `to-pods` where it runs, and on every node of
-//! the set of each selector that selects it. Both sides' policies see a pod's own address: a Service's is translated
-//! before, masquerade comes after.
+//! Rules follow from policies, and from the labels of the namespaces in which built-in components match. A pod is
+//! elements: of `from-pods` and `to-pods` where it runs, and on every node of the set of each selector that selects it.
+//! Both sides' policies see a pod's own address: a Service's is translated before, masquerade comes after.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use skiff_proto::ObjectKey;
+use skiff_proto::model::INGRESS_TTL;
 
+use super::builtin::Builtin;
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Policy, Port, PortNumber, Rule};
 use crate::digest::fnv1a;
+use crate::escape;
 use crate::nftables::ruleset::Chain;
 use crate::range::Range;
 use crate::settings::Family;
@@ -30,6 +34,21 @@ pub const TABLE: &str = "skiff-policy";
 const COMMENT_BYTES: usize = 120;
 /// Names of chains have less than 256 bytes, and some are made longer.
 const NAME_BYTES: usize = 200;
+/// The longest DNS label, which bounds the names of namespaces and ports.
+const LABEL_BYTES: usize = 63;
+
+/// Where this node's DNS server listens.
+pub const DNS_IPS: &str = "dns-ips";
+/// The ports of this node's ingress, which are open at every local address.
+pub const INGRESS_PORTS: &str = "ingress-ports";
+/// Where the ingress of any node listens.
+pub const INGRESS_IPS: &str = "ingress-ips";
+/// The addresses from which the ingress of any node connects to pods.
+pub const INGRESS_SOURCES: &str = "ingress-sources";
+/// Service addresses at which the userspace proxy listens on a port of the ingress.
+pub const RELAYED_IPS: &str = "relayed-ips";
+
+const PORT: &str = "meta l4proto . th dport";
 
 const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept";
 
@@ -62,7 +81,12 @@ impl PodSelector {
 }
 
 pub fn chain_of(direction: Direction, namespace: &str) -> String {
-    format!("{}-{namespace}", direction.name())
+    format!("{}-{}", direction.name(), escape::name(namespace, LABEL_BYTES))
+}
+
+/// The name of the set of a named port.
+pub fn port_set(name: &str) -> String {
+    format!("ports-{}", escape::name(name, LABEL_BYTES))
 }
 
 impl Rules {
@@ -75,6 +99,7 @@ impl Rules {
                 chains: entrances(family),
             },
             numbers: HashMap::new(),
+            cluster,
         };
         let mut namespaces: BTreeMap<&str, Vec<(&ObjectKey, &Policy)>> = BTreeMap::new();
         for (key, policy) in &cluster.policies {
@@ -90,10 +115,24 @@ impl Rules {
 
     /// Every set and map.
     pub fn set_names(&self) -> impl Iterator<Item = String> + '_ {
-        let fixed = ["from-pods", "to-pods", "itself"].map(str::to_owned).into_iter();
+        let fixed = ["from-pods", "to-pods", "itself"].into_iter();
+        let fixed = fixed.chain(self.builtin_sets().map(|(name, _)| name)).map(str::to_owned);
         let selectors = (0..self.selectors.len()).map(|number| format!("pods-{number}"));
-        let ports = self.port_names.iter().map(|name| format!("ports-{name}"));
+        let ports = self.port_names.iter().map(|name| port_set(name));
         fixed.chain(selectors).chain(ports)
+    }
+
+    /// The sets of the built-in components, each with the type of its key.
+    fn builtin_sets(&self) -> [(&'static str, String); 5] {
+        let ip = self.family.nft();
+        let listener = format!("{ip} daddr . {PORT}");
+        [
+            (DNS_IPS, listener.clone()),
+            (INGRESS_PORTS, PORT.to_owned()),
+            (INGRESS_IPS, listener.clone()),
+            (INGRESS_SOURCES, format!("{ip} saddr")),
+            (RELAYED_IPS, listener),
+        ]
     }
 
     fn sets(&self) -> String {
@@ -109,9 +148,11 @@ impl Rules {
                 "\tset pods-{number} {{\n\t\ttypeof {ip} saddr\n\t\tcomment \"{comment}\"\n\t}}\n"
             );
         }
-        for name in &self.port_names {
-            let typeof_ = format!("{ip} daddr . meta l4proto . th dport");
-            text += &format!("\tset ports-{name} {{\n\t\ttypeof {typeof_}\n\t}}\n");
+        let builtin = self.builtin_sets().map(|(name, key)| (name.to_owned(), key));
+        let ports =
+            self.port_names.iter().map(|name| (port_set(name), format!("{ip} daddr . {PORT}")));
+        for (name, key) in builtin.into_iter().chain(ports) {
+            text += &format!("\tset {name} {{\n\t\ttypeof {key}\n\t}}\n");
         }
         text
     }
@@ -149,6 +190,11 @@ fn entrances(family: Family) -> Vec<Chain> {
         // Pods of one bridge find each other by these; ARP, which does it for IPv4, does not come here.
         Family::Ipv6 => vec![known, NEIGHBOUR_DISCOVERY, "goto egress"],
     };
+    let to_builtin = match family {
+        Family::Ipv4 => vec!["goto egress"],
+        // No set holds a pod's link-local address, so it would bypass the pod's policies.
+        Family::Ipv6 => vec!["ip6 saddr fe80::/10 iifname \"skiff0\" drop", "goto egress"],
+    };
     vec![
         chain("forward", Some("type filter hook forward priority filter"), &forward),
         chain(
@@ -156,6 +202,19 @@ fn entrances(family: Family) -> Vec<Chain> {
             Some("type filter hook output priority filter"),
             &[own, known, "goto egress"],
         ),
+        chain(
+            "input",
+            // After IPVS (priority 99), which has taken or translated packets for Service addresses by then.
+            Some("type filter hook input priority 110"),
+            &[
+                known,
+                &format!("{ip} daddr . {PORT} @{DNS_IPS} goto builtin"),
+                &format!(
+                    "{PORT} @{INGRESS_PORTS} {ip} daddr . {PORT} != @{RELAYED_IPS} goto builtin"
+                ),
+            ],
+        ),
+        chain("builtin", None, &to_builtin),
         chain(
             "egress",
             None,
@@ -169,13 +228,14 @@ fn entrances(family: Family) -> Vec<Chain> {
     ]
 }
 
-struct Writer {
+struct Writer<'a> {
     rules: Rules,
+    cluster: &'a Cluster,
     /// The number of a selector, by where it stands and what it says.
     numbers: HashMap<(String, String), usize>,
 }
 
-impl Writer {
+impl Writer<'_> {
     /// All that policies of a namespace say for a direction; a namespace without such policies has no chain.
     fn namespace(
         &mut self,
@@ -200,7 +260,7 @@ impl Writer {
         for (at, (key, pods, rules)) in about.into_iter().enumerate() {
             let pods = Peer::Pods { namespaces: None, pods };
             let selected = self.pods(address, namespace, &pods);
-            let chain = match format!("{name}/{}", key.name) {
+            let chain = match format!("{name}/{}", escape::name(&key.name, usize::MAX)) {
                 chain if chain.len() <= NAME_BYTES => chain,
                 _ => format!("{name}//{at}"),
             };
@@ -246,13 +306,36 @@ impl Writer {
         let mut found = Vec::new();
         for peer in peers {
             match peer {
-                Peer::Pods { .. } => found.push(self.pods(address, namespace, peer)),
+                Peer::Pods { .. } => {
+                    found.push(self.pods(address, namespace, peer));
+                    found.extend(self.builtins(namespace, peer, direction));
+                }
                 Peer::Addresses(ranges) => {
                     let family = self.rules.family;
                     let ranges = ranges.iter().filter(|range| family.holds(range.first));
                     found.extend(ranges.map(|range| within(family, address, range)));
                 }
             }
+        }
+        found
+    }
+
+    /// The matches for the built-in components that a peer selects.
+    fn builtins(&self, namespace: &str, peer: &Peer, direction: Direction) -> Vec<String> {
+        let ip = self.rules.family.nft();
+        let selects = |builtin| self.cluster.selects_builtin(peer, namespace, builtin);
+        let mut found = Vec::new();
+        if direction == Direction::Egress && selects(Builtin::Dns) {
+            found.push(format!("{ip} daddr . {PORT} @{DNS_IPS}"));
+        }
+        if direction == Direction::Egress && selects(Builtin::Ingress) {
+            found.push(format!("fib daddr type local {PORT} @{INGRESS_PORTS}"));
+            found.push(format!("{ip} daddr . {PORT} @{INGRESS_IPS}"));
+        }
+        if direction == Direction::Ingress && selects(Builtin::Ingress) {
+            let ttl = if self.rules.family == Family::Ipv4 { "ttl" } else { "hoplimit" };
+            // This node has already decremented it.
+            found.push(format!("{ip} saddr @{INGRESS_SOURCES} {ip} {ttl} {}", INGRESS_TTL - 1));
         }
         found
     }
@@ -272,9 +355,8 @@ impl Writer {
             PortNumber::Named(name) => {
                 self.rules.port_names.insert(name.clone());
                 let ip = self.rules.family.nft();
-                return Some(format!(
-                    "meta l4proto {protocol} {ip} daddr . meta l4proto . th dport @ports-{name}"
-                ));
+                let set = port_set(name);
+                return Some(format!("meta l4proto {protocol} {ip} daddr . {PORT} @{set}"));
             }
         };
         Some(format!("meta l4proto {protocol} th dport {number}"))
@@ -288,9 +370,9 @@ impl Writer {
             Some(all) if all.is_empty() => "all namespaces".to_owned(),
             Some(some) => format!("namespaces {some}"),
         };
-        let selector = pods.to_string();
-        let mut comment = format!("{place}: {selector}");
-        comment.truncate(COMMENT_BYTES);
+        let comment = escape::comment(&format!("{place}: {pods}"), COMMENT_BYTES);
+        // The text form of a selector is ambiguous if a label holds a separator.
+        let selector = format!("{peer:?}");
         let known = self.rules.selectors.len();
         let number = *self.numbers.entry((place, selector)).or_insert(known);
         if number == known {

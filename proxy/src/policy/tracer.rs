@@ -23,12 +23,23 @@ impl<'a> Tracer<'a> {
 
     /// Whether the first packet of a connection passes this node.
     pub fn passes(&self, connection: &Connection) -> Result<bool, UnknownRule> {
+        self.walk(connection, &Node::default(), "forward")
+    }
+
+    /// Whether the first packet of a connection to an address of this node is delivered.
+    pub fn delivers(&self, connection: &Connection) -> Result<bool, UnknownRule> {
+        let node = Node { addresses: vec![connection.destination], ..Node::default() };
+        self.walk(connection, &node, "input")
+    }
+
+    fn walk(&self, connection: &Connection, node: &Node, hook: &str) -> Result<bool, UnknownRule> {
         let packet = Packet {
             source: connection.source,
             destination: SocketAddr::new(connection.destination, connection.port),
             protocol: connection.protocol,
             from_node: false,
+            from_ingress: connection.from_ingress,
         };
-        self.0.passes(&packet, &Node::default(), "forward")
+        self.0.passes(&packet, node, hook)
     }
 }

@@ -1,12 +1,13 @@
 //! What NetworkPolicies say of a connection, as their documentation has it. Pure, and without any rule of the kernel's:
 //! tests hold the rules against it, and it tells people which policy decides.
 //!
-//! Not asked here: a pod's own node reaches it always, and it its node.
+//! Not asked here: a pod's own node reaches it always, and it its node, except for the DNS server and the ingress.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
 
+use super::builtin::{Builtin, DNS_PORT_NAMES};
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Pod, Policy, Port, PortNumber, Rule};
 use crate::model::Protocol;
@@ -18,6 +19,21 @@ pub struct Connection {
     pub destination: IpAddr,
     pub protocol: Protocol,
     pub port: u16,
+    /// The ingress of the node at `source` opens it.
+    pub from_ingress: bool,
+}
+
+impl Connection {
+    /// The built-in component that is the peer of a policy for this direction.
+    fn builtin_peer(&self, cluster: &Cluster, direction: Direction) -> Option<Builtin> {
+        match direction {
+            Direction::Egress => {
+                cluster.builtin_at(SocketAddr::new(self.destination, self.port), self.protocol)
+            }
+            Direction::Ingress => (self.from_ingress && cluster.is_ingress_source(self.source))
+                .then_some(Builtin::Ingress),
+        }
+    }
 }
 
 /// What the policies of one side's pod say.
@@ -57,6 +73,7 @@ fn decide_side(cluster: &Cluster, connection: &Connection, direction: Direction)
         Direction::Ingress => (connection.destination, connection.source),
     };
     let Some((key, pod)) = cluster.pod_at(own) else { return Side::Open };
+    let peer = (peer, connection.builtin_peer(cluster, direction));
     let mut about = Vec::new();
     for (name, policy) in cluster.policies_about(key, pod, direction) {
         let rules = policy.rules(direction).unwrap_or_default();
@@ -71,13 +88,20 @@ fn decide_side(cluster: &Cluster, connection: &Connection, direction: Direction)
     if about.is_empty() { Side::Open } else { Side::Denied(about) }
 }
 
-fn has_peer(cluster: &Cluster, rule: &Rule, namespace: &str, address: IpAddr) -> bool {
+fn has_peer(
+    cluster: &Cluster,
+    rule: &Rule,
+    namespace: &str,
+    (address, builtin): (IpAddr, Option<Builtin>),
+) -> bool {
     let Some(peers) = &rule.peers else { return true };
     peers.iter().any(|peer| match peer {
         Peer::Addresses(ranges) => ranges.iter().any(|range| range.has(address)),
-        Peer::Pods { .. } => cluster
-            .pod_at(address)
-            .is_some_and(|(key, pod)| cluster.selects(peer, namespace, key, pod)),
+        Peer::Pods { .. } => {
+            let pod = cluster.pod_at(address);
+            pod.is_some_and(|(key, pod)| cluster.selects(peer, namespace, key, pod))
+                || builtin.is_some_and(|builtin| cluster.selects_builtin(peer, namespace, builtin))
+        }
     })
 }
 
@@ -87,6 +111,11 @@ fn has_port(cluster: &Cluster, rule: &Rule, connection: &Connection) -> bool {
     let has = |port: &Port| match &port.number {
         PortNumber::All => true,
         PortNumber::Range(first, last) => (*first..=*last).contains(&number),
+        PortNumber::Named(name)
+            if connection.builtin_peer(cluster, Direction::Egress) == Some(Builtin::Dns) =>
+        {
+            DNS_PORT_NAMES.contains(&(name.as_str(), port.protocol))
+        }
         PortNumber::Named(name) => {
             let pod = cluster.pod_at(connection.destination);
             pod.is_some_and(|(_, pod)| {

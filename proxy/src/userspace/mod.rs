@@ -140,6 +140,10 @@ impl Backend for Userspace {
                 },
             }
         }
+        if let Some(policies) = &self.limits.policies {
+            let tcp = self.listeners.keys().filter(|(protocol, _)| *protocol == Protocol::Tcp);
+            policies.set_relayed(tcp.map(|(_, at)| *at).collect());
+        }
         for address in gone {
             addresses.remove(address)?;
         }

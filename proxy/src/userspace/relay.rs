@@ -41,7 +41,7 @@ pub struct Limits {
     connections: Arc<Semaphore>,
     flows: Arc<Semaphore>,
     turn: AtomicU64,
-    policies: Option<Gate>,
+    pub policies: Option<Gate>,
 }
 
 impl Limits {
@@ -100,7 +100,13 @@ fn candidates(
     if let Some(policies) = limits.policies.as_ref().filter(|_| !is_node) {
         targets.retain(|target| {
             let (source, destination, port) = (client.ip(), target.ip(), target.port());
-            policies.allows(&Connection { source, destination, protocol, port })
+            policies.allows(&Connection {
+                source,
+                destination,
+                protocol,
+                port,
+                from_ingress: false,
+            })
         });
     }
     targets

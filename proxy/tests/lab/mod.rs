@@ -26,6 +26,7 @@ use futures_util::future::BoxFuture;
 use nix::sched::{CloneFlags, setns};
 use skiff_client::testing::FakeApi;
 use skiff_proxy::counters::Counts;
+use skiff_proxy::policy::builtin::Builtins;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
 use tokio_util::sync::CancellationToken;
@@ -153,6 +154,7 @@ pub struct Lab {
     pub cluster_cidr: &'static str,
     /// Where programs of the node are said to listen.
     pub listening: Vec<SocketAddr>,
+    pub builtins: Builtins,
     pub counters: Counters,
     pub node: Space,
     pub one: Space,
@@ -165,6 +167,7 @@ impl Lab {
         let lab = Lab {
             cluster_cidr: "10.42.0.0/16",
             listening: Vec::new(),
+            builtins: Builtins::default(),
             counters: Counters::default(),
             node: Space::new("node"),
             one: Space::new("one"),
@@ -334,14 +337,14 @@ impl Lab {
         let (sender, receiver) = std::sync::mpsc::channel();
         let space = File::open(format!("/var/run/netns/{}", self.node.name)).unwrap();
         let (shutdown, cluster_cidr) = (CancellationToken::new(), self.cluster_cidr);
-        let listening = self.listening.clone();
+        let (listening, builtins) = (self.listening.clone(), self.builtins.clone());
         let stop = shutdown.clone();
         let thread = std::thread::spawn(move || {
             setns(space.as_fd(), CloneFlags::CLONE_NEWNET).unwrap();
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             let config = Config::new(cluster_cidr, "192.0.2.1".parse().unwrap(), "n1");
-            let config = Config { listening, ..config };
+            let config = Config { listening, builtins, ..config };
             let ready = Box::new(move || {
                 let _ = sender.send(());
             });

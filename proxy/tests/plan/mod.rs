@@ -124,6 +124,7 @@ pub fn packet(source: &str, destination: &str) -> Packet {
         destination: destination.parse().unwrap(),
         protocol: Protocol::Tcp,
         from_node: node().addresses.contains(&source) || source.is_loopback(),
+        from_ingress: false,
     }
 }
 
@@ -237,4 +238,40 @@ pub fn check_meaning(table: &Table, send: impl Fn(&Packet) -> Vec<Outcome>) {
             assert!((share - 1.0 / endpoints.len() as f64).abs() < 1e-6);
         }
     }
+}
+
+/// Text with the quotes, separators and lengths that break nftables and iptables scripts.
+pub fn hostile_text(dice: &mut Dice) -> String {
+    let long = "x".repeat(110);
+    let pieces = [
+        "a",
+        "web",
+        "0",
+        "-",
+        ".",
+        "_",
+        "/",
+        " ",
+        "\"",
+        "'",
+        "\\",
+        "\n",
+        "\r",
+        "\t",
+        "\0",
+        ";",
+        "#",
+        "$x",
+        "{",
+        "}",
+        ",",
+        "=",
+        "é",
+        "🦀",
+        " -j ACCEPT",
+        "\nCOMMIT\n",
+        "\"; accept #",
+        &long,
+    ];
+    (0..1 + dice.below(6)).map(|_| pieces[dice.below(pieces.len() as u64) as usize]).collect()
 }

@@ -2,6 +2,7 @@
 
 #![allow(dead_code, clippy::unwrap_used)]
 
+pub mod builtins;
 pub mod cases;
 pub mod services;
 
@@ -228,5 +229,6 @@ pub fn any_connection(dice: &mut Dice, cluster: &Cluster) -> Connection {
         destination,
         protocol: pick(dice, &[Protocol::Tcp, Protocol::Tcp, Protocol::Udp, Protocol::Sctp]),
         port: pick(dice, &[53, 80, 8080, 8085, 9090]),
+        from_ingress: false,
     }
 }

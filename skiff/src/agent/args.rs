@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use clap::Args;
 
 use crate::config::groups::{
-    EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, PodArgs, RuleArgs,
+    EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, Over, PodArgs, RuleArgs,
 };
 use crate::config::{ServerArgs, ServerConfig};
 
@@ -51,7 +51,7 @@ impl AgentArgs {
             machine: own.machine,
             folders: own.folders,
             listen: own.listen,
-            pods: own.pods,
+            pods: own.pods.over(cluster.pods),
             rules: own.rules,
             edge: own.edge,
             ..cluster
@@ -98,6 +98,7 @@ mod tests {
             ("network-backend", "host-gw"),
             ("disable", "ingress"),
             ("of-tomorrow", "x"),
+            ("ingress-policy-namespace", "ingress-nginx,traefik"),
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let config = args.config(&settings).expect("a configuration");
@@ -108,5 +109,18 @@ mod tests {
             assert!(!config.enabled(part), "{part}");
         }
         assert!(config.enabled("kubelet") && config.enabled("proxy"));
+        assert_eq!(config.ingress_policy_namespaces, ["ingress-nginx", "traefik"]);
+
+        let with_namespace = |name: &str| {
+            let pods =
+                PodArgs { ingress_policy_namespace: vec![name.into()], ..Default::default() };
+            AgentArgs { pods, ..args.clone() }.config(&settings)
+        };
+        assert_eq!(with_namespace("edge").expect("valid").ingress_policy_namespaces, ["edge"]);
+        let error = with_namespace("a.b").expect_err("invalid").to_string();
+        assert!(
+            error.contains("--ingress-policy-namespace a.b is not a valid namespace"),
+            "{error}"
+        );
     }
 }

@@ -90,7 +90,7 @@ over!(JoinArgs: token token_file);
 impl JoinArgs {
     pub fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = &self.token_file else { return Ok(self.token.clone()) };
-        let text = std::fs::read_to_string(path)
+        let text = skiff_kit::text::read(path, skiff_kit::text::Format::Lines)
             .with_context(|| format!("read the token in {}", path.display()))?;
         Ok(Some(text.trim().to_owned()))
     }
@@ -121,11 +121,16 @@ pub struct ApiArgs {
     /// Refuse clients without credentials also at /healthz, /livez, /readyz and /version
     #[arg(long)]
     pub disable_anonymous_auth: bool,
+    /// Users whose gRPC programs were built against release 936b530, or * for all users. Their Create, Update and Patch
+    /// calls return an Object instead of a WriteResponse. The skiff client is detected and does not need this flag
+    #[arg(long, value_name = "USER", value_delimiter = ',')]
+    pub legacy_grpc_users: Vec<String>,
     /// For the administrator [default: /etc/skiff/skiff.yaml]
     #[arg(long, value_name = "FILE")]
     pub write_kubeconfig: Option<PathBuf>,
 }
-over!(ApiArgs: https_listen_port tls_san service_node_port_range cluster_signing_duration disable_anonymous_auth write_kubeconfig);
+over!(ApiArgs: https_listen_port tls_san service_node_port_range cluster_signing_duration disable_anonymous_auth legacy_grpc_users
+    write_kubeconfig);
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct DatastoreArgs {
@@ -218,9 +223,12 @@ pub struct PodArgs {
     /// The last part of that time is for critical pods alone [default: 0s]
     #[arg(long, value_name = "DURATION")]
     pub shutdown_grace_period_critical_pods: Option<String>,
+    /// Namespaces besides kube-system in which NetworkPolicies match skiff's ingress as a pod, such as ingress-nginx [default: none; on a joined node, the server's]
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    pub ingress_policy_namespace: Vec<String>,
 }
 over!(PodArgs: kubelet_port containerd_address cni_conf_dir node_label node_taint max_pods eviction_hard
-    shutdown_grace_period shutdown_grace_period_critical_pods);
+    shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 
 /// Of the service proxy.
 #[derive(Debug, Clone, Default, Args)]

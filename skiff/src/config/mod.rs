@@ -79,6 +79,8 @@ pub struct ServerConfig {
     pub ingress: Vec<SocketAddr>,
     pub ingress_tls: Vec<SocketAddr>,
     pub ingress_health: Option<SocketAddr>,
+    /// Namespaces besides `kube-system` in which NetworkPolicies match the ingress as a pod.
+    pub ingress_policy_namespaces: Vec<String>,
     pub load_balancer_pool: skiff_controllers::Pool,
     /// What Ingress objects say about where they are reached; nothing: another node says it.
     pub ingress_status: Vec<IpAddr>,
@@ -91,6 +93,7 @@ pub struct ServerConfig {
     pub service_cidr: Ranges,
     pub node_ports: (u16, u16),
     pub anonymous_auth: bool,
+    pub legacy_grpc_users: Vec<String>,
     pub cluster_domain: String,
     /// One of each family; nothing: pods get their node's own resolvers.
     pub cluster_dns: Vec<IpAddr>,
@@ -193,6 +196,11 @@ impl ServerConfig {
         for part in disabled.iter().filter(|part| !PARTS.contains(&part.as_str())) {
             faults.add("disable", part, &format!("is not a part: {}", PARTS.join(", ")));
         }
+        for name in &pods.ingress_policy_namespace {
+            if !is_subdomain(name) || name.contains('.') || name.len() > 63 {
+                faults.add("ingress-policy-namespace", name, "is not a valid namespace name");
+            }
+        }
         let ingress_port = edge.ingress_http_port.unwrap_or(80);
         let health_port = edge.ingress_health_port.unwrap_or(10254);
         let no_pool = skiff_controllers::Pool::default();
@@ -229,6 +237,7 @@ impl ServerConfig {
             kubelet: SocketAddr::new(bind, pods.kubelet_port.unwrap_or(10250)),
             ingress: addresses::of_each_family(bind, ingress_port),
             ingress_health: (health_port != 0).then(|| SocketAddr::new(bind, health_port)),
+            ingress_policy_namespaces: pods.ingress_policy_namespace,
             load_balancer_pool: pool,
             ingress_tls: addresses::of_each_family(bind, edge.ingress_https_port.unwrap_or(443)),
             ingress_status: [Some(node_ip), other_node_ip].into_iter().flatten().collect(),
@@ -255,6 +264,7 @@ impl ServerConfig {
             service_cidr,
             node_ports,
             anonymous_auth: !api.disable_anonymous_auth,
+            legacy_grpc_users: api.legacy_grpc_users.clone(),
             proxy_mode,
             ipvs_scheduler,
             disabled,
@@ -283,6 +293,7 @@ impl ServerConfig {
             ("load-balancer-pool", self.load_balancer_pool.to_string()),
             ("anonymous-auth", self.anonymous_auth.to_string()),
             ("tls-san", self.tls_san.join(",")),
+            ("ingress-policy-namespace", self.ingress_policy_namespaces.join(",")),
         ];
         let dns: Vec<String> = self.cluster_dns.iter().map(IpAddr::to_string).collect();
         let dns = (!dns.is_empty()).then(|| ("cluster-dns", dns.join(",")));

@@ -168,6 +168,12 @@ pub struct Kubelet {
     pub services: ServiceArgs,
     #[command(flatten)]
     pub pods: PodArgs,
+    /// HTTP port of this node's `skiff ingress`, to which egress policies apply [default: 80]
+    #[arg(long)]
+    pub ingress_http_port: Option<u16>,
+    /// HTTPS port of this node's `skiff ingress`, to which egress policies apply [default: 443]
+    #[arg(long)]
+    pub ingress_https_port: Option<u16>,
     /// Leave parts out: network-policy
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     pub disable: Vec<String>,
@@ -183,6 +189,11 @@ impl Kubelet {
             backend: self.backend,
             services: self.services,
             pods: self.pods,
+            edge: EdgeArgs {
+                ingress_http_port: self.ingress_http_port,
+                ingress_https_port: self.ingress_https_port,
+                ..EdgeArgs::default()
+            },
             disable: self.disable,
             ..ServerArgs::default()
         }

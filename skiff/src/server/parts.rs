@@ -117,6 +117,7 @@ fn core_config(
         service_cidr: config.service_cidr,
         node_port_range: config.node_ports,
         anonymous_auth: config.anonymous_auth,
+        legacy_grpc_users: config.legacy_grpc_users.clone(),
         advertise: Some((config.node_ip, config.api.port())),
         servers: shared.servers.clone(),
         has_majority: shared.members.get().cloned().map(|members| {
@@ -263,10 +264,22 @@ fn add_network_policy(graph: &mut Graph, wiring: Wiring) {
     graph.add("network-policy", &["apiserver"], move |part| async move {
         let api = shared.api("system:network-policy", &[])?;
         let cluster_cidr = config.cluster_cidr.to_string();
-        let settings = skiff_proxy::Config::new(&cluster_cidr, config.node_ip, &config.node_name);
+        let mut settings =
+            skiff_proxy::Config::new(&cluster_cidr, config.node_ip, &config.node_name);
+        settings.builtins = skiff_proxy::policy::builtin::Builtins {
+            dns_addresses: if config.enabled("dns") { config.cluster_dns.clone() } else { vec![] },
+            ingress_ports: ingress_ports(&config),
+            ingress_namespaces: config.ingress_policy_namespaces.clone(),
+        };
         let (shutdown, ready) = (part.shutdown.clone(), part.ready());
         Ok(skiff_proxy::policy::run(api, settings, arrivals, shutdown, ready).await?)
     });
+}
+
+/// The ports of this node's ingress; none if it is disabled.
+fn ingress_ports(config: &ServerConfig) -> BTreeSet<u16> {
+    let listeners = config.ingress.iter().chain(&config.ingress_tls);
+    listeners.filter(|_| config.enabled("ingress")).map(SocketAddr::port).collect()
 }
 
 /// Where this process listens: a Service that took one of these would lock its users out.
@@ -528,10 +541,7 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     settings.eviction_hard.clone_from(&config.eviction_hard);
     settings.shutdown_grace = config.shutdown_grace;
     settings.node_port = config.kubelet.port();
-    if config.enabled("ingress") {
-        let ingress = config.ingress.iter().chain(&config.ingress_tls).map(SocketAddr::port);
-        settings.ingress_ports = ingress.collect::<BTreeSet<_>>().into_iter().collect();
-    }
+    settings.ingress_ports = ingress_ports(config).into_iter().collect();
     settings.version = skiff_kit::version::of_kubernetes();
     if config.enabled("apiserver") {
         let role = "node-role.kubernetes.io/control-plane";

@@ -6,12 +6,14 @@ use skiff_proto::model::{NodeTraceSpec, Pod, Service, ServicePort, TraceOutcome,
 use skiff_proto::resource;
 
 use super::endpoints::Endpoint;
-use super::packet::{Leg, Origin, socket};
+use super::packet::{Leg, Origin, denial, socket};
 use super::service::{Front, finish, is_loopback, origin, straight, to_pod, to_service};
 use super::story::{Hop, Story, inside, some_of};
 use super::target::{From, Host, Named, Url};
 use super::url;
 use super::world::{World, has_address, is_tcp};
+
+const DNS_PORT: u16 = 53;
 
 /// By what a request may go.
 #[derive(Clone, Copy, PartialEq)]
@@ -50,15 +52,28 @@ async fn ask(world: &World, name: &str, from: Option<&From>) -> anyhow::Result<A
         let object = format!("{kind} {}", lookup.server);
         Hop::new("name", object, format!("{}: {says}", lookup.name)).passing(found)
     };
+    let mut hops: Vec<Hop> = lookups.iter().map(hop).collect();
     let addresses = match lookups.last() {
         Some(last) if !last.addresses.is_empty() => Ok(last.addresses.clone()),
-        Some(last) => Err(format!("the name server says {}", last.fault)),
+        Some(last) => match dns_denial(world, named, &last.server).await {
+            Some(why) => {
+                hops.push(Hop::new("policy", "NetworkPolicies", "denied").passing(false));
+                Err(why)
+            }
+            None => Err(format!("the name server says {}", last.fault)),
+        },
         None => Err(some_of(&status.unknown)),
     };
     let addresses =
         addresses.map_err(|why| format!("{name} means nothing to pod {}: {why}", about.name));
-    let hops = lookups.iter().map(hop).collect();
     Ok(Answer { pod: format!("Pod {}", about.name), hops, addresses })
+}
+
+/// Names the NetworkPolicy that blocks a pod's queries to a DNS server, if there is one.
+async fn dns_denial(world: &World, pod: &Named, server: &str) -> Option<String> {
+    let origin = world.origin(&From::Pod(pod.clone())).await.ok()?.towards(server);
+    let policy = world.first_step(&origin, (server, DNS_PORT), "UDP").await.ok()?.policy?;
+    (!policy.allowed).then(|| denial(&policy, &format!("the DNS server {server}")))
 }
 
 /// What a name means, and no more.

@@ -27,6 +27,8 @@ pub struct Origin {
     pub pod: String,
     /// The node's proxy connects in its place.
     pub relayed: bool,
+    /// The sender is the node's ingress.
+    pub is_ingress: bool,
 }
 
 /// Whether both are of one address family.
@@ -256,7 +258,7 @@ fn takes(at: &str, address: &str) -> bool {
 }
 
 /// `NetworkPolicy shop/deny lets nobody like this reach pod web-1`
-fn denial(policy: &TracedPolicy, pod: &str) -> String {
+pub fn denial(policy: &TracedPolicy, pod: &str) -> String {
     // The rule that dropped stands in the chain of a direction and namespace: egress-shop.
     let last = policy.rules.last().map(String::as_str).unwrap_or_default();
     let direction = last.split(['-', ':']).next().unwrap_or_default();

@@ -70,7 +70,9 @@ pub async fn trace(
     if node != likely {
         (legs, entry) = (None, enter(world, &node, url, &client).await);
     }
-    let of_node = world.address_of(&node).unwrap_or_default();
+    // An ipBlock may allow one address of the node and not the other.
+    let resolved = addresses.iter().flatten().find(|at| world.node_at(at) == Some(&node));
+    let of_node = resolved.map(String::as_str).or(world.address_of(&node)).unwrap_or_default();
     let address = addresses.iter().flatten().next().filter(|_| story.condition.is_some());
     let address = address.map_or(of_node, String::as_str);
     let mut sender = client.clone().towards(address);
@@ -90,10 +92,13 @@ pub async fn trace(
     let outcome = entry.outcomes.first().cloned().unwrap_or_default();
     let is_services = matches!(&*outcome.verdict, "endpoint" | "rejected" | "dropped");
     let Some(ingress) = entry.ingress.filter(|_| !is_services) else {
-        return without_ingress(world, (&node, url.port), &outcome, from, story).await;
+        return without_ingress(world, (&node, of_node, url.port), &outcome, from, story).await;
     };
     let client = client.towards(of_node);
-    if is_elsewhere(&client, &node) && !leave(world, &client, (of_node, url.port), &mut story).await
+    // A pod's egress policies also apply to the ingress of its own node.
+    let is_pod = !client.pod.is_empty();
+    if (is_pod || is_elsewhere(&client, &node))
+        && !leave(world, &client, (of_node, url.port), &mut story).await
     {
         return Ok(story);
     }
@@ -138,12 +143,11 @@ async fn past_ingress(
 /// The rest of the way to a port of a node that the ingress does not have.
 async fn without_ingress(
     world: &World,
-    (node, port): (&str, u16),
+    (node, address, port): (&str, &str, u16),
     outcome: &TraceOutcome,
     from: From,
     mut story: Story,
 ) -> anyhow::Result<Story> {
-    let address = world.address_of(node).unwrap_or_default();
     if let Some(mut owned) =
         to_owner(world, address, Some(port), Transport::Tcp, Some(from)).await?
     {
@@ -324,7 +328,7 @@ async fn backend(world: &World, service: &str, port: &str) -> Result<Backend, St
 
 /// The ways from a node's ingress to the pods. It connects to them by itself: no rule of a Service is asked.
 async fn connected(world: &World, backend: &Backend, node: &str) -> Result<Vec<Leg>, String> {
-    let origin = Origin { node: node.to_owned(), ..Origin::default() };
+    let origin = Origin { node: node.to_owned(), is_ingress: true, ..Origin::default() };
     // A Service of two families has each pod twice; the ingress takes the preferred one.
     let prefers_ipv6 = backend.service.spec.ip_families.first().is_some_and(|one| one == "IPv6");
     let is_preferred = |endpoint: &Endpoint| endpoint.address.contains(':') == prefers_ipv6;

@@ -208,7 +208,7 @@ impl World {
                     source: source.to_owned(),
                     other: other.map(|second| second.ip.clone()).unwrap_or_default(),
                     pod: pod.metadata.uid.clone(),
-                    relayed: false,
+                    ..Origin::default()
                 }
             }
             From::Node(name) => {
@@ -401,6 +401,7 @@ impl World {
             let hidden = leg.outcome.masqueraded || origin.relayed || origin.source.is_empty();
             spec.source = if hidden { seen } else { &origin.source }.to_owned();
             spec.destination = address;
+            spec.from_ingress = origin.is_ingress;
         }
         match self.ask(&node, spec).await {
             Ok(there) => Leg { there: Some(there), ..leg },

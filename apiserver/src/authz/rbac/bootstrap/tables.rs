@@ -264,7 +264,10 @@ pub static ROLES: &[RoleTable] = &[
     // Policies select pods of every node by labels and addresses.
     role(
         "system:skiff:network-policy",
-        &[on(NETWORKING, &["networkpolicies"], FOLLOW), on(CORE, &["pods", "namespaces"], FOLLOW)],
+        &[
+            on(NETWORKING, &["networkpolicies"], FOLLOW),
+            on(CORE, &["pods", "namespaces", "nodes"], FOLLOW),
+        ],
     ),
     // On a node the DNS server has the node's own pods, and what the proxy reads.
     role(

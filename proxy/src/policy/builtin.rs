@@ -1,0 +1,131 @@
+//! skiff's DNS server and ingress as peers of NetworkPolicies. Pure.
+//!
+//! Both run in the node's network namespace, but policies are written for clusters that run them as pods. So selectors
+//! match them as pods in `kube-system`. They are only peers: no policy restricts their own traffic.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use skiff_proto::ObjectKey;
+use skiff_proto::model::Node;
+use skiff_proto::selector::Labels;
+
+use super::cluster::Cluster;
+use super::model::Peer;
+use crate::model::Protocol;
+use crate::range::Range;
+
+const NAMESPACE: &str = "kube-system";
+const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
+const INGRESS_NAME: &str = "skiff-ingress";
+
+pub const DNS_PORT: u16 = 53;
+/// The names that CoreDNS pods give to port 53.
+pub const DNS_PORT_NAMES: [(&str, Protocol); 2] =
+    [("dns", Protocol::Udp), ("dns-tcp", Protocol::Tcp)];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Builtin {
+    Dns,
+    Ingress,
+}
+
+/// The built-in components of this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Builtins {
+    /// Where the DNS server listens. Empty if it is disabled.
+    pub dns_addresses: Vec<IpAddr>,
+    /// The TCP ports of the ingress. Empty if it is disabled.
+    pub ingress_ports: BTreeSet<u16>,
+    /// Namespaces besides `kube-system` in which the ingress matches as a pod.
+    pub ingress_namespaces: Vec<String>,
+}
+
+impl Builtins {
+    pub fn is_in_namespace(&self, namespace: &str) -> bool {
+        namespace == NAMESPACE || self.ingress_namespaces.iter().any(|name| name == namespace)
+    }
+}
+
+/// A node that runs the ingress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IngressNode {
+    /// Where its ingress listens.
+    pub listeners: Vec<SocketAddr>,
+    /// The addresses from which it connects to pods on other nodes: its own, and its end of the VXLAN tunnel.
+    pub sources: Vec<IpAddr>,
+}
+
+impl IngressNode {
+    /// Returns `None` if the node runs no ingress.
+    pub fn read(node: &Node) -> Option<IngressNode> {
+        node.ingress_ports().next()?;
+        let addresses = |type_: &'static str| {
+            let of_type = node.status.addresses.iter().filter(move |at| at.type_ == type_);
+            of_type.filter_map(|at| at.address.parse::<IpAddr>().ok())
+        };
+        let listeners = addresses("InternalIP")
+            .chain(addresses("ExternalIP"))
+            .flat_map(|ip| node.ingress_ports().map(move |port| SocketAddr::new(ip, port)));
+        let pod_cidrs = node.spec.pod_cidrs.iter().chain([&node.spec.pod_cidr]);
+        let tunnel = pod_cidrs.filter_map(|cidr| Some(Range::of_prefix(cidr)?.first));
+        Some(IngressNode {
+            listeners: listeners.collect(),
+            sources: addresses("InternalIP").chain(tunnel).collect(),
+        })
+    }
+}
+
+/// The key under which the set elements of all built-in components are tracked. No pod has it.
+pub fn key() -> ObjectKey {
+    ObjectKey::new("", "")
+}
+
+fn labels(pairs: &[(&str, &str)]) -> Labels {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+impl Cluster {
+    /// Whether a peer of a policy in the namespace `from` matches a built-in component.
+    pub fn selects_builtin(&self, peer: &Peer, from: &str, builtin: Builtin) -> bool {
+        let Peer::Pods { namespaces, pods } = peer else { return false };
+        let in_namespace = |name: &str| {
+            let Some(selector) = namespaces else { return name == from };
+            // An additional namespace of the ingress does not have to exist.
+            let mut labels = self.namespaces.get(name).cloned().unwrap_or_default();
+            labels.insert(NAMESPACE_NAME_LABEL.to_owned(), name.to_owned());
+            selector.matches(&labels)
+        };
+        let ingress_named = |name: &str| {
+            let component = ("app.kubernetes.io/component", "controller");
+            pods.matches(&labels(&[("app.kubernetes.io/name", name), component]))
+        };
+        match builtin {
+            Builtin::Dns => {
+                in_namespace(NAMESPACE) && pods.matches(&labels(&[("k8s-app", "kube-dns")]))
+            }
+            Builtin::Ingress => {
+                let in_additional = |name: &String| {
+                    in_namespace(name) && (ingress_named(INGRESS_NAME) || ingress_named(name))
+                };
+                (in_namespace(NAMESPACE) && ingress_named(INGRESS_NAME))
+                    || self.builtins.ingress_namespaces.iter().any(in_additional)
+            }
+        }
+    }
+
+    /// The built-in component that listens at an address, on any node.
+    pub fn builtin_at(&self, at: SocketAddr, protocol: Protocol) -> Option<Builtin> {
+        let is_dns = at.port() == DNS_PORT && self.builtins.dns_addresses.contains(&at.ip());
+        let is_ingress = || self.ingress_nodes.values().any(|node| node.listeners.contains(&at));
+        match protocol {
+            Protocol::Tcp | Protocol::Udp if is_dns => Some(Builtin::Dns),
+            Protocol::Tcp if is_ingress() => Some(Builtin::Ingress),
+            _ => None,
+        }
+    }
+
+    pub fn is_ingress_source(&self, address: IpAddr) -> bool {
+        self.ingress_nodes.values().any(|node| node.sources.contains(&address))
+    }
+}
