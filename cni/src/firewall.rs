@@ -8,13 +8,16 @@ use crate::error::CniError;
 /// Seconds to wait for another program that holds the xtables lock.
 const LOCK_WAIT_SECONDS: &str = "10";
 
+/// iptables cuts comments at 255 bytes. A longer network name would push the digest out.
+const COMMENT_NAME_BYTES: usize = 228;
+
 /// The comment of a jump: whose it is, and a digest that stands for the rules it leads to.
 pub fn comment(network: &str, rules: &[String]) -> String {
     let mut digest = 0xcbf2_9ce4_8422_2325u64;
     for byte in rules.join("\n").bytes() {
         digest = (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     }
-    format!("skiff-cni {network} {digest:016x}")
+    format!("skiff-cni {network:.COMMENT_NAME_BYTES$} {digest:016x}")
 }
 
 /// The rules of a built-in chain of the nat table that lead to `chain` now, as `iptables -S` prints them.
@@ -74,4 +77,36 @@ pub fn restore(ipv4: bool, batch: &str) -> Result<(), CniError> {
 fn cannot_run(name: &str, error: &std::io::Error) -> CniError {
     let detail = format!("cannot be run ({error}); install the iptables package");
     CniError::Firewall { command: name.to_owned(), detail }
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    /// The comment must come back whole, with its digest, for every network name that the plugin accepts.
+    #[test]
+    fn any_accepted_network_name_is_safe_in_a_comment() {
+        let env = |key: &str| (key == "CNI_COMMAND").then(|| "STATUS".to_owned());
+        let check = move || {
+            unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
+            let odd = (0..=255u8).map(|code| format!("a{}b", char::from(code)));
+            let mut accepted = 0;
+            for name in odd.chain((220..=240).map(|length| "n".repeat(length))) {
+                let config = serde_json::json!({"cniVersion": "1.1.0", "name": name});
+                if crate::request::read(&env, config.to_string().as_bytes()).is_err() {
+                    continue;
+                }
+                accepted += 1;
+                let comment = comment(&name, &[]);
+                let rule = format!("-A POSTROUTING -m comment --comment \"{comment}\" -j RETURN");
+                restore(true, &format!("*nat\n-F POSTROUTING\n{rule}\nCOMMIT\n")).unwrap();
+                assert_eq!(jumps_to(true, "POSTROUTING", "RETURN").unwrap(), [rule]);
+            }
+            accepted
+        };
+        // Letters, digits, '.', '_' and '-', and the long names.
+        assert_eq!(std::thread::spawn(check).join().unwrap(), 65 + 21);
+    }
 }
