@@ -44,7 +44,7 @@ pub struct Whom {
     #[arg(long)]
     group: Vec<String>,
     /// NAMESPACE:NAME
-    #[arg(long)]
+    #[arg(long, value_delimiter = ',')]
     serviceaccount: Vec<String>,
 }
 

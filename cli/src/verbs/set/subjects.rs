@@ -19,7 +19,7 @@ pub struct Subject {
     #[arg(long)]
     group: Vec<String>,
     /// NAMESPACE:NAME
-    #[arg(long)]
+    #[arg(long, value_delimiter = ',')]
     serviceaccount: Vec<String>,
     #[command(flatten)]
     change: Change,
