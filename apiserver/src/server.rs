@@ -188,14 +188,15 @@ impl Server {
                 None => std::future::pending().await,
             }
         };
+        let detector = grpc::legacy::Detector::default();
+        let stream = detector.inspect(stream);
         let service = service_fn(move |mut request: Request<Incoming>| {
+            detector.mark(&mut request);
             let (faces, certificate) = (faces.clone(), certificate.clone());
             request.extensions_mut().insert(connection.clone());
-            // A connection that changes its protocol leaves this function, and watches for the
-            // revocation by itself.
-            if let Some(shown) = &checked
-                && request.headers().contains_key(header::UPGRADE)
-            {
+            // Nodes are checked against its key, and an upgraded connection, which leaves this
+            // function, watches for its revocation.
+            if let Some(shown) = &checked {
                 request.extensions_mut().insert(shown.clone());
             }
             let counts =
@@ -282,6 +283,12 @@ impl Faces {
             Ok(user) => user,
             Err(status) => return (refuse(status, grpc), None),
         };
+        if let Some(node) = certificate.as_deref().and_then(User::node)
+            && let Some(shown) = request.extensions().get::<Arc<Shown>>().cloned()
+            && let Err(status) = self.core.check_node_key(node, &shown.leaf).await
+        {
+            return (refuse(status, grpc), None);
+        }
         if let Some(connection) = &connection {
             match user.is_anonymous() {
                 true => connection.hear(),

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, FuturesUnordered};
-use skiff_client::dial::Dialer;
+use skiff_client::dial::{Connection, Dialer};
 use skiff_client::tunnel::{Link, WAITING_PIECES};
-use skiff_proto::Status;
 use skiff_proto::grpc::node::TunnelBytes;
 use skiff_proto::grpc::node::tunnel_server::{Tunnel, TunnelServer};
 use skiff_proto::status::reason;
+use skiff_proto::{API_SERVER_NAME, Status};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Streaming};
 
-use crate::authn::User;
+use crate::authn::{User, impersonation};
 
 /// Of one node: it makes another when one is taken, and those of a connection that broke are noticed late.
 const MAX_READY: usize = 8;
@@ -102,8 +102,8 @@ impl Tunnels {
             if self.has_ready(node) {
                 tokio::time::sleep(ANSWERS_WITHIN).await;
             }
-            match kubelet.dial().await {
-                Ok(connection) => Ok(Link::new(connection.into_inner())),
+            match kubelet.dial().await.and_then(|connection| verify_kubelet(node, connection)) {
+                Ok(link) => Ok(link),
                 Err(error) if self.is_known(node) => {
                     tokio::time::sleep(COMES_WITHIN).await;
                     Err(error)
@@ -139,6 +139,20 @@ impl Tunnels {
     }
 }
 
+/// TLS has verified only the address, which the node reports itself. This rejects a connection that
+/// reached another node's kubelet or an API server.
+fn verify_kubelet(node: &str, connection: Connection) -> io::Result<Link> {
+    let stream = connection.into_inner();
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let certificate = certificate.ok_or_else(|| io::Error::other("no server certificate"))?;
+    let name = skiff_kit::tls::peer(certificate).map_err(io::Error::other)?.common_name;
+    let is_other_node = name.strip_prefix("system:node:").is_some_and(|other| other != node);
+    if is_other_node || name == API_SERVER_NAME {
+        return Err(io::Error::other(format!("the address of node {node} belongs to {name}")));
+    }
+    Ok(Link::new(stream))
+}
+
 pub fn service(tunnels: Arc<Tunnels>, shutdown: CancellationToken) -> TunnelServer<TunnelHandler> {
     TunnelServer::new(TunnelHandler { tunnels, shutdown })
 }
@@ -156,6 +170,7 @@ impl Tunnel for TunnelHandler {
         &self,
         request: Request<Streaming<TunnelBytes>>,
     ) -> Result<Response<Self::OpenStream>, tonic::Status> {
+        impersonation::reject(request.metadata(), "open a tunnel")?;
         let user = request.extensions().get::<Arc<User>>().cloned();
         let Some(node) = user.as_deref().and_then(User::node) else {
             let why = "only a node keeps connections to itself ready";

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use http::{HeaderMap, HeaderValue};
 use percent_encoding::percent_decode_str;
 use skiff_proto::Status;
+use skiff_proto::status::reason;
+use tonic::metadata::MetadataMap;
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
 use crate::authz::Attributes;
@@ -90,6 +92,15 @@ impl Impersonation {
         }
         User { name, uid, groups, extra }
     }
+}
+
+/// Rejects impersonation for a gRPC call whose effect outlasts the permission to impersonate, such
+/// as issuing a certificate.
+pub fn reject(metadata: &MetadataMap, action: &str) -> Result<(), Status> {
+    if !metadata.contains_key(USER) {
+        return Ok(());
+    }
+    Err(Status::new(reason::FORBIDDEN, format!("an impersonated user cannot {action}")))
 }
 
 /// Namespace and name of a service account, by its user's name.

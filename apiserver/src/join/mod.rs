@@ -21,9 +21,10 @@ use skiff_kit::pki::{Ca, Request as Names};
 pub use skiff_proto::grpc::join::change_authorities_request::Step;
 use skiff_proto::grpc::join::join_server::{Join, JoinServer};
 use skiff_proto::grpc::join::{
-    ChangeAuthoritiesRequest, ChangeAuthoritiesResponse, ClusterRequest, ClusterResponse,
-    NodeRequest, NodeResponse, RevokeRequest, RevokeResponse, Server, ServerRequest,
-    ServerResponse, ServersRequest, ServersResponse, TrustedRequest, TrustedResponse,
+    ChangeAuthoritiesRequest, ChangeAuthoritiesResponse, CheckWritesRequest, CheckWritesResponse,
+    ClusterRequest, ClusterResponse, NodeRequest, NodeResponse, RevokeRequest, RevokeResponse,
+    Server, ServerRequest, ServerResponse, ServersRequest, ServersResponse, TrustedRequest,
+    TrustedResponse,
 };
 use skiff_proto::model::{AUTHORITY_KEY, MACHINE_KEY, Node, Secret};
 use skiff_proto::status::reason;
@@ -33,11 +34,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService;
 use tonic::{Request, Response};
 
-use crate::authn::{self, User};
+use crate::authn::{self, User, impersonation};
 use crate::core::Core;
+use crate::server::connections::Connection;
 
-pub use plan::taken;
-use revoked::Revoked;
+pub use plan::{node_ips, taken};
+use revoked::{Revoked, Shown};
 use token::MemberRole;
 
 /// Its requests are small: two signing requests and a name.
@@ -123,15 +125,45 @@ pub fn is_for_strangers(path: &str) -> bool {
 pub fn service(core: &Arc<Core>, config: Arc<Config>) -> JoinServer<JoinHandler> {
     let revoked = core.revoked().clone();
     let shutdown = core.config().shutdown.clone();
-    let handler = JoinHandler { api: core.as_user(User::server()), config, revoked, shutdown };
+    let handler = JoinHandler {
+        core: core.clone(),
+        api: core.as_user(User::server()),
+        config,
+        revoked,
+        shutdown,
+    };
     JoinServer::new(handler).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
 pub struct JoinHandler {
+    core: Arc<Core>,
     api: Arc<dyn Api>,
     config: Arc<Config>,
     revoked: Arc<Revoked>,
     shutdown: CancellationToken,
+}
+
+/// A client that requests certificates and has authenticated with one.
+struct Client {
+    user: Arc<User>,
+    /// Of the certificate's public key.
+    key_hash: String,
+    /// The source address of its connection.
+    address: Option<IpAddr>,
+}
+
+impl Client {
+    /// Returns `None` without a client certificate, and fails if the request impersonates a user.
+    fn of<T>(request: &Request<T>) -> Result<Option<Self>, Status> {
+        impersonation::reject(request.metadata(), "request certificates")?;
+        let extensions = request.extensions();
+        let certified = extensions.get::<Arc<User>>().zip(extensions.get::<Arc<Shown>>());
+        Ok(certified.map(|(user, shown)| Self {
+            user: user.clone(),
+            key_hash: shown.leaf.key_hash.clone(),
+            address: extensions.get::<Arc<Connection>>().map(|connection| connection.address),
+        }))
+    }
 }
 
 #[tonic::async_trait]
@@ -150,15 +182,15 @@ impl Join for JoinHandler {
         &self,
         request: Request<NodeRequest>,
     ) -> Result<Response<NodeResponse>, tonic::Status> {
-        let user = request.extensions().get::<Arc<User>>().cloned();
-        Ok(self.take_in(user.as_deref(), request.into_inner()).await.map(Response::new)?)
+        let client = Client::of(&request)?;
+        Ok(self.take_in(client, request.into_inner()).await.map(Response::new)?)
     }
 
     async fn server(
         &self,
         request: Request<ServerRequest>,
     ) -> Result<Response<ServerResponse>, tonic::Status> {
-        let user = request.extensions().get::<Arc<User>>().cloned();
+        let user = Client::of(&request)?.map(|client| client.user);
         Ok(self.take_in_server(user.as_deref(), request.into_inner()).await.map(Response::new)?)
     }
 
@@ -169,6 +201,18 @@ impl Join for JoinHandler {
         only_known(&request)?;
         let servers = self.config.servers.as_ref().ok_or_else(Status::not_served)?;
         Ok(Response::new(ServersResponse { servers: servers.seen().await }))
+    }
+
+    async fn check_writes(
+        &self,
+        request: Request<CheckWritesRequest>,
+    ) -> Result<Response<CheckWritesResponse>, tonic::Status> {
+        // Each check appends to the Raft log, so it is not open to every pod.
+        let user = request.extensions().get::<Arc<User>>().ok_or_else(authn::unauthorized)?;
+        let one = ListOptions { resource_version: "0".into(), limit: 1, ..ListOptions::default() };
+        self.core.caller(user.clone()).list(&Target::all(&resource::NODES, ""), &one).await?;
+        self.core.check_writes().await?;
+        Ok(Response::new(CheckWritesResponse {}))
     }
 
     async fn revoke(
@@ -219,22 +263,28 @@ impl Join for JoinHandler {
 impl JoinHandler {
     async fn take_in(
         &self,
-        user: Option<&User>,
+        client: Option<Client>,
         request: NodeRequest,
     ) -> Result<NodeResponse, Status> {
-        let known = user.and_then(User::node).is_some_and(|node| node == request.name);
+        let renewing = client.filter(|client| client.user.node() == Some(request.name.as_str()));
+        let known = renewing.is_some();
         if !known {
             self.check_token(&request.token).await?;
         }
         let asked =
             |der: &[u8]| Asked::read(der).map_err(|error| Status::bad_request(error.to_string()));
         let (client, serving) = (asked(&request.client)?, asked(&request.serving)?);
+        if renewing.as_ref().is_some_and(|renewing| renewing.key_hash != client.key_hash) {
+            let why = "a node can renew only the key of the certificate that it authenticates with";
+            return Err(Status::new(reason::FORBIDDEN, why));
+        }
         let reserved = self.config.reserved();
         let candidate = plan::Candidate {
             name: &request.name,
             key: &client.key_hash,
             addresses: &serving.names.ips,
             reserved: &reserved,
+            renews_from: renewing.and_then(|renewing| renewing.address),
         };
         plan::check(&candidate, nodes(&self.nodes().await?))?;
         let common_name = format!("system:node:{}", request.name);

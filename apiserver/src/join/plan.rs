@@ -20,10 +20,19 @@ pub struct Candidate<'a> {
     pub addresses: &'a [IpAddr],
     /// The API server's names and addresses.
     pub reserved: &'a (Vec<String>, Vec<IpAddr>),
+    /// The source address of the connection, if the node renews its certificates.
+    pub renews_from: Option<IpAddr>,
+}
+
+/// The IP addresses in a Node's status, of any type. IPv4-mapped addresses are returned as IPv4.
+pub fn node_ips(node: &Node) -> impl Iterator<Item = IpAddr> {
+    let parsed = node.status.addresses.iter().filter_map(|a| a.address.parse::<IpAddr>().ok());
+    parsed.map(|ip| ip.to_canonical())
 }
 
 pub fn check(candidate: &Candidate<'_>, nodes: impl Iterator<Item = Node>) -> Result<(), Status> {
-    let Candidate { name, key, addresses, reserved } = *candidate;
+    let Candidate { name, key, addresses, reserved, renews_from } = *candidate;
+    let mut addresses: Vec<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
     if !is_subdomain(name) {
         let why = "is no DNS subdomain: use lower case letters, digits, '-' and '.'";
         return Err(Status::bad_request(format!("node name {name:?} {why}")));
@@ -45,19 +54,21 @@ pub fn check(candidate: &Candidate<'_>, nodes: impl Iterator<Item = Node>) -> Re
             format!("{what} is the API server's: choose another with --node-name or --node-ip");
         return Err(Status::bad_request(why));
     }
-    for node in nodes {
-        let other = &node.metadata.name;
-        if other == name {
-            // Empty: the machine's key was revoked, and whoever has a token may take its place.
-            let known = node.metadata.annotations.get(MACHINE_KEY);
-            if !known.is_some_and(|known| known == key || known.is_empty()) {
-                return Err(taken(name));
-            }
-            continue;
+    let (same_name, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name == name);
+    if let Some(node) = same_name.first() {
+        // An empty key was revoked: a machine with a token may take the name.
+        let is_free = |known: &String| known.is_empty() && renews_from.is_none();
+        let known = node.metadata.annotations.get(MACHINE_KEY);
+        if !known.is_some_and(|known| known == key || is_free(known)) {
+            return Err(taken(name));
         }
-        let mut theirs = node.status.addresses.iter().filter_map(|a| a.address.parse().ok());
-        if let Some(address) = theirs.find(|address| addresses.contains(address)) {
-            return Err(has_address(other, address, name));
+        // The node has this address and connects from it, so another node's report of it is false.
+        let proven = node_ips(node).find(|ip| Some(*ip) == renews_from);
+        addresses.retain(|address| Some(*address) != proven);
+    }
+    for other in &others {
+        if let Some(address) = node_ips(other).find(|address| addresses.contains(address)) {
+            return Err(has_address(&other.metadata.name, address, name));
         }
     }
     Ok(())
@@ -78,10 +89,9 @@ pub fn check_server(
             format!("{address} is no address that other servers reach: choose one with --node-ip");
         return Err(Status::bad_request(why));
     }
-    let text = address.to_string();
     let in_the_way = nodes.find(|node| match node.metadata.name == name {
         true => node.metadata.annotations.contains_key(MACHINE_KEY),
-        false => node.status.addresses.iter().any(|known| known.address == text),
+        false => node_ips(node).any(|known| known == address.to_canonical()),
     });
     match in_the_way {
         None => Ok(()),
@@ -159,7 +169,8 @@ mod tests {
         let nodes = [node("one", "k1", "10.0.0.1"), node("two", "k2", "10.0.0.2")];
         let server = "10.43.0.1".parse().expect("an address");
         let reserved = (vec!["kubernetes.default.svc".to_owned()], vec![server]);
-        let candidate = Candidate { name, key, addresses: &addresses, reserved: &reserved };
+        let candidate =
+            Candidate { name, key, addresses: &addresses, reserved: &reserved, renews_from: None };
         check(&candidate, nodes.into_iter()).map_err(|status| status.message)
     }
 
@@ -204,6 +215,7 @@ mod tests {
         for (asked, words) in [
             (asked("two", "k3", "10.0.0.3"), "another machine is node two"),
             (asked("three", "k3", "10.0.0.2"), "node two has the address 10.0.0.2 already"),
+            (asked("three", "k3", "::ffff:10.0.0.2"), "node two has the address 10.0.0.2"),
             (asked("Three", "k3", "10.0.0.3"), "is no DNS subdomain"),
             (asked("three", "k3", "127.0.0.1"), "no address that other machines reach"),
             (asked("three", "k3", "10.43.0.1"), "10.43.0.1 is the API server's"),

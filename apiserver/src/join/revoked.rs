@@ -11,6 +11,7 @@ use rustls::pki_types::CertificateDer;
 use serde_json::Value;
 use skiff_kinds::KindRef;
 use skiff_kit::backoff::Backoff;
+use skiff_kit::pki::Leaf;
 use skiff_kit::tls::{TlsError, made_at, peer};
 use skiff_proto::model::MACHINE_KEY;
 use skiff_proto::resource::NODES;
@@ -38,12 +39,14 @@ pub struct Revoked {
 pub struct Shown {
     user: String,
     made: i64,
+    pub leaf: Leaf,
 }
 
 impl Shown {
     pub fn read(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let user = peer(certificate)?.common_name;
-        Ok(Self { user, made: seconds(made_at(certificate)?) })
+        let leaf = Leaf::read(certificate).map_err(|error| TlsError::Config(error.to_string()))?;
+        Ok(Self { user, made: seconds(made_at(certificate)?), leaf })
     }
 
     fn is_revoked(&self, list: &List) -> bool {
@@ -182,7 +185,9 @@ mod tests {
     #[test]
     fn older_certificates_of_the_user_do_not_count() {
         let list = List::from([("alice".to_owned(), 1000)]);
-        let counts = |user: &str, made| !Shown { user: user.into(), made }.is_revoked(&list);
+        let counts = |user: &str, made| {
+            !Shown { user: user.into(), made, leaf: Leaf::default() }.is_revoked(&list)
+        };
         assert!(!counts("alice", 999) && !counts("alice", 1000));
         assert!(counts("alice", 1001) && counts("bob", 1));
     }

@@ -22,10 +22,11 @@ async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
     };
     let store = Store::open(skiff_store::Config::new("test", dir.join("store"))).await;
     let store = store.expect("a store");
-    let revoked = Revoked::follow(store, Default::default()).await.expect("a list");
+    let core = Core::new(store, Default::default()).await.expect("a core");
+    let revoked = core.revoked().clone();
     (
         api.clone(),
-        JoinHandler { api, config: Arc::new(config), revoked, shutdown: Default::default() },
+        JoinHandler { core, api, config: Arc::new(config), revoked, shutdown: Default::default() },
     )
 }
 
@@ -81,10 +82,15 @@ async fn a_token_makes_a_node_and_nothing_else() {
         assert_eq!(peer.organizations, ["system:nodes"]);
     }
     // The node renews by what it is; another one may not do it for it.
-    let node = User::new("system:node:n1", &["system:nodes"]);
-    handler.take_in(Some(&node), request(dir.path(), "")).await.expect("renews");
-    let other = User::new("system:node:n2", &["system:nodes"]);
-    handler.take_in(Some(&other), request(dir.path(), "")).await.expect_err("is not n1");
+    let renew = |name: &str, key_hash: &str| {
+        let user = Arc::new(User::new(name, &["system:nodes"]));
+        let client = Client { user, key_hash: key_hash.into(), address: None };
+        handler.take_in(Some(client), request(dir.path(), ""))
+    };
+    let key = key_hash(&joined.client_pem).expect("a key");
+    renew("system:node:n1", &key).await.expect("renews");
+    renew("system:node:n2", &key).await.expect_err("is not n1");
+    assert_eq!(renew("system:node:n1", "other").await.expect_err("another key").code, 403);
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ mod certificates;
 mod guards;
 mod ingress_class;
 mod limit_ranger;
+mod node_identity;
 mod node_not_ready;
 mod node_restriction;
 mod own_ports;
@@ -92,6 +93,7 @@ trait Plugin: Send + Sync {
 /// In the order in which they are asked.
 static PLUGINS: &[&dyn Plugin] = &[
     &node_restriction::NodeRestriction,
+    &node_identity::NodeIdentity,
     &node_not_ready::Taint,
     &limit_ranger::LimitRanger,
     &pod::Defaults,
