@@ -1,6 +1,15 @@
 //! A program in a pod speaks to the API as its own service account, by what every client library
 //! goes by: two variables and three files. Roles say what it may.
 
+#[path = "access/lab.rs"]
+mod lab;
+#[path = "access/matrix.rs"]
+mod matrix;
+#[path = "access/nodes.rs"]
+mod nodes;
+#[path = "access/probes.rs"]
+mod probes;
+
 use std::time::Duration;
 
 use skiff_e2e::cluster::Cluster;
