@@ -180,6 +180,11 @@ impl Core {
         self.hub.fresh().await.map(drop)
     }
 
+    /// Fails with the store's error if it rejects writes.
+    pub async fn check_writes(&self) -> Result<(), Status> {
+        crate::storage::probe::check_writes(&*self.kv).await
+    }
+
     /// The kinds served now.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.borrow().clone()
