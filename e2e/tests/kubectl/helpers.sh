@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Helpers for the commands that same.rs compares. $NS is the client's own namespace.
 
 cd || exit
