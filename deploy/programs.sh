@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
-#   programs.sh [helm] [kubectl] [kube-apiserver] [operator] [qemu]
+#   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [qemu]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -38,18 +38,25 @@ from_conda_forge() { # PACKAGE=VERSION OLDEST PROGRAM ARGUMENTS-THAT-PRINT-ITS-V
     fi
 }
 
-# An operator that somebody else wrote with kube-rs: the example `with_status` of the crate kuberator (MIT licence).
-operator() {
-    local version=0.5.0
-    local folder=$cache/kuberator-$version
-    if [ ! -x "$folder/bin/with_status" ]; then
-        command -v cargo >/dev/null || fail "no cargo on the PATH to build the crate kuberator with: install Rust"
-        echo "building: an operator of the crate kuberator $version (a minute or two, once)" >&2
-        # Its speed does not matter, the time to build it does. Our lints are not for it.
-        env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
-            cargo install --quiet --locked --debug --root "$folder" --example with_status "kuberator@$version" >&2
+# etcd 3.5 from Debian 13, unpacked. It uses the host's Debian mirror with package lists of its own.
+etcd() {
+    local root=$cache/etcd-3.5 mirror options
+    if [ ! -e "$root/complete" ]; then
+        echo "unpacking: Debian 13's etcd into $root" >&2
+        rm -rf "$root"
+        mkdir -p "$root/lists/partial"
+        apt-get update -qq >&2
+        mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | sed -n 1p)
+        [ -n "$mirror" ] || fail "etcd 3.5 comes from a Debian mirror, and apt has none"
+        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$root/sources.list"
+        options=(-qq -o Dir::Etc::SourceList="$root/sources.list" -o Dir::Etc::SourceParts=- -o Dir::Cache="$root"
+            -o Dir::State::Lists="$root/lists" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root)
+        (cd "$root" && apt-get "${options[@]}" update && apt-get "${options[@]}" download etcd-server) >&2
+        dpkg-deb -x "$root"/etcd-server_*.deb "$root"
+        rm -rf "$root"/*.deb "$root"/*.bin "$root/lists"
+        touch "$root/complete"
     fi
-    echo "$folder/bin/with_status"
+    echo "$root/usr/bin/etcd"
 }
 
 # The host's QEMU, or Debian's unpacked into the cache. Installing that one could replace other QEMU packages, such as a
@@ -87,8 +94,8 @@ for name in "$@"; do
         helm) from_conda_forge kubernetes-helm=4.2.0 4.0 helm version --short ;;
         kubectl) from_conda_forge kubernetes-client=1.34.3 1.32 kubectl version --client ;;
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
-        operator) operator ;;
+        etcd) etcd ;;
         qemu) qemu ;;
-        *) fail "$name is none of helm, kubectl, kube-apiserver, operator, qemu" ;;
+        *) fail "$name is none of helm, kubectl, kube-apiserver, etcd, qemu" ;;
     esac
 done

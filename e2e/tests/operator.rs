@@ -1,21 +1,19 @@
-//! An operator that somebody else wrote with kube-rs runs in a pod, with its own service account.
-//! `deploy/programs.sh` builds it, unchanged, from its published crate. It holds each `MyResource`
-//! by a finalizer, and writes into the status which generation it has handled.
+//! A kube-rs operator, `examples/operator.rs`, runs in a pod with its own service account.
 
 use std::time::Duration;
 
 use skiff_e2e::cluster::Cluster;
-use skiff_e2e::{eventually, programs};
+use skiff_e2e::eventually;
 
 const SOON: Duration = Duration::from_secs(60);
 
 const DEFINITION: &str = r#"apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
-metadata: {name: myresources.example.kuberator.io}
+metadata: {name: greetings.operator.skiff.example}
 spec:
-  group: example.kuberator.io
+  group: operator.skiff.example
   scope: Namespaced
-  names: {kind: MyResource, plural: myresources}
+  names: {kind: Greeting, plural: greetings}
   versions:
   - name: v1
     served: true
@@ -26,7 +24,7 @@ spec:
         type: object
         properties:
           spec: {type: object, required: [message], properties: {message: {type: string}}}
-          status: {type: object, properties: {state: {type: string}, observed_generation: {type: integer}}}
+          status: {type: object, properties: {state: {type: string}, observedGeneration: {type: integer}}}
 "#;
 
 /// The program is lent to the pod with the host's C library. Its account may do nothing yet.
@@ -38,8 +36,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: operator}
 rules:
-- {apiGroups: [example.kuberator.io], resources: [myresources], verbs: [list, watch, patch]}
-- {apiGroups: [example.kuberator.io], resources: [myresources/status], verbs: [patch]}
+- {apiGroups: [operator.skiff.example], resources: [greetings], verbs: [list, watch, patch]}
+- {apiGroups: [operator.skiff.example], resources: [greetings/status], verbs: [patch]}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -67,13 +65,15 @@ spec:
 
 fn resource(message: &str) -> String {
     format!(
-        "{{apiVersion: example.kuberator.io/v1, kind: MyResource, metadata: {{name: a}}, spec: {{message: {message}}}}}"
+        "{{apiVersion: operator.skiff.example/v1, kind: Greeting, metadata: {{name: a}}, spec: {{message: {message}}}}}"
     )
 }
 
 #[test]
-fn an_operator_of_others_reconciles_in_a_pod() {
-    let program = programs::path("operator");
+fn an_operator_reconciles_in_a_pod() {
+    let test = std::env::current_exe().expect("the test's own path");
+    let program = test.ancestors().nth(2).expect("target/PROFILE").join("examples/operator");
+    assert!(program.is_file(), "build it first: cargo build --workspace --all-targets");
     let cluster = Cluster::with_images("operator");
     let skiff = |line: &str| cluster.skiff(&line.split(' ').collect::<Vec<_>>());
     let logged = |words: &str| {
@@ -84,11 +84,11 @@ fn an_operator_of_others_reconciles_in_a_pod() {
         });
     };
     let reaches = |wanted: &str| {
-        let status = "{.status.state} {.status.observed_generation}";
-        cluster.wait_field(&["myresource", "a"], status, wanted, SOON);
+        let status = "{.status.state} {.status.observedGeneration}";
+        cluster.wait_field(&["greeting", "a"], status, wanted, SOON);
     };
     cluster.apply(DEFINITION);
-    skiff("wait --for=condition=Established crd/myresources.example.kuberator.io");
+    skiff("wait --for=condition=Established crd/greetings.operator.skiff.example");
     cluster.apply(&resource("first"));
 
     // It is refused as its own account, and gets to work once it has its role.
@@ -96,13 +96,13 @@ fn an_operator_of_others_reconciles_in_a_pod() {
     logged("system:serviceaccount:default:operator");
     skiff("create rolebinding operator --role=operator --serviceaccount=default:operator");
     reaches("Ready 1");
-    let finalizers = "get myresource a -o jsonpath={.metadata.finalizers[*]}";
-    assert_eq!(skiff(finalizers), "myresources.example.kuberator.io/finalizer");
+    let finalizers = "get greeting a -o jsonpath={.metadata.finalizers[*]}";
+    assert_eq!(skiff(finalizers), "operator.skiff.example/finalizer");
 
     // A change reaches it through its watch.
     cluster.apply(&resource("second"));
     reaches("Ready 2");
-    logged("Message: second");
+    logged(r#"message: "second""#);
 
     // What is deleted while it is away waits for it.
     skiff("scale deployment/operator --replicas=0");
@@ -110,9 +110,9 @@ fn an_operator_of_others_reconciles_in_a_pod() {
         left if left.is_empty() => Ok(()),
         left => Err(left),
     });
-    skiff("delete myresource a --wait=false");
-    assert_ne!(skiff("get myresource a -o jsonpath={.metadata.deletionTimestamp}"), "");
+    skiff("delete greeting a --wait=false");
+    assert_ne!(skiff("get greeting a -o jsonpath={.metadata.deletionTimestamp}"), "");
     skiff("scale deployment/operator --replicas=1");
-    skiff("wait --for=delete myresource/a --timeout=60s");
-    logged("Cleaning up MyResource default/a");
+    skiff("wait --for=delete greeting/a --timeout=60s");
+    logged("cleaning up a");
 }
