@@ -3,7 +3,8 @@
 # It never removes or downgrades a package, and it uses a containerd and a runc that are already installed.
 #
 #   install.sh                              the packages alone; with --build, to build it; --demo, to show it
-#   install.sh --test                       also QEMU, Helm, a current kubectl and an operator, by programs.sh
+#   install.sh --rust                       also Debian's current Rust toolchain
+#   install.sh --test                       also QEMU, etcd 3.5, Helm and a current kubectl, by programs.sh
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
 #   install.sh --server [FLAGS]             and `skiff server FLAGS` as a service that comes back with the host
 #   install.sh --agent --server URL ...     the same for `skiff agent`; a token may be in $SKIFF_TOKEN instead
@@ -92,7 +93,7 @@ binary() {
     for file in "${SKIFF_BINARY:-}" "$here/../target/release/skiff" "$here/skiff" "$program"; do
         [ -x "$file" ] && [ -f "$file" ] && { echo "$file"; return; }
     done
-    fail "no skiff to install: build it (cargo build --release -p skiff), or name it in \$SKIFF_BINARY"
+    fail "no skiff binary found: build it (cargo build --release -p skiff), or set \$SKIFF_BINARY"
 }
 
 service() { # ROLE FLAGS
@@ -103,13 +104,13 @@ service() { # ROLE FLAGS
             # Not where every user of the host can read it.
             --token) token=${2:?--token needs a value}; shift ;;
             --token=*) token=${1#--token=} ;;
-            *[[:space:]]*) fail "a flag with a space, $1: put it into a file and give that with --config" ;;
+            *[[:space:]]*) fail "the flag $1 contains a space: put it in a configuration file and pass that with --config" ;;
             *) args+=("$1"); [ "$1" != --disable-agent ] || alone=yes ;;
         esac
         shift
     done
-    [ "$(id -u)" -eq 0 ] || fail "not root: a service is the host's"
-    command -v systemctl >/dev/null || fail "this host has no systemd: run \`skiff $role\` by what it has"
+    [ "$(id -u)" -eq 0 ] || fail "installing a service requires root: run this command with sudo"
+    command -v systemctl >/dev/null || fail "this host has no systemd: run \`skiff $role\` with its own init system"
     packages "${run[@]}"
     file=$(binary)
     mkdir -p "$conf" "$drop" "${program%/*}"
@@ -138,7 +139,7 @@ service() { # ROLE FLAGS
     else
         systemctl start skiff.service
     fi
-    echo "skiff $role runs: systemctl status skiff, journalctl -u skiff"
+    echo "skiff $role is running. See: systemctl status skiff, journalctl -u skiff"
 }
 
 uninstall() {
@@ -159,14 +160,14 @@ uninstall() {
     done
     systemctl disable --quiet --now skiff.service 2>/dev/null || true
     if [ -x "$program" ]; then
-        "$program" cleanup "${data[@]}" "${flags[@]}" || fail "something was left; mend it and run this again"
+        "$program" cleanup "${data[@]}" "${flags[@]}" || fail "cleanup failed; fix the errors above and run this command again"
     fi
     rm -rf "$unit" /etc/systemd/system/skiff.service.d /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
     # With the data it knows the cluster without a token.
     [ "${#data[@]}" -eq 0 ] || rm -f "$conf/token"
     rmdir "$conf" 2>/dev/null || true
     systemctl daemon-reload
-    echo "skiff is gone$([ "${#data[@]}" -gt 0 ] || echo "; its data stays in /var/lib/skiff, or where --data-dir said")"
+    echo "skiff is uninstalled$([ "${#data[@]}" -gt 0 ] || echo "; its data remains in /var/lib/skiff, or in the directory set with --data-dir")"
 }
 
 case "${1:-}" in
@@ -177,12 +178,13 @@ wanted=("${run[@]}") programs=()
 for arg in "$@"; do
     case "$arg" in
         --build) wanted+=("${build[@]}") ;;
+        --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
         --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
-        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(qemu helm kubectl operator) ;;
+        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(qemu etcd helm kubectl) ;;
         --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;
-        *) echo "install.sh: unknown argument $arg; see the head of this file" >&2; exit 2 ;;
+        *) echo "install.sh: unknown argument $arg; see the usage at the top of this file" >&2; exit 2 ;;
     esac
 done
 packages "${wanted[@]}"
 [ "${#programs[@]}" -eq 0 ] || "$here/programs.sh" "${programs[@]}" >/dev/null ||
-    echo "install.sh: the tests and benchmarks that need these programs will fail; all others can run" >&2
+    echo "install.sh: some programs are missing, so the tests and benchmarks that need them will fail" >&2

@@ -24,7 +24,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 def build():
     """Compiles everything; gives the test programs as {name: (file, folder)}."""
-    driver = subprocess.run(["rustup", "which", "clippy-driver"], capture_output=True, text=True)
+    driver = subprocess.run("rustup which clippy-driver", shell=True, capture_output=True, text=True)
     os.environ["RUSTC_WORKSPACE_WRAPPER"] = driver.stdout.strip() or "clippy-driver"
     command = ["cargo", "build", "--workspace", "--all-targets"]
     if subprocess.run(command, cwd=ROOT).returncode != 0:
