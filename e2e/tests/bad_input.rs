@@ -134,6 +134,21 @@ fn nobody_anonymous_is_let_in() {
 }
 
 #[test]
+fn kubeconfigs_take_a_bare_file_name_and_report_what_they_cannot_do() {
+    let cluster = Cluster::start_with("kubeconfig", &["--disable-agent"]);
+    let skiff = |line: &str| {
+        let output = cluster.command().args(line.split(' ')).current_dir(&cluster.dir).output();
+        let output = output.expect("skiff starts");
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    assert_eq!(skiff("kubeconfig --data-dir data --user jane -o jane.yaml"), (true, String::new()));
+    let (ok, error) = skiff("kubeconfig --data-dir data --user jane --group a --group b");
+    assert!(!ok && error.contains("only one group"), "{error}");
+    assert!(skiff("config set-cluster skiff --proxy-url http://127.0.0.1:1").0);
+    assert!(skiff("get namespaces").1.contains("proxy-url is not supported"));
+}
+
+#[test]
 fn check_accepts_the_ports_of_a_running_server_only() {
     let cluster = Cluster::start_with("check", &["--disable-agent"]);
     let report = cluster.skiff(&["check"]);

@@ -409,7 +409,8 @@ fn read(path: &Path) -> Result<String, PkiError> {
 /// Writes a file that only its owner may read: temp, fsync, rename, fsync of the folder.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), PkiError> {
     let whole = || -> std::io::Result<()> {
-        let dir = path.parent().unwrap_or(Path::new("."));
+        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+        let dir = dir.unwrap_or(Path::new("."));
         std::fs::create_dir_all(dir)?;
         let temp = path.with_extension("tmp");
         let mut options = std::fs::OpenOptions::new();

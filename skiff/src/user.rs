@@ -13,38 +13,43 @@ use crate::config::DATA_DIR;
 
 #[derive(Debug, Args)]
 pub struct KubeconfigArgs {
-    /// The user's name, as roles are given to it
-    #[arg(long)]
+    /// User name, as role bindings refer to it
+    #[arg(long, value_name = "NAME")]
     user: String,
-    /// The user's group
-    #[arg(long)]
-    group: Option<String>,
-    /// A name or address that the certificate also serves under, repeatable: those of its machine, for the kubeconfig
-    /// of `skiff kubelet` and `skiff ingress`
+    /// Group that the user belongs to
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
+    /// Host name or IP address for which the certificate is also valid as a server certificate.
+    /// `skiff kubelet` and `skiff ingress` need those of their machine. Repeatable
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
-    /// Where the API server is reached from there
+    /// URL of the API server to put in the kubeconfig
     #[arg(long, value_name = "URL", default_value = "https://127.0.0.1:6443")]
     server: String,
-    /// The server's folder, which has the authority's key
-    #[arg(long, default_value = DATA_DIR)]
+    /// Data directory of the server, which holds the CA key
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Write it there, for its owner's eyes only [default: print it]
+    /// Write the kubeconfig to this file, readable only by its owner [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
 pub fn run(args: KubeconfigArgs) -> anyhow::Result<i32> {
-    let tls = args.data_dir.join("tls");
-    if !tls.join("cluster-ca.key").exists() {
+    if args.group.len() > 1 {
         bail!(
-            "no cluster authority in {}: run this on a server, or name its folder with --data-dir",
-            tls.display()
+            "a certificate can name only one group: pass --group once, or bind roles to the user"
         );
     }
+    let tls = args.data_dir.join("tls");
+    if !tls.join("cluster-ca.key").exists() {
+        bail!("no cluster CA found in {}: run this on a server, or set --data-dir", tls.display());
+    }
     let ca = Ca::load_or_create(&tls, "cluster-ca")?;
-    let mut request =
-        Request { common_name: args.user.clone(), organization: args.group, ..Request::default() };
+    let mut request = Request {
+        common_name: args.user.clone(),
+        organization: args.group.into_iter().next(),
+        ..Request::default()
+    };
     for host in args.host {
         match host.parse() {
             Ok(address) => request.ips.push(address),

@@ -12,6 +12,7 @@ use skiff_client::grpc::{Said, Server};
 use super::{entry, merged};
 use crate::Global;
 use crate::manifest::text;
+use crate::out::errln;
 
 /// What a pod finds, if its service account may speak to the API.
 const IN_POD: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -70,6 +71,10 @@ pub fn caller(config: &Value, global: &Global) -> anyhow::Result<Caller> {
         bail!(
             "connections without verification are not made: name the cluster's authority with --certificate-authority"
         );
+    }
+    if !text(&cluster, &["proxy-url"]).is_empty() {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| errln!("Warning: proxy-url is not supported: connecting directly"));
     }
     if text(&cluster, &["server"]).is_empty() {
         bail!(

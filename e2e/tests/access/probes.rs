@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use crate::lab::{Credentials, Lab, TIMEOUT};
 
 /// The number of operations in [`Probe::run`].
-pub const COUNT: usize = 40;
+pub const COUNT: usize = 41;
 pub const WITNESS_HOST: usize = 1;
 const NEW_NODE_HOST: usize = 2;
 const NEW_MEMBER_HOST: usize = 3;
@@ -77,6 +77,10 @@ impl Probe<'_> {
             }),
             ("Join", "list servers") => self.call(&api, async |channel| {
                 JoinClient::new(channel).servers(who.request(join::ServersRequest {})).await
+            }),
+            ("Join", "check that the store accepts writes") => self.call(&api, async |channel| {
+                let request = who.request(join::CheckWritesRequest {});
+                JoinClient::new(channel).check_writes(request).await
             }),
             ("Join", "watch the CA bundle") => self.call(&api, async |channel| {
                 JoinClient::new(channel).trusted(who.request(join::TrustedRequest {})).await
