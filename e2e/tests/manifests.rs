@@ -1,6 +1,6 @@
-//! What other projects publish for their users is applied whole by a real kubectl, and kept as it
-//! is written. A second apply changes nothing that is wanted, and neither does one by the server.
-//! The files and where they come from: manifests/README.md
+//! A real kubectl applies whole applications, and every field is kept as written. A second apply,
+//! client-side or server-side, changes nothing. The manifests are ours, and also those of other
+//! projects if `SKIFF_TEST_DATA` is set: see manifests/README.md.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::kubectl;
 use skiff_proto::quantity::Quantity;
 
-/// That the manifests name, and do not make.
+/// Namespaces that other projects' manifests use but do not create.
 const NAMESPACES: [&str; 5] =
     ["docker-registry", "ingress-nginx", "metallb-system", "monitoring", "myproject"];
 
@@ -129,10 +129,11 @@ fn same_amount(one: &Value, other: &Value) -> bool {
     amount(one).is_some_and(|one| amount(other) == Some(one))
 }
 
-/// The manifests of each project: the kinds that it defines, and all else.
-fn projects() -> Vec<[Vec<PathBuf>; 2]> {
+/// The manifests in each subdirectory: its CRDs, and all else. Fails with fewer than `at_least` files.
+fn projects(directory: &Path, at_least: usize) -> Vec<[Vec<PathBuf>; 2]> {
     let within = |folder: &Path| -> Vec<PathBuf> {
-        let entries = std::fs::read_dir(folder).expect("a folder");
+        let entries = std::fs::read_dir(folder)
+            .unwrap_or_else(|error| panic!("cannot read {}: {error}", folder.display()));
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("a file").path()).collect();
         paths.sort();
         paths
@@ -141,28 +142,32 @@ fn projects() -> Vec<[Vec<PathBuf>; 2]> {
         let text = std::fs::read_to_string(file).expect("a manifest");
         text.contains("kind: CustomResourceDefinition")
     };
-    let folders = within(&root().join("e2e/tests/manifests")).into_iter();
+    let folders = within(directory).into_iter();
     let files = folders.filter(|path| path.is_dir()).map(|folder| within(&folder));
-    files
+    let projects: Vec<[Vec<PathBuf>; 2]> = files
         .map(|files| files.into_iter().partition(defines))
         .map(|(kinds, rest)| [kinds, rest])
-        .collect()
+        .collect();
+    let count: usize = projects.iter().flatten().map(Vec::len).sum();
+    assert!(count >= at_least, "only {count} manifests in {}", directory.display());
+    projects
 }
 
 #[test]
-fn what_others_publish_is_taken_and_kept() {
+fn manifests_are_accepted_and_kept() {
+    let mut all = projects(&root().join("e2e/tests/manifests"), 10);
+    if let Some(data) = std::env::var_os("SKIFF_TEST_DATA") {
+        all.extend(projects(&Path::new(&data).join("manifests"), 60));
+    }
     let (_, program) = kubectl::newest();
     let cluster = Cluster::start_with("manifests", &["--disable-agent"]);
     for namespace in NAMESPACES {
         cluster.skiff(&["create", "namespace", namespace]);
     }
     let judge = Judge { cluster, program };
-    let projects = projects();
-    let count: usize = projects.iter().flatten().map(Vec::len).sum();
-    assert!(count >= 60, "only {count} manifests");
-    let failures = projects.iter().enumerate().flat_map(|(at, project)| {
+    let failures = all.iter().enumerate().flat_map(|(at, project)| {
         // Several call their objects alike.
-        let namespace = format!("theirs-{at}");
+        let namespace = format!("project-{at}");
         judge.cluster.skiff(&["create", "namespace", &namespace]);
         judge.cluster.skiff(&["wait", "--for=create", "serviceaccount/default", "-n", &namespace]);
         judge.cluster.skiff(&["config", "set-context", "--current", "--namespace", &namespace]);

@@ -3,7 +3,7 @@
 mod answer;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -18,6 +18,8 @@ use answer::{LONG, Lines, accepted, change, fields, refused, short};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const HERE: &str = "apiserver/tests/api/upstream";
+/// A recording names each manifest by this prefix and its path within a directory of manifests.
+const MANIFESTS: &str = "e2e/tests/manifests/";
 
 /// Where skiff answers otherwise on purpose.
 struct Difference {
@@ -47,7 +49,7 @@ const REWORDED: [(&str, &str); 6] = [
 ];
 
 #[tokio::test]
-async fn manifests_of_others_become_the_same_objects() {
+async fn manifests_become_the_same_objects() {
     let differences = [
         differs("deprecated.daemonset.template.generation", ONLY_EXTENSIONS),
         differs("skiff-local", "every cluster has a default class"),
@@ -55,6 +57,9 @@ async fn manifests_of_others_become_the_same_objects() {
         differs(": []", "the same"),
     ];
     play("manifests.txt", &differences).await;
+    if let Some(data) = std::env::var_os("SKIFF_TEST_DATA").map(PathBuf::from) {
+        replay(&data, "manifests-recorded.txt", &data.join("manifests"), &differences).await;
+    }
 }
 
 #[tokio::test]
@@ -84,17 +89,24 @@ struct Section<'a> {
     before: Option<Lines>,
 }
 
+/// Replays one of the repository's own recordings.
 async fn play(file: &str, differences: &[Difference]) {
+    let root = Path::new(ROOT);
+    replay(&root.join(HERE), file, &root.join(MANIFESTS), differences).await;
+}
+
+async fn replay(directory: &Path, file: &str, manifests: &Path, differences: &[Difference]) {
+    let recording = read(&directory.join(file));
+    assert!(recording.starts_with("== "), "{file} in {} is no recording", directory.display());
+    let open = read(&Path::new(ROOT).join(HERE).join("open.txt"));
     let face = TlsServer::with(with_tokens()).await;
     let rest = Rest::new(&face.endpoint("admin", Some("system:masters")), &Said::default());
     let rest = rest.unwrap();
-    let definition = document(&format!("{HERE}/sample.yaml 0")).to_string();
+    let definition = document(&format!("{HERE}/sample.yaml 0"), manifests).to_string();
     let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     rest.ask("POST", definitions, "application/json", definition.into()).await.unwrap();
     served(&face.server, "samples.upstream.test", true).await;
 
-    let read = |name: &str| std::fs::read_to_string(Path::new(ROOT).join(HERE).join(name)).unwrap();
-    let (recording, open) = (read(file), read("open.txt"));
     let open: BTreeSet<&str> =
         open.lines().filter_map(|line| line.strip_prefix(file)?.strip_prefix(' ')).collect();
     let mut lines = recording.lines().peekable();
@@ -103,7 +115,7 @@ async fn play(file: &str, differences: &[Difference]) {
     let mut used = vec![false; differences.len()];
     while let Some(line) = lines.next() {
         if let Some(source) = line.strip_prefix("== ") {
-            let object = document(source);
+            let object = document(source, manifests);
             section = Some(Section { source, object, first: "", before: None });
             continue;
         }
@@ -135,7 +147,7 @@ async fn play(file: &str, differences: &[Difference]) {
     let mended: Vec<_> = open.iter().filter(|open| !differ.contains(**open)).collect();
     assert!(mended.is_empty(), "answered alike now, to be taken out of open.txt:\n{mended:#?}");
     for (difference, used) in differences.iter().zip(used) {
-        assert!(used, "no difference any more: {:?}", difference.line);
+        assert!(used, "no difference any more in {file}: {:?}", difference.line);
     }
 }
 
@@ -208,14 +220,22 @@ fn without_values(line: &str) -> String {
     plain
 }
 
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path)
+        .unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+}
+
 /// One of a file, counted from 0; or what stands there itself.
-fn document(source: &str) -> Value {
+fn document(source: &str, manifests: &Path) -> Value {
     if source.starts_with('{') {
         return serde_json::from_str(source).unwrap();
     }
     let (file, n) = source.rsplit_once(' ').unwrap();
-    let text = std::fs::read_to_string(Path::new(ROOT).join(file)).unwrap();
-    let text = format!("\n{text}");
+    let path = match file.strip_prefix(MANIFESTS) {
+        Some(name) => manifests.join(name),
+        None => Path::new(ROOT).join(file),
+    };
+    let text = format!("\n{}", read(&path));
     let read = text.split("\n---").map(|text| from_yaml(text, Duplicates::LastWins).unwrap());
     let mut object = read.filter(|read| !read.is_null()).nth(n.parse().unwrap()).unwrap();
     // Manifests are for many namespaces, which are not there.

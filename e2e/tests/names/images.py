@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Builds stand-ins for the guestbook's images, under their own names, from this machine's redis: images.py OUTPUT_DIR."""
+"""Builds the images of board.yaml from this machine's redis: images.py OUTPUT_DIR."""
 
 import io
 import pathlib
@@ -15,26 +15,26 @@ PROGRAMS = ["/usr/bin/redis-server", "/usr/bin/redis-cli"]
 
 # By the script that each one runs.
 IMAGES = {
-    "master": "registry.k8s.io/redis:e2e",
-    "replica": "gcr.io/google_samples/gb-redisslave:v1",
-    "frontend": "gcr.io/google-samples/gb-frontend:v5",
+    "store": "skiff.local/board-store:1",
+    "cache": "skiff.local/board-cache:1",
+    "web": "skiff.local/board-web:1",
 }
 
-MASTER = """#!/bin/sh
+STORE = """#!/bin/sh
 exec /usr/bin/redis-server --protected-mode no --save '' "$@"
 """
 
-REPLICA = """#!/bin/sh
-exec /master --replicaof redis-master 6379
+CACHE = """#!/bin/sh
+exec /store --replicaof store 6379
 """
 
-FRONTEND = """#!/bin/sh
+WEB = """#!/bin/sh
 trap 'exit 0' TERM
 httpd -f -p 80 -c /etc/httpd.conf -h /www &
 wait $!
 """
 
-# What is written goes to the master, what is read comes from a replica.
+# Writes go to the store, and reads to one of its replicas.
 PAGE = """
 IFS='&'
 for pair in $QUERY_STRING; do
@@ -45,10 +45,10 @@ for pair in $QUERY_STRING; do
         value=*) text=$value ;;
     esac
 done
-printf 'Content-Type: application/json\\r\\n\\r\\n'
+printf 'Content-Type: text/plain\\r\\n\\r\\n'
 case "$cmd" in
-    set) /usr/bin/redis-cli -h redis-master set "$key" "$text" >/dev/null && echo '{"message": "Updated"}' ;;
-    *) echo "{\\"data\\": \\"$(/usr/bin/redis-cli -h redis-replica get "$key")\\"}" ;;
+    set) /usr/bin/redis-cli -h store set "$key" "$text" ;;
+    *) /usr/bin/redis-cli -h cache get "$key" ;;
 esac
 """
 
@@ -67,12 +67,12 @@ def main():
     out.mkdir(parents=True, exist_ok=True)
     content = io.BytesIO(layer("1"))
     with tarfile.open(fileobj=content, mode="a") as tar:
-        scripts = [("master", MASTER), ("replica", REPLICA), ("frontend", FRONTEND), ("www/guestbook.php", PAGE),
-                   ("etc/httpd.conf", "*.php:/bin/sh\n")]
+        scripts = [("store", STORE), ("cache", CACHE), ("web", WEB), ("www/board.sh", PAGE),
+                   ("etc/httpd.conf", "*.sh:/bin/sh\n")]
         for info, data in files() + [member(name, text.encode()) for name, text in scripts]:
             tar.addfile(info, data)
     for name, reference in IMAGES.items():
-        path = out / f"guestbook-{name}.tar"
+        path = out / f"board-{name}.tar"
         path.write_bytes(image(reference, content.getvalue(), f"/{name}"))
         print(path)
 

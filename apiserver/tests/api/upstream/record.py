@@ -7,6 +7,7 @@ usage: record.py https://HOST:PORT TOKEN
 import copy
 import http.client
 import json
+import os
 import pathlib
 import random
 import re
@@ -18,7 +19,7 @@ import yaml
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
-MANIFESTS = ("e2e/tests/manifests", "examples")
+MANIFESTS = "e2e/tests/manifests"
 HISTORIES = 50
 LONG = "x" * 300
 PATCHES = {
@@ -195,15 +196,24 @@ def documents(file):
     return [thing for thing in yaml.safe_load_all(file.read_text()) if thing]
 
 
-# Manifests of others: what the server adds to them.
+# Manifests: what the server adds to them.
 
 def manifests(cluster):
-    recording, seen = Recording(cluster, "manifests.txt"), set()
-    files = [file for folder in MANIFESTS for file in (ROOT / folder).rglob("*.y*ml")]
-    for file in sorted(files):
+    record_manifests(cluster, "manifests.txt", {MANIFESTS: ROOT / MANIFESTS, "examples": ROOT / "examples"})
+    if "SKIFF_TEST_DATA" in os.environ:
+        data = pathlib.Path(os.environ["SKIFF_TEST_DATA"]).resolve()
+        record_manifests(cluster, data / "manifests-recorded.txt", {MANIFESTS: data / "manifests"})
+
+
+def record_manifests(cluster, output, directories):
+    """`directories` maps the prefix that names a file in the recording to the directory to read."""
+    recording, seen = Recording(cluster, output), set()
+    files = [(prefix / file.relative_to(directory), file)
+             for prefix, directory in directories.items() for file in directory.rglob("*.y*ml")]
+    for name, file in sorted(files):
         for n, thing in enumerate(documents(file)):
             if cluster.serves(thing):
-                recording.begin(f"{file.relative_to(ROOT)} {n}", thing)
+                recording.begin(f"{name} {n}", thing)
                 # They are for many namespaces, which are not there.
                 thing["metadata"].pop("namespace", None)
                 lines = len(recording.lines) - 1
