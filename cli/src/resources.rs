@@ -82,7 +82,7 @@ impl Catalog {
     pub fn asked(&self, words: &[String]) -> anyhow::Result<Vec<Asked>> {
         let Some(first) = words.first() else {
             anyhow::bail!(
-                "You must provide one or more resources by argument or filename.\nExample resource specifications include:\n   '-f rsrc.yaml'\n   '--filename=rsrc.json'\n   '<resource> <name>'\n   '<resource>'"
+                "You must provide one or more resources by argument or filename.\nFor example: 'pods', 'pod web', 'pod/web' or '-f app.yaml'."
             );
         };
         if !first.contains('/') {
@@ -139,11 +139,11 @@ pub fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// kubectl's words, to the bracket that it leaves open.
+/// The reason is kubectl's, so that scripts can match it.
 fn mixed() -> anyhow::Error {
     let program = program();
     anyhow::anyhow!(
-        "there is no need to specify a resource type as a separate argument when passing arguments in resource/name form (e.g. '{program} get resource/<resource_name>' instead of '{program} get resource resource/<resource_name>'"
+        "there is no need to specify a resource type as a separate argument when passing arguments in resource/name form: write '{program} get pod/web' or '{program} get pod web'"
     )
 }
 

@@ -90,12 +90,8 @@ fn storage_class() -> Value {
 
 fn priority_class(name: &str, value: i64) -> Value {
     let description = match name {
-        "system-node-critical" => {
-            "Used for system critical pods that must not be moved from their current node."
-        }
-        _ => {
-            "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary."
-        }
+        "system-node-critical" => "The highest priority, for pods that their node needs to work.",
+        _ => "For pods that the cluster needs to work, and that can run on any node.",
     };
     json!({
         "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",

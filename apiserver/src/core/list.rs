@@ -243,13 +243,13 @@ impl Token {
         if token.v == TOKEN_VERSION { Ok(token) } else { Err(broken()) }
     }
 
-    /// The first page's revision is gone: upstream's words, with a token to go on as it is now.
+    /// The first page's revision is gone: upstream's reason, with a token to go on as it is now.
     fn expired(&self) -> Status {
         if self.start.is_empty() {
             return Status::expired("The resourceVersion for the provided list is too old.");
         }
         let mut status = Status::expired(
-            "The provided continue parameter is too old to display a consistent list result. You can start a new list without the continue parameter, or use the continue token in this response to retrieve the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.",
+            "The provided continue parameter is too old: its revision has been compacted. For a consistent result, list again from the start. To get only the remaining items, use the continue token in this response; those items then reflect the current state, not the state at the first page.",
         );
         let inconsistent = Self { rv: -1, ..self.clone() };
         status.metadata.insert("continue".into(), inconsistent.encode().into());

@@ -75,18 +75,10 @@ fn scopes(page: &mut Page, depth: usize, mark: &str, quota: &Value) {
 
 fn help(scope: &str) -> Option<&'static str> {
     Some(match scope {
-        "Terminating" => {
-            "Matches all pods that have an active deadline. These pods have a limited lifespan on a node before being actively terminated by the system."
-        }
-        "NotTerminating" => {
-            "Matches all pods that do not have an active deadline. These pods usually include long running pods whose container command is not expected to terminate."
-        }
-        "BestEffort" => {
-            "Matches all pods that do not have resource requirements set. These pods have a best effort quality of service."
-        }
-        "NotBestEffort" => {
-            "Matches all pods that have at least one resource requirement set. These pods have a burstable or guaranteed quality of service."
-        }
+        "Terminating" => "Counts only pods that set spec.activeDeadlineSeconds.",
+        "NotTerminating" => "Counts only pods that do not set spec.activeDeadlineSeconds.",
+        "BestEffort" => "Counts only pods in the BestEffort QoS class.",
+        "NotBestEffort" => "Counts only pods in the Burstable or Guaranteed QoS class.",
         _ => return None,
     })
 }

@@ -70,22 +70,18 @@ pub fn source(page: &mut Page, from: &Value) {
 
 fn known(kind: &str) -> Option<&'static str> {
     Some(match kind {
-        "hostPath" => "HostPath (bare host directory volume)",
-        "emptyDir" => "EmptyDir (a temporary directory that shares a pod's lifetime)",
-        "secret" => "Secret (a volume populated by a Secret)",
-        "configMap" => "ConfigMap (a volume populated by a ConfigMap)",
-        "persistentVolumeClaim" => {
-            "PersistentVolumeClaim (a reference to a PersistentVolumeClaim in the same namespace)"
-        }
-        "ephemeral" => {
-            "EphemeralVolume (an inline specification for a volume that gets created and deleted with the pod)"
-        }
-        "nfs" => "NFS (an NFS mount that lasts the lifetime of a pod)",
-        "local" => "LocalVolume (a persistent volume backed by local storage on a node)",
-        "csi" => "CSI (a Container Storage Interface (CSI) volume source)",
-        "image" => "Image (a container image or OCI artifact)",
-        "downwardAPI" => "DownwardAPI (a volume populated by information about the pod)",
-        "projected" => "Projected (a volume that contains injected data from multiple sources)",
+        "hostPath" => "HostPath (a file or directory on the node)",
+        "emptyDir" => "EmptyDir (scratch space that is deleted with the pod)",
+        "secret" => "Secret (one file for each key of a Secret)",
+        "configMap" => "ConfigMap (one file for each key of a ConfigMap)",
+        "persistentVolumeClaim" => "PersistentVolumeClaim (the volume that a claim is bound to)",
+        "ephemeral" => "EphemeralVolume (a claim that the pod owns, created from a template)",
+        "nfs" => "NFS (a directory exported by an NFS server)",
+        "local" => "LocalVolume (a disk or directory on one node)",
+        "csi" => "CSI (storage that a CSI driver mounts)",
+        "image" => "Image (the files of an OCI image, read-only)",
+        "downwardAPI" => "DownwardAPI (fields of the pod, as files)",
+        "projected" => "Projected (several sources combined in one directory)",
         _ => return None,
     })
 }

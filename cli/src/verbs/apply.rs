@@ -42,45 +42,45 @@ pub struct Apply {
     of_last: Option<last_applied::OfLast>,
     #[command(flatten)]
     files: Files,
-    /// Only say what would be done
+    /// Show what would happen without changing anything
     #[arg(long, value_name = "client|server", num_args = 0..=1, require_equals = true, default_missing_value = "client", value_parser = ["none", "client", "server"])]
     dry_run: Option<String>,
     #[command(flatten)]
     printing: Printing,
     #[command(flatten)]
     validation: Validation,
-    /// The server merges, and keeps account of who manages which field
+    /// Merge on the server, which tracks the manager of each field
     #[arg(long)]
     server_side: bool,
-    /// Take the fields that others manage
+    /// With --server-side, take over fields that another manager owns
     #[arg(long)]
     force_conflicts: bool,
-    /// Who applies, as the object's managedFields name it
+    /// Manager name to record in metadata.managedFields
     #[arg(long, value_name = "NAME")]
     field_manager: Option<String>,
-    /// Only objects of the manifests with these labels
-    #[arg(short = 'l', long)]
+    /// Apply only the objects that match this label selector
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Delete and make again what cannot be changed
+    /// Delete and recreate objects that cannot be updated in place
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     leaving: Leaving,
-    /// Return once what is pruned is gone
+    /// Wait until pruned objects are gone
     #[arg(long)]
     wait: bool,
-    /// status or scale, with --server-side
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// With --server-side, apply to a subresource: status or scale
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     subresource: String,
-    /// The three-way patch always settles what others have changed
+    /// Always true: the manifest overrides changes that others made to its fields
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = ["true"])]
     overwrite: Option<String>,
-    /// The patch is made with this program's own tables
+    /// Ignored: patches are computed from built-in schemas
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     openapi_patch: Option<bool>,
     #[command(flatten)]
     prune: Prune,
-    /// Prune among all objects
+    /// With --prune, consider all objects instead of those that match -l
     #[arg(long)]
     all: bool,
     /// Objects that are printed as one list at the end.
@@ -281,7 +281,7 @@ impl Apply {
         }
         if self.prune.is_asked() && !self.all && self.selector.is_none() {
             anyhow::bail!(
-                "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all flag. If you did not mean to prune all resources, specify a label selector"
+                "all resources selected for prune without explicitly passing --all. Use -l to limit pruning to objects with certain labels, or --all to confirm"
             );
         }
         Ok(())
@@ -465,7 +465,7 @@ pub fn patch(info: &ResourceInfo, last: &Value, wanted: &Value, live: &Value) ->
 fn warn_of_no_record(info: &ResourceInfo, name: &str) {
     let program = program();
     errln!(
-        "Warning: resource {}/{name} is missing the {LAST_APPLIED} annotation which is required by {program} apply. {program} apply should only be used on resources created declaratively by either {program} create --save-config or {program} apply. The missing annotation will be patched automatically.",
+        "Warning: resource {}/{name} is missing the {LAST_APPLIED} annotation, so {program} apply cannot detect fields that you removed from the manifest. It adds the annotation now. To avoid this warning, create objects with {program} apply or {program} create --save-config.",
         info.resource.plural
     );
 }

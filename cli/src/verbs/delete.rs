@@ -23,38 +23,39 @@ use crate::resources::singular_name;
 
 #[derive(Debug, Args)]
 pub struct Delete {
-    /// TYPE NAME..., TYPE/NAME ..., or TYPE with -l or --all
+    /// Objects to delete: TYPE NAME..., TYPE/NAME..., or TYPE with -l or --all
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     files: Files,
     #[command(flatten)]
     selection: Selection,
-    /// All objects of the type
+    /// Delete all objects of the type
     #[arg(long)]
     all: bool,
     #[command(flatten)]
     leaving: Leaving,
-    /// Remove at once, with a grace period of 0
+    /// Delete immediately, with a grace period of 0
     #[arg(long)]
     force: bool,
-    /// Signal only, the same as --grace-period=1
+    /// Same as --grace-period=1
     #[arg(long)]
     now: bool,
-    /// Do not fail when an object does not exist
+    /// Do not fail if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
-    /// Return once the objects are gone
-    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Wait until the objects are gone
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     wait: bool,
-    /// Ask before
+    /// Ask for confirmation before deleting
     #[arg(short = 'i', long)]
     interactive: bool,
     #[command(flatten)]
     dry_run: DryRun,
-    /// Names alone: pod/web
-    #[arg(short = 'o', long, value_parser = ["name"])]
+    /// Output format
+    #[arg(short = 'o', long, value_parser = ["name"], value_name = "FORMAT")]
     output: Option<String>,
-    /// Send a delete to this path, with -f as its body: /api/v1/namespaces/a/pods/web
+    /// Send a DELETE request to this API path, with -f as its body
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
 }
@@ -62,14 +63,14 @@ pub struct Delete {
 // How objects go, whichever verb removes them.
 #[derive(Debug, Clone, Args)]
 pub struct Leaving {
-    /// Seconds to let a pod end by itself; negative: what the pod says
-    #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
+    /// Time that a pod gets to terminate. A negative value uses the pod's own grace period
+    #[arg(long, default_value_t = -1, allow_negative_numbers = true, value_name = "SECONDS")]
     pub grace_period: i64,
-    /// background, foreground or orphan
-    #[arg(long, default_value = "background", num_args = 0..=1, require_equals = true, default_missing_value = "background")]
+    /// How to delete dependent objects: background, foreground, or orphan to keep them
+    #[arg(long, default_value = "background", num_args = 0..=1, require_equals = true, default_missing_value = "background", value_name = "MODE")]
     cascade: String,
-    /// How long to wait at most; 0: without end
-    #[arg(long, default_value = "0s")]
+    /// How long to wait for the deletion. 0 means no limit
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
     timeout: GoDuration,
 }
 
@@ -216,7 +217,7 @@ impl Delete {
             ),
             (true, _, _) => {
                 errln!(
-                    "Warning: Immediate deletion does not wait for confirmation that the running resource has been terminated. The resource may continue to run on the cluster indefinitely."
+                    "Warning: Immediate deletion removes the object from the API at once. Its processes can keep running, for example on an unreachable node."
                 );
                 Some(0)
             }
@@ -289,9 +290,9 @@ impl Delete {
 
 /// Whether somebody at the terminal says yes.
 fn agreed(all: &[Doomed]) -> anyhow::Result<bool> {
-    outln!("You are about to delete the following {} resource(s):", all.len());
+    outln!("This command deletes {} resource(s):", all.len());
     all.iter().for_each(|one| outln!("{}", singular_name(&one.info, &one.target.name)));
-    out!("Do you want to continue? (y/N): ");
+    out!("Continue? (y/N): ");
     flush();
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;

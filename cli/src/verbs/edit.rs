@@ -14,22 +14,23 @@ use crate::out::{errln, outln};
 use crate::{output, program};
 
 const HEADER: &str = "\
-# Please edit the object below. Lines beginning with a '#' will be ignored,
-# and an empty file will abort the edit. If an error occurs while saving this file will be
-# reopened with the relevant failures.
+# Save and close this file to submit your changes. To cancel, save it empty.
+# Comment lines like these are not submitted. If the changes are invalid,
+# the editor opens again and lists the errors here.
 #
 ";
 
 #[derive(Debug, Args)]
 pub struct Edit {
-    /// TYPE NAME..., or TYPE/NAME ...
+    /// Objects to edit, as TYPE NAME... or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     chosen: Chosen,
     #[command(flatten)]
     writing: Writing,
-    /// status or scale
-    #[arg(long, default_value = "")]
+    /// Act on a subresource: status or scale
+    #[arg(long, default_value = "", value_name = "NAME")]
     subresource: String,
     #[command(flatten)]
     editing: Editing,
@@ -37,7 +38,7 @@ pub struct Edit {
     recording: Recording,
     #[command(flatten)]
     validation: Validation,
-    /// Show the patch that the server is sent
+    /// Print the patch that is sent to the server
     #[arg(long)]
     output_patch: bool,
 }

@@ -300,7 +300,7 @@ fn provide(
         (other, _) => {
             let other = migration::provisioner(other);
             let waiting = format!(
-                "Waiting for a volume to be created either by the external provisioner '{other}' or manually by the system administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."
+                "Waiting for a volume to be created by the external provisioner '{other}', or for a matching PersistentVolume. If the claim stays Pending, check the provisioner's pods and their logs."
             );
             let ask = || Action::Claim(ClaimChange::AskProvisioner(other.to_owned()));
             let ask = (!is_asked(claim, other)).then(ask);

@@ -6,7 +6,7 @@ use skiff_proto::model::ConfigMap;
 pub const DEFAULT_ACCOUNT: &str = "default";
 pub const ROOT_CA: &str = "kube-root-ca.crt";
 const CA_KEY: &str = "ca.crt";
-const DESCRIPTION: &str = "Contains a CA bundle that can be used to verify the kube-apiserver when using internal endpoints such as the internal service IP or kubernetes.default.svc. No other usage is guaranteed across distributions of Kubernetes clusters.";
+const DESCRIPTION: &str = "The cluster's CA certificates. Pods use them to verify the API server's certificate when they connect through the kubernetes Service in the default namespace.";
 
 pub struct Observed<'a> {
     pub has_account: bool,

@@ -1,6 +1,7 @@
 //! The same commands to kubectl and to skiff under kubectl's name, on one server, each in a
 //! namespace of its own: what they print and return must be the same. Only what differs from
-//! object to object is made alike before: identities, versions, times, addresses.
+//! object to object is made alike before: identities, versions, times, addresses. Explanations,
+//! which skiff gives in its own words, are left out: see `EXPLAINED`.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,18 @@ const HELPERS: &str = include_str!("helpers.sh");
 
 /// Older kubectls have other words for much.
 pub const OLDEST: u32 = 32;
+
+/// Messages that continue with an explanation: the part that both clients print, and the text that
+/// ends the explanation.
+const EXPLAINED: [(&str, &str); 7] = [
+    ("You must provide one or more resources by argument or filename.\n", "\n["),
+    ("when passing arguments in resource/name form", "\n"),
+    ("without explicitly passing --all.", "\n"),
+    ("is missing the kubectl.kubernetes.io/last-applied-configuration annotation", "\n"),
+    ("Warning: Immediate deletion", "\n"),
+    ("Warning: Non-root user", "\n"),
+    ("--profile=legacy is deprecated", "\n"),
+];
 
 /// One of the two, in its own folder and namespace.
 struct Client {
@@ -52,7 +65,7 @@ impl Client {
         let name = self.program.file_name().unwrap_or_default().to_string_lossy();
         let text = text.replace(self.namespace, "NAMESPACE");
         let text = text.replace(&*self.home.display().to_string(), "HOME");
-        alike(&text.replace(&*name, "kubectl"))
+        alike(&without_explanations(&text.replace(&*name, "kubectl")))
     }
 }
 
@@ -82,6 +95,23 @@ pub fn compare(cluster: &Cluster, minor: u32, program: &Path, commands: &str) ->
     }
     assert!(compared > commands.lines().count() / 2, "only {compared} commands were compared");
     differences
+}
+
+/// The text without the explanations of `EXPLAINED`, and without the one that `describe` prints in
+/// parentheses after a volume's type.
+fn without_explanations(text: &str) -> String {
+    let is_type = |field: &str| field.split_whitespace().rev().skip(1).eq(["Type:"]);
+    let lines = text.split('\n').map(|line| match line.split_once(" (") {
+        Some((field, rest)) if is_type(field) && rest.ends_with(')') => format!("{field} (...)"),
+        _ => line.to_owned(),
+    });
+    EXPLAINED.iter().fold(lines.collect::<Vec<_>>().join("\n"), |text, (message, end)| {
+        let parts = text.split(message).enumerate().map(|(n, part)| match part.find(end) {
+            Some(length) if n > 0 => format!("...{}", &part[length..]),
+            _ => part.to_owned(),
+        });
+        parts.collect::<Vec<_>>().join(message)
+    })
 }
 
 /// The text with names in place of what is different each time.
@@ -150,6 +180,21 @@ fn has_shape(text: &str, shape: &str) -> bool {
         other => c == other,
     };
     text.len() >= shape.len() && text.chars().zip(shape.chars()).all(fits)
+}
+
+#[test]
+fn only_explanations_are_left_out() {
+    for (text, expected) in [
+        (
+            "  Type:  NFS (a (b) c)\n  Path:  /a (b)\n[0]",
+            "  Type:  NFS (...)\n  Path:  /a (b)\n[0]",
+        ),
+        ("Type:  Opaque\n[0]", "Type:  Opaque\n[0]"),
+        ("a\nWarning: Immediate deletion b\nc\n[0]", "a\nWarning: Immediate deletion...\nc\n[0]"),
+        ("Warning: another one\n[1]", "Warning: another one\n[1]"),
+    ] {
+        assert_eq!(without_explanations(text), expected);
+    }
 }
 
 #[test]

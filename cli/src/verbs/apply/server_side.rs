@@ -26,17 +26,10 @@ const NOT_AGAIN: &str =
     "failed to re-apply configuration after performing Server-Side Apply migration";
 
 const ADVICE: &str = "\
-Please review the fields above--they currently have other managers. Here
-are the ways you can resolve this warning:
-* If you intend to manage all of these fields, please re-run the apply
-  command with the `--force-conflicts` flag.
-* If you do not intend to manage all of the fields, please edit your
-  manifest to remove references to the fields that should keep their
-  current managers.
-* You may co-own fields by updating your manifest to match the existing
-  value; in this case, you'll become the manager if the other manager(s)
-  stop managing the field (remove it from their configuration).
-See https://kubernetes.io/docs/reference/using-api/server-side-apply/#conflicts";
+Another field manager owns each field listed above. Choose one remedy:
+* To take ownership and overwrite the values, apply again with `--force-conflicts`.
+* To leave a field to its owner, delete it from your manifest.
+* To share ownership, set the field to its current value in your manifest.";
 
 impl Apply {
     /// Whether the flags go together.
@@ -97,7 +90,7 @@ impl Apply {
 
 fn warning(what: &str, error: impl Display) -> anyhow::Error {
     anyhow::anyhow!(
-        "Warning: {what}. This is non-fatal and will be retried next time you apply. Error: {error}"
+        "Warning: {what}. The object was applied, and the next apply repeats this step. Error: {error}"
     )
 }
 

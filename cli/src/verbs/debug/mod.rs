@@ -31,49 +31,51 @@ const MAX_CUSTOM_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
 pub struct Debug {
-    /// POD, or node/NAME
+    /// Pod name, or node/NAME
+    #[arg(value_name = "TARGET")]
     targets: Vec<String>,
-    /// Image of the container to look around with
+    /// Image of the debug container
     #[arg(long, default_value = "", hide_default_value = true)]
     image: String,
-    /// Name of that container
-    #[arg(short = 'c', long, default_value = "", hide_default_value = true)]
+    /// Name of the debug container
+    #[arg(short = 'c', long, default_value = "", hide_default_value = true, value_name = "NAME")]
     container: String,
-    /// See the processes of this container of the pod
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Share the process namespace of this container
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "CONTAINER")]
     target: String,
-    /// What the container may do
+    /// Security profile of the debug container
     #[arg(long, default_value = "general", value_enum)]
     profile: Profile,
-    /// File with a part of a container, which is put over what the profile makes
+    /// File with a partial container spec to apply on top of the profile
     #[arg(long, value_name = "FILE")]
     custom: Option<PathBuf>,
-    /// NAME=VALUE; may be repeated
-    #[arg(long, value_delimiter = ',')]
+    /// Environment variable for the debug container. Repeatable
+    #[arg(long, value_delimiter = ',', value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Always, IfNotPresent or Never
-    #[arg(long, default_value = "", value_parser = ["", "Always", "IfNotPresent", "Never"], hide_possible_values = true, hide_default_value = true)]
+    /// When to pull the image: Always, IfNotPresent or Never
+    #[arg(long, default_value = "", value_parser = ["", "Always", "IfNotPresent", "Never"], hide_possible_values = true, hide_default_value = true, value_name = "POLICY")]
     image_pull_policy: String,
-    /// Pass stdin
+    /// Send standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Stdin is a terminal
+    /// Allocate a terminal for the container
     #[arg(short = 't', long)]
     tty: bool,
-    /// Wait for the container and connect to it
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Wait for the container to start, then attach to it
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     attach: Option<bool>,
-    /// Say nothing but what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// What follows -- are arguments of the image's own command
+    /// Treat what follows `--` as arguments to the image's entrypoint
     #[arg(long)]
     arguments_only: bool,
-    #[arg(short = 'f', long = "filename", value_delimiter = ',')]
+    /// Manifest of the pod or node to debug
+    #[arg(short = 'f', long = "filename", value_delimiter = ',', value_name = "FILE")]
     filename: Vec<String>,
     #[command(flatten)]
     copying: Copying,
-    /// What the container runs: -- COMMAND...
+    /// Command and arguments for the debug container, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
@@ -81,33 +83,38 @@ pub struct Debug {
 // How a copy of the pod is made.
 #[derive(Debug, Args)]
 struct Copying {
-    /// Make a copy of the pod by this name, and leave the pod alone
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Debug a copy of the pod with this name instead of the pod itself
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     copy_to: String,
-    /// CONTAINER=IMAGE of the copy; *=IMAGE for all
-    #[arg(long, value_delimiter = ',')]
+    /// Change an image in the copy. `*=IMAGE` changes all of them
+    #[arg(long, value_delimiter = ',', value_name = "CONTAINER=IMAGE")]
     set_image: Vec<String>,
-    /// The copy's containers see each other's processes
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Share one process namespace among the containers of the copy
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     share_processes: Option<bool>,
-    /// The copy runs on the pod's node
+    /// Run the copy on the same node as the original pod
     #[arg(long)]
     same_node: bool,
-    /// Delete the pod that was copied
+    /// Delete the original pod
     #[arg(long)]
     replace: bool,
-    /// The copy keeps the labels, so that services lead to it
+    /// Keep the labels in the copy, so that Services send traffic to it
     #[arg(long)]
     keep_labels: bool,
+    /// Keep the annotations in the copy
     #[arg(long)]
     keep_annotations: bool,
+    /// Keep the liveness probes in the copy
     #[arg(long)]
     keep_liveness: bool,
+    /// Keep the readiness probes in the copy
     #[arg(long)]
     keep_readiness: bool,
+    /// Keep the startup probes in the copy
     #[arg(long)]
     keep_startup: bool,
-    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set)]
+    /// Keep the init containers in the copy
+    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL")]
     keep_init_containers: bool,
 }
 
@@ -190,13 +197,13 @@ impl Debug {
         }
         if !self.target.is_empty() {
             self.tell(format!(
-                "Targeting container {:?}. If you don't see processes from this container it may be because the container runtime doesn't support this feature.",
+                "Targeting container {:?}. Its processes are visible only if the container runtime can share its PID namespace.",
                 self.target
             ));
         }
         if self.profile == Profile::Legacy {
             errln!(
-                "--profile=legacy is deprecated and will be removed in the future. It is recommended to explicitly specify a profile, for example \"--profile=general\"."
+                "--profile=legacy is deprecated. Choose another profile, such as --profile=general."
             );
         }
         Ok(())
@@ -504,7 +511,7 @@ fn warn_of_user(container: &Value, pod: &Value) {
         || context["capabilities"]["add"].as_array().is_some_and(|add| !add.is_empty());
     if is_other && has_rights && user(context) != Some(0) {
         errln!(
-            "Warning: Non-root user is configured for the entire target Pod, and some capabilities granted by debug profile may not work. Please consider using \"--custom\" with a custom profile that specifies \"securityContext.runAsUser: 0\"."
+            "Warning: Non-root user set in the pod's securityContext: the debug container may be unable to use the capabilities of its profile. To run it as root, set securityContext.runAsUser to 0 in a file and pass that file to --custom."
         );
     }
 }
