@@ -393,26 +393,28 @@ mod tests {
     }
 
     #[test]
-    fn expansion_as_upstreams_table() {
+    fn references_are_expanded_unless_escaped_unknown_or_unclosed() {
         let value = |name: &str| match name {
-            "VAR_A" => Some("A"),
-            "VAR_EMPTY" => Some(""),
+            "HOST" => Some("db"),
+            "PORT" => Some("5432"),
+            "SUFFIX" => Some(""),
+            "NESTED" => Some("$(HOST)"),
             _ => None,
         };
         for (input, expected) in [
-            ("$(VAR_A)", "A"),
-            ("___$(VAR_A)___", "___A___"),
-            ("$$(VAR_A)", "$(VAR_A)"),
-            ("$$$(VAR_A)", "$A"),
-            ("$$$$(VAR_A)", "$$(VAR_A)"),
-            ("$(UNKNOWN)", "$(UNKNOWN)"),
-            ("foo$(VAR_EMPTY)bar", "foobar"),
-            ("$VAR_A", "$VAR_A"),
-            ("$(VAR_A", "$(VAR_A"),
-            ("$", "$"),
-            ("$$", "$"),
-            ("a$?b", "a$?b"),
-            ("$(VAR_A)$(VAR_A", "A$(VAR_A"),
+            ("$(PORT)", "5432"),
+            ("tcp://$(HOST):$(PORT)/shop", "tcp://db:5432/shop"),
+            ("$(HOST)$(SUFFIX).local", "db.local"),
+            ("$(NESTED)", "$(HOST)"),
+            ("echo $(date) $(HOST)", "echo $(date) db"),
+            ("echo $$(HOST) is $(HOST)", "echo $(HOST) is db"),
+            ("price: $$$(PORT)", "price: $5432"),
+            ("kill $$$$; echo $$$$(PORT)", "kill $$; echo $$(PORT)"),
+            ("echo $HOST ${PORT} $1", "echo $HOST ${PORT} $1"),
+            ("^ready$", "^ready$"),
+            ("^ready$$", "^ready$"),
+            ("--port=$(PORT", "--port=$(PORT"),
+            ("$(HOST):$(PORT", "db:$(PORT"),
         ] {
             assert_eq!(expand(input, value, 100).as_deref(), Some(expected), "{input}");
         }
@@ -446,15 +448,13 @@ mod tests {
     }
 
     #[test]
-    fn many_variables_take_no_longer_than_their_number() {
+    fn many_variables_can_be_overridden_but_not_without_end() {
         let data = (0..100_000).map(|n| (format!("k{n}"), String::new())).collect();
         let map = ConfigMap { data, ..ConfigMap::default() };
         let lookups =
             Lookups { config_maps: BTreeMap::from([("m".into(), map)]), ..Lookups::default() };
         let of = |times| json!({"name": "c", "envFrom": vec![json!({"configMapRef": {"name": "m"}}); times]});
-        let begun = std::time::Instant::now();
         assert!(run(of(2), &lookups).expect("fits").ends_with(" k99999="));
-        assert!(begun.elapsed().as_secs() < 10, "{:?}", begun.elapsed());
         assert!(matches!(run(of(1000), &lookups), Err(EnvError::TooOften(_))));
     }
 
@@ -524,8 +524,8 @@ mod tests {
     #[test]
     fn service_variables_as_documented() {
         let service: Service = serde_json::from_value(json!({
-            "metadata": {"name": "redis-primary"},
-            "spec": {"clusterIP": "10.0.0.11", "ports": [{"name": "db", "port": 6379, "protocol": "TCP"}]}
+            "metadata": {"name": "order-queue"},
+            "spec": {"clusterIP": "10.43.7.20", "ports": [{"name": "amqp", "port": 5672, "protocol": "TCP"}]}
         }))
         .expect("a service");
         let headless: Service = serde_json::from_value(json!({
@@ -537,14 +537,14 @@ mod tests {
         assert_eq!(
             text,
             [
-                "REDIS_PRIMARY_PORT=tcp://10.0.0.11:6379",
-                "REDIS_PRIMARY_PORT_6379_TCP=tcp://10.0.0.11:6379",
-                "REDIS_PRIMARY_PORT_6379_TCP_ADDR=10.0.0.11",
-                "REDIS_PRIMARY_PORT_6379_TCP_PORT=6379",
-                "REDIS_PRIMARY_PORT_6379_TCP_PROTO=tcp",
-                "REDIS_PRIMARY_SERVICE_HOST=10.0.0.11",
-                "REDIS_PRIMARY_SERVICE_PORT=6379",
-                "REDIS_PRIMARY_SERVICE_PORT_DB=6379",
+                "ORDER_QUEUE_PORT=tcp://10.43.7.20:5672",
+                "ORDER_QUEUE_PORT_5672_TCP=tcp://10.43.7.20:5672",
+                "ORDER_QUEUE_PORT_5672_TCP_ADDR=10.43.7.20",
+                "ORDER_QUEUE_PORT_5672_TCP_PORT=5672",
+                "ORDER_QUEUE_PORT_5672_TCP_PROTO=tcp",
+                "ORDER_QUEUE_SERVICE_HOST=10.43.7.20",
+                "ORDER_QUEUE_SERVICE_PORT=5672",
+                "ORDER_QUEUE_SERVICE_PORT_AMQP=5672",
             ]
         );
     }

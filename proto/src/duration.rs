@@ -30,23 +30,29 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn follows_upstream_table() {
-        let day = 86_400;
+    fn the_format_changes_at_each_threshold() {
+        let (minute, hour, day, year) = (60, 3600, 86_400, 365 * 86_400);
         for (seconds, expected) in [
             (0, "0s"),
-            (70, "70s"),
-            (119, "119s"),
-            (120, "2m"),
-            (190, "3m10s"),
-            (600, "10m"),
-            (47 * 60, "47m"),
-            (182 * 60, "3h2m"),
-            (23 * 3600, "23h"),
-            (49 * 3600, "2d1h"),
-            (4 * day, "4d"),
-            (187 * day, "187d"),
-            (2 * 365 * day + day, "2y1d"),
-            (23 * 365 * day, "23y"),
+            (101, "101s"),
+            (2 * minute - 1, "119s"),
+            (2 * minute, "2m"),
+            (7 * minute + 42, "7m42s"),
+            (10 * minute - 1, "9m59s"),
+            (10 * minute + 30, "10m"),
+            (3 * hour - 1, "179m"),
+            (3 * hour + 25 * minute, "3h25m"),
+            (8 * hour - 1, "7h59m"),
+            (8 * hour + 30 * minute, "8h"),
+            (2 * day - 1, "47h"),
+            (2 * day + 13 * hour, "2d13h"),
+            (6 * day + 59 * minute, "6d"),
+            (8 * day - 1, "7d23h"),
+            (8 * day + 12 * hour, "8d"),
+            (2 * year - 1, "729d"),
+            (2 * year + 90 * day, "2y90d"),
+            (8 * year - 1, "7y364d"),
+            (8 * year + 200 * day, "8y"),
         ] {
             assert_eq!(human(Duration::from_secs(seconds)), expected);
         }

@@ -111,43 +111,52 @@ fn matches(tokens: &[Token], name: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// From the table of Go's `path/filepath` tests.
+    /// `None` is an invalid pattern.
     #[test]
     fn names_match_as_in_go() {
         for (pattern, name, expected) in [
-            ("abc", "abc", Some(true)),
-            ("*", "abc", Some(true)),
-            ("*c", "abc", Some(true)),
-            ("a*", "a", Some(true)),
-            ("a*b*c*d*e*", "axbxcxdxe", Some(true)),
-            ("a*b*c*d*e*", "axbxcxdxexxx", Some(true)),
-            ("a*b?c*x", "abxbbxdbxebxczzx", Some(true)),
-            ("a*b?c*x", "abxbbxdbxebxczzy", Some(false)),
-            ("ab[c]", "abc", Some(true)),
-            ("ab[b-d]", "abc", Some(true)),
-            ("ab[e-g]", "abc", Some(false)),
-            ("ab[^c]", "abc", Some(false)),
-            ("ab[^e-g]", "abc", Some(true)),
-            ("a\\*b", "a*b", Some(true)),
-            ("a\\*b", "ab", Some(false)),
-            ("a?b", "a☺b", Some(true)),
-            ("a[^a]b", "a☺b", Some(true)),
-            ("a???b", "a☺b", Some(false)),
-            ("[a-ζ]*", "α", Some(true)),
-            ("[\\]a]", "]", Some(true)),
-            ("[\\-x]", "-", Some(true)),
-            ("[x\\-]", "z", Some(false)),
-            ("[]a]", "]", None),
-            ("[-]", "-", None),
-            ("[x-]", "x", None),
-            ("[-x]", "x", None),
-            ("\\", "a", None),
-            ("[a-b-c]", "a", None),
-            ("[", "a", None),
-            ("[^", "a", None),
-            ("[^bc", "a", None),
-            ("a[", "ab", None),
-            ("*x", "xxx", Some(true)),
+            ("web.yaml", "web.yaml", Some(true)),
+            ("web.yaml", "web.yaml.bak", Some(false)),
+            // A star matches any run of characters, including none and a leading dot.
+            ("*", ".hidden", Some(true)),
+            ("*.yaml", "web.yaml", Some(true)),
+            ("*.yaml", "web.json", Some(false)),
+            ("web*", "web", Some(true)),
+            ("*-*-*.y*", "shop-db-v2.yml", Some(true)),
+            // The first place where the rest begins to match is not the right one.
+            ("*.yaml", "web.yaml.yaml", Some(true)),
+            ("*-v?.y*l", "db-vault-v10-v2.yaml", Some(true)),
+            ("*-v?.y*l", "db-vault-v2-v10.yaml", Some(false)),
+            // A question mark matches one character, however many bytes it has.
+            ("gr?n", "grün", Some(true)),
+            ("gr??n", "grün", Some(false)),
+            ("web?", "web", Some(false)),
+            // Classes.
+            ("node[137]", "node3", Some(true)),
+            ("node[137]", "node2", Some(false)),
+            ("node[2-5]", "node2", Some(true)),
+            ("node[2-5]", "node5", Some(true)),
+            ("node[2-5]", "node6", Some(false)),
+            ("node[^2-5]", "node6", Some(true)),
+            ("node[^2-5]", "node4", Some(false)),
+            ("gr[^u]n", "grün", Some(true)),
+            ("gr[à-ÿ]n", "grün", Some(true)),
+            // Escapes.
+            (r"why\?", "why?", Some(true)),
+            (r"why\?", "whys", Some(false)),
+            (r"list[0\]]", "list]", Some(true)),
+            (r"db[.\-_]1", "db-1", Some(true)),
+            (r"db[.\-_]1", "dbA1", Some(false)),
+            // Empty classes, incomplete ranges, and patterns that end too early.
+            ("node[]", "node", None),
+            ("node[]1]", "node1", None),
+            ("node[1-]", "node1", None),
+            ("node[-9]", "node9", None),
+            ("node[1-3-5]", "node2", None),
+            ("node[", "node1", None),
+            ("node[^", "node1", None),
+            ("node[12", "other", None),
+            (r"node\", "node", None),
         ] {
             assert_eq!(tokens(pattern).map(|t| matches(&t, name)), expected, "{pattern} {name}");
         }

@@ -1,5 +1,4 @@
-//! How many pods a metric asks for, in exact cases. Those of the table are the ones that upstream's
-//! own calculator is held to: its numbers, in our form.
+//! How many pods a metric asks for, in exact cases.
 
 use std::time::{Duration, SystemTime};
 
@@ -65,31 +64,41 @@ struct Case {
 
 #[rustfmt::skip]
 const CASES: &[Case] = &[
-    Case { name: "up", current: 3, pods: "RRR", used: &[300, 500, 700], target: 30, expect: (5, 50) },
-    Case { name: "up, one unready: less", current: 3, pods: "URR", used: &[300, 500, 700], target: 30, expect: (4, 60) },
-    Case { name: "up, one just started: less", current: 3, pods: "HRR", used: &[300, 500, 700], target: 30, expect: (4, 60) },
-    Case { name: "up, two unready: not at all", current: 3, pods: "RUU", used: &[400, 500, 700], target: 30, expect: (3, 40) },
-    Case { name: "up, one pending: less", current: 3, pods: "RRP", used: &[300, 500], target: 30, expect: (3, 40) },
-    Case { name: "failed ones do not count", current: 2, pods: "RRFF", used: &[500, 700], target: 30, expect: (4, 60) },
-    Case { name: "nor those that are done", current: 2, pods: "RRSS", used: &[500, 700], target: 30, expect: (4, 60) },
-    Case { name: "nor those that go", current: 2, pods: "RRDD", used: &[500, 700, 900, 900], target: 30, expect: (4, 60) },
-    Case { name: "down", current: 5, pods: "RRRRR", used: &[100, 300, 500, 250, 250], target: 50, expect: (3, 28) },
-    Case { name: "down, unready ones do not count", current: 5, pods: "RRRUU", used: &[100, 300, 500, 250, 250], target: 50, expect: (2, 30) },
-    Case { name: "near enough", current: 3, pods: "RRR", used: &[1010, 1030, 1020], target: 100, expect: (3, 102) },
-    Case { name: "measures of others", current: 4, pods: "RRRR", used: &[4000, 9500, 3000, 7000, 3200, 2000], target: 100, expect: (24, 587) },
-    Case { name: "unmeasured pods count as full when there would be fewer", current: 4, pods: "RRRR", used: &[400, 95], target: 100, expect: (3, 24) },
-    Case { name: "unmeasured, at the target", current: 2, pods: "RR", used: &[1000], target: 100, expect: (2, 100) },
-    Case { name: "unmeasured ones count as idle when there would be more", current: 2, pods: "RR", used: &[1900], target: 100, expect: (2, 190) },
-    Case { name: "unmeasured, below the target", current: 2, pods: "RR", used: &[600], target: 100, expect: (2, 60) },
-    Case { name: "one unready, one unmeasured: it would turn round", current: 3, pods: "URR", used: &[100, 450], target: 50, expect: (3, 45) },
-    Case { name: "one unready, one unmeasured, up", current: 3, pods: "URR", used: &[100, 2000], target: 50, expect: (4, 200) },
-    Case { name: "one unready, one unmeasured, down", current: 4, pods: "URRR", used: &[100, 100, 100], target: 50, expect: (3, 10) },
-    Case { name: "a pod more than wanted, during a rollout", current: 2, pods: "RRR", used: &[100, 100], target: 50, expect: (2, 10) },
-    Case { name: "a target above all that is requested", current: 3, pods: "RRR", used: &[1000, 1000], target: 300, expect: (2, 100) },
+    // 72% of a 40% target on 4 pods: 7.2, rounded up.
+    Case { name: "scale up", current: 4, pods: "RRRR", used: &[640, 810, 700, 730], target: 40, expect: (8, 72) },
+    // 18% of a 60% target on 7 pods: 2.1, rounded up.
+    Case { name: "scale down", current: 7, pods: "RRRRRRR", used: &[120, 240, 180, 150, 210, 170, 190], target: 60, expect: (3, 18) },
+    Case { name: "within the tolerance", current: 5, pods: "RRRRR", used: &[830, 870, 850, 860, 840], target: 80, expect: (5, 85) },
+    Case { name: "usage above the request", current: 2, pods: "RR", used: &[2600, 3100], target: 75, expect: (8, 285) },
+    Case { name: "samples of other pods are ignored", current: 2, pods: "RR", used: &[880, 920, 10, 10, 10], target: 40, expect: (5, 90) },
+    // Only the two running pods count: 90% of 40% on 2 pods is 4.5.
+    Case { name: "failed pods are ignored", current: 3, pods: "RRF", used: &[880, 920], target: 40, expect: (5, 90) },
+    Case { name: "succeeded pods are ignored", current: 3, pods: "SRR", used: &[5, 880, 920], target: 40, expect: (5, 90) },
+    Case { name: "terminating pods are ignored", current: 3, pods: "RDR", used: &[880, 60, 920], target: 40, expect: (5, 90) },
+    // For a scale-up, pods that are not ready or have no sample count as idle.
+    Case { name: "scale up with an unready pod", current: 4, pods: "RRRU", used: &[840, 900, 960, 990], target: 40, expect: (7, 90) },
+    Case { name: "scale up with a pod that just started", current: 4, pods: "RHRR", used: &[840, 990, 900, 960], target: 40, expect: (7, 90) },
+    Case { name: "scale up with a pending pod", current: 4, pods: "RRRP", used: &[840, 900, 960], target: 40, expect: (7, 90) },
+    Case { name: "scale up with a missing sample", current: 4, pods: "RRRR", used: &[840, 900, 960], target: 40, expect: (7, 90) },
+    Case { name: "scale up with an unready pod and a missing sample", current: 4, pods: "RURR", used: &[1300, 20, 1400], target: 40, expect: (7, 135) },
+    Case { name: "unready pods bring the average within the tolerance", current: 4, pods: "RRUU", used: &[820, 860, 900, 900], target: 40, expect: (4, 84) },
+    Case { name: "a pending pod brings the average within the tolerance", current: 5, pods: "RRRRP", used: &[510, 530, 520, 520], target: 40, expect: (5, 52) },
+    Case { name: "a missing sample brings the average within the tolerance", current: 3, pods: "RRR", used: &[930, 950], target: 60, expect: (3, 94) },
+    Case { name: "idle pods would turn a scale-up into a scale-down", current: 5, pods: "RRUUU", used: &[580, 620, 700, 700, 700], target: 40, expect: (5, 60) },
+    // For a scale-down, unready pods are left out, and a pod without a sample counts as using
+    // its whole request, or the target if that is higher.
+    Case { name: "scale down with unready pods", current: 6, pods: "URRRRU", used: &[900, 190, 210, 220, 180, 900], target: 60, expect: (2, 20) },
+    Case { name: "scale down with a missing sample", current: 6, pods: "RRRRRR", used: &[90, 110, 100, 80, 120], target: 60, expect: (3, 10) },
+    Case { name: "scale down with an unready pod and a missing sample", current: 6, pods: "RRRRUR", used: &[140, 160, 150, 150, 700], target: 60, expect: (3, 15) },
+    Case { name: "scale down with a missing sample and a target above 100%", current: 5, pods: "RRRRR", used: &[600, 700, 500, 600], target: 220, expect: (3, 60) },
+    Case { name: "a missing sample brings a low average within the tolerance", current: 3, pods: "RRR", used: &[580, 620], target: 75, expect: (3, 60) },
+    Case { name: "a missing sample would turn a scale-down into a scale-up", current: 3, pods: "RRRR", used: &[330, 350, 340], target: 40, expect: (3, 34) },
+    Case { name: "a missing sample changes nothing at the target", current: 4, pods: "RRRR", used: &[640, 650, 660], target: 65, expect: (4, 65) },
+    Case { name: "surge pods of a rollout do not cause a scale-up at low load", current: 3, pods: "RRRRR", used: &[450, 450, 450, 450], target: 70, expect: (3, 45) },
 ];
 
 #[test]
-fn upstreams_cases() {
+fn replicas_follow_utilization_and_the_state_of_each_pod() {
     for Case { name, current, pods, used, target, expect } in CASES {
         let pods: Vec<Pod> =
             pods.chars().enumerate().map(|(at, state)| pod(at, state, 1000)).collect();

@@ -144,23 +144,37 @@ mod tests {
         check_txn(&txn(success, vec![]), 128)
     }
 
-    /// The table of etcd's own test of these rules.
+    fn duplicate(key: &'static str) -> Result<(), KvError> {
+        Err(KvError::DuplicateKey(key.into()))
+    }
+
     #[test]
     fn a_key_is_written_once() {
-        let dup = |key: &'static str| Err(KvError::DuplicateKey(key.into()));
-        assert_eq!(check(vec![put("a"), put("b")]), Ok(()));
-        assert_eq!(check(vec![put("a"), put("a")]), dup("a"));
-        assert_eq!(check(vec![put("a"), delete("a", "")]), dup("a"));
-        assert_eq!(check(vec![delete("a", "c"), put("b")]), dup("b"));
-        assert_eq!(check(vec![delete("a", "c"), put("c")]), Ok(()));
-        assert_eq!(check(vec![delete("a", "c"), delete("b", "d")]), Ok(()));
-        let either = || Op::Txn(txn(vec![put("a")], vec![put("a")]));
-        assert_eq!(check(vec![either()]), Ok(()));
-        assert_eq!(check(vec![either(), either()]), dup("a"));
-        assert_eq!(check(vec![either(), put("a")]), dup("a"));
-        assert_eq!(check(vec![delete("a", ""), either()]), dup("a"));
-        let nested_delete = Op::Txn(txn(vec![delete("a", "b")], vec![]));
-        assert_eq!(check(vec![nested_delete, put("a")]), dup("a"));
+        assert_eq!(check(vec![put("/pods/db"), put("/pods/db-0"), put("/pods/web")]), Ok(()));
+        let twice = vec![put("/pods/db"), put("/pods/web"), put("/pods/db")];
+        assert_eq!(check(twice), duplicate("/pods/db"));
+    }
+
+    #[test]
+    fn a_deleted_key_can_be_deleted_again_but_not_put() {
+        let pods = || delete("/pods/", "/pods0");
+        assert_eq!(check(vec![pods(), delete("/pods/db", ""), pods()]), Ok(()));
+        assert_eq!(check(vec![put("/pods/db"), pods()]), duplicate("/pods/db"));
+        assert_eq!(check(vec![delete("/pods/db", ""), put("/pods/db")]), duplicate("/pods/db"));
+        // A range includes its start and excludes its end.
+        assert_eq!(check(vec![pods(), put("/pods/")]), duplicate("/pods/"));
+        assert_eq!(check(vec![pods(), put("/pods0")]), Ok(()));
+    }
+
+    #[test]
+    fn only_the_two_branches_of_one_transaction_may_put_the_same_key() {
+        let upsert = || Op::Txn(txn(vec![put("/lock")], vec![put("/log"), put("/lock")]));
+        assert_eq!(check(vec![put("/owner"), upsert()]), Ok(()));
+        assert_eq!(check(vec![put("/log"), upsert()]), duplicate("/log"));
+        assert_eq!(check(vec![upsert(), put("/owner"), upsert()]), duplicate("/lock"));
+        assert_eq!(check(vec![upsert(), delete("/lock", "/log")]), duplicate("/lock"));
+        let release = Op::Txn(txn(vec![], vec![delete("/lock", "")]));
+        assert_eq!(check(vec![put("/lock"), release]), duplicate("/lock"));
     }
 
     #[test]
