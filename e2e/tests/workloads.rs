@@ -46,9 +46,11 @@ fn they_come_in_order_with_their_names(cluster: &Cluster) {
     assert_eq!(of_all(cluster, r".metadata.labels.apps\.kubernetes\.io/pod-index"), "0 1 2");
     let created = of_all(cluster, ".metadata.creationTimestamp");
     let ready = of_all(cluster, r#".status.conditions[?(@.type=="Ready")].lastTransitionTime"#);
-    let next = created.split(' ').skip(1);
+    let [created, ready] =
+        [&created, &ready].map(|times| times.split_whitespace().collect::<Vec<_>>());
+    assert_eq!((created.len(), ready.len()), (3, 3), "created {created:?}, ready {ready:?}");
     // Times of one zone and width, so that their texts compare as they do.
-    assert!(ready.split(' ').zip(next).all(|(ready, next)| ready <= next), "{ready}, {created}");
+    assert!(ready[0] <= created[1] && ready[1] <= created[2], "{ready:?}, {created:?}");
     assert_eq!(cluster.skiff(&["exec", "db-1", "--", "hostname"]).trim(), "db-1");
 }
 

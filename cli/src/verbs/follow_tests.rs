@@ -1,8 +1,10 @@
 //! Following objects that are older than the changes that the server still has.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_client::{Api, DeleteOptions, ResourceInfo, Target};
@@ -45,8 +47,24 @@ fn pod(name: &str) -> Value {
            "spec": {"containers": [{"name": "c", "image": "i"}]}})
 }
 
-async fn within<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), work).await.expect("it does not end")
+/// Runs `work` until it blocks on a watch of `resource`, then makes the change that must end it.
+async fn ended_by<T>(
+    api: &FakeApi,
+    resource: &Resource,
+    work: impl Future<Output = T>,
+    change: impl FnOnce(),
+) -> T {
+    let mut work = pin!(work);
+    let steps = async {
+        while api.calls("watch", resource) == 0 {
+            assert!(work.as_mut().now_or_never().is_none(), "it ended before the change");
+            tokio::task::yield_now().await;
+        }
+        change();
+        work.await
+    };
+    // Only so that a hang fails the test.
+    tokio::time::timeout(Duration::from_secs(20), steps).await.expect("it does not end")
 }
 
 #[tokio::test]
@@ -54,15 +72,13 @@ async fn wait_sees_an_old_object_change() {
     let api = old(&resource::PODS, pod("a"));
     let (session, target) = (session(&api), Target::one(&resource::PODS, "default", "a"));
     let goal = wait::Goal::parse("jsonpath={.status.phase}=Running").expect("a goal");
-    let changed = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
+    let change = || {
         api.edit(&target, |pod| pod["metadata"]["finalizers"] = json!([]));
         let mut running = pod("a");
         running["status"] = json!({"phase": "Running"});
         api.put(&resource::PODS, running);
     };
-    let (seen, ()) =
-        within(async { tokio::join!(wait::one(&session, &target, &goal), changed) }).await;
+    let seen = ended_by(&api, &resource::PODS, wait::one(&session, &target, &goal), change).await;
     seen.expect("the change is seen");
 }
 
@@ -87,14 +103,9 @@ async fn delete_waits_for_what_is_old_by_then() {
     api.put(&resource::CONFIG_MAPS, json!({"metadata": {"name": "more", "namespace": "default"}}));
     api.compact();
     let going = delete::gone(&session, &target, &object);
-    let early = tokio::time::timeout(Duration::from_millis(100), going).await;
-    assert!(early.is_err(), "it is still there");
-    let removed = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        api.remove(&resource::PODS, "default", "a");
-    };
-    let (gone, ()) =
-        within(async { tokio::join!(delete::gone(&session, &target, &object), removed) }).await;
+    let gone =
+        ended_by(&api, &resource::PODS, going, || api.remove(&resource::PODS, "default", "a"))
+            .await;
     gone.expect("it is gone");
 }
 
@@ -108,13 +119,11 @@ async fn a_rollout_that_began_long_ago_is_followed() {
     };
     let api = old(&resource::DEPLOYMENTS, deployment(0));
     let session = session(&api);
-    let done = async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        api.put(&resource::DEPLOYMENTS, deployment(1));
-    };
+    let finish = || drop(api.put(&resource::DEPLOYMENTS, deployment(1)));
     let info = info(&resource::DEPLOYMENTS, "Deployment");
     let web = rollout::Workload { info, namespace: "default".into(), name: "web".into() };
-    let (followed, ()) = within(async { tokio::join!(web.status(&session, true, 0), done) }).await;
+    let followed =
+        ended_by(&api, &resource::DEPLOYMENTS, web.status(&session, true, 0), finish).await;
     followed.expect("the rollout is followed to its end");
 }
 

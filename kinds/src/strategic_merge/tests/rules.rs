@@ -5,11 +5,13 @@ use serde_json::Value;
 use super::merged;
 use crate::tree::{Duplicates, from_yaml};
 
+const RULES: &str = include_str!("rules.txt");
+
 #[test]
 fn rules() {
     let (mut count, mut wrong) = (0, Vec::new());
     let mut table = crate::kinds()[0].fields;
-    for case in include_str!("rules.txt").split("\n\n") {
+    for case in RULES.split("\n\n") {
         let lines: Vec<&str> = case.lines().filter(|line| !line.starts_with('#')).collect();
         match lines.as_slice() {
             [] => {}
@@ -21,6 +23,9 @@ fn rules() {
             }
         }
     }
+    // A case that lacks its blank line would be read as part of the one before it, and not run.
+    let patches = RULES.lines().filter(|line| line.trim_start().starts_with("patch ")).count();
+    assert!(count > 0 && count == patches, "{count} cases ran, but rules.txt has {patches}");
     assert!(wrong.is_empty(), "{} of {count} rules are broken:\n{}", wrong.len(), wrong.concat());
 }
 
