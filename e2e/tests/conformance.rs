@@ -1,5 +1,5 @@
-//! Upstream's conformance tests, restated as lines of shell under upstream's names: the files of `conformance/` are the
-//! tables. `CONFORMANCE=CronJob` runs those whose name has the word.
+//! Kubernetes behaviour of workloads and storage, checked with short shell scripts: each `## ` block
+//! in `conformance/` is a case. `CONFORMANCE=CronJob` runs those whose title has the word.
 
 use std::collections::VecDeque;
 use std::process::Stdio;

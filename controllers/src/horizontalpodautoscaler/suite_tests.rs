@@ -1,8 +1,6 @@
-//! Upstream's suite `[Feature:HPA] Horizontal pod autoscaling`, by its own names: what its consumers of processors and
-//! memory use is played to the autoscaler's decisions, a look every 15 seconds. All of it passes. That kinds of
-//! workloads are scaled alike is tried with real ones, in `e2e/tests/conformance/workloads.sh`. Not here are the parts of
-//! the suite that need Google's cloud: what they say of custom metrics `e2e/tests/workloads.rs` tries with an adapter of its
-//! own, and what they say of the cluster's size `e2e/tests/machines/lab.rs`.
+//! The autoscaler's decisions over simulated time, with a sync every 15 seconds. Real workloads are
+//! scaled in `e2e/tests/conformance/workloads.sh`, and custom metrics are tested with an adapter in
+//! `e2e/tests/workloads.rs`.
 
 use std::time::{Duration, SystemTime};
 
@@ -190,13 +188,11 @@ impl Trial {
     }
 }
 
-const UP: &str = "Should scale from 1 pod to 3 pods and then from 3 pods to 5 pods";
-const DOWN: &str = "Should scale from 5 pods to 3 pods and then from 3 pods to 1 pod";
-const STABLE: &str = "and verify decision stability";
-const USAGES: [(&str, Target); 2] = [
-    ("using Average Utilization for aggregation", Target::Utilization(20)),
-    ("using Average Value for aggregation", Target::Average(100)),
-];
+const UP: &str = "grows in two steps";
+const DOWN: &str = "shrinks in two steps";
+const STABLE: &str = "with a steady period between them";
+const USAGES: [(&str, Target); 2] =
+    [("by utilization", Target::Utilization(20)), ("by average value", Target::Average(100))];
 
 #[test]
 fn of_processors_and_memory() {
@@ -205,10 +201,10 @@ fn of_processors_and_memory() {
     for resource in ["cpu", "memory"] {
         for (how, target) in USAGES {
             for (of, container) in [("Pod", ""), ("Container", "app")] {
-                let name = format!("{resource}: Deployment ({of} Resource) {UP} {how}");
+                let name = format!("{resource}: Deployment ({of} metric) {UP} {how}");
                 Trial { resource, container, target, ..trial(1, 1, 5) }.play(&name, &up);
             }
-            let name = format!("{resource}: Deployment (Pod Resource) {DOWN} {how}");
+            let name = format!("{resource}: Deployment (Pod metric) {DOWN} {how}");
             Trial { resource, target, ..trial(5, 1, 5) }.play(&name, &down);
         }
     }
@@ -221,15 +217,15 @@ fn of_processors_and_memory() {
     let stable = [Reaches(3, 0, 6 * MINUTE), Stays(3, 10 * MINUTE), Reaches(1, 0, 6 * MINUTE)];
     trial(5, 1, 5).play(&format!("ReplicationController {DOWN} {STABLE}"), &stable);
     let two = [Reaches(2, 0, MINUTE)];
-    trial(1, 1, 2).play("ReplicationController light Should scale from 1 pod to 2 pods", &two);
-    trial(1, 1, 2).play("CustomResourceDefinition Should scale with a CRD targetRef", &two);
+    trial(1, 1, 2).play("one pod is added", &two);
+    trial(1, 1, 2).play("a custom resource gains a pod", &two);
     let one = [Reaches(1, 0, 6 * MINUTE)];
-    trial(2, 1, 2).play("ReplicationController light Should scale from 2 pods to 1 pod", &one);
+    trial(2, 1, 2).play("one pod is removed", &one);
     let of_container = || Trial { container: "app", ..trial(1, 1, 5) };
-    let name = "ReplicaSet with idle sidecar (ContainerResource use case)";
-    let busy = format!("{name} {UP} on a busy application with an idle sidecar container");
+    let name = "a metric of one container";
+    let busy = format!("{name} {UP} when that container is busy");
     of_container().play(&busy, &up);
-    let idle = format!("{name} Should not scale up on a busy sidecar with an idle application");
+    let idle = format!("{name} changes nothing while that container is idle");
     of_container().play(&idle, &[Stays(1, MINUTE)]);
 }
 
@@ -237,40 +233,44 @@ fn of_processors_and_memory() {
 fn non_default_behavior() {
     let (free, disabled) = (|| json!({}), || json!({"selectPolicy": "Disabled"}));
     behaving(1, 1, 5, window(0), window(1)).play(
-        "with short downscale stabilization window should scale down soon after the stabilization period",
+        "a one-minute window delays a scale-down",
         &[Reaches(3, 0, MINUTE), Reaches(2, MINUTE - PERIOD, 2 * MINUTE)],
     );
     behaving(2, 1, 10, window(3), window(0)).play(
-        "with long upscale stabilization window should scale up only after the stabilization period",
+        "a three-minute window delays a scale-up",
         &[Reaches(1, 0, MINUTE), Reaches(3, 3 * MINUTE - PERIOD, 4 * MINUTE)],
     );
-    behaving(1, 1, 10, disabled(), free())
-        .play("with autoscaling disabled shouldn't scale up", &[Stays(8, 10 * MINUTE)]);
-    behaving(3, 1, 10, free(), disabled())
-        .play("with autoscaling disabled shouldn't scale down", &[Stays(1, 10 * MINUTE)]);
+    behaving(1, 1, 10, disabled(), free()).play("scaleUp is Disabled", &[Stays(8, 10 * MINUTE)]);
+    behaving(3, 1, 10, free(), disabled()).play("scaleDown is Disabled", &[Stays(1, 10 * MINUTE)]);
     behaving(1, 1, 10, rate("Pods", 1, 1), free()).play(
-        "with scale limited by number of Pods rate should scale up no more than given number of Pods per minute",
+        "a Pods policy paces a scale-up",
         &[Passes(3, 2, 0, MINUTE), Reaches(3, MINUTE - PERIOD, 2 * MINUTE)],
     );
     behaving(3, 1, 10, free(), rate("Pods", 1, 1)).play(
-        "with scale limited by number of Pods rate should scale down no more than given number of Pods per minute",
+        "a Pods policy paces a scale-down",
         &[Passes(1, 2, 0, MINUTE), Reaches(1, MINUTE - PERIOD, 2 * MINUTE)],
     );
     behaving(2, 1, 10, rate("Percent", 50, 1), free()).play(
-        "with scale limited by percentage should scale up no more than given percentage of current Pods per minute",
+        "a Percent policy paces a scale-up",
         &[Passes(8, 3, 0, MINUTE), Passes(8, 5, MINUTE - PERIOD, 2 * MINUTE)],
     );
     behaving(7, 1, 10, free(), rate("Percent", 25, 1)).play(
-        "with scale limited by percentage should scale down no more than given percentage of current Pods per minute",
+        "a Percent policy paces a scale-down",
         &[Passes(1, 5, 0, MINUTE), Passes(1, 3, MINUTE - PERIOD, 2 * MINUTE)],
     );
     behaving(1, 1, 5, window(3), window(3)).play(
-        "with both scale up and down controls configured should keep recommendation within the range over two stabilization windows",
+        "a window in each direction",
         &[Stays(3, 3 * MINUTE), Reaches(3, 0, MINUTE), Stays(2, 3 * MINUTE), Reaches(2, 0, MINUTE)],
     );
     behaving(2, 2, 5, rate("Pods", 1, 2), window(3)).play(
-        "with both scale up and down controls configured should keep recommendation within the range with stabilization window and pod limit rate",
-        &[Passes(4, 3, 0, MINUTE), Stays(4, 2 * MINUTE), Reaches(4, 0, MINUTE), Stays(2, 3 * MINUTE), Reaches(2, 0, MINUTE)],
+        "a Pods policy going up and a window going down",
+        &[
+            Passes(4, 3, 0, MINUTE),
+            Stays(4, 2 * MINUTE),
+            Reaches(4, 0, MINUTE),
+            Stays(2, 3 * MINUTE),
+            Reaches(2, 0, MINUTE),
+        ],
     );
 }
 
@@ -278,36 +278,36 @@ fn non_default_behavior() {
 fn configurable_tolerance() {
     let tolerance = Tolerance { down: 10.0, up: 10.0 };
     Trial { tolerance, ..trial(1, 1, 10) }
-        .play("with large configurable tolerance should not scale", &[Stays(8, 10 * MINUTE)]);
+        .play("a wide tolerance absorbs the load", &[Stays(8, 10 * MINUTE)]);
 }
 
 #[test]
 fn external_metrics() {
     let at_once = |most| behaving(1, 1, most, window(0), window(0));
-    let name = "should scale up and down based on external metric value";
+    let name = "one metric rises and falls";
     let mut trial = at_once(3);
     trial.follows(name, &[(Goal::Value(50), 100)], 3, 0);
     trial.follows(name, &[(Goal::Value(50), 0)], 1, 0);
 
-    let name = "should scale based on multiple external metrics";
+    let name = "the higher of two metrics decides";
     let mut trial = at_once(5);
     let queue = (Goal::Value(50), 0);
     trial.follows(name, &[queue, (Goal::Value(100), 500)], 5, 0);
     trial.follows(name, &[queue, (Goal::Value(100), 0)], 1, 0);
 
-    let name = "should scale to intermediate replica count when dominant metric drops";
+    let name = "the second metric takes over when the first falls";
     let mut trial = at_once(5);
     let (queue, requests) = (|n| (Goal::Average(50), n), |n| (Goal::Average(200), n));
     trial.follows(name, &[queue(100), requests(500)], 3, 0);
     trial.follows(name, &[queue(100), requests(100)], 2, 0);
     trial.follows(name, &[queue(0), requests(100)], 1, 0);
 
-    let name = "should respect the stabilization window for scale down";
+    let name = "a window delays the scale-down";
     let mut trial = behaving(1, 1, 5, window(0), window(1));
     trial.follows(name, &[(Goal::Value(20), 100)], 5, 0);
     trial.follows(name, &[(Goal::Value(20), 0)], 1, MINUTE - PERIOD);
 
-    let name = "should respect the scaling limits when scaling up";
+    let name = "a Pods policy paces the scale-up";
     let mut trial = behaving(1, 1, 5, rate("Pods", 1, 1), json!({}));
     trial.follows(name, &[(Goal::Value(20), 100)], 2, 0);
     trial.follows(name, &[(Goal::Value(20), 100)], 3, MINUTE - PERIOD);

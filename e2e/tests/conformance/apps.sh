@@ -1,7 +1,7 @@
-# Upstream's conformance tests of sig-apps (Kubernetes 1.36), each by its own name and as far as its description goes.
+# The workload controllers and their APIs, with real pods.
 # `conformance.rs` runs them all; CONFORMANCE=CronJob runs those whose name has the word.
 
-## ControllerRevision should manage the lifecycle of a ControllerRevision
+## ControllerRevision: a DaemonSet keeps numbering its history after revisions are added and deleted by hand
 workload DaemonSet d
 says 1 count controllerrevisions app=d
 first=$(field controllerrevisions '{.items[0].metadata.name}')
@@ -23,18 +23,18 @@ k delete controllerrevision other >/dev/null
 says 1 count controllerrevisions app=d
 [ "$(field controllerrevisions '{.items[0].revision}')" = 3 ]
 
-## CronJob should not schedule jobs when suspended
+## CronJob: suspend prevents the next run
 cron never "suspend: true" "true"
 sleep $((65 - 10#$(date +%S)))
 [ "$(count jobs)" = 0 ]
 
-## CronJob should not schedule new jobs when ForbidConcurrent
+## CronJob: Forbid skips a run while the previous Job is active
 cron one "concurrencyPolicy: Forbid" "sleep 300"
 minute jobs 1
 minute "" ""
 [ "$(count jobs)" = 1 ]
 
-## CronJob should replace jobs when ReplaceConcurrent
+## CronJob: Replace deletes the active Job at the next run
 cron newest "concurrencyPolicy: Replace" "sleep 300"
 minute jobs 1
 first=$(field jobs '{.items[0].metadata.name}')
@@ -42,12 +42,12 @@ minute "" ""
 says "jobs.batch \"$first\" not found" missing "job/$first"
 says 1 count jobs
 
-## CronJob should schedule multiple jobs concurrently
+## CronJob: Allow lets runs overlap
 cron many "concurrencyPolicy: Allow" "sleep 300"
 minute jobs 1
 minute jobs 2
 
-## CronJob should support CronJob API operations
+## CronJob: labels and status can be patched, and a selector deletes it
 cron api "suspend: true" "true"
 k label cronjob api patched=yes >/dev/null
 [ "$(count cronjobs patched=yes)" = 1 ]
@@ -55,12 +55,12 @@ k patch cronjob api --subresource status --type merge -p '{"status":{"lastSchedu
 has cronjob/api '{.status.lastScheduleTime}' 2024-01-01T00:00:00Z
 collection cronjobs patched=yes
 
-## Daemon set should list and delete a collection of DaemonSets
+## DaemonSet: a label selector finds and deletes it
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 collection daemonsets app=d
 
-## Daemon set should retry creating failed daemon pods
+## DaemonSet: a pod in phase Failed is replaced
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 pod=$(field pods '{.items[0].metadata.name}')
@@ -68,7 +68,7 @@ k patch pod "$pod" --subresource status --type merge -p '{"status":{"phase":"Fai
 says "pods \"$pod\" not found" missing "pod/$pod"
 has daemonset/d '{.status.numberReady}' 1
 
-## Daemon set should rollback without unnecessary restarts
+## DaemonSet: rollout undo keeps a pod that was never updated
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 pod=$(field pods '{.items[0].metadata.name}')
@@ -79,7 +79,7 @@ has daemonset/d '{.spec.template.spec.containers[0].image}' skiff.local/demo-web
 has daemonset/d '{.status.updatedNumberScheduled}' 1
 [ "$(field pods '{.items[*].metadata.name}')" = "$pod" ]
 
-## Daemon set should run and stop complex daemon
+## DaemonSet: its pod comes and goes with the node label that it selects
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 k patch daemonset d --type merge -p '{"spec":{"template":{"spec":{"nodeSelector":{"color":"'"$NS"'"}}}}}' >/dev/null
@@ -90,7 +90,7 @@ has daemonset/d '{.status.numberReady}' 1
 k label node "$node" color- >/dev/null
 says 0 count pods
 
-## Daemon set should run and stop simple daemon
+## DaemonSet: a deleted pod is replaced
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 pod=$(field pods '{.items[0].metadata.name}')
@@ -99,30 +99,30 @@ has daemonset/d '{.status.numberReady}' 1
 says 1 count pods
 [ "$(field pods '{.items[0].metadata.name}')" != "$pod" ]
 
-## Daemon set should update pod when spec was updated and update strategy is RollingUpdate
+## DaemonSet: a new image rolls out
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 k set image daemonset/d c=skiff.local/demo-web:2 >/dev/null
 k rollout status daemonset/d --timeout 60s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' skiff.local/demo-web:2
 
-## Daemon set should verify changes to a daemon set status
+## DaemonSet: a client can add a status condition
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 status_endpoints daemonset/d
 
-## Deployment Deployment should have a working scale subresource
+## Deployment: /scale reads and sets the replica count
 workload Deployment d
 scaled deployment/d
 
-## Deployment RecreateDeployment should delete old pods and create new ones
+## Deployment: a Recreate rollout ends with only the new image
 workload Deployment d "strategy: {type: Recreate}, replicas: 2"
 has deployment/d '{.status.readyReplicas}' 2
 k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
 k rollout status deployment/d --timeout 60s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' 'skiff.local/demo-web:2 skiff.local/demo-web:2'
 
-## Deployment RollingUpdateDeployment should delete old pods and create new ones
+## Deployment: it adopts a matching ReplicaSet and scales it to zero
 workload ReplicaSet old
 has replicaset/old '{.status.readyReplicas}' 1
 apply <<EOF
@@ -137,14 +137,14 @@ k rollout status deployment/new --timeout 60s >/dev/null
 has replicaset/old '{.metadata.ownerReferences[0].name}' new
 has replicaset/old '{.spec.replicas}' 0
 
-## Deployment deployment should delete old replica sets
+## Deployment: revisionHistoryLimit 0 leaves one ReplicaSet
 workload Deployment d "revisionHistoryLimit: 0"
 has deployment/d '{.status.readyReplicas}' 1
 k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
 k rollout status deployment/d --timeout 60s >/dev/null
 says 1 count replicasets
 
-## Deployment deployment should support proportional scaling
+## Deployment: scaling during a stuck rollout grows both ReplicaSets in proportion
 workload Deployment d "replicas: 10, strategy: {rollingUpdate: {maxSurge: 3, maxUnavailable: 2}}"
 has deployment/d '{.status.readyReplicas}' 10
 k set image deployment/d c=skiff.local/none:404 >/dev/null
@@ -153,7 +153,7 @@ says "5 8" sizes
 k scale deployment/d --replicas 30 >/dev/null
 says "13 20" sizes
 
-## Deployment deployment should support rollover
+## Deployment: a good image supersedes a stuck rollout
 workload Deployment d "replicas: 2, minReadySeconds: 2"
 k set image deployment/d c=skiff.local/none:404 >/dev/null
 says 2 count replicasets
@@ -161,7 +161,7 @@ k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
 k rollout status deployment/d --timeout 60s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' 'skiff.local/demo-web:2 skiff.local/demo-web:2'
 
-## Deployment should run the lifecycle of a Deployment
+## Deployment: patch, scale, write status, then delete by selector
 workload Deployment d "replicas: 2"
 has deployment/d '{.status.readyReplicas}' 2
 k patch deployment d -p '{"metadata":{"labels":{"patched":"yes"}},"spec":{"replicas":1}}' >/dev/null
@@ -171,19 +171,14 @@ has deployment/d '{.status.readyReplicas}' 2
 status_endpoints deployment/d
 collection deployments patched=yes
 
-## Deployment should validate Deployment Status endpoints
-workload Deployment d
-has deployment/d '{.status.readyReplicas}' 1
-status_endpoints deployment/d
-
-## DisruptionController Listing PodDisruptionBudgets for all namespaces should list and delete a collection of PodDisruptionBudgets
+## PodDisruptionBudget: budgets are listed across namespaces and deleted by selector
 budget a "minAvailable: 1"
 budget b "minAvailable: 1"
 listed=$("$SKIFF" get pdb -A -o "jsonpath={.items[?(@.metadata.namespace==\"$NS\")].metadata.name}")
 [ "$listed" = "a b" ]
 collection pdb app=web
 
-## DisruptionController should block an eviction until the PDB is updated to allow it
+## PodDisruptionBudget: eviction returns 429 until minAvailable is lowered
 workload ReplicaSet web
 has replicaset/web '{.status.readyReplicas}' 1
 budget b "minAvailable: 1"
@@ -196,25 +191,25 @@ k patch pdb b --type merge -p '{"spec":{"minAvailable":0}}' >/dev/null
 has pdb/b '{.status.disruptionsAllowed}' 1
 evict "$pod"
 
-## DisruptionController should create a PodDisruptionBudget
+## PodDisruptionBudget: minAvailable can be patched
 budget b "minAvailable: 1"
 k patch pdb b --type merge -p '{"spec":{"minAvailable":2}}' >/dev/null
 has pdb/b '{.spec.minAvailable}' 2
 k delete pdb b >/dev/null
 
-## DisruptionController should observe PodDisruptionBudget status updated
+## PodDisruptionBudget: disruptionsAllowed counts the spare healthy pods
 budget b "minAvailable: 1"
 workload ReplicaSet web "replicas: 3"
 has pdb/b '{.status.disruptionsAllowed}' 2
 
-## DisruptionController should update/patch PodDisruptionBudget status
+## PodDisruptionBudget: a client can write status.disruptedPods
 budget b "minAvailable: 1"
 workload ReplicaSet web
 has pdb/b '{.status.currentHealthy}' 1
 k patch pdb b --subresource status --type merge -p '{"status":{"disruptedPods":{"gone":"2124-01-01T00:00:00Z"}}}' -o json |
     grep -q 2124-01-01
 
-## Job should adopt matching orphans and release non-matching pods
+## Job: a pod's owner reference follows its labels
 apply <<EOF
 apiVersion: batch/v1
 kind: Job
@@ -228,7 +223,7 @@ has "pod/$pod" '{.metadata.ownerReferences[0].name}' two
 k patch pod "$pod" --type merge -p '{"metadata":{"labels":null}}' >/dev/null
 has "pod/$pod" '{.metadata.ownerReferences}' ''
 
-## Job should allow to use a pod failure policy to ignore failure matching on DisruptionTarget condition
+## Job: an Ignore rule keeps an eviction from counting against backoffLimit
 failing indexed "completions: 1, backoffLimit: 0, podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: \"True\"}]}]}" \
     'test -e /state/seen && exit 0; touch /state/seen; sleep 300'
 has job/indexed '{.status.ready}' 1
@@ -236,17 +231,17 @@ for _ in $(seq 100); do [ ! -e "$STATE/seen" ] || break; sleep 0.1; done
 evict "$(field pods '{.items[0].metadata.name}')"
 ended indexed Complete
 
-## Job should allow to use the pod failure policy on exit code to fail the job early
+## Job: a FailJob rule ends it despite remaining retries
 job j "backoffLimit: 6, podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {containerName: c, operator: In, values: [3]}}]}" "exit 3"
 ended j Failed PodFailurePolicy
 
-## Job should apply changes to a job status
+## Job: /status can be patched and read
 job j "parallelism: 1" "sleep 300"
 has job/j '{.status.ready}' 1
 k patch job j --subresource status --type merge -p '{"metadata":{"annotations":{"patchedstatus":"true"}},"status":{"active":1}}' >/dev/null
 "$SKIFF" -n "$NS" get --subresource status job j -o name | contains j
 
-## Job should create pods for an Indexed job with completion indexes and specified hostname
+## Job: each Indexed pod has its index in its hostname, environment and annotation
 job j "completions: 3, parallelism: 3, completionMode: Indexed" 'test $(hostname) = j-$JOB_COMPLETION_INDEX'
 ended j Complete
 indexes() {
@@ -254,19 +249,19 @@ indexes() {
 }
 says "0 1 2" indexes
 
-## Job should delete a job
+## Job: deleting it deletes its running pods
 job j "parallelism: 2, completions: 2" "sleep 300"
 has job/j '{.status.active}' 2
 k delete job j >/dev/null
 says "jobs.batch \"j\" not found" missing job/j
 says 0 count pods
 
-## Job should execute all indexes despite some failing when using backoffLimitPerIndex
+## Job: with backoffLimitPerIndex, failed indexes do not stop the others
 job j "completions: 4, parallelism: 4, completionMode: Indexed, backoffLimitPerIndex: 1" 'exit $((JOB_COMPLETION_INDEX % 2))'
 ended j Failed FailedIndexes
 has job/j '{.status.succeeded} {.status.failed} {.status.completedIndexes} {.status.failedIndexes}' "2 4 0,2 1,3"
 
-## Job should manage the lifecycle of a job
+## Job: it is labelled while suspended, and completes once resumed
 job j "suspend: true" "true"
 k label job j patched=yes >/dev/null
 k annotate job j updated=true >/dev/null
@@ -275,43 +270,43 @@ k patch job j --type merge -p '{"spec":{"suspend":false}}' >/dev/null
 ended j Complete
 collection jobs patched=yes
 
-## Job should mark indexes as failed when the FailIndex action is matched in podFailurePolicy
+## Job: a FailIndex rule fails an index without retries
 job j "completions: 2, parallelism: 2, completionMode: Indexed, backoffLimitPerIndex: 5, podFailurePolicy: {rules: [{action: FailIndex, onExitCodes: {operator: In, values: [3]}}]}" \
     'exit $((JOB_COMPLETION_INDEX * 3))'
 ended j Failed FailedIndexes
 has job/j '{.status.failed} {.status.failedIndexes}' "1 1"
 
-## Job should run a job to completion when tasks sometimes fail and are locally restarted
+## Job: OnFailure restarts the container in the same pod
 failing j "completions: 1" 'test -e /state/seen && exit 0; touch /state/seen; exit 1' OnFailure
 ended j Complete
 has pods '{.items[0].status.containerStatuses[0].restartCount}' 1
 
-## Job should terminate job execution when the number of failed indexes exceeds maxFailedIndexes
+## Job: passing maxFailedIndexes stops the running pods
 job j "completions: 4, parallelism: 4, completionMode: Indexed, backoffLimitPerIndex: 0, maxFailedIndexes: 1" \
     'test $JOB_COMPLETION_INDEX -lt 2 && exit 1; sleep 300'
 ended j Failed MaxFailedIndexesExceeded
 says 0 running
 
-## Job with successPolicy should succeeded when all indexes succeeded
+## Job: a success policy that needs every index sets SuccessCriteriaMet
 job j "completions: 2, parallelism: 2, completionMode: Indexed, successPolicy: {rules: [{succeededCount: 2}]}" "true"
 ended j SuccessCriteriaMet SuccessPolicy
 ended j Complete
 
-## Job with successPolicy succeededCount rule should succeeded even when some indexes remain pending
+## Job: succeededCount completes it while other indexes still run
 job j "completions: 3, parallelism: 3, completionMode: Indexed, successPolicy: {rules: [{succeededCount: 1}]}" \
     'test $JOB_COMPLETION_INDEX = 0 || sleep 300'
 ended j SuccessCriteriaMet SuccessPolicy
 ended j Complete
 has job/j '{.status.completedIndexes}' 0
 
-## Job with successPolicy succeededIndexes rule should succeeded even when some indexes remain pending
+## Job: succeededIndexes completes it while other indexes still run
 job j "completions: 3, parallelism: 3, completionMode: Indexed, successPolicy: {rules: [{succeededIndexes: \"1\"}]}" \
     'test $JOB_COMPLETION_INDEX = 1 || sleep 300'
 ended j SuccessCriteriaMet SuccessPolicy
 ended j Complete
 has job/j '{.status.completedIndexes}' 1
 
-## ReplicaSet Replace and Patch tests
+## ReplicaSet: it follows a scale and then a patch
 workload ReplicaSet r
 has replicaset/r '{.status.readyReplicas}' 1
 k scale replicaset/r --replicas 2 >/dev/null
@@ -319,54 +314,54 @@ has replicaset/r '{.status.readyReplicas}' 2
 k patch replicaset r -p '{"metadata":{"labels":{"patched":"yes"}},"spec":{"replicas":3}}' >/dev/null
 has replicaset/r '{.status.readyReplicas}{.metadata.labels.patched}' 3yes
 
-## ReplicaSet Replicaset should have a working scale subresource
+## ReplicaSet: /scale reads and sets the replica count
 workload ReplicaSet r
 scaled replicaset/r
 
-## ReplicaSet should adopt matching pods on creation and release no longer matching pods
+## ReplicaSet: it owns an existing pod only while the labels match
 orphan alone
 workload ReplicaSet alone
 has pod/alone '{.metadata.ownerReferences[0].name}' alone
 k label pod alone app=else --overwrite >/dev/null
 has pod/alone '{.metadata.ownerReferences}' ''
 
-## ReplicaSet should list and delete a collection of ReplicaSets
+## ReplicaSet: a label selector finds and deletes it
 workload ReplicaSet r "replicas: 3"
 has replicaset/r '{.status.readyReplicas}' 3
 collection replicasets app=r
 
-## ReplicaSet should serve a basic image on each replica with a public image
+## ReplicaSet: every pod answers HTTP requests
 workload ReplicaSet r "replicas: 2"
 has replicaset/r '{.status.readyReplicas}' 2
 answers r
 
-## ReplicaSet should validate Replicaset Status endpoints
+## ReplicaSet: a client can add a status condition
 workload ReplicaSet r
 has replicaset/r '{.status.readyReplicas}' 1
 status_endpoints replicaset/r
 
-## ReplicationController should adopt matching pods on creation
+## ReplicationController: an existing pod with its labels gets it as owner
 orphan alone
 controller alone
 has pod/alone '{.metadata.ownerReferences[0].name}' alone
 
-## ReplicationController should get and update a ReplicationController scale
+## ReplicationController: /scale reads and sets the replica count
 controller r
 scaled replicationcontroller/r
 
-## ReplicationController should release no longer matching pods
+## ReplicationController: a relabelled pod loses its owner
 controller r
 has rc/r '{.status.readyReplicas}' 1
 pod=$(field pods '{.items[0].metadata.name}')
 k label pod "$pod" app=else --overwrite >/dev/null
 has "pod/$pod" '{.metadata.ownerReferences}' ''
 
-## ReplicationController should serve a basic image on each replica with a public image
+## ReplicationController: every pod answers HTTP requests
 controller r 2
 has rc/r '{.status.readyReplicas}' 2
 answers r
 
-## ReplicationController should surface a failure condition on a common issue like exceeded quota
+## ReplicationController: ReplicaFailure is set while a quota rejects its pods
 k create quota two --hard=pods=2 >/dev/null
 has quota/two '{.status.hard.pods}' 2
 controller r 3
@@ -374,7 +369,7 @@ has rc/r '{.status.conditions[?(@.type=="ReplicaFailure")].status}' True
 k scale rc/r --replicas 2 >/dev/null
 has rc/r '{.status.conditions}' ''
 
-## ReplicationController should test the lifecycle of a ReplicationController
+## ReplicationController: patch, write status, scale, then delete by selector
 controller r
 has rc/r '{.status.readyReplicas}' 1
 k patch rc r -p '{"metadata":{"labels":{"patched":"yes"}}}' >/dev/null
@@ -383,13 +378,13 @@ k scale rc/r --replicas 2 >/dev/null
 has rc/r '{.status.readyReplicas}' 2
 collection rc patched=yes
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] Burst scaling should run to completion even with unhealthy pods
+## StatefulSet: Parallel scales up and down without waiting for readiness
 row 3 "podManagementPolicy: Parallel" unready
 says 3 count pods
 k scale statefulset/row --replicas 0 >/dev/null
 says 0 count pods
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] Scaling should happen in predictable order and halt if any stateful pod is unhealthy
+## StatefulSet: OrderedReady waits for readiness in both directions
 row 3 "" unready
 has pod/row-0 '{.status.phase}' Running
 sleep 3
@@ -408,7 +403,7 @@ sleep 3
 for n in 0 1; do k exec "row-$n" -- touch /tmp/ready; done
 says 0 count pods
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] Should recreate evicted statefulset
+## StatefulSet: a pod in phase Failed is replaced under the same name
 row 1
 has statefulset/row '{.status.readyReplicas}' 1
 uid=$(field pod/row-0 '{.metadata.uid}')
@@ -417,17 +412,17 @@ another() { [ "$(field pod/row-0 '{.metadata.uid}')" != "$uid" ] && echo yes; }
 says yes another
 has statefulset/row '{.status.readyReplicas}' 1
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] should have a working scale subresource
+## StatefulSet: /scale reads and sets the replica count
 row 1
 scaled statefulset/row
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] should list, patch and delete a collection of StatefulSets
+## StatefulSet: patch, then delete by selector
 row 1
 k patch statefulset row -p '{"metadata":{"labels":{"patched":"yes"}},"spec":{"replicas":2}}' >/dev/null
 has statefulset/row '{.status.readyReplicas}' 2
 collection statefulsets patched=yes
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] should perform canary updates and phased rolling updates of template modifications
+## StatefulSet: pods below the partition keep the old image, even when recreated
 row 3 "updateStrategy: {rollingUpdate: {partition: 3}}"
 has statefulset/row '{.status.readyReplicas}' 3
 images() { field pods '{range .items[*]}{.metadata.name}{.spec.containers[0].image}{"\n"}{end}' | sort | sed 's/.*://' | xargs; }
@@ -443,7 +438,7 @@ says "1 1 2" images
 partition 0
 says "2 2 2" images
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] should perform rolling updates and roll backs of template modifications
+## StatefulSet: restoring the old template reuses its revision
 row 2
 has statefulset/row '{.status.readyReplicas}' 2
 first=$(field statefulset/row '{.status.currentRevision}')
@@ -454,7 +449,7 @@ k set image statefulset/row c=skiff.local/demo-web:1 >/dev/null
 k rollout status statefulset/row --timeout 60s >/dev/null
 has statefulset/row '{.status.currentRevision}' "$first"
 
-## StatefulSet Basic StatefulSet functionality [StatefulSetBasic] should validate Statefulset Status endpoints
+## StatefulSet: a client can add a status condition
 row 1
 has statefulset/row '{.status.readyReplicas}' 1
 status_endpoints statefulset/row

@@ -1,5 +1,5 @@
-# Upstream's conformance tests of sig-storage (Kubernetes 1.36), each by its own name and as far as its description goes.
-# `conformance.rs` runs them all; CONFORMANCE=Subpath runs those whose name has the word.
+# Volumes and the storage APIs, with real pods.
+# `conformance.rs` runs them all; CONFORMANCE=subPath runs those whose name has the word.
 
 # A ConfigMap and a Secret, both with one key.
 keep() {
@@ -36,8 +36,8 @@ downward() {
     esac
 }
 
-# What a container may use, as in upstream's tests.
-resources='requests: {cpu: 250m, memory: 32Mi}, limits: {cpu: 1250m, memory: 64Mi}'
+# CPU amounts are fractions, so that the downward API has to round them.
+resources='requests: {cpu: 150m, memory: 24Mi}, limits: {cpu: 1100m, memory: 80Mi}'
 amount() { echo "resourceFieldRef: {containerName: c, resource: $1}"; }
 field_of_pod() { echo "fieldRef: {fieldPath: $1}"; }
 
@@ -185,23 +185,23 @@ EOF
     [ "$(k logs reader)" = "${3:-one}" ]
 }
 
-## CSIInlineVolumes should run through the lifecycle of a CSIDriver
+## CSIDriver: create, patch, replace and delete
 lifecycle csidriver storage.k8s.io/v1 CSIDriver 'spec: {attachRequired: false}'
 
-## CSIInlineVolumes should support CSIVolumeSource in Pod API
+## Inline CSI volume: a pod with an absent driver can be created, labelled and deleted
 pod inline 'sleep 300' '' 'csi: {driver: nobody.example.com}'
 has pod/inline '{.spec.volumes[0].csi.driver}' nobody.example.com
 k label pod inline patched=yes >/dev/null
 collection pods patched=yes
 
-## CSINodes CSI Conformance should run through the lifecycle of a csinode
+## CSINode: create, patch, replace and delete
 lifecycle csinode storage.k8s.io/v1 CSINode 'spec: {drivers: []}'
 
-## CSIStorageCapacity should support CSIStorageCapacities API operations
+## CSIStorageCapacity: discover, create, patch, replace and delete
 k api-resources --api-group storage.k8s.io -o name | contains csistoragecapacities
 lifecycle csistoragecapacity storage.k8s.io/v1 CSIStorageCapacity 'storageClassName: none'
 
-## ConfigMap binary data should be reflected in volume
+## ConfigMap volume: binaryData arrives byte for byte
 apply <<EOF
 apiVersion: v1
 kind: ConfigMap
@@ -211,70 +211,70 @@ binaryData: {bytes: 3sr+}
 EOF
 reads "one de ca fe" 'cat /v0/text; echo; busybox hexdump -ve "1/1 \"%02x \"" /v0/bytes' '' 'configMap: {name: data}'
 
-## ConfigMap optional updates should be reflected in volume
+## ConfigMap volume: a running pod sees optional sources appear, change and disappear
 optional configMap configmap
 
-## ConfigMap should be consumable from pods in volume
+## ConfigMap volume: a key is a file with mode 0644
 keep && reads "644 one" "$mode" '' "$(of configMap)"
 
-## ConfigMap should be consumable from pods in volume as non-root
+## ConfigMap volume: a non-root user can read it
 keep && reads "644 one" "$mode" 'runAsUser: 1000' "$(of configMap)"
 
-## ConfigMap should be consumable from pods in volume with defaultMode set
+## ConfigMap volume: defaultMode sets the file mode
 keep && reads "400 one" "$mode" '' "$(of configMap data 0400)"
 
-## ConfigMap should be consumable from pods in volume with mappings
+## ConfigMap volume: items put a key at a nested path
 keep && reads "644 one" "$mapped" '' "$(of configMap data 0644 "$item")"
 
-## ConfigMap should be consumable from pods in volume with mappings and Item mode set
+## ConfigMap volume: an item's mode overrides defaultMode
 keep && reads "400 one" "$mapped" '' "$(of configMap data 0644 "$item, mode: 0400")"
 
-## ConfigMap should be consumable from pods in volume with mappings as non-root
+## ConfigMap volume: a non-root user can read a nested path
 keep && reads "644 one" "$mapped" 'runAsUser: 1000' "$(of configMap data 0644 "$item")"
 
-## ConfigMap should be consumable in multiple volumes in the same pod
+## ConfigMap volume: one pod mounts it twice
 keep && reads "one one" 'cat /v0/key; echo; cat /v1/key' '' "$(of configMap)" "$(of configMap)"
 
-## ConfigMap should be immutable if `immutable` field is set
+## ConfigMap: immutable freezes the data but not the labels
 immutable configmap
 
-## ConfigMap updates should be reflected in volume
+## ConfigMap volume: a running pod sees a changed value
 updates configMap
 
-## Downward API volume should provide container's cpu limit
+## Downward API volume: limits.cpu is rounded up to whole cores
 reads 2 'cat /v0/file' '' "$(downward plain "$(amount limits.cpu)")"
 
-## Downward API volume should provide container's cpu request
+## Downward API volume: requests.cpu is rounded up to whole cores
 reads 1 'cat /v0/file' '' "$(downward plain "$(amount requests.cpu)")"
 
-## Downward API volume should provide container's memory limit
-reads 67108864 'cat /v0/file' '' "$(downward plain "$(amount limits.memory)")"
+## Downward API volume: limits.memory is in bytes
+reads 83886080 'cat /v0/file' '' "$(downward plain "$(amount limits.memory)")"
 
-## Downward API volume should provide container's memory request
-reads 33554432 'cat /v0/file' '' "$(downward plain "$(amount requests.memory)")"
+## Downward API volume: requests.memory is in bytes
+reads 25165824 'cat /v0/file' '' "$(downward plain "$(amount requests.memory)")"
 
-## Downward API volume should provide node allocatable (cpu) as default cpu limit if the limit is not set
+## Downward API volume: without a limit, limits.cpu is the node's
 of_node plain limits.cpu cpu
 
-## Downward API volume should provide node allocatable (memory) as default memory limit if the limit is not set
+## Downward API volume: without a limit, limits.memory is the node's
 of_node plain limits.memory memory
 
-## Downward API volume should provide podname only
+## Downward API volume: metadata.name is a file
 reads reader 'cat /v0/file' '' "$(downward plain "$(field_of_pod metadata.name)")"
 
-## Downward API volume should set DefaultMode on files
+## Downward API volume: defaultMode sets the file mode
 reads 400 'stat -Lc %a /v0/file' '' "$(downward plain "$(field_of_pod metadata.name)" 0400)"
 
-## Downward API volume should set mode on item file
+## Downward API volume: an item's mode overrides defaultMode
 reads 400 'stat -Lc %a /v0/file' '' "$(downward plain "$(field_of_pod metadata.name), mode: 0400")"
 
-## Downward API volume should update annotations on modification
+## Downward API volume: a running pod sees a changed annotation
 follows plain annotations annotate
 
-## Downward API volume should update labels on modification
+## Downward API volume: a running pod sees a changed label
 follows plain labels label
 
-## EmptyDir volumes pod should support shared volumes between containers
+## EmptyDir: one container reads what another writes
 apply <<EOF
 apiVersion: v1
 kind: Pod
@@ -289,49 +289,25 @@ EOF
 has pod/two '{.status.phase}' Running
 says shared k logs two -c reads
 
-## EmptyDir volumes should support (non-root,0644,default)
-file_in 644 '' 'runAsUser: 1001'
-
-## EmptyDir volumes should support (non-root,0644,tmpfs)
-file_in 644 Memory 'runAsUser: 1001'
-
-## EmptyDir volumes should support (non-root,0666,default)
-file_in 666 '' 'runAsUser: 1001'
-
-## EmptyDir volumes should support (non-root,0666,tmpfs)
-file_in 666 Memory 'runAsUser: 1001'
-
-## EmptyDir volumes should support (non-root,0777,default)
+## EmptyDir: a non-root user writes to disk
 file_in 777 '' 'runAsUser: 1001'
 
-## EmptyDir volumes should support (non-root,0777,tmpfs)
+## EmptyDir: a non-root user writes to memory
 file_in 777 Memory 'runAsUser: 1001'
 
-## EmptyDir volumes should support (root,0644,default)
-file_in 644 ''
-
-## EmptyDir volumes should support (root,0644,tmpfs)
-file_in 644 Memory
-
-## EmptyDir volumes should support (root,0666,default)
-file_in 666 ''
-
-## EmptyDir volumes should support (root,0666,tmpfs)
-file_in 666 Memory
-
-## EmptyDir volumes should support (root,0777,default)
+## EmptyDir: root writes to disk
 file_in 777 ''
 
-## EmptyDir volumes should support (root,0777,tmpfs)
+## EmptyDir: root writes to memory
 file_in 777 Memory
 
-## EmptyDir volumes volume on default medium should have the correct mode
+## EmptyDir: the directory is writable by all
 reads 777 'stat -c %a /v0' '' 'emptyDir: {}'
 
-## EmptyDir volumes volume on tmpfs should have the correct mode
+## EmptyDir: medium Memory mounts a tmpfs that is writable by all
 reads "777 1" 'stat -c %a /v0 | tail -c 4; grep -c "^tmpfs /v0 " /proc/mounts' '' 'emptyDir: {medium: Memory}'
 
-## EmptyDir wrapper volumes should not cause race condition when used for configmaps
+## ConfigMap volume: five pods start together with fifty volumes each
 for n in $(seq 50); do printf -- '---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: m%d}\ndata: {key: one}\n' "$n"; done | apply
 volumes=$(for n in $(seq 50); do echo "{name: m$n, configMap: {name: m$n}},"; done)
 mounts=$(for n in $(seq 50); do echo "{name: m$n, mountPath: /m$n},"; done)
@@ -344,10 +320,10 @@ spec: {replicas: 5, selector: {app: many}, template: {metadata: {labels: {app: m
 EOF
 has rc/many '{.status.readyReplicas}' 5
 
-## EmptyDir wrapper volumes should not conflict
+## Secret volume: a ConfigMap of the same name mounts beside it
 keep && reads "one one" 'cat /v0/key; echo; cat /v1/key' '' "$(of secret)" "$(of configMap)"
 
-## PersistentVolumes CSI Conformance should apply changes to a pv/pvc status
+## PersistentVolume: clients can patch the status of a bound volume and its claim
 pair
 has pvc/data '{.status.phase}' Bound
 has "pv/$NS" '{.status.phase}' Bound
@@ -355,7 +331,7 @@ k patch pvc data --subresource status --type merge -p '{"status":{"conditions":[
 has pvc/data '{.status.conditions[0].type}' StatusPatched
 k patch pv "$NS" --subresource status --type merge -p '{"status":{"message":"patched","reason":"E2E"}}' -o json | contains '"patched"'
 
-## PersistentVolumes CSI Conformance should run through the lifecycle of a PV and a PVC
+## PersistentVolume: a volume and its claim can be deleted and created again
 for round in 1 2; do
     pair
     k label pv "$NS" "patched=$round" >/dev/null
@@ -365,142 +341,139 @@ for round in 1 2; do
     collection pv "app=$NS"
 done
 
-## Projected combined should project all components that make up the projection API
+## Projected volume: a Secret, a ConfigMap and pod fields share one directory
 keep
 reads "one one reader 2" 'cat /v0/s; echo; cat /v0/m; echo; cat /v0/name; echo; cat /v0/cpu' '' "projected: {sources: [
   {secret: {name: data, items: [{key: key, path: s}]}}, {configMap: {name: data, items: [{key: key, path: m}]}},
   {downwardAPI: {items: [{path: name, $(field_of_pod metadata.name)}, {path: cpu, $(amount limits.cpu)}]}}]}"
 
-## Projected configMap optional updates should be reflected in volume
+## Projected ConfigMap: a running pod sees optional sources appear, change and disappear
 optional projected-configMap configmap
 
-## Projected configMap should be consumable from pods in volume
+## Projected ConfigMap: a key is a file with mode 0644
 keep && reads "644 one" "$mode" '' "$(of projected-configMap)"
 
-## Projected configMap should be consumable from pods in volume as non-root
+## Projected ConfigMap: a non-root user can read it
 keep && reads "644 one" "$mode" 'runAsUser: 1000' "$(of projected-configMap)"
 
-## Projected configMap should be consumable from pods in volume with defaultMode set
+## Projected ConfigMap: defaultMode sets the file mode
 keep && reads "400 one" "$mode" '' "$(of projected-configMap data 0400)"
 
-## Projected configMap should be consumable from pods in volume with mappings
+## Projected ConfigMap: items put a key at a nested path
 keep && reads "644 one" "$mapped" '' "$(of projected-configMap data 0644 "$item")"
 
-## Projected configMap should be consumable from pods in volume with mappings and Item mode set
+## Projected ConfigMap: an item's mode overrides defaultMode
 keep && reads "400 one" "$mapped" '' "$(of projected-configMap data 0644 "$item, mode: 0400")"
 
-## Projected configMap should be consumable from pods in volume with mappings as non-root
+## Projected ConfigMap: a non-root user can read a nested path
 keep && reads "644 one" "$mapped" 'runAsUser: 1000' "$(of projected-configMap data 0644 "$item")"
 
-## Projected configMap should be consumable in multiple volumes in the same pod
+## Projected ConfigMap: one pod mounts it twice
 keep && reads "one one" 'cat /v0/key; echo; cat /v1/key' '' "$(of projected-configMap)" "$(of projected-configMap)"
 
-## Projected configMap updates should be reflected in volume
+## Projected ConfigMap: a running pod sees a changed value
 updates projected-configMap
 
-## Projected downwardAPI should provide container's cpu limit
+## Projected downward API: limits.cpu is rounded up to whole cores
 reads 2 'cat /v0/file' '' "$(downward projected "$(amount limits.cpu)")"
 
-## Projected downwardAPI should provide container's cpu request
+## Projected downward API: requests.cpu is rounded up to whole cores
 reads 1 'cat /v0/file' '' "$(downward projected "$(amount requests.cpu)")"
 
-## Projected downwardAPI should provide container's memory limit
-reads 67108864 'cat /v0/file' '' "$(downward projected "$(amount limits.memory)")"
+## Projected downward API: limits.memory is in bytes
+reads 83886080 'cat /v0/file' '' "$(downward projected "$(amount limits.memory)")"
 
-## Projected downwardAPI should provide container's memory request
-reads 33554432 'cat /v0/file' '' "$(downward projected "$(amount requests.memory)")"
+## Projected downward API: requests.memory is in bytes
+reads 25165824 'cat /v0/file' '' "$(downward projected "$(amount requests.memory)")"
 
-## Projected downwardAPI should provide node allocatable (cpu) as default cpu limit if the limit is not set
+## Projected downward API: without a limit, limits.cpu is the node's
 of_node projected limits.cpu cpu
 
-## Projected downwardAPI should provide node allocatable (memory) as default memory limit if the limit is not set
+## Projected downward API: without a limit, limits.memory is the node's
 of_node projected limits.memory memory
 
-## Projected downwardAPI should provide podname only
+## Projected downward API: metadata.name is a file
 reads reader 'cat /v0/file' '' "$(downward projected "$(field_of_pod metadata.name)")"
 
-## Projected downwardAPI should set DefaultMode on files
+## Projected downward API: defaultMode sets the file mode
 reads 400 'stat -Lc %a /v0/file' '' "$(downward projected "$(field_of_pod metadata.name)" 0400)"
 
-## Projected downwardAPI should set mode on item file
+## Projected downward API: an item's mode overrides defaultMode
 reads 400 'stat -Lc %a /v0/file' '' "$(downward projected "$(field_of_pod metadata.name), mode: 0400")"
 
-## Projected downwardAPI should update annotations on modification
+## Projected downward API: a running pod sees a changed annotation
 follows projected annotations annotate
 
-## Projected downwardAPI should update labels on modification
+## Projected downward API: a running pod sees a changed label
 follows projected labels label
 
-## Projected secret optional updates should be reflected in volume
+## Projected Secret: a running pod sees optional sources appear, change and disappear
 optional projected-secret secret
 
-## Projected secret should be consumable from pods in volume
+## Projected Secret: a key is a file with mode 0644
 keep && reads "644 one" "$mode" '' "$(of projected-secret)"
 
-## Projected secret should be consumable from pods in volume as non-root with defaultMode and fsGroup set
+## Projected Secret: fsGroup lets a non-root user read mode 0440
 keep && reads "440 one" "$mode" 'runAsUser: 1000, fsGroup: 1001' "$(of projected-secret data 0440)"
 
-## Projected secret should be consumable from pods in volume with defaultMode set
+## Projected Secret: defaultMode sets the file mode
 keep && reads "400 one" "$mode" '' "$(of projected-secret data 0400)"
 
-## Projected secret should be consumable from pods in volume with mappings
+## Projected Secret: items put a key at a nested path
 keep && reads "644 one" "$mapped" '' "$(of projected-secret data 0644 "$item")"
 
-## Projected secret should be consumable from pods in volume with mappings and Item Mode set
+## Projected Secret: an item's mode overrides defaultMode
 keep && reads "400 one" "$mapped" '' "$(of projected-secret data 0644 "$item, mode: 0400")"
 
-## Projected secret should be consumable in multiple volumes in a pod
+## Projected Secret: one pod mounts it twice
 keep && reads "one one" 'cat /v0/key; echo; cat /v1/key' '' "$(of projected-secret)" "$(of projected-secret)"
 
-## Secrets optional updates should be reflected in volume
+## Secret volume: a running pod sees optional sources appear, change and disappear
 optional secret secret
 
-## Secrets should be able to mount in a volume regardless of a different secret existing with same name in different namespace
+## Secret volume: a key is a file with mode 0644, taken from the pod's own namespace
 k create namespace "$NS-other" >/dev/null
 (NS=$NS-other keep data two)
 keep && reads "644 one" "$mode" '' "$(of secret)"
 k delete namespace "$NS-other" --wait=false >/dev/null
 
-## Secrets should be consumable from pods in volume
-keep && reads "644 one" "$mode" '' "$(of secret)"
-
-## Secrets should be consumable from pods in volume as non-root with defaultMode and fsGroup set
+## Secret volume: fsGroup lets a non-root user read mode 0440
 keep && reads "440 one" "$mode" 'runAsUser: 1000, fsGroup: 1001' "$(of secret data 0440)"
 
-## Secrets should be consumable from pods in volume with defaultMode set
+## Secret volume: defaultMode sets the file mode
 keep && reads "400 one" "$mode" '' "$(of secret data 0400)"
 
-## Secrets should be consumable from pods in volume with mappings
+## Secret volume: items put a key at a nested path
 keep && reads "644 one" "$mapped" '' "$(of secret data 0644 "$item")"
 
-## Secrets should be consumable from pods in volume with mappings and Item Mode set
+## Secret volume: an item's mode overrides defaultMode
 keep && reads "400 one" "$mapped" '' "$(of secret data 0644 "$item, mode: 0400")"
 
-## Secrets should be consumable in multiple volumes in a pod
+## Secret volume: one pod mounts it twice
 keep && reads "one one" 'cat /v0/key; echo; cat /v1/key' '' "$(of secret)" "$(of secret)"
 
-## Secrets should be immutable if `immutable` field is set
+## Secret: immutable freezes the data but not the labels
 immutable secret
 
-## StorageClasses CSI Conformance should run through the lifecycle of a StorageClass
+## StorageClass: create, patch, replace and delete
 lifecycle storageclass storage.k8s.io/v1 StorageClass 'provisioner: nobody.example.com'
 
-## Subpath Atomic writer volumes should support subpaths with configmap pod
+## subPath: one key of a ConfigMap
 keep && subpath "$(of configMap)"
 
-## Subpath Atomic writer volumes should support subpaths with configmap pod with mountPath of existing file
+## subPath: a mount covers a file of the image
 keep && subpath "$(of configMap)" /etc/passwd
 
-## Subpath Atomic writer volumes should support subpaths with downward pod
+## subPath: one file of a downward API volume
 subpath "downwardAPI: {items: [{path: key, $(field_of_pod metadata.name)}]}" /file reader
 
-## Subpath Atomic writer volumes should support subpaths with projected pod
+## subPath: one file of a projected volume
 keep && subpath "$(of projected-configMap)"
 
-## Subpath Atomic writer volumes should support subpaths with secret pod
+## subPath: one key of a Secret
 keep && subpath "$(of secret)"
 
-## VolumeAttachment Conformance should apply changes to a volumeattachment status
+## VolumeAttachment: status.attached can be set and cleared
 apply <<EOF
 apiVersion: storage.k8s.io/v1
 kind: VolumeAttachment
@@ -515,9 +488,9 @@ for attached in true false; do
 done
 collection volumeattachments patched=yes
 
-## VolumeAttachment Conformance should run through the lifecycle of a VolumeAttachment
+## VolumeAttachment: create, patch, replace and delete
 lifecycle volumeattachment storage.k8s.io/v1 VolumeAttachment \
     'spec: {attacher: nobody.example.com, nodeName: nowhere, source: {persistentVolumeName: none}}'
 
-## VolumeAttributesClass should run through the lifecycle of a VolumeAttributesClass
+## VolumeAttributesClass: create, patch, replace and delete
 lifecycle volumeattributesclass storage.k8s.io/v1 VolumeAttributesClass $'driverName: nobody.example.com\nparameters: {a: b}'

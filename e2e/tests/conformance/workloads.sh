@@ -1,4 +1,4 @@
-# What upstream tries of workloads outside of sig-apps' conformance tests: preemption, autoscalers' targets, sidecars, races.
+# Workloads under harder conditions: preemption, autoscalers' targets, sidecars, races.
 
 ## Workloads: preemption takes the pod that no budget protects, and tells it why
 node=$(field nodes '{.items[0].metadata.name}')
