@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures the first table of docs/figures.md, with the release build, on a host of its own (a
+# Measures the first table of docs/benchmarks.md, with the release build, on a host of its own (a
 # network namespace). Five runs each, medians. ./dev bench [build|start|idle|pods|churn|services|names|volumes|kubectl|all]
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -48,7 +48,7 @@ def metadata(*flags):
 def drawn():
     """Rows of the table: | `crate` | `crate`, `crate` | ..."""
     text = (ROOT / "ARCHITECTURE.md").read_text()
-    section = text.split("## Arrows", 1)[1].split("\n## ", 1)[0]
+    section = text.split("## Dependencies", 1)[1].split("\n## ", 1)[0]
     rows = re.findall(r"^\|\s*`([a-z0-9-]+)`\s*\|([^|]*)\|", section, re.M)
     return {name: set(re.findall(r"`([a-z0-9-]+)`", uses)) for name, uses in rows}
 
