@@ -13,10 +13,12 @@ use crate::field_table::tables;
 
 tables! {
     // The body of `pods/NAME/binding`.
+    /// Assigns the pod of the same name to a node.
     pub(crate) static BINDING = "Binding" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
+        /// Node to assign the pod to.
         2: object("target", &OBJECT_REFERENCE).required(),
     }
 }

@@ -12,26 +12,38 @@ use crate::field_table::tables;
 
 tables! {
     // `policy/v1`: the body of `pods/NAME/eviction`.
+    /// Deletes the pod of the same name if its PodDisruptionBudget allows it.
     pub(crate) static EVICTION = "Eviction" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
+        /// Options for deleting the pod.
         2: object("deleteOptions", &DELETE_OPTIONS),
     }
 
+    /// Options for a delete request.
     pub(crate) static DELETE_OPTIONS = "DeleteOptions" {
         string("apiVersion"),
         string("kind"),
+        /// Seconds that the object gets to shut down. 0 deletes it immediately.
         1: int64("gracePeriodSeconds").pointer(),
+        /// UID and resourceVersion that the object must have.
         2: object("preconditions", &PRECONDITIONS),
+        /// Deprecated. Use propagationPolicy.
         3: boolean("orphanDependents").pointer(),
+        /// How dependents are handled: Background, Foreground or Orphan.
         4: text("propagationPolicy", "DeletionPropagation").pointer(),
+        /// All validates the request without deleting anything.
         5: strings("dryRun"),
+        /// Accepted for compatibility.
         boolean("ignoreStoreReadErrorWithClusterBreakingPotential").pointer(),
     }
 
+    /// Values that an object must have, or the request fails with a conflict.
     static PRECONDITIONS = "Preconditions" {
+        /// Required UID.
         1: text("uid", "UID").pointer(),
+        /// Required resourceVersion.
         2: string("resourceVersion").pointer(),
     }
 }

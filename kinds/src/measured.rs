@@ -95,43 +95,62 @@ pub fn find(resource: &Resource) -> Option<&'static Kind> {
 }
 
 tables! {
+    /// The current CPU and memory use of a node.
     static NODE_METRICS_FIELDS = "NodeMetrics" {
         string("apiVersion"),
         string("kind"),
         object("metadata", &OBJECT_META),
+        /// When the measurement ended.
         time("timestamp"),
+        /// Length of the interval that CPU use is averaged over.
         string("window"),
+        /// CPU use in cores, and memory working set in bytes.
         quantities("usage"),
     }
 
+    /// The current CPU and memory use of a pod's containers.
     static POD_METRICS_FIELDS = "PodMetrics" {
         string("apiVersion"),
         string("kind"),
         object("metadata", &OBJECT_META),
+        /// When the measurement ended.
         time("timestamp"),
+        /// Length of the interval that CPU use is averaged over.
         string("window"),
+        /// Use of each running container.
         objects("containers", &CONTAINER_METRICS),
     }
 
+    /// The current CPU and memory use of a container.
     static CONTAINER_METRICS = "ContainerMetrics" {
+        /// Name of the container.
         string("name"),
+        /// CPU use in cores, and memory working set in bytes.
         quantities("usage"),
     }
 
+    /// The health of a control plane component. Deprecated.
     static COMPONENT_STATUS_FIELDS = "ComponentStatus" {
         string("apiVersion"),
         string("kind"),
         object("metadata", &OBJECT_META),
+        /// Result of the health check.
         objects("conditions", &COMPONENT_CONDITION).keyed(&["type"]),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static COMPONENT_CONDITION = "ComponentCondition" {
+        /// Always Healthy.
         string("type").required(),
+        /// True, False or Unknown.
         string("status").required(),
+        /// Explanation of the status, for people to read.
         string("message"),
+        /// The error, if the health check failed.
         string("error"),
     }
 
+    /// An IP address allocated to a Service. Read-only in skiff.
     static IP_ADDRESS_FIELDS = "IPAddress" {
         string("apiVersion"),
         string("kind"),
@@ -139,17 +158,26 @@ tables! {
         object("spec", &IP_ADDRESS_SPEC),
     }
 
+    /// What an IP address is allocated to.
     static IP_ADDRESS_SPEC = "IPAddressSpec" {
+        /// Object that holds the address.
         object("parentRef", &PARENT_REFERENCE).required(),
     }
 
+    /// Identifies the object that holds an IP address.
     static PARENT_REFERENCE = "ParentReference" {
+        /// API group of the object.
         string("group"),
+        /// Plural resource name, such as services.
         string("resource").required(),
+        /// Namespace of the object.
         string("namespace"),
+        /// Name of the object.
         string("name").required(),
     }
 
+    /// The ranges that cluster IPs are allocated from. Read-only in skiff, where --service-cidr
+    /// sets them.
     static SERVICE_CIDR_FIELDS = "ServiceCIDR" {
         string("apiVersion"),
         string("kind"),
@@ -158,17 +186,21 @@ tables! {
         object("status", &SERVICE_CIDR_STATUS),
     }
 
+    /// The ranges of a ServiceCIDR.
     static SERVICE_CIDR_SPEC = "ServiceCIDRSpec" {
+        /// Ranges in CIDR notation, one per IP family.
         strings("cidrs"),
     }
 
+    /// The state of a ServiceCIDR.
     static SERVICE_CIDR_STATUS = "ServiceCIDRStatus" {
+        /// Conditions of the ServiceCIDR.
         objects("conditions", &CONDITION).keyed(&["type"]),
     }
 }
 
 static OF_ADDRESSES: Columns = Columns {
-    columns: &[Column::NAME, Column::text("ParentRef", "Whose address it is.")],
+    columns: &[Column::NAME, Column::text("ParentRef", "Object that holds the address.")],
     cells: |object, _| {
         let parent = &object["spec"]["parentRef"];
         let (group, resource) = (text(parent, "group"), text(parent, "resource"));
@@ -181,7 +213,7 @@ static OF_ADDRESSES: Columns = Columns {
 };
 
 static OF_RANGES: Columns = Columns {
-    columns: &[Column::NAME, Column::text("CIDRs", "The ranges."), Column::AGE],
+    columns: &[Column::NAME, Column::text("CIDRs", "Ranges for cluster IPs."), Column::AGE],
     cells: |object, now| {
         let metadata = &object["metadata"];
         let ranges = object["spec"]["cidrs"].as_array().into_iter().flatten();
@@ -194,9 +226,9 @@ static OF_RANGES: Columns = Columns {
 static OF_COMPONENTS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Status", "Whether it is well."),
-        Column::text("Message", "What it says."),
-        Column::text("Error", "Why it is not well."),
+        Column::text("Status", "Whether the component is healthy."),
+        Column::text("Message", "Result of the health check."),
+        Column::text("Error", "Error from the health check."),
     ],
     cells: |object, _| {
         let condition = &object["conditions"][0];
@@ -212,9 +244,9 @@ static OF_COMPONENTS: Columns = Columns {
 
 const COLUMNS: &[Column<'static>] = &[
     Column::NAME,
-    Column::text("cpu", "What it uses of processors, in cores."),
-    Column::text("memory", "What it uses of memory and cannot do without."),
-    Column::text("Window", "The time in which it was measured."),
+    Column::text("cpu", "CPU use in cores."),
+    Column::text("memory", "Memory working set."),
+    Column::text("Window", "Length of the measurement interval."),
 ];
 
 static OF_NODES: Columns =

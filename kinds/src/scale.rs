@@ -13,7 +13,7 @@ use crate::field_table::tables;
 
 tables! {
     // `autoscaling/v1`: the body of the `scale` subresource.
-    /// How many pods a workload wants and has.
+    /// The replica count of a workload, served as its scale subresource.
     pub(crate) static SCALE = "Scale" {
         string("apiVersion"),
         string("kind"),
@@ -22,17 +22,17 @@ tables! {
         3: object("status", &SCALE_STATUS).or_empty(),
     }
 
-    /// What is wanted.
+    /// The desired replica count.
     static SCALE_SPEC = "ScaleSpec" {
-        /// How many pods are wanted.
+        /// Desired number of pods.
         1: int32("replicas"),
     }
 
-    /// What there is.
+    /// The observed replica count.
     static SCALE_STATUS = "ScaleStatus" {
-        /// How many pods there are.
+        /// Number of pods that currently exist.
         1: int32("replicas").required().or_int(0),
-        /// The labels of the pods.
+        /// Label selector of the pods, as a string.
         2: string("selector"),
     }
 }

@@ -24,15 +24,13 @@ const REQUIRED: &[(&str, &[&str])] = &[
     ("WebhookConversion", &["conversionReviewVersions"]),
 ];
 
-const JSON: (&str, &str) = ("JSON", "JSON is any value.");
+const JSON: (&str, &str) = ("JSON", "Any JSON value.");
 const SCHEMA_OR_BOOL: (&str, &str) =
-    ("JSONSchemaPropsOrBool", "JSONSchemaPropsOrBool is a schema, or whether anything is allowed.");
+    ("JSONSchemaPropsOrBool", "A schema, or a boolean that allows or forbids any value.");
 const SCHEMA_OR_SCHEMAS: (&str, &str) =
-    ("JSONSchemaPropsOrArray", "JSONSchemaPropsOrArray is a schema, or a list of them.");
-const SCHEMA_OR_TEXTS: (&str, &str) = (
-    "JSONSchemaPropsOrStringArray",
-    "JSONSchemaPropsOrStringArray is a schema, or names of fields.",
-);
+    ("JSONSchemaPropsOrArray", "A schema or a list of schemas.");
+const SCHEMA_OR_TEXTS: (&str, &str) =
+    ("JSONSchemaPropsOrStringArray", "A schema or a list of field names.");
 
 pub fn is_of(kind: &Kind) -> bool {
     std::ptr::eq(kind.fields, &CUSTOM_RESOURCE_DEFINITION)

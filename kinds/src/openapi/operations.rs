@@ -60,7 +60,7 @@ pub fn add(paths: &mut Map<String, Value>, schemas: &mut Schemas, kind: &KindRef
         parameters: query(form, &[DELETE, &LIST[1..8]]),
         body: Some(options.clone()),
         answer: list.clone(),
-        help: "deletes all objects that are selected",
+        help: "deletes all objects that match the selectors",
     };
     paths.insert(place.clone(), item(form, kind, "", vec![lists(), create, clear]));
     let delete = Operation {
@@ -108,7 +108,7 @@ fn subresource_operations(
             vec![connect("get", help), connect("post", help)]
         }
         "attach" => {
-            let help = "connects to what a container runs";
+            let help = "attaches to a container's main process";
             vec![connect("get", help), connect("post", help)]
         }
         // Bodies and answers of their own, which no client looks up.
@@ -132,7 +132,7 @@ fn read_and_write(schemas: &mut Schemas, one: &Value) -> Vec<Operation<'static>>
         parameters: query(form, &[WRITE, FORCE]),
         body: Some(schemas.meta("Patch")),
         answer: one.clone(),
-        help: "changes parts of an object",
+        help: "patches an object",
     };
     vec![read, write(form, ("put", "put"), one, "replaces an object"), patch]
 }

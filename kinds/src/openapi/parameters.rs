@@ -12,48 +12,44 @@ type Parameter = (&'static str, &'static str, &'static str);
 
 /// Of every change.
 pub const WRITE: &[Parameter] = &[
-    ("dryRun", STRING, "All: everything is checked and nothing is stored."),
-    ("fieldManager", STRING, "Who writes, as managedFields will name it."),
+    ("dryRun", STRING, "All validates the request without storing anything."),
+    ("fieldManager", STRING, "Name to record in managedFields. Required for server-side apply."),
     (
         "fieldValidation",
         STRING,
-        "What becomes of unknown and duplicate fields: Ignore, Warn or Strict.",
+        "How to handle unknown and duplicate fields: Ignore, Warn or Strict.",
     ),
 ];
 
 pub const FORCE: &[Parameter] =
-    &[("force", BOOLEAN, "Takes fields over from other managers, for apply patches only.")];
+    &[("force", BOOLEAN, "In server-side apply, take ownership of conflicting fields.")];
 
 pub const LIST: &[Parameter] = &[
-    ("allowWatchBookmarks", BOOLEAN, "A watch also tells up to which version it is complete."),
-    ("continue", STRING, "Asks for the next page of a list."),
-    ("fieldSelector", STRING, "Only objects with these fields: metadata.name=web."),
-    ("labelSelector", STRING, "Only objects with these labels: app=web,tier!=cache."),
-    ("limit", INTEGER, "How many objects a page has at most."),
-    ("resourceVersion", STRING, "Which version is wanted; empty: the newest."),
-    ("resourceVersionMatch", STRING, "Exact or NotOlderThan."),
-    ("sendInitialEvents", BOOLEAN, "A watch begins with all objects there are."),
-    ("timeoutSeconds", INTEGER, "Ends the request after so many seconds."),
-    ("watch", BOOLEAN, "Follows the objects instead of listing them."),
+    ("allowWatchBookmarks", BOOLEAN, "Allow BOOKMARK events in a watch."),
+    ("continue", STRING, "Token from the previous page of the list."),
+    ("fieldSelector", STRING, "Filter by field, such as metadata.name=web."),
+    ("labelSelector", STRING, "Filter by label, such as app=web,tier!=cache."),
+    ("limit", INTEGER, "Maximum number of objects per page."),
+    ("resourceVersion", STRING, "Version to list at or watch from. Defaults to the latest."),
+    ("resourceVersionMatch", STRING, "How to match resourceVersion: Exact or NotOlderThan."),
+    ("sendInitialEvents", BOOLEAN, "Start a watch with an ADDED event for each existing object."),
+    ("timeoutSeconds", INTEGER, "End the request after this many seconds."),
+    ("watch", BOOLEAN, "Stream changes instead of returning a list."),
 ];
 
 pub const DELETE: &[Parameter] = &[
-    ("dryRun", STRING, "All: everything is checked and nothing is deleted."),
-    ("gracePeriodSeconds", INTEGER, "Seconds until the object goes; 0: at once."),
-    (
-        "propagationPolicy",
-        STRING,
-        "What becomes of owned objects: Orphan, Background or Foreground.",
-    ),
+    ("dryRun", STRING, "All validates the request without deleting anything."),
+    ("gracePeriodSeconds", INTEGER, "Grace period in seconds. 0 deletes immediately."),
+    ("propagationPolicy", STRING, "How dependents are handled: Background, Foreground or Orphan."),
 ];
 
 pub const EXEC: &[Parameter] = &[
-    ("command", STRING, "A word of the command; one parameter for each."),
-    ("container", STRING, "The container; the only one, if there is one."),
-    ("stderr", BOOLEAN, "Connects standard error."),
-    ("stdin", BOOLEAN, "Connects standard input."),
-    ("stdout", BOOLEAN, "Connects standard output."),
-    ("tty", BOOLEAN, "The streams are those of a terminal."),
+    ("command", STRING, "The program, then each argument. Repeat the parameter for each."),
+    ("container", STRING, "Name of the container. Optional if the pod has only one."),
+    ("stderr", BOOLEAN, "Connect standard error."),
+    ("stdin", BOOLEAN, "Connect standard input."),
+    ("stdout", BOOLEAN, "Connect standard output."),
+    ("tty", BOOLEAN, "Use a terminal."),
 ];
 
 pub fn query(form: Form, parameters: &[&[Parameter]]) -> Vec<Value> {

@@ -81,10 +81,10 @@ impl Schemas {
         let kind = format!("{kind}List");
         self.reference(&name, |schemas| {
             let items = json!({"type": "array", "items": schemas.form.reference(one),
-                "description": "The objects."});
+                "description": "The objects in the list."});
             json!({
                 "type": "object",
-                "description": format!("{kind} is a list of objects, and the version it shows."),
+                "description": format!("{kind} holds the objects that a list request returns."),
                 "required": ["items"],
                 "properties": {
                     "apiVersion": schemas.common("apiVersion"),
@@ -203,13 +203,13 @@ impl Schemas {
                 QUANTITY,
                 "number",
                 json!({"description":
-                "Quantity is a number with a unit: 500m, 1.5, 128Mi, 2G."}),
+                "A number with an optional suffix, such as 500m, 1.5, 128Mi or 2G."}),
             ),
             Scalar::IntOrString => self.either(
                 INT_OR_STRING,
                 "integer",
                 json!({
-                "description": "IntOrString is a number or a text: 8080 or \"http\", 1 or \"25%\".",
+                "description": "An integer or a string, such as 8080, \"http\" or \"25%\".",
                 "format": "int-or-string"}),
             ),
         }
@@ -239,11 +239,11 @@ pub fn array(items: Value) -> Value {
 pub fn help<'a>(field: &str, own: &'a str) -> &'a str {
     match field {
         _ if !own.is_empty() => own,
-        "apiVersion" => "The group and version that the fields are written in: apps/v1.",
-        "kind" => "What kind of object this is: Deployment.",
-        "metadata" => "The object's name, its labels, and what the server keeps of it.",
-        "spec" => "What is wanted. The server and its controllers work until it is so.",
-        "status" => "What is, as the controllers saw it last. Not for clients to write.",
+        "apiVersion" => "API group and version of the object, such as v1 or apps/v1.",
+        "kind" => "Kind of the object, such as Pod or Deployment.",
+        "metadata" => "The object's name, namespace, labels and other metadata.",
+        "spec" => "The desired state of the object.",
+        "status" => "The actual state of the object, as the cluster last reported it.",
         _ => "",
     }
 }
@@ -296,36 +296,36 @@ fn meta(name: &str) -> Value {
     let text = |help: &str| json!({"type": "string", "description": help});
     match name {
         "Time" => json!({"type": "string", "format": "date-time",
-            "description": "Time is a point in time, to the second: 2026-01-31T12:00:00Z."}),
+            "description": "An RFC 3339 timestamp in whole seconds, such as 2026-01-31T12:00:00Z."}),
         "MicroTime" => json!({"type": "string", "format": "date-time",
-            "description": "MicroTime is a point in time, to the microsecond."}),
+            "description": "An RFC 3339 timestamp with microseconds."}),
         "ListMeta" => json!({"type": "object",
-        "description": "ListMeta says which version of the objects a list shows.",
+        "description": "The version and paging state of a list.",
         "properties": {
-            "resourceVersion": text("The version to watch from."),
-            "continue": text("Asks for the next page, if there is one."),
+            "resourceVersion": text("Version of the list. Start a watch from it to get later changes."),
+            "continue": text("Token for the next page. Empty on the last page."),
             "remainingItemCount": {"type": "integer", "format": "int64",
-                "description": "How many objects are on the pages to come."},
-            "selfLink": text("Not used any more."),
+                "description": "Number of objects after this page, if known."},
+            "selfLink": text("Deprecated and no longer set."),
         }}),
         "DeleteOptions" => json!({"type": "object",
-        "description": "DeleteOptions says how objects are to go.",
+        "description": "Options for a delete request.",
         "properties": {
-            "apiVersion": text("The version of these options."),
+            "apiVersion": text("API version of these options."),
             "kind": text("DeleteOptions"),
             "gracePeriodSeconds": {"type": "integer", "format": "int64",
-                "description": "Seconds until the object goes; 0: at once."},
-            "propagationPolicy": text("What becomes of owned objects: Orphan, Background or Foreground."),
-            "orphanDependents": {"type": "boolean", "description": "Use propagationPolicy."},
+                "description": "Grace period in seconds. 0 deletes immediately."},
+            "propagationPolicy": text("How dependents are handled: Background, Foreground or Orphan."),
+            "orphanDependents": {"type": "boolean", "description": "Deprecated. Use propagationPolicy."},
             "dryRun": {"type": "array", "items": {"type": "string"},
-                "description": "All: nothing is deleted."},
+                "description": "All validates the request without deleting anything."},
             "preconditions": {"type": "object",
-                "description": "The uid and resourceVersion that the object must have.",
-                "properties": {"uid": text("The uid."), "resourceVersion": text("The version.")}},
+                "description": "UID and resourceVersion that the object must have.",
+                "properties": {"uid": text("Required UID."), "resourceVersion": text("Required version.")}},
         }}),
         // What is left is `Patch`: any of the forms.
         _ => {
-            json!({"type": "object", "description": "Patch is a change in one of the patch formats."})
+            json!({"type": "object", "description": "A patch in the format that Content-Type names."})
         }
     }
 }

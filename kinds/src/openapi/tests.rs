@@ -193,11 +193,16 @@ fn tables() -> BTreeMap<&'static str, Vec<&'static FieldTable>> {
 }
 
 #[test]
-fn the_types_most_asked_about_have_help_for_every_field() {
-    let tables = tables();
-    for of in ["PodSpec", "Container", "DeploymentSpec", "ServiceSpec", "IngressSpec", "Probe"] {
-        for (field, help) in tables[of][0].fields_with_help() {
-            assert!(!help.is_empty(), "{of}.{} has no help", field.name);
+fn every_type_and_field_has_help() {
+    let mut tables = tables();
+    // The schema of a CRD comes from `custom::definition::fields`, not from these tables.
+    tables.retain(|name, _| !name.starts_with("CustomResourceDefinition"));
+    assert!(tables.contains_key("PodSpec"));
+    for table in tables.values().flatten() {
+        assert!(!table.help().is_empty(), "{} has no help", table.name);
+        for (field, own) in table.fields_with_help() {
+            let help = super::schemas::help(field.name, own);
+            assert!(!help.is_empty(), "{}.{} has no help", table.name, field.name);
         }
     }
 }

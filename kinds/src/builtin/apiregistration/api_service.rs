@@ -40,7 +40,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// A version of a group that another API server serves.
+    /// Registers an API group version, and the extension API server that serves it.
     static API_SERVICE = "APIService" {
         string("apiVersion"),
         string("kind"),
@@ -49,41 +49,53 @@ tables! {
         3: object("status", &STATUS),
     }
 
-    /// Who serves it, and how it is reached.
+    /// The group version, and how to reach its server.
     static SPEC = "APIServiceSpec" {
-        /// The Service of that server. Without one, this server serves it itself.
+        /// Service of the extension API server. If unset, the main API server serves the group
+        /// version.
         1: object("service", &SERVICE_REFERENCE),
-        /// The group: custom.metrics.k8s.io.
+        /// API group, such as custom.metrics.k8s.io.
         2: string("group"),
-        /// Its version: v1beta1.
+        /// API version, such as v1beta1.
         3: string("version"),
-        /// Whether the server's certificate is not looked at.
+        /// Do not verify the extension API server's certificate. Prefer caBundle.
         4: boolean("insecureSkipTLSVerify"),
-        /// Whom the server's certificate is of, in PEM.
+        /// CA certificates that verify the extension API server, in PEM format, base64-encoded.
         5: bytes("caBundle"),
-        /// How much clients prefer the group to others, at least.
+        /// Order of the group in discovery, highest first. The largest value among the group's
+        /// versions applies.
         7: int32("groupPriorityMinimum").required(),
-        /// How much clients prefer the version to others of the group.
+        /// Order of the version within its group, highest first.
         8: int32("versionPriority").required(),
     }
 
+    /// Identifies a port of a Service.
     static SERVICE_REFERENCE = "ServiceReference" {
+        /// Namespace of the Service.
         1: string("namespace"),
+        /// Name of the Service.
         2: string("name"),
+        /// Port of the Service. Defaults to 443.
         3: int32("port").pointer().or_int(443),
     }
 
-    /// Whether it is served.
+    /// The availability of an APIService.
     static STATUS = "APIServiceStatus" {
-        /// Available says whether the server answers, and why not.
+        /// Available reports whether the server responds, and if not, why.
         1: objects("conditions", &CONDITION).keyed(&["type"]).merge("type"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static CONDITION = "APIServiceCondition" {
+        /// Name of the condition.
         1: text("type", "APIServiceConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         3: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }
@@ -165,8 +177,8 @@ fn validate_status(new: &Value, _old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Service", "Who serves the group."),
-        Column::text("Available", "Whether it answers."),
+        Column::text("Service", "Service that serves the API, or Local."),
+        Column::text("Available", "Whether the API is available."),
         Column::AGE,
     ],
     cells: |o, now| vec![name(o), service(&o["spec"]).into(), available(o).into(), age(o, now)],

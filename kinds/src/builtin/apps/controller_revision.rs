@@ -30,14 +30,15 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_new, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// What a StatefulSet or a DaemonSet was, to go back to.
+    /// A saved version of the pod template of a StatefulSet or DaemonSet, used for updates and
+    /// rollbacks.
     static CONTROLLER_REVISION = "ControllerRevision" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// A patch that brings it back.
+        /// A patch that restores this version. Immutable.
         2: any("data"),
-        /// Its place in the history.
+        /// Position in the history. Higher is newer.
         3: int64("revision").required().or_int(0),
     }
 }
@@ -71,7 +72,7 @@ static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
         Column::text("Controller", "Controller of the object"),
-        Column::integer("Revision", "Its place in the controller's history."),
+        Column::integer("Revision", "Position in the revision history."),
         Column::AGE,
     ],
     cells: |o, now| vec![name(o), controller(o).into(), count(&o["revision"]).into(), age(o, now)],

@@ -45,7 +45,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Runs one pod on each node that fits.
+    /// Runs one pod on every eligible node.
     static DAEMON_SET = "DaemonSet" {
         string("apiVersion"),
         string("kind"),
@@ -54,49 +54,77 @@ tables! {
         3: object("status", &DAEMON_SET_STATUS).or_empty(),
     }
 
-    /// What the pods are, and how they are replaced.
+    /// The pod template and update settings of a DaemonSet.
     static DAEMON_SET_SPEC = "DaemonSetSpec" {
-        /// The labels by which it knows its pods. Must match those of the template, and cannot be
-        /// changed.
+        /// Selects the pods that belong to this workload. Must match the template's labels.
+        /// Immutable.
         1: object("selector", &LABEL_SELECTOR).required(),
-        /// What the pods are made from. Its node selector and affinity choose the nodes.
+        /// Template for the pods. Its nodeSelector, affinity and tolerations decide which nodes are
+        /// eligible.
         2: object("template", &POD_TEMPLATE_SPEC).required().or_empty(),
-        /// Whether a change replaces pods, and how many at a time.
+        /// How pods are replaced when the template changes.
         3: object("updateStrategy", &DAEMON_SET_UPDATE_STRATEGY).or_empty(),
-        /// How long a new pod must be ready to count as available.
+        /// Seconds that a new pod must stay ready before it counts as available. Defaults to 0.
         4: int32("minReadySeconds"),
-        /// How many former versions are kept to go back to.
+        /// Number of old revisions to keep for rollback. Defaults to 10.
         6: int32("revisionHistoryLimit").pointer().or_int(10),
     }
 
+    /// How pods are replaced when the template changes.
     static DAEMON_SET_UPDATE_STRATEGY = "DaemonSetUpdateStrategy" {
+        /// RollingUpdate (default) replaces pods automatically. OnDelete replaces a pod only after
+        /// you delete it.
         1: text("type", "DaemonSetUpdateStrategyType").one_of(&UPDATE_STRATEGY).or("RollingUpdate"),
+        /// Settings for type RollingUpdate.
         2: object("rollingUpdate", &ROLLING_UPDATE_DAEMON_SET),
     }
 
+    /// Limits on the pace of a rolling update. Exactly one must be above 0.
     static ROLLING_UPDATE_DAEMON_SET = "RollingUpdateDaemonSet" {
+        /// How many nodes can be without an available pod, as a number or a percentage. Defaults to
+        /// 1.
         1: int_or_string("maxUnavailable").or_int(1),
+        /// How many nodes can run the old and the new pod at once, as a number or a percentage.
+        /// Defaults to 0.
         2: int_or_string("maxSurge").or_int(0),
     }
 
+    /// Pod counts and conditions, as last observed by the controller.
     static DAEMON_SET_STATUS = "DaemonSetStatus" {
+        /// Number of eligible nodes that run the pod.
         1: int32("currentNumberScheduled").required().or_int(0),
+        /// Number of nodes that run the pod but are not eligible.
         2: int32("numberMisscheduled").required().or_int(0),
+        /// Number of eligible nodes.
         3: int32("desiredNumberScheduled").required().or_int(0),
+        /// Number of eligible nodes whose pod is ready.
         4: int32("numberReady").required().or_int(0),
+        /// The metadata.generation that this status was computed from.
         5: int64("observedGeneration"),
+        /// Number of nodes whose pod was created from the current template.
         6: int32("updatedNumberScheduled"),
+        /// Number of eligible nodes whose pod has been ready for at least minReadySeconds.
         7: int32("numberAvailable"),
+        /// Number of eligible nodes without an available pod.
         8: int32("numberUnavailable"),
+        /// Counter that the controller adds to the template's hash to resolve name collisions
+        /// between revisions.
         9: int32("collisionCount").pointer(),
+        /// Conditions of the workload.
         10: objects("conditions", &DAEMON_SET_CONDITION).keyed(&["type"]).merge("type"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static DAEMON_SET_CONDITION = "DaemonSetCondition" {
+        /// Name of the condition.
         1: text("type", "DaemonSetConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         3: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }
@@ -169,7 +197,7 @@ static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
         Column::integer("Desired", "Number of nodes that should run the daemon pod."),
-        Column::integer("Current", "Number of nodes that run the daemon pod as they should."),
+        Column::integer("Current", "Number of eligible nodes that run the pod."),
         Column::integer("Ready", "Number of those nodes whose daemon pod is ready."),
         Column::integer("Up-to-date", "Number of nodes that run the updated daemon pod."),
         Column::integer("Available", "Number of nodes whose daemon pod is available."),

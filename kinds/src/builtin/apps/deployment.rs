@@ -44,7 +44,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Keeps a number of equal pods running, and replaces them step by step when they change.
+    /// Keeps a number of identical pods running, and rolls out changes to their template.
     pub(crate) static DEPLOYMENT = "Deployment" {
         string("apiVersion"),
         string("kind"),
@@ -53,70 +53,83 @@ tables! {
         3: object("status", &DEPLOYMENT_STATUS).or_empty(),
     }
 
-    /// How many pods there are, what they are, and how they are replaced.
+    /// The pod template, replica count and rollout settings of a Deployment.
     static DEPLOYMENT_SPEC = "DeploymentSpec" {
-        /// How many pods are wanted.
+        /// Desired number of pods. Defaults to 1.
         1: int32("replicas").pointer().or_int(1),
-        /// The labels by which it knows its pods. Must match those of the template, and cannot be
-        /// changed.
+        /// Selects the pods that belong to this workload. Must match the template's labels.
+        /// Immutable.
         2: object("selector", &LABEL_SELECTOR).required(),
-        /// What the pods are made from. Each change of it replaces them.
+        /// Template for the pods. Changing it starts a rollout.
         3: object("template", &POD_TEMPLATE_SPEC).required().or_empty(),
-        /// How old pods make place for new ones.
+        /// How a rollout replaces old pods with new ones.
         4: object("strategy", &DEPLOYMENT_STRATEGY).or_empty().retain_keys(),
-        /// How long a new pod must be ready to count as available.
+        /// Seconds that a new pod must stay ready before it counts as available. Defaults to 0.
         5: int32("minReadySeconds"),
-        /// How many former versions are kept to go back to.
+        /// Number of old revisions to keep for rollback. Defaults to 10.
         6: int32("revisionHistoryLimit").pointer().or_int(10),
-        /// Whether changes of the template wait.
+        /// If true, template changes are not rolled out. Scaling still works.
         7: boolean("paused"),
-        /// How long nothing may happen before the change counts as stuck.
+        /// Seconds without progress after which a rollout is reported as ProgressDeadlineExceeded.
+        /// Defaults to 600.
         9: int32("progressDeadlineSeconds").pointer().or_int(600),
     }
 
-    /// Step by step, or all at once.
+    /// How a Deployment replaces its pods.
     static DEPLOYMENT_STRATEGY = "DeploymentStrategy" {
-        /// RollingUpdate replaces them step by step, Recreate ends all of them first.
+        /// RollingUpdate (default) replaces pods gradually. Recreate stops all old pods before it
+        /// creates new ones.
         1: text("type", "DeploymentStrategyType").one_of(&STRATEGY_TYPE).or("RollingUpdate"),
-        /// How large the steps are.
+        /// Limits for type RollingUpdate.
         2: object("rollingUpdate", &ROLLING_UPDATE_DEPLOYMENT),
     }
 
-    /// How large the steps of a change are.
+    /// Limits on the pace of a rolling update. They cannot both be 0.
     static ROLLING_UPDATE_DEPLOYMENT = "RollingUpdateDeployment" {
-        /// How many pods may be missing meanwhile, as a number or in percent.
+        /// How many of the desired pods can be unavailable, as a number or a percentage (rounded
+        /// down). Defaults to 25%.
         1: int_or_string("maxUnavailable").or("25%"),
-        /// How many pods there may be beyond the wanted ones, as a number or in percent.
+        /// How many pods can exist beyond the desired count, as a number or a percentage (rounded
+        /// up). Defaults to 25%.
         2: int_or_string("maxSurge").or("25%"),
     }
 
-    /// How many pods there are, and how far a change is.
+    /// Pod counts and conditions, as last observed by the controller.
     static DEPLOYMENT_STATUS = "DeploymentStatus" {
-        /// The generation that the numbers are of.
+        /// The metadata.generation that this status was computed from.
         1: int64("observedGeneration"),
-        /// Pods that there are.
+        /// Number of pods that currently exist.
         2: int32("replicas"),
-        /// Pods made from the template as it is now.
+        /// Number of pods created from the current template.
         3: int32("updatedReplicas"),
-        /// Pods that are ready.
+        /// Number of pods that are ready.
         7: int32("readyReplicas"),
-        /// Pods that were ready for long enough.
+        /// Number of pods that have been ready for at least minReadySeconds.
         4: int32("availableReplicas"),
-        /// Pods that are still missing.
+        /// Number of desired pods that are missing or not yet available.
         5: int32("unavailableReplicas"),
-        /// Pods on their way out.
+        /// Number of pods that are being deleted and have not yet stopped.
         9: int32("terminatingReplicas").pointer(),
-        /// What is true of it: Available, Progressing.
+        /// Conditions of the Deployment, such as Available and Progressing.
         6: objects("conditions", &DEPLOYMENT_CONDITION).keyed(&["type"]).merge("type"),
+        /// Counter that the controller adds to the template's hash to resolve name collisions
+        /// between revisions.
         8: int32("collisionCount").pointer(),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static DEPLOYMENT_CONDITION = "DeploymentCondition" {
+        /// Available, Progressing or ReplicaFailure.
         1: text("type", "DeploymentConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition was last written.
         6: time("lastUpdateTime"),
+        /// When the condition's status last changed.
         7: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }

@@ -44,7 +44,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Keeps a number of equal pods running. Mostly made and steered by a Deployment.
+    /// Keeps a number of identical pods running. Usually managed by a Deployment.
     static REPLICA_SET = "ReplicaSet" {
         string("apiVersion"),
         string("kind"),
@@ -53,33 +53,48 @@ tables! {
         3: object("status", &REPLICA_SET_STATUS).or_empty(),
     }
 
-    /// How many pods there are, and what they are.
+    /// The pod template and the number of replicas.
     static REPLICA_SET_SPEC = "ReplicaSetSpec" {
-        /// How many pods are wanted.
+        /// Desired number of pods. Defaults to 1.
         1: int32("replicas").pointer().or_int(1),
-        /// How long a new pod must be ready to count as available.
+        /// Seconds that a new pod must stay ready before it counts as available. Defaults to 0.
         4: int32("minReadySeconds"),
-        /// The labels by which it knows its pods. Cannot be changed.
+        /// Selects the pods that belong to this workload. Must match the template's labels.
+        /// Immutable.
         2: object("selector", &LABEL_SELECTOR).required(),
-        /// What new pods are made from. Those that run stay as they are.
+        /// Template for new pods. Changing it does not affect existing pods.
         3: object("template", &POD_TEMPLATE_SPEC).or_empty(),
     }
 
+    /// Pod counts and conditions, as last observed by the controller.
     static REPLICA_SET_STATUS = "ReplicaSetStatus" {
+        /// Number of pods that currently exist.
         1: int32("replicas").required().or_int(0),
+        /// Number of pods that have all of the template's labels.
         2: int32("fullyLabeledReplicas"),
+        /// Number of pods that are ready.
         4: int32("readyReplicas"),
+        /// Number of pods that have been ready for at least minReadySeconds.
         5: int32("availableReplicas"),
+        /// Number of pods that are being deleted and have not yet stopped.
         7: int32("terminatingReplicas").pointer(),
+        /// The metadata.generation that this status was computed from.
         3: int64("observedGeneration"),
+        /// Conditions of the workload.
         6: objects("conditions", &REPLICA_SET_CONDITION).keyed(&["type"]).merge("type"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static REPLICA_SET_CONDITION = "ReplicaSetCondition" {
+        /// Name of the condition.
         1: text("type", "ReplicaSetConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         3: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }
@@ -113,8 +128,8 @@ fn validate(object: &Value) -> Vec<FieldError> {
 pub(crate) static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::integer("Desired", "Number of pods that are wanted."),
-        Column::integer("Current", "Number of pods that there are."),
+        Column::integer("Desired", "Desired number of pods."),
+        Column::integer("Current", "Current number of pods."),
         Column::integer("Ready", "Number of pods that are ready."),
         Column::AGE,
         Column::CONTAINERS,

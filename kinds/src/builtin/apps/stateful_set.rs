@@ -49,7 +49,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Keeps pods with fixed names and storage of their own running, one after the other.
+    /// Runs numbered pods that keep their names and volumes when they are replaced.
     static STATEFUL_SET = "StatefulSet" {
         string("apiVersion"),
         string("kind"),
@@ -58,73 +58,107 @@ tables! {
         3: object("status", &STATEFUL_SET_STATUS).or_empty(),
     }
 
-    /// How many pods there are, what they are, and in which order they come.
+    /// The pod template, replica count, storage and ordering of a StatefulSet.
     static STATEFUL_SET_SPEC = "StatefulSetSpec" {
-        /// How many pods are wanted.
+        /// Desired number of pods. Defaults to 1.
         1: int32("replicas").pointer().or_int(1),
-        /// The labels by which it knows its pods. Must match those of the template, and cannot be
-        /// changed.
+        /// Selects the pods that belong to this workload. Must match the template's labels.
+        /// Immutable.
         2: object("selector", &LABEL_SELECTOR).required(),
-        /// What the pods are made from. Each change of it replaces them, the last first.
+        /// Template for the pods. A rolling update replaces them from the highest ordinal down.
         3: object("template", &POD_TEMPLATE_SPEC).required().or_empty(),
-        /// Claims that each pod gets for itself, and finds again when it comes back.
+        /// Templates for claims that each pod gets for itself. A replacement pod reuses its
+        /// predecessor's claims.
         4: objects("volumeClaimTemplates", &PERSISTENT_VOLUME_CLAIM),
-        /// The headless Service through which each pod is found by its name.
+        /// Headless Service under which each pod gets the DNS name POD.SERVICE.
         5: string("serviceName"),
-        /// OrderedReady starts them one after the other, Parallel all at once.
+        /// OrderedReady (default) scales one pod at a time and waits for each. Parallel creates and
+        /// deletes pods without waiting.
         6: text("podManagementPolicy", "PodManagementPolicyType")
             .one_of(&POD_MANAGEMENT_POLICY)
             .or("OrderedReady"),
-        /// Whether a change replaces pods, and which.
+        /// How pods are replaced when the template changes.
         7: object("updateStrategy", &STATEFUL_SET_UPDATE_STRATEGY).or_empty(),
-        /// How many former versions are kept to go back to.
+        /// Number of old revisions to keep for rollback. Defaults to 10.
         8: int32("revisionHistoryLimit").pointer().or_int(10),
-        /// How long a new pod must be ready to count as available.
+        /// Seconds that a new pod must stay ready before it counts as available. Defaults to 0.
         9: int32("minReadySeconds"),
-        /// Whether claims stay when their pod or the set goes.
+        /// Whether claims are deleted when the StatefulSet is deleted or scaled down.
         10: object("persistentVolumeClaimRetentionPolicy", &CLAIM_RETENTION_POLICY).or_empty(),
-        /// The number of the first pod.
+        /// How the pods are numbered.
         11: object("ordinals", &STATEFUL_SET_ORDINALS),
     }
 
     // Its defaults depend on each other: see `defaults`.
+    /// How pods are replaced when the template changes.
     static STATEFUL_SET_UPDATE_STRATEGY = "StatefulSetUpdateStrategy" {
+        /// RollingUpdate (default) replaces pods automatically. OnDelete replaces a pod only after
+        /// you delete it.
         1: text("type", "StatefulSetUpdateStrategyType").one_of(&UPDATE_STRATEGY),
+        /// Settings for type RollingUpdate.
         2: object("rollingUpdate", &ROLLING_UPDATE_STATEFUL_SET).pointer(),
     }
 
+    /// Settings for a rolling update of a StatefulSet.
     static ROLLING_UPDATE_STATEFUL_SET = "RollingUpdateStatefulSetStrategy" {
+        /// Number of pods, counted from the lowest ordinal, that stay at the old revision. Defaults
+        /// to 0.
         1: int32("partition").pointer().or_int(0),
+        /// How many pods can be unavailable during the update, as a number or a percentage.
+        /// Defaults to 1.
         2: int_or_string("maxUnavailable"),
     }
 
+    /// What happens to the claims created from volumeClaimTemplates.
     static CLAIM_RETENTION_POLICY = "StatefulSetPersistentVolumeClaimRetentionPolicy" {
+        /// Retain (default) or Delete the claims when the StatefulSet is deleted.
         1: text("whenDeleted", "PersistentVolumeClaimRetentionPolicyType").or("Retain"),
+        /// Retain (default) or Delete the claims of pods that a scale-down removes.
         2: text("whenScaled", "PersistentVolumeClaimRetentionPolicyType").or("Retain"),
     }
 
+    /// How the pods of a StatefulSet are numbered.
     static STATEFUL_SET_ORDINALS = "StatefulSetOrdinals" {
+        /// Ordinal of the first pod. Defaults to 0.
         1: int32("start").required().or_int(0),
     }
 
+    /// Pod counts and conditions, as last observed by the controller.
     static STATEFUL_SET_STATUS = "StatefulSetStatus" {
+        /// The metadata.generation that this status was computed from.
         1: int64("observedGeneration"),
+        /// Number of pods that currently exist.
         2: int32("replicas").required().or_int(0),
+        /// Number of pods that are ready.
         3: int32("readyReplicas"),
+        /// Number of pods at currentRevision.
         4: int32("currentReplicas"),
+        /// Number of pods created from the current template.
         5: int32("updatedReplicas"),
+        /// ControllerRevision of the pods that have not been updated yet.
         6: string("currentRevision"),
+        /// ControllerRevision of the current template.
         7: string("updateRevision"),
+        /// Counter that the controller adds to the template's hash to resolve name collisions
+        /// between revisions.
         9: int32("collisionCount").pointer(),
+        /// Conditions of the workload.
         10: objects("conditions", &STATEFUL_SET_CONDITION).keyed(&["type"]).merge("type"),
+        /// Number of pods that have been ready for at least minReadySeconds.
         11: int32("availableReplicas").required().or_int(0),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static STATEFUL_SET_CONDITION = "StatefulSetCondition" {
+        /// Name of the condition.
         1: text("type", "StatefulSetConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         3: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }

@@ -42,7 +42,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Sets the number of a workload's pods by what they use, or by other metrics.
+    /// Adjusts a workload's replica count to its resource use or to other metrics.
     static HORIZONTAL_POD_AUTOSCALER_V1 = "HorizontalPodAutoscaler" {
         string("apiVersion"),
         string("kind"),
@@ -52,29 +52,39 @@ tables! {
     }
 
     // Each version has types of its own. Here a reference has one owner, in v2 each field has its own.
+    /// Identifies an object in the same namespace.
     static REFERENCE_V1 = "CrossVersionObjectReference".atomic() {
+        /// Kind of the object, such as Deployment.
         1: string("kind").required(),
+        /// Name of the object.
         2: string("name").required(),
+        /// API group and version of the object, such as apps/v1.
         3: string("apiVersion"),
     }
 
-    /// What is scaled, within which bounds, and by which metrics.
+    /// The workload to scale, its replica bounds and its metric targets.
     static SPEC_V1 = "HorizontalPodAutoscalerSpec" {
-        /// The workload. Its kind must have the subresource scale.
+        /// Workload to scale. Its kind must have a scale subresource.
         1: object("scaleTargetRef", &REFERENCE_V1).required(),
-        /// The fewest pods.
+        /// Lowest replica count to scale to. Defaults to 1.
         2: int32("minReplicas").pointer().or_int(1),
-        /// The most pods.
+        /// Highest replica count to scale to.
         3: int32("maxReplicas").required().or_int(0),
-        /// The processor time that the pods should use on average, in percent of their requests.
+        /// Target for the pods' average CPU use, as a percentage of their requests.
         4: int32("targetCPUUtilizationPercentage").pointer(),
     }
 
+    /// The latest measurements and decision of a HorizontalPodAutoscaler.
     static STATUS_V1 = "HorizontalPodAutoscalerStatus" {
+        /// The metadata.generation that this status was computed from.
         1: int64("observedGeneration").pointer(),
+        /// When the autoscaler last changed the replica count.
         2: time("lastScaleTime"),
+        /// Replica count that the autoscaler last observed.
         3: int32("currentReplicas").required().or_int(0),
+        /// Replica count that the autoscaler last computed.
         4: int32("desiredReplicas").required().or_int(0),
+        /// The pods' average CPU use, as a percentage of their requests.
         5: int32("currentCPUUtilizationPercentage").pointer(),
     }
 }

@@ -37,8 +37,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Says how much processor time and memory the pods of a workload need, by what they used, and
-    /// gives it to them if asked to.
+    /// Recommends CPU and memory requests for a workload from its past use, and can apply them.
     static VERTICAL_POD_AUTOSCALER = "VerticalPodAutoscaler" {
         string("apiVersion"),
         string("kind"),
@@ -47,89 +46,115 @@ tables! {
         object("status", &STATUS).or_empty(),
     }
 
-    /// Whose pods they are, and what becomes of them.
+    /// The workload to measure, and how recommendations are applied.
     static SPEC = "VerticalPodAutoscalerSpec" {
-        /// The workload whose pods are measured.
+        /// Workload whose pods are measured.
         object("targetRef", &TARGET_REFERENCE),
-        /// What becomes of pods that ask for other amounts than recommended.
+        /// Whether and how recommendations are applied to pods.
         object("updatePolicy", &UPDATE_POLICY),
-        /// Bounds for containers.
+        /// Per-container bounds on the recommendations.
         object("resourcePolicy", &RESOURCE_POLICY),
-        /// Who recommends; none: the cluster's own recommender.
+        /// Recommender to use, at most one. Empty or default selects the built-in one.
         objects("recommenders", &RECOMMENDER),
     }
 
+    /// Identifies an object in the same namespace.
     static TARGET_REFERENCE = "CrossVersionObjectReference" {
+        /// Kind of the object, such as Deployment.
         string("kind").required(),
+        /// Name of the object.
         string("name").required(),
+        /// API group and version of the object, such as apps/v1.
         string("apiVersion"),
     }
 
-    /// What becomes of pods that ask for other amounts than recommended.
+    /// How recommendations are applied to pods.
     static UPDATE_POLICY = "PodUpdatePolicy" {
-        /// Off, Initial, Recreate, InPlaceOrRecreate, or Auto, which is Recreate.
+        /// Off only recommends. Initial applies to new pods. Recreate and Auto also evict running
+        /// pods. InPlaceOrRecreate tries an in-place resize before evicting.
         text("updateMode", "UpdateMode").pointer(),
-        /// No pod is evicted while there are fewer.
+        /// Pods are evicted only if the workload has at least this many. Defaults to 2.
         int32("minReplicas").pointer(),
-        /// All of these must hold before a pod is evicted.
+        /// Requirements that must all be met before a pod is evicted.
         objects("evictionRequirements", &EVICTION_REQUIREMENT),
     }
 
+    /// Allows eviction only if the recommendation moves in a given direction.
     static EVICTION_REQUIREMENT = "EvictionRequirement" {
+        /// Resources to compare: cpu, memory or both. One match is enough.
         texts("resources", "ResourceName"),
+        /// TargetHigherThanRequests or TargetLowerThanRequests.
         text("changeRequirement", "EvictionChangeRequirement").required(),
     }
 
+    /// Per-container bounds on recommendations.
     static RESOURCE_POLICY = "PodResourcePolicy" {
+        /// One policy per container.
         objects("containerPolicies", &CONTAINER_POLICY),
     }
 
-    /// Bounds for one container, or with the name * for those without a policy of their own.
+    /// Bounds on the recommendations for one container.
     static CONTAINER_POLICY = "ContainerResourcePolicy" {
+        /// Name of the container, or "*" for all containers without a policy of their own.
         string("containerName"),
-        /// Off leaves the container alone.
+        /// Auto (default), or Off to exclude the container.
         text("mode", "ContainerScalingMode").pointer(),
-        /// Less is not recommended.
+        /// Lowest amounts to recommend.
         quantities("minAllowed"),
-        /// More is not recommended.
+        /// Highest amounts to recommend.
         quantities("maxAllowed"),
-        /// What is recommended; both cpu and memory if nothing is said.
+        /// Resources to recommend. Defaults to cpu and memory.
         texts("controlledResources", "ResourceName"),
-        /// RequestsOnly leaves limits as they are; with RequestsAndLimits they stay in proportion.
+        /// RequestsAndLimits (default) scales limits in proportion to requests. RequestsOnly leaves
+        /// limits unchanged.
         text("controlledValues", "ContainerControlledValues").pointer(),
     }
 
+    /// Identifies a recommender.
     static RECOMMENDER = "VerticalPodAutoscalerRecommenderSelector" {
+        /// Name of the recommender.
         string("name").required(),
     }
 
+    /// The latest recommendation of a VerticalPodAutoscaler.
     static STATUS = "VerticalPodAutoscalerStatus" {
+        /// Recommended requests.
         object("recommendation", &RECOMMENDATION),
+        /// Conditions of the autoscaler, such as RecommendationProvided.
         objects("conditions", &CONDITION),
     }
 
+    /// The recommended requests for a pod.
     static RECOMMENDATION = "RecommendedPodResources" {
+        /// One recommendation per container.
         objects("containerRecommendations", &OF_CONTAINER),
     }
 
-    /// What a container needs.
+    /// The recommended requests for a container.
     static OF_CONTAINER = "RecommendedContainerResources" {
+        /// Name of the container.
         string("containerName"),
-        /// What it should ask for.
+        /// Recommended requests, within the bounds of the resource policy.
         quantities("target"),
-        /// With less it is likely to suffer.
+        /// Requests below this are probably too small.
         quantities("lowerBound"),
-        /// More is likely to be wasted.
+        /// Requests above this are probably wasted.
         quantities("upperBound"),
-        /// What it would be without the policy.
+        /// Recommended requests before the resource policy is applied.
         quantities("uncappedTarget"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static CONDITION = "VerticalPodAutoscalerCondition" {
+        /// Name of the condition.
         text("type", "VerticalPodAutoscalerConditionType").required(),
+        /// True, False or Unknown.
         text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         string("reason"),
+        /// Explanation of the status, for people to read.
         string("message"),
     }
 }
@@ -222,9 +247,9 @@ fn container_policy(errors: &mut Errors, path: &Path<'_>, policy: &Value) {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Mode", "What becomes of pods that ask for other amounts."),
-        Column::text("CPU", "The processor time that is recommended."),
-        Column::text("Mem", "The memory that is recommended."),
+        Column::text("Mode", "How recommendations are applied."),
+        Column::text("CPU", "Recommended CPU request."),
+        Column::text("Mem", "Recommended memory request."),
         Column::text("Provided", "Whether there is a recommendation."),
         Column::AGE,
     ],

@@ -41,7 +41,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Makes a Job at given times.
+    /// Creates Jobs on a schedule.
     static CRON_JOB = "CronJob" {
         string("apiVersion"),
         string("kind"),
@@ -50,35 +50,44 @@ tables! {
         3: object("status", &CRON_JOB_STATUS).or_empty(),
     }
 
-    /// When a Job is made, and what it is.
+    /// The schedule and Job template of a CronJob.
     static CRON_JOB_SPEC = "CronJobSpec" {
-        /// Minute, hour, day, month and weekday, such as 30 2 * * *, or a word such as @daily.
+        /// Cron expression with minute, hour, day of month, month and day of week, such as "30 2 *
+        /// * *", or a macro such as @daily.
         1: string("schedule").required().or(""),
-        /// Whose clock the schedule means: Europe/Berlin.
+        /// IANA time zone of the schedule, such as Europe/Berlin.
         8: string("timeZone").pointer(),
-        /// How late a Job may still begin when its time was missed.
+        /// Seconds after its scheduled time within which a missed run can still start. Later runs
+        /// are skipped.
         2: int64("startingDeadlineSeconds").pointer(),
-        /// What happens while the last Job runs: Allow another, Forbid it, or Replace the last.
+        /// What to do if the previous Job is still running: Allow (default) starts another, Forbid
+        /// does not, and Replace deletes the old one first.
         3: text("concurrencyPolicy", "ConcurrencyPolicy").one_of(&CONCURRENCY_POLICY).or("Allow"),
-        /// Whether no more Jobs are made.
+        /// If true, no new Jobs are created. Running Jobs continue.
         4: boolean("suspend").pointer().or_bool(false),
-        /// What the Jobs are made from.
+        /// Template for the Jobs.
         5: object("jobTemplate", &JOB_TEMPLATE_SPEC).required().or_empty(),
-        /// How many Jobs that have succeeded are kept.
+        /// Number of successful Jobs to keep. Defaults to 3.
         6: int32("successfulJobsHistoryLimit").pointer().or_int(3),
-        /// How many Jobs that have failed are kept.
+        /// Number of failed Jobs to keep. Defaults to 1.
         7: int32("failedJobsHistoryLimit").pointer().or_int(1),
     }
 
+    /// The template from which a CronJob creates Jobs.
     static JOB_TEMPLATE_SPEC = "JobTemplateSpec" {
+        /// Labels and annotations for each Job.
         1: object("metadata", &OBJECT_META).or_empty(),
+        /// Spec for each Job.
         2: object("spec", &JOB_SPEC).or_empty(),
     }
 
-    /// Which Jobs run, and when the last was made.
+    /// The running Jobs and latest runs of a CronJob.
     static CRON_JOB_STATUS = "CronJobStatus" {
+        /// Jobs that have not finished.
         1: objects("active", &OBJECT_REFERENCE),
+        /// Scheduled time of the most recently created Job.
         4: time("lastScheduleTime"),
+        /// When a Job last completed successfully.
         5: time("lastSuccessfulTime"),
     }
 }
@@ -158,10 +167,10 @@ static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
         Column::text("Schedule", "The schedule in Cron format."),
-        Column::text("Timezone", "The time zone that the schedule is meant in."),
-        Column::text("Suspend", "Whether no more jobs are made."),
-        Column::integer("Active", "Number of jobs that run."),
-        Column::text("Last Schedule", "Time since a job was last made."),
+        Column::text("Timezone", "Time zone of the schedule."),
+        Column::text("Suspend", "Whether new runs are suspended."),
+        Column::integer("Active", "Number of running Jobs."),
+        Column::text("Last Schedule", "Time since the last scheduled run."),
         Column::AGE,
         Column::CONTAINERS,
         Column::IMAGES,

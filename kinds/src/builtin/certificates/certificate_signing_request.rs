@@ -45,54 +45,59 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Somebody asks for a certificate. Once it is approved, the signer issues it.
+    /// A request for an X.509 certificate. The signer issues it after the request is approved.
     static CERTIFICATE_SIGNING_REQUEST = "CertificateSigningRequest" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// What is asked for. It never changes.
+        /// The request. Immutable.
         2: object("spec", &CERTIFICATE_SIGNING_REQUEST_SPEC).required(),
-        /// What has become of it.
+        /// The approval decision and the issued certificate.
         3: object("status", &CERTIFICATE_SIGNING_REQUEST_STATUS).or_empty(),
     }
 
-    /// A certificate that is asked for.
+    /// The requested certificate, and the user who requested it.
     static CERTIFICATE_SIGNING_REQUEST_SPEC = "CertificateSigningRequestSpec" {
-        /// The signing request (PKCS #10) as PEM.
+        /// PKCS #10 certificate request in PEM format, base64-encoded.
         1: bytes("request").required(),
-        /// Who is asked to sign: kubernetes.io/kube-apiserver-client for a user of the API.
+        /// Signer that should issue the certificate, such as kubernetes.io/kube-apiserver-client
+        /// for API clients.
         7: string("signerName").required(),
-        /// How long it is to be valid, at least 600. The signer may make it shorter.
+        /// Requested lifetime in seconds, at least 600. The signer can shorten it.
         8: int32("expirationSeconds").pointer(),
-        /// What the key is for: client auth, digital signature.
+        /// Requested key usages, such as "client auth" and "digital signature".
         5: texts("usages", "KeyUsage"),
-        /// Who has asked. The API server says it.
+        /// Name of the requesting user. Set by the server.
         2: string("username"),
-        /// The identity of who has asked. The API server says it.
+        /// UID of the requesting user. Set by the server.
         3: string("uid"),
-        /// The groups of who has asked. The API server says them.
+        /// Groups of the requesting user. Set by the server.
         4: strings("groups"),
-        /// What else is known of who has asked. The API server says it.
+        /// Extra attributes of the requesting user. Set by the server.
         6: any("extra"),
     }
 
-    /// What has become of a request.
+    /// The outcome of a certificate request.
     static CERTIFICATE_SIGNING_REQUEST_STATUS = "CertificateSigningRequestStatus" {
-        /// Whether it was approved, denied, or could not be signed.
+        /// Whether the request was approved or denied, or signing failed.
         1: objects("conditions", &CERTIFICATE_SIGNING_REQUEST_CONDITION).keyed(&["type"]),
-        /// The certificate as PEM, once it is issued.
+        /// Issued certificate in PEM format, base64-encoded. Empty until it is signed.
         2: bytes("certificate"),
     }
 
-    /// A decision about a request.
+    /// One aspect of an object's state, and whether it currently holds.
     static CERTIFICATE_SIGNING_REQUEST_CONDITION = "CertificateSigningRequestCondition" {
         /// Approved, Denied or Failed.
         1: text("type", "RequestConditionType").required(),
+        /// True, False or Unknown.
         6: text("status", "ConditionStatus").required(),
+        /// CamelCase code that explains the status.
         2: string("reason"),
+        /// Explanation of the status, for people to read.
         3: string("message"),
-        /// When it was written last.
+        /// When the condition was last written.
         4: time("lastUpdateTime"),
+        /// When the condition's status last changed.
         5: time("lastTransitionTime"),
     }
 }
@@ -262,10 +267,10 @@ static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
         Column::AGE,
-        Column::text("SignerName", "Who is asked to sign."),
-        Column::text("Requestor", "Who asks."),
-        Column::text("RequestedDuration", "How long the certificate is to be valid."),
-        Column::text("Condition", "What has become of the request."),
+        Column::text("SignerName", "Requested signer."),
+        Column::text("Requestor", "User who made the request."),
+        Column::text("RequestedDuration", "Requested lifetime of the certificate."),
+        Column::text("Condition", "Approval and signing state."),
     ],
     cells: |o, now| {
         let spec = &o["spec"];

@@ -30,7 +30,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };
 
 tables! {
-    /// Who holds something for a time: an elected leader, or a node that is alive.
+    /// A lock that expires unless it is renewed, used for leader election and node heartbeats.
     static LEASE = "Lease" {
         string("apiVersion"),
         string("kind"),
@@ -38,19 +38,21 @@ tables! {
         2: object("spec", &LEASE_SPEC).or_empty(),
     }
 
-    /// Who holds it, and for how long.
+    /// The holder and timing of a Lease.
     static LEASE_SPEC = "LeaseSpec" {
-        /// Who holds it.
+        /// Identity of the current holder.
         1: string("holderIdentity").pointer(),
-        /// How long others wait after the last renewal.
+        /// Seconds after renewTime at which others can take over the lease.
         2: int32("leaseDurationSeconds").pointer(),
-        /// When it was taken.
+        /// When the current holder acquired the lease.
         3: micro_time("acquireTime"),
-        /// When it was last renewed.
+        /// When the holder last renewed the lease.
         4: micro_time("renewTime"),
-        /// How often it changed hands.
+        /// Number of times that the holder has changed.
         5: int32("leaseTransitions").pointer(),
+        /// For coordinated leader election, which skiff does not implement.
         6: text("strategy", "CoordinatedLeaseStrategy").pointer(),
+        /// For coordinated leader election, which skiff does not implement.
         7: string("preferredHolder").pointer(),
     }
 }
@@ -70,6 +72,6 @@ fn validate(object: &Value) -> Vec<FieldError> {
 }
 
 static COLUMNS: Columns = Columns {
-    columns: &[Column::NAME, Column::text("Holder", "Who holds the lease."), Column::AGE],
+    columns: &[Column::NAME, Column::text("Holder", "Current holder of the lease."), Column::AGE],
     cells: |o, now| vec![name(o), text(&o["spec"], "holderIdentity").into(), age(o, now)],
 };

@@ -44,16 +44,16 @@ fn spec_warnings(config_map: &Value, _is_new: bool) -> Vec<String> {
 }
 
 tables! {
-    /// Settings for programs, as names and texts.
+    /// Non-secret configuration, up to 1 MiB, that pods can read as files or environment variables.
     pub(crate) static CONFIG_MAP = "ConfigMap" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Whether the content can never change again.
+        /// If true, the data cannot be changed. This cannot be undone.
         4: boolean("immutable").pointer(),
-        /// Names and texts.
+        /// UTF-8 values by key. Keys can contain letters, digits, '-', '_' and '.'.
         2: string_map("data"),
-        /// Names and bytes, in base64.
+        /// Base64-encoded values by key. A key cannot also be in data.
         3: bytes_map("binaryData"),
     }
 }
@@ -110,6 +110,6 @@ pub(crate) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 }
 
 static COLUMNS: Columns = Columns {
-    columns: &[Column::NAME, Column::text("Data", "How many entries it has."), Column::AGE],
+    columns: &[Column::NAME, Column::text("Data", "Number of keys."), Column::AGE],
     cells: |o, now| vec![name(o), (size(&o["data"]) + size(&o["binaryData"])).into(), age(o, now)],
 };

@@ -35,32 +35,46 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };
 
 tables! {
-    /// The addresses behind a service, in the old form. EndpointSlices are the new one.
+    /// The addresses behind the Service of the same name. Deprecated in favor of EndpointSlice.
     static ENDPOINTS = "Endpoints" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Addresses and ports that go together.
+        /// Groups of addresses that have the same ports.
         2: objects("subsets", &ENDPOINT_SUBSET),
     }
 
+    /// Addresses that have the same ports.
     static ENDPOINT_SUBSET = "EndpointSubset" {
+        /// Addresses that are ready for traffic.
         1: objects("addresses", &ENDPOINT_ADDRESS),
+        /// Addresses that are not ready for traffic.
         2: objects("notReadyAddresses", &ENDPOINT_ADDRESS),
+        /// Ports available at each address.
         3: objects("ports", &ENDPOINT_PORT),
     }
 
+    /// One backend of a Service, usually a pod.
     static ENDPOINT_ADDRESS = "EndpointAddress".atomic() {
+        /// IP address of the endpoint.
         1: string("ip").required(),
+        /// Name of the endpoint in the DNS records of a headless Service.
         3: string("hostname"),
+        /// Node that the endpoint runs on.
         4: string("nodeName").pointer(),
+        /// Object that provides the endpoint, usually a pod.
         2: object("targetRef", &OBJECT_REFERENCE),
     }
 
+    /// A port of a Service's endpoints.
     static ENDPOINT_PORT = "EndpointPort".atomic() {
+        /// Name of the corresponding Service port.
         1: string("name"),
+        /// Port number on the endpoints.
         2: int32("port").required(),
+        /// TCP (default), UDP or SCTP.
         3: text("protocol", "Protocol").one_of(&PROTOCOL).or("TCP"),
+        /// Application protocol, as a hint for proxies, such as kubernetes.io/h2c.
         4: string("appProtocol").pointer(),
     }
 }
@@ -131,7 +145,7 @@ pub(crate) fn application(errors: &mut Errors, path: &Path<'_>, port: &Value) {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Endpoints", "The addresses and ports that serve."),
+        Column::text("Endpoints", "Ready addresses and their ports."),
         Column::AGE,
     ],
     cells: |o, now| vec![name(o), shortened(&endpoints(o), "<none>").into(), age(o, now)],

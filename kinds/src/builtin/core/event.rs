@@ -46,48 +46,54 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };
 
 tables! {
-    /// What happened to an object. Goes away by itself.
+    /// A report of something that happened to an object. Events expire automatically.
     static EVENT = "Event" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META).required(),
-        /// The object.
+        /// Object that the event is about.
         2: object("involvedObject", &OBJECT_REFERENCE).required().or_empty(),
-        /// What happened, in one word.
+        /// CamelCase code for what happened, such as FailedScheduling.
         3: string("reason"),
-        /// What happened, in a sentence.
+        /// Description of what happened, for people to read.
         4: string("message"),
-        /// Who tells it.
+        /// Component and node that reported the event.
         5: object("source", &EVENT_SOURCE).or_empty(),
-        /// When it happened first.
+        /// When the event first occurred.
         6: time("firstTimestamp"),
-        /// When it happened last.
+        /// When the event last occurred.
         7: time("lastTimestamp"),
-        /// How often it happened.
+        /// Number of occurrences.
         8: int32("count"),
         /// Normal or Warning.
         9: string("type"),
-        /// When it was first seen.
+        /// When the event was first observed, to the microsecond.
         10: micro_time("eventTime"),
-        /// How often it came again, and when last.
+        /// Set if the event has repeated.
         11: object("series", &EVENT_SERIES),
-        /// What was done to the object.
+        /// Operation that was performed or attempted, such as Binding.
         12: string("action"),
-        /// Another object that has to do with it.
+        /// A second object that is involved, if any.
         13: object("related", &OBJECT_REFERENCE),
-        /// The controller that tells it.
+        /// Name of the controller that reported the event.
         14: string("reportingComponent").required().or(""),
-        /// Which instance of that controller.
+        /// Instance of the controller that reported the event.
         15: string("reportingInstance").required().or(""),
     }
 
+    /// The reporter of an event.
     pub(crate) static EVENT_SOURCE = "EventSource" {
+        /// Name of the component, such as kubelet.
         1: string("component"),
+        /// Node that the component runs on.
         2: string("host"),
     }
 
+    /// The repetitions of an event.
     static EVENT_SERIES = "EventSeries" {
+        /// Number of occurrences so far.
         1: int32("count"),
+        /// When the event last occurred.
         2: micro_time("lastObservedTime"),
     }
 }
@@ -150,11 +156,11 @@ pub(crate) static COLUMNS: Columns = Columns {
     columns: &[
         Column::text("Last Seen", "The time since the most recent occurrence."),
         Column::text("Type", "Normal or Warning."),
-        Column::text("Reason", "A short word for what happened, made to be read by programs."),
+        Column::text("Reason", "CamelCase code for what happened."),
         Column::text("Object", "The object that this event is about."),
-        Column::text("Subobject", "The part of the object that it is about.").wide(),
+        Column::text("Subobject", "Affected part of the object.").wide(),
         Column::text("Source", "The component that reports this event.").wide(),
-        Column::text("Message", "A description of what happened, made to be read by people."),
+        Column::text("Message", "Description of what happened."),
         Column::text("First Seen", "The time since the event was first recorded.").wide(),
         Column::text("Count", "The number of times that it occurred.").wide(),
         Column::NAME.wide(),

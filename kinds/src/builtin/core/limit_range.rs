@@ -34,7 +34,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };
 
 tables! {
-    /// Defaults and bounds for what each container, pod or claim of a namespace asks for.
+    /// Default and allowed resource amounts for each container, pod or claim in a namespace.
     static LIMIT_RANGE = "LimitRange" {
         string("apiVersion"),
         string("kind"),
@@ -42,16 +42,25 @@ tables! {
         2: object("spec", &LIMIT_RANGE_SPEC).or_empty(),
     }
 
+    /// The constraints of a LimitRange.
     static LIMIT_RANGE_SPEC = "LimitRangeSpec" {
+        /// Constraints, by type of object.
         1: objects("limits", &LIMIT_RANGE_ITEM).required(),
     }
 
+    /// Resource constraints for one type of object.
     static LIMIT_RANGE_ITEM = "LimitRangeItem" {
+        /// Container, Pod or PersistentVolumeClaim.
         1: text("type", "LimitType").required(),
+        /// Largest allowed amount of each resource.
         2: quantities("max"),
+        /// Smallest allowed amount of each resource.
         3: quantities("min"),
+        /// Limits for containers that set none.
         4: quantities("default"),
+        /// Requests for containers that set none.
         5: quantities("defaultRequest"),
+        /// Largest allowed limit divided by request, for each resource.
         6: quantities("maxLimitRequestRatio"),
     }
 }

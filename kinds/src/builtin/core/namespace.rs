@@ -38,7 +38,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// A space in which names are unique. When it is deleted, all in it goes too.
+    /// A scope for object names, permissions and quotas. Deleting it deletes everything in it.
     static NAMESPACE = "Namespace" {
         string("apiVersion"),
         string("kind"),
@@ -47,25 +47,31 @@ tables! {
         3: object("status", &NAMESPACE_STATUS).or_empty(),
     }
 
-    /// What keeps the namespace.
+    /// The finalizers of a namespace.
     static NAMESPACE_SPEC = "NamespaceSpec" {
-        /// Who has work to do before it may go.
+        /// Cleanup steps that must finish before the namespace is removed.
         1: texts("finalizers", "FinalizerName"),
     }
 
-    /// Whether it is in use or on its way out.
+    /// The state of a namespace.
     static NAMESPACE_STATUS = "NamespaceStatus" {
-        /// Active or Terminating.
+        /// Active, or Terminating while it is being deleted.
         1: text("phase", "NamespacePhase").one_of(&NAMESPACE_PHASE).or("Active"),
-        /// What holds its deletion up.
+        /// What is blocking deletion, if anything.
         2: objects("conditions", &NAMESPACE_CONDITION).keyed(&["type"]).merge("type"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static NAMESPACE_CONDITION = "NamespaceCondition" {
+        /// Name of the condition.
         1: text("type", "NamespaceConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         4: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         5: string("reason"),
+        /// Explanation of the status, for people to read.
         6: string("message"),
     }
 }

@@ -53,140 +53,203 @@ tables! {
         3: object("status", &NODE_STATUS),
     }
 
-    /// How the cluster uses the machine.
+    /// The pod CIDRs and scheduling settings of a node.
     static NODE_SPEC = "NodeSpec" {
-        /// The network that its pods get addresses from.
+        /// Primary range that the node's pods get their addresses from.
         1: string("podCIDR"),
-        /// Its networks, one a family.
+        /// Ranges for the node's pods, one per IP family. The first equals podCIDR.
         7: strings("podCIDRs").set().merge(""),
-        /// The machine's id with whoever provides it.
+        /// ID of the machine at its infrastructure provider.
         3: string("providerID"),
-        /// Whether new pods stay away. kubectl cordon sets it.
+        /// If true, no new pods are scheduled to the node. kubectl cordon sets it.
         4: boolean("unschedulable"),
-        /// Keep pods away that do not tolerate them.
+        /// Taints that repel pods without a matching toleration.
         5: objects("taints", &TAINT),
+        /// Deprecated and ignored.
         6: object("configSource", &NODE_CONFIG_SOURCE),
+        /// Deprecated and ignored.
         2: string("externalID"),
     }
 
-    /// Keeps pods away that do not tolerate it.
+    /// Repels pods that do not tolerate it from a node.
     static TAINT = "Taint" {
-        /// Its key.
+        /// Key that tolerations match.
         1: string("key").required(),
-        /// Its value.
+        /// Value that tolerations match. Can be empty.
         2: string("value"),
-        /// NoSchedule keeps new pods away, PreferNoSchedule if possible, NoExecute ends running
-        /// ones too.
+        /// NoSchedule blocks new pods, PreferNoSchedule discourages them, and NoExecute also evicts
+        /// running pods.
         3: text("effect", "TaintEffect").one_of(&TAINT_EFFECT).required(),
-        /// When a NoExecute taint was added.
+        /// When the taint was added.
         4: time("timeAdded"),
     }
 
+    /// Part of dynamic kubelet configuration, which Kubernetes has removed.
     static NODE_CONFIG_SOURCE = "NodeConfigSource" {
+        /// Deprecated and ignored.
         2: object("configMap", &CONFIG_MAP_NODE_CONFIG_SOURCE),
     }
 
+    /// Part of dynamic kubelet configuration, which Kubernetes has removed.
     static CONFIG_MAP_NODE_CONFIG_SOURCE = "ConfigMapNodeConfigSource" {
+        /// Deprecated and ignored.
         1: string("namespace").required(),
+        /// Deprecated and ignored.
         2: string("name").required(),
+        /// Deprecated and ignored.
         3: text("uid", "UID"),
+        /// Deprecated and ignored.
         4: string("resourceVersion"),
+        /// Deprecated and ignored.
         5: string("kubeletConfigKey").required(),
     }
 
-    /// How the machine is doing, as its kubelet says.
+    /// The state of a node, as last reported by its kubelet.
     static NODE_STATUS = "NodeStatus" {
-        /// What the machine has.
+        /// Total resources of the node.
         1: quantities("capacity"),
-        /// What of it pods can use.
+        /// Resources available to pods. skiff reserves nothing, so it equals capacity.
         2: quantities("allocatable"),
+        /// Deprecated and no longer set.
         3: text("phase", "NodePhase"),
-        /// What is true of it: Ready, MemoryPressure, DiskPressure, PIDPressure.
+        /// Conditions of the node, such as Ready, MemoryPressure, DiskPressure and PIDPressure.
         4: objects("conditions", &NODE_CONDITION).keyed(&["type"]).merge("type"),
-        /// Its names and addresses.
+        /// IP addresses and hostname of the node.
         5: objects("addresses", &NODE_ADDRESS).keyed(&["type"]).merge("type"),
-        /// Where its kubelet listens.
+        /// Port that the kubelet listens on.
         6: object("daemonEndpoints", &NODE_DAEMON_ENDPOINTS),
-        /// Versions and ids of the machine.
+        /// IDs and software versions of the machine.
         7: object("nodeInfo", &NODE_SYSTEM_INFO),
-        /// The images it has.
+        /// Container images stored on the node.
         8: objects("images", &CONTAINER_IMAGE),
+        /// Attachable volumes that the node has mounted or is mounting.
         9: texts("volumesInUse", "UniqueVolumeName"),
+        /// Volumes that are attached to the node.
         10: objects("volumesAttached", &ATTACHED_VOLUME),
+        /// Deprecated and no longer set.
         11: object("config", &NODE_CONFIG_STATUS).pointer(),
+        /// Container runtime handlers on the node, and their features.
         12: objects("runtimeHandlers", &NODE_RUNTIME_HANDLER),
+        /// Optional features of the container runtime.
         13: object("features", &NODE_FEATURES),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static NODE_CONDITION = "NodeCondition" {
+        /// Name of the condition, such as Ready, MemoryPressure, DiskPressure or PIDPressure.
         1: text("type", "NodeConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the kubelet last reported the condition.
         3: time("lastHeartbeatTime"),
+        /// When the condition's status last changed.
         4: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         5: string("reason"),
+        /// Explanation of the status, for people to read.
         6: string("message"),
     }
 
+    /// An address of a node.
     static NODE_ADDRESS = "NodeAddress" {
+        /// InternalIP, ExternalIP, Hostname, InternalDNS or ExternalDNS.
         1: text("type", "NodeAddressType").required(),
+        /// IP address or name.
         2: string("address").required(),
     }
 
+    /// The ports of a node's components.
     static NODE_DAEMON_ENDPOINTS = "NodeDaemonEndpoints" {
+        /// Port of the kubelet's API.
         1: object("kubeletEndpoint", &DAEMON_ENDPOINT),
     }
 
     // Upstream writes this one field with a capital.
+    /// The port of a node component.
     static DAEMON_ENDPOINT = "DaemonEndpoint" {
+        /// TCP port number.
         1: int32("Port").required(),
     }
 
+    /// IDs and software versions of a node.
     static NODE_SYSTEM_INFO = "NodeSystemInfo" {
+        /// ID of the installation, from /etc/machine-id.
         1: string("machineID").required(),
+        /// UUID of the hardware or virtual machine.
         2: string("systemUUID").required(),
+        /// ID that changes at every boot.
         3: string("bootID").required(),
+        /// Kernel release, as uname -r prints it.
         4: string("kernelVersion").required(),
+        /// Name of the distribution, from os-release.
         5: string("osImage").required(),
+        /// Container runtime, as NAME://VERSION.
         6: string("containerRuntimeVersion").required(),
+        /// Version of the kubelet.
         7: string("kubeletVersion").required(),
+        /// Deprecated.
         8: string("kubeProxyVersion").required(),
+        /// Operating system, such as linux.
         9: string("operatingSystem").required(),
+        /// CPU architecture, such as amd64 or arm64.
         10: string("architecture").required(),
+        /// Swap space of the node.
         11: object("swap", &NODE_SWAP_STATUS).pointer(),
     }
 
+    /// The swap space of a node.
     static NODE_SWAP_STATUS = "NodeSwapStatus" {
+        /// Total swap space in bytes.
         1: int64("capacity").pointer(),
     }
 
+    /// An image stored on a node.
     static CONTAINER_IMAGE = "ContainerImage" {
+        /// Tags and digests that refer to the image.
         1: strings("names").required(),
+        /// Size in bytes.
         2: int64("sizeBytes"),
     }
 
+    /// A volume that is attached to a node.
     static ATTACHED_VOLUME = "AttachedVolume" {
+        /// Unique name of the volume.
         1: text("name", "UniqueVolumeName").required(),
+        /// Path of the device on the node.
         2: string("devicePath").required(),
     }
 
+    /// Part of dynamic kubelet configuration, which Kubernetes has removed.
     static NODE_CONFIG_STATUS = "NodeConfigStatus" {
+        /// Deprecated and ignored.
         1: object("assigned", &NODE_CONFIG_SOURCE),
+        /// Deprecated and ignored.
         2: object("active", &NODE_CONFIG_SOURCE),
+        /// Deprecated and ignored.
         3: object("lastKnownGood", &NODE_CONFIG_SOURCE),
+        /// Deprecated and ignored.
         4: string("error"),
     }
 
+    /// A container runtime handler on a node.
     static NODE_RUNTIME_HANDLER = "NodeRuntimeHandler" {
+        /// Name that a RuntimeClass uses. Empty for the default handler.
         1: string("name").required(),
+        /// Optional features of the handler.
         2: object("features", &NODE_RUNTIME_HANDLER_FEATURES),
     }
 
+    /// Optional features of a runtime handler.
     static NODE_RUNTIME_HANDLER_FEATURES = "NodeRuntimeHandlerFeatures" {
+        /// Whether volume mounts can use recursiveReadOnly.
         1: boolean("recursiveReadOnlyMounts").pointer(),
+        /// Whether pods can set hostUsers to false.
         2: boolean("userNamespaces").pointer(),
     }
 
+    /// Optional features of a node's container runtime.
     static NODE_FEATURES = "NodeFeatures" {
+        /// Whether pods can use supplementalGroupsPolicy.
         1: boolean("supplementalGroupsPolicy").pointer(),
     }
 }
@@ -307,10 +370,10 @@ static COLUMNS: Columns = Columns {
         Column::AGE,
         Column::text("Version", "Kubelet Version reported by the node."),
         Column::text("Internal-IP", "The address within the cluster.").wide(),
-        Column::text("External-IP", "The address from outside.").wide(),
+        Column::text("External-IP", "External IP address of the node.").wide(),
         Column::text("OS-Image", "The name of the node's operating system.").wide(),
-        Column::text("Kernel-Version", "As `uname -r` tells it.").wide(),
-        Column::text("Container-Runtime", "Its name and version.").wide(),
+        Column::text("Kernel-Version", "Kernel release of the node.").wide(),
+        Column::text("Container-Runtime", "Name and version of the container runtime.").wide(),
     ],
     cells: |o, now| {
         let info = |key| or(text(&o["status"]["nodeInfo"], key), "<unknown>").into();

@@ -46,7 +46,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Asks for storage of a size and a class. Pods name it as a volume.
+    /// A request for storage of a given size and class. Pods mount it as a volume.
     pub(crate) static PERSISTENT_VOLUME_CLAIM = "PersistentVolumeClaim" {
         string("apiVersion").or("v1"),
         string("kind").or("PersistentVolumeClaim"),
@@ -55,63 +55,96 @@ tables! {
         3: object("status", &PERSISTENT_VOLUME_CLAIM_STATUS).or_empty(),
     }
 
+    /// The state of a PersistentVolumeClaim.
     static PERSISTENT_VOLUME_CLAIM_STATUS = "PersistentVolumeClaimStatus" {
+        /// Pending, Bound, or Lost if the bound volume no longer exists.
         1: text("phase", "PersistentVolumeClaimPhase").or("Pending"),
+        /// Access modes of the bound volume.
         2: texts("accessModes", "PersistentVolumeAccessMode").one_of(&ACCESS_MODE),
+        /// Actual size of the bound volume.
         3: quantities("capacity"),
+        /// Conditions of the claim, such as Resizing.
         4: objects("conditions", &PERSISTENT_VOLUME_CLAIM_CONDITION).keyed(&["type"]).merge("type"),
+        /// Size that the volume is being expanded to. It can exceed capacity until the expansion
+        /// finishes.
         5: quantities("allocatedResources"),
+        /// Stage of an expansion in progress, by resource name.
         7: string_map("allocatedResourceStatuses"),
+        /// VolumeAttributesClass in effect for the volume.
         8: string("currentVolumeAttributesClassName").pointer(),
+        /// Progress of a change of VolumeAttributesClass.
         9: object("modifyVolumeStatus", &MODIFY_VOLUME_STATUS).pointer(),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static PERSISTENT_VOLUME_CLAIM_CONDITION = "PersistentVolumeClaimCondition" {
+        /// Name of the condition.
         1: text("type", "PersistentVolumeClaimConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition was last checked.
         3: time("lastProbeTime"),
+        /// When the condition's status last changed.
         4: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         5: string("reason"),
+        /// Explanation of the status, for people to read.
         6: string("message"),
     }
 
+    /// Progress of a change of VolumeAttributesClass.
     static MODIFY_VOLUME_STATUS = "ModifyVolumeStatus" {
+        /// Class that is being applied.
         1: string("targetVolumeAttributesClassName"),
+        /// Pending, InProgress or Infeasible.
         2: text("status", "PersistentVolumeClaimModifyVolumeStatus").required(),
     }
 
-    /// What storage is wanted.
+    /// The storage that a claim requests.
     pub(crate) static PERSISTENT_VOLUME_CLAIM_SPEC = "PersistentVolumeClaimSpec" {
-        /// How many may use it at once: ReadWriteOnce, ReadOnlyMany, ReadWriteMany,
-        /// ReadWriteOncePod.
+        /// Required access modes: ReadWriteOnce (one node), ReadOnlyMany or ReadWriteMany (many
+        /// nodes), or ReadWriteOncePod (one pod).
         1: texts("accessModes", "PersistentVolumeAccessMode").one_of(&ACCESS_MODE),
-        /// Labels that the volume must have.
+        /// Labels that an existing volume must have to be bound.
         4: object("selector", &LABEL_SELECTOR),
-        /// How much is wanted.
+        /// Requested size, in requests.storage.
         2: object("resources", &VOLUME_RESOURCE_REQUIREMENTS).or_empty(),
-        /// The volume that the claim is bound to.
+        /// PersistentVolume that the claim is bound to. Set it to request a specific volume.
         3: string("volumeName"),
-        /// Who provides it. The default class if nothing is said.
+        /// StorageClass of the volume. If unset, the default class is used. "" binds only to
+        /// volumes without a class.
         5: string("storageClassName").pointer(),
-        /// Filesystem, or Block for a raw disk.
+        /// Filesystem (default), or Block for a raw device.
         6: text("volumeMode", "PersistentVolumeMode")
             .one_of(&VOLUME_MODE)
             .pointer()
             .or("Filesystem"),
+        /// VolumeSnapshot or PersistentVolumeClaim to copy into the new volume, if the provisioner
+        /// supports it.
         7: object("dataSource", &TYPED_LOCAL_OBJECT_REFERENCE),
+        /// Like dataSource, but can also name a custom resource that a volume populator handles.
         8: object("dataSourceRef", &TYPED_OBJECT_REFERENCE),
+        /// VolumeAttributesClass for the volume. Has no effect in skiff.
         9: string("volumeAttributesClassName").pointer(),
     }
 
+    /// The size of a claim.
     static VOLUME_RESOURCE_REQUIREMENTS = "VolumeResourceRequirements" {
+        /// Maximum size, under the key storage.
         1: quantities("limits"),
+        /// Minimum size, under the key storage, such as 10Gi.
         2: quantities("requests"),
     }
 
+    /// Identifies an object of any kind.
     static TYPED_OBJECT_REFERENCE = "TypedObjectReference" {
+        /// API group of the object. Omit it for the core group.
         1: string("apiGroup").pointer(),
+        /// Kind of the object.
         2: string("kind").required(),
+        /// Name of the object.
         3: string("name").required(),
+        /// Namespace of the object. Defaults to that of the claim.
         4: string("namespace").pointer(),
     }
 }
@@ -259,14 +292,14 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Status", "Whether it has a volume."),
-        Column::text("Volume", "The volume that it is bound to."),
-        Column::text("Capacity", "How much its volume holds."),
-        Column::text("Access Modes", "The ways in which its volume can be mounted."),
-        Column::text("StorageClass", "The class of volumes that it asks for."),
-        Column::text("VolumeAttributesClass", "The class of attributes that it asks for."),
+        Column::text("Status", "Whether the claim is bound."),
+        Column::text("Volume", "Name of the bound volume."),
+        Column::text("Capacity", "Size of the bound volume."),
+        Column::text("Access Modes", "Access modes of the bound volume."),
+        Column::text("StorageClass", "StorageClass of the claim."),
+        Column::text("VolumeAttributesClass", "VolumeAttributesClass of the claim."),
         Column::AGE,
-        Column::text("VolumeMode", "Whether it wants a file system or a block device.").wide(),
+        Column::text("VolumeMode", "Filesystem or Block.").wide(),
     ],
     cells: |o, now| {
         let (spec, status) = (&o["spec"], &o["status"]);

@@ -33,12 +33,12 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };
 
 tables! {
-    /// A pod to be, kept by itself.
+    /// A pod template stored as an object of its own.
     static POD_TEMPLATE = "PodTemplate" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// What the pod is made from.
+        /// Metadata and spec for pods created from this template.
         2: object("template", &POD_TEMPLATE_SPEC).or_empty(),
     }
 }

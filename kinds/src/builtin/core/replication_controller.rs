@@ -42,7 +42,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Keeps a number of equal pods running. Deployments have taken its place.
+    /// Keeps a number of identical pods running. Prefer a Deployment.
     static REPLICATION_CONTROLLER = "ReplicationController" {
         string("apiVersion"),
         string("kind"),
@@ -51,27 +51,45 @@ tables! {
         3: object("status", &REPLICATION_CONTROLLER_STATUS).or_empty(),
     }
 
+    /// The pod template and the number of replicas.
     static REPLICATION_CONTROLLER_SPEC = "ReplicationControllerSpec" {
+        /// Desired number of pods. Defaults to 1.
         1: int32("replicas").pointer().or_int(1),
+        /// Seconds that a new pod must stay ready before it counts as available. Defaults to 0.
         4: int32("minReadySeconds"),
+        /// Labels of the pods that belong to this controller. Defaults to the template's labels.
         2: string_map("selector").atomic(),
+        /// Template for new pods. Changing it does not affect existing pods.
         3: object("template", &POD_TEMPLATE_SPEC).pointer(),
     }
 
+    /// Pod counts and conditions, as last observed by the controller.
     static REPLICATION_CONTROLLER_STATUS = "ReplicationControllerStatus" {
+        /// Number of pods that currently exist.
         1: int32("replicas").required().or_int(0),
+        /// Number of pods that have all of the template's labels.
         2: int32("fullyLabeledReplicas"),
+        /// Number of pods that are ready.
         4: int32("readyReplicas"),
+        /// Number of pods that have been ready for at least minReadySeconds.
         5: int32("availableReplicas"),
+        /// The metadata.generation that this status was computed from.
         3: int64("observedGeneration"),
+        /// Conditions of the workload.
         6: objects("conditions", &REPLICATION_CONTROLLER_CONDITION).keyed(&["type"]).merge("type"),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static REPLICATION_CONTROLLER_CONDITION = "ReplicationControllerCondition" {
+        /// Name of the condition.
         1: text("type", "ReplicationControllerConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition's status last changed.
         3: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         4: string("reason"),
+        /// Explanation of the status, for people to read.
         5: string("message"),
     }
 }

@@ -35,7 +35,7 @@ static RULES: Rules =
     Rules { has_status: true, validate, validate_change, validate_status, ..Rules::DEFAULT };
 
 tables! {
-    /// Limits what all objects of a namespace may use together, and how many there may be.
+    /// Caps the total resource use and object counts of a namespace.
     static RESOURCE_QUOTA = "ResourceQuota" {
         string("apiVersion"),
         string("kind"),
@@ -44,24 +44,38 @@ tables! {
         3: object("status", &RESOURCE_QUOTA_STATUS).or_empty(),
     }
 
+    /// The caps of a quota, and the objects that they apply to.
     static RESOURCE_QUOTA_SPEC = "ResourceQuotaSpec" {
+        /// Cap for each resource, such as requests.cpu, pods or count/deployments.apps.
         1: quantities("hard"),
+        /// Count only objects that are in all of these scopes, such as BestEffort or
+        /// NotTerminating.
         2: texts("scopes", "ResourceQuotaScope"),
+        /// Like scopes, but with operators and values, for example to select a PriorityClass.
         3: object("scopeSelector", &SCOPE_SELECTOR),
     }
 
+    /// Selects the objects that a quota counts.
     static SCOPE_SELECTOR = "ScopeSelector".atomic() {
+        /// Requirements that must all be met.
         1: objects("matchExpressions", &SCOPE_REQUIREMENT),
     }
 
+    /// A requirement on one quota scope.
     static SCOPE_REQUIREMENT = "ScopedResourceSelectorRequirement" {
+        /// Name of the scope, such as PriorityClass.
         1: text("scopeName", "ResourceQuotaScope").required(),
+        /// In, NotIn, Exists or DoesNotExist.
         2: text("operator", "ScopeSelectorOperator").required(),
+        /// Values to compare with. Required for In and NotIn, and not allowed otherwise.
         3: strings("values"),
     }
 
+    /// The caps and current use of a quota.
     static RESOURCE_QUOTA_STATUS = "ResourceQuotaStatus" {
+        /// Caps that are being enforced.
         1: quantities("hard"),
+        /// Current total of each resource in the namespace.
         2: quantities("used"),
     }
 }
@@ -241,8 +255,8 @@ fn validate_status(new: &Value, _old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Request", "What is used of each thing that is counted."),
-        Column::text("Limit", "What the limits of containers come to."),
+        Column::text("Request", "Use and cap of each request and count."),
+        Column::text("Limit", "Use and cap of each resource limit."),
         Column::AGE,
     ],
     cells: |o, now| {

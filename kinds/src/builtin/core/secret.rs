@@ -40,19 +40,21 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Passwords, keys and the like, kept apart from other settings.
+    /// Sensitive data, up to 1 MiB, such as passwords, tokens and keys. skiff does not encrypt it
+    /// at rest.
     static SECRET = "Secret" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Whether the content can never change again.
+        /// If true, the data cannot be changed. This cannot be undone.
         5: boolean("immutable").pointer(),
-        /// Names and values, in base64.
+        /// Base64-encoded values by key. Keys can contain letters, digits, '-', '_' and '.'.
         2: bytes_map("data"),
-        /// Names and values as plain text. For writing only: they become part of data.
+        /// Plain-text values by key. Write-only: the server encodes them into data, replacing keys
+        /// of the same name.
         4: string_map("stringData"),
-        /// What it is for: Opaque, kubernetes.io/tls, kubernetes.io/dockerconfigjson. Cannot be
-        /// changed.
+        /// Decides which keys are required, such as Opaque (default), kubernetes.io/tls or
+        /// kubernetes.io/dockerconfigjson. Immutable.
         3: text("type", "SecretType").or("Opaque"),
     }
 }
@@ -137,8 +139,8 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Type", "What its entries are for."),
-        Column::text("Data", "How many entries it has."),
+        Column::text("Type", "Type of the Secret."),
+        Column::text("Data", "Number of keys."),
         Column::AGE,
     ],
     cells: |o, now| vec![name(o), text(o, "type").into(), size(&o["data"]).into(), age(o, now)],

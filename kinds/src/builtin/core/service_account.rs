@@ -26,16 +26,16 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { ..Rules::DEFAULT };
 
 tables! {
-    /// Who the programs in pods are to the API server.
+    /// An identity that pods use to authenticate to the API server.
     pub(crate) static SERVICE_ACCOUNT = "ServiceAccount" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Secrets that its pods may use.
+        /// Secrets associated with the account. The list does not restrict what its pods can mount.
         2: objects("secrets", &OBJECT_REFERENCE).keyed(&["name"]).merge("name"),
-        /// Secrets that its pods fetch images with.
+        /// Registry credentials for pods that use this account and list none of their own.
         3: objects("imagePullSecrets", &LOCAL_OBJECT_REFERENCE),
-        /// Whether its pods find a token among their files.
+        /// Whether pods get an API token mounted. Defaults to true, and a pod can override it.
         4: boolean("automountServiceAccountToken").pointer(),
     }
 }

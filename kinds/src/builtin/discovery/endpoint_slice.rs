@@ -38,61 +38,79 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// Some of the addresses behind a service.
+    /// A group of endpoints of the Service named in the label kubernetes.io/service-name.
     static ENDPOINT_SLICE = "EndpointSlice" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// What the addresses are: IPv4, IPv6 or FQDN. Cannot be changed.
+        /// Type of all addresses in the slice: IPv4, IPv6 or FQDN. Immutable.
         4: text("addressType", "AddressType").one_of(&ADDRESS_TYPE).required(),
-        /// The pods or others behind the service.
+        /// Backends in this slice.
         2: objects("endpoints", &ENDPOINT).required(),
-        /// The ports that each of them answers at.
+        /// Ports available on each endpoint.
         3: objects("ports", &ENDPOINT_SLICE_PORT).required(),
     }
 
-    /// One pod or other that answers for a service.
+    /// One backend of a Service, usually a pod.
     static ENDPOINT = "Endpoint" {
-        /// Its addresses. Clients use the first.
+        /// Addresses of the endpoint. Only the first is used.
         1: strings("addresses").set().required(),
-        /// Whether it is ready, serves, or is about to end.
+        /// Whether the endpoint is ready, serving or terminating.
         2: object("conditions", &ENDPOINT_CONDITIONS).or_empty(),
-        /// Its name below that of the service.
+        /// Name of the endpoint in the DNS records of a headless Service.
         3: string("hostname").pointer(),
-        /// The pod it is.
+        /// Object that provides the endpoint, usually a pod.
         4: object("targetRef", &OBJECT_REFERENCE),
+        /// Deprecated. Use nodeName and zone.
         5: string_map("deprecatedTopology"),
-        /// The node it runs on.
+        /// Node that the endpoint runs on.
         6: string("nodeName").pointer(),
-        /// The zone it is in.
+        /// Zone that the endpoint runs in.
         7: string("zone").pointer(),
-        /// Whom it is meant for.
+        /// Zones or nodes whose traffic should prefer this endpoint.
         8: object("hints", &ENDPOINT_HINTS),
     }
 
+    /// The state of an endpoint.
     static ENDPOINT_CONDITIONS = "EndpointConditions" {
+        /// Whether the endpoint should get new connections, normally because it is serving and not
+        /// terminating. Unset means true.
         1: boolean("ready").pointer(),
+        /// Whether the endpoint can handle traffic, even while it is terminating.
         2: boolean("serving").pointer(),
+        /// Whether the endpoint's pod is being deleted.
         3: boolean("terminating").pointer(),
     }
 
+    /// Routing hints, set from the Service's trafficDistribution.
     static ENDPOINT_HINTS = "EndpointHints" {
+        /// Zones whose traffic should prefer this endpoint.
         1: objects("forZones", &FOR_ZONE),
+        /// Nodes whose traffic should prefer this endpoint.
         2: objects("forNodes", &FOR_NODE),
     }
 
+    /// A zone in a routing hint.
     static FOR_ZONE = "ForZone" {
+        /// Name of the zone.
         1: string("name").required(),
     }
 
+    /// A node in a routing hint.
     static FOR_NODE = "ForNode" {
+        /// Name of the node.
         1: string("name").required(),
     }
 
+    /// A port of a Service's endpoints.
     static ENDPOINT_SLICE_PORT = "EndpointPort".atomic() {
+        /// Name of the corresponding Service port.
         1: string("name").pointer().or(""),
+        /// TCP (default), UDP or SCTP.
         2: text("protocol", "Protocol").one_of(&PROTOCOL).pointer().or("TCP"),
+        /// Port number on the endpoints.
         3: int32("port").pointer(),
+        /// Application protocol, as a hint for proxies, such as kubernetes.io/h2c.
         4: string("appProtocol").pointer(),
     }
 }
@@ -196,7 +214,7 @@ static COLUMNS: Columns = Columns {
         Column::NAME,
         Column::text("AddressType", "Whether its endpoints are IPv4, IPv6 or FQDN."),
         Column::text("Ports", "The ports of every endpoint."),
-        Column::text("Endpoints", "The addresses."),
+        Column::text("Endpoints", "Addresses of the endpoints."),
         Column::AGE,
     ],
     cells: |o, now| {

@@ -50,43 +50,46 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// What happened to an object. Goes away by itself.
+    /// A report of something that happened to an object. Events expire automatically.
     static EVENT_V1 = "Event" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// When it was first seen.
+        /// When the event was first observed, to the microsecond.
         2: micro_time("eventTime").required(),
-        /// How often it came again, and when last.
+        /// Set if the event has repeated.
         3: object("series", &SERIES_V1),
-        /// The controller that tells it.
+        /// Name of the controller that reported the event.
         4: string("reportingController"),
-        /// Which instance of that controller.
+        /// Instance of the controller that reported the event.
         5: string("reportingInstance"),
-        /// What was done to the object.
+        /// Operation that was performed or attempted, such as Binding.
         6: string("action"),
-        /// What happened, in one word.
+        /// CamelCase code for what happened, such as FailedScheduling.
         7: string("reason"),
-        /// The object.
+        /// Object that the event is about.
         8: object("regarding", &OBJECT_REFERENCE).or_empty(),
-        /// Another object that has to do with it.
+        /// A second object that is involved, if any.
         9: object("related", &OBJECT_REFERENCE),
-        /// What happened, in a sentence.
+        /// Description of what happened, for people to read.
         10: string("note"),
         /// Normal or Warning.
         11: string("type"),
-        /// Who tells it, in events of the core group.
+        /// The source field of a core v1 Event.
         12: object("deprecatedSource", &EVENT_SOURCE).or_empty(),
-        /// When it happened first, in events of the core group.
+        /// The firstTimestamp field of a core v1 Event.
         13: time("deprecatedFirstTimestamp"),
-        /// When it happened last, in events of the core group.
+        /// The lastTimestamp field of a core v1 Event.
         14: time("deprecatedLastTimestamp"),
-        /// How often it happened, in events of the core group.
+        /// The count field of a core v1 Event.
         15: int32("deprecatedCount"),
     }
 
+    /// The repetitions of an event.
     static SERIES_V1 = "EventSeries" {
+        /// Number of occurrences so far.
         1: int32("count").required(),
+        /// When the event last occurred.
         2: micro_time("lastObservedTime").required(),
     }
 }

@@ -43,7 +43,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Leads HTTP requests from outside to services, by host and path.
+    /// Routes external HTTP and HTTPS requests to Services by host and path.
     static INGRESS = "Ingress" {
         string("apiVersion"),
         string("kind"),
@@ -52,91 +52,105 @@ tables! {
         3: object("status", &INGRESS_STATUS).or_empty(),
     }
 
-    /// Which requests go where.
+    /// The routing rules and TLS settings of an Ingress.
     static INGRESS_SPEC = "IngressSpec" {
-        /// Who serves it. The default class if nothing is said.
+        /// IngressClass of the controller that serves this Ingress. Defaults to the cluster's
+        /// default class.
         4: string("ingressClassName").pointer(),
-        /// Takes what no rule fits.
+        /// Backend for requests that match no rule.
         1: object("defaultBackend", &INGRESS_BACKEND).pointer(),
-        /// Hosts that are served over TLS, and their certificates.
+        /// Hosts to serve over HTTPS, and their certificates.
         2: objects("tls", &INGRESS_TLS),
-        /// Hosts and paths, and the services behind them.
+        /// Routing rules by host and path.
         3: objects("rules", &INGRESS_RULE),
     }
 
-    /// Who answers. Exactly one is set.
+    /// The destination of a request. Set exactly one field.
     static INGRESS_BACKEND = "IngressBackend" {
-        /// A service and its port.
+        /// A Service and one of its ports.
         4: object("service", &INGRESS_SERVICE_BACKEND),
-        /// Another object that the ingress controller knows.
+        /// Another object in the same namespace, for ingress controllers that support it.
         3: object("resource", &TYPED_LOCAL_OBJECT_REFERENCE),
     }
 
-    /// A service.
+    /// A Service that receives requests.
     static INGRESS_SERVICE_BACKEND = "IngressServiceBackend" {
-        /// Its name, in the namespace of the Ingress.
+        /// Name of the Service, in the namespace of the Ingress.
         1: string("name").required(),
-        /// Its port.
+        /// Port of the Service.
         2: object("port", &SERVICE_BACKEND_PORT),
     }
 
-    /// A port, by name or by number.
+    /// Selects a Service port. Set either name or number.
     static SERVICE_BACKEND_PORT = "ServiceBackendPort".atomic() {
-        /// The port's name.
+        /// Name of the Service port.
         1: string("name"),
-        /// The port's number.
+        /// Number of the Service port.
         2: int32("number"),
     }
 
-    /// A certificate, and the hosts it is for.
+    /// A TLS certificate and the hosts that use it.
     static INGRESS_TLS = "IngressTLS" {
-        /// The hosts.
+        /// Hostnames to serve with this certificate.
         1: strings("hosts"),
-        /// The secret with tls.crt and tls.key.
+        /// Secret with the keys tls.crt and tls.key, in the namespace of the Ingress.
         2: string("secretName"),
     }
 
-    /// The paths of a host.
+    /// The routes of one host.
     static INGRESS_RULE = "IngressRule" {
-        /// The host's name: shop.example.com, *.example.com. Every host if empty.
+        /// Hostname to match, such as shop.example.com or *.example.com. Empty matches any host.
         1: string("host"),
-        /// The paths.
+        /// Paths to route for this host.
         1: object("http", &HTTP_INGRESS_RULE_VALUE).inside(2),
     }
 
-    /// Paths, and where they lead.
+    /// HTTP routes by path.
     static HTTP_INGRESS_RULE_VALUE = "HTTPIngressRuleValue" {
-        /// The paths. The longest that fits counts.
+        /// Paths and their backends. If several match, the longest wins.
         1: objects("paths", &HTTP_INGRESS_PATH).required(),
     }
 
-    /// A path, and where it leads.
+    /// Routes requests for a path to a backend.
     static HTTP_INGRESS_PATH = "HTTPIngressPath" {
-        /// The path: /api.
+        /// URL path to match, such as /api.
         1: string("path"),
-        /// Prefix compares part by part, Exact the whole.
+        /// Exact matches the whole path. Prefix matches whole segments, so /api matches /api/v1 but
+        /// not /apis. ImplementationSpecific depends on the controller.
         3: text("pathType", "PathType").one_of(&PATH_TYPE).pointer(),
-        /// Who answers.
+        /// Destination of matching requests.
         2: object("backend", &INGRESS_BACKEND).required(),
     }
 
+    /// The addresses at which an Ingress is served.
     static INGRESS_STATUS = "IngressStatus" {
+        /// External addresses that have been assigned.
         1: object("loadBalancer", &INGRESS_LOAD_BALANCER_STATUS).or_empty(),
     }
 
+    /// The addresses of a load balancer.
     static INGRESS_LOAD_BALANCER_STATUS = "IngressLoadBalancerStatus" {
+        /// Addresses that external clients connect to.
         1: objects("ingress", &INGRESS_LOAD_BALANCER_INGRESS),
     }
 
+    /// One address of a load balancer.
     static INGRESS_LOAD_BALANCER_INGRESS = "IngressLoadBalancerIngress" {
+        /// IP address, if the load balancer has one.
         1: string("ip"),
+        /// DNS name, if the load balancer has one.
         2: string("hostname"),
+        /// Status of each port.
         4: objects("ports", &INGRESS_PORT_STATUS),
     }
 
+    /// The state of one port of a load balancer.
     static INGRESS_PORT_STATUS = "IngressPortStatus" {
+        /// Port number.
         1: int32("port").required(),
+        /// TCP, UDP or SCTP.
         2: text("protocol", "Protocol").one_of(&PROTOCOL).required(),
+        /// CamelCase code of the problem, if the port does not work.
         3: string("error").pointer(),
     }
 }
@@ -296,9 +310,9 @@ static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
         Column::text("Class", "The IngressClass that says which controller serves it."),
-        Column::text("Hosts", "The hosts that its rules are for."),
-        Column::text("Address", "Where the load balancer is reached."),
-        Column::text("Ports", "443 as well if there is TLS."),
+        Column::text("Hosts", "Hosts that the rules match."),
+        Column::text("Address", "Address of the load balancer."),
+        Column::text("Ports", "80, and 443 if TLS is configured."),
         Column::AGE,
     ],
     cells: |o, now| {

@@ -31,7 +31,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// A kind of ingress, and who serves it.
+    /// Names an ingress controller that Ingresses can select with ingressClassName.
     static INGRESS_CLASS = "IngressClass" {
         string("apiVersion"),
         string("kind"),
@@ -39,19 +39,25 @@ tables! {
         2: object("spec", &INGRESS_CLASS_SPEC).or_empty(),
     }
 
-    /// Who serves the class.
+    /// The controller of an IngressClass, and its settings.
     static INGRESS_CLASS_SPEC = "IngressClassSpec" {
-        /// The name of the controller that does.
+        /// Name of the controller, as a domain-prefixed path. Immutable.
         1: string("controller"),
-        /// An object with settings for it.
+        /// Object that holds controller-specific settings.
         2: object("parameters", &INGRESS_CLASS_PARAMETERS),
     }
 
+    /// Identifies the object with an ingress controller's settings.
     static INGRESS_CLASS_PARAMETERS = "IngressClassParametersReference" {
+        /// API group of the object. Omit it for the core group.
         1: string("apiGroup").pointer(),
+        /// Kind of the object.
         2: string("kind").required(),
+        /// Name of the object.
         3: string("name").required(),
+        /// Cluster (default) or Namespace.
         4: string("scope").pointer().or("Cluster"),
+        /// Namespace of the object. Required for scope Namespace, and not allowed otherwise.
         5: string("namespace").pointer(),
     }
 }

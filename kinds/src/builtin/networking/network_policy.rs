@@ -36,7 +36,8 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };
 
 tables! {
-    /// Says which connections some pods may have. Pods that no policy selects have all.
+    /// Restricts connections to and from selected pods. Pods that no policy selects are
+    /// unrestricted.
     static NETWORK_POLICY = "NetworkPolicy" {
         string("apiVersion"),
         string("kind"),
@@ -44,60 +45,63 @@ tables! {
         2: object("spec", &NETWORK_POLICY_SPEC).or_empty(),
     }
 
-    /// The pods, and what is allowed to and from them. Policies add up: one that allows is enough.
+    /// The selected pods and their allowed connections. Policies are additive: a connection needs
+    /// only one that allows it.
     static NETWORK_POLICY_SPEC = "NetworkPolicySpec" {
-        /// The pods it is about, in the policy's namespace. All of them if empty.
+        /// Pods that the policy applies to, in its namespace. An empty selector matches all of
+        /// them.
         1: object("podSelector", &LABEL_SELECTOR).required().or_empty(),
-        /// What may reach the pods. Nothing if empty.
+        /// Allowed incoming connections. An empty list allows none.
         2: objects("ingress", &NETWORK_POLICY_INGRESS_RULE),
-        /// What the pods may reach. Nothing if empty.
+        /// Allowed outgoing connections. An empty list allows none, if policyTypes includes Egress.
         3: objects("egress", &NETWORK_POLICY_EGRESS_RULE),
-        /// Ingress, Egress or both: what else is forbidden. Egress counts by itself only with
-        /// egress rules.
+        /// Directions to restrict: Ingress, Egress or both. Defaults to Ingress, plus Egress if
+        /// there are egress rules.
         4: strings("policyTypes"),
     }
 
-    /// Connections that are allowed: from these peers, to these ports.
+    /// Allows incoming connections that match both from and ports.
     static NETWORK_POLICY_INGRESS_RULE = "NetworkPolicyIngressRule" {
-        /// The ports of the pods. All if empty.
+        /// Destination ports on the selected pods. Empty allows all ports.
         1: objects("ports", &NETWORK_POLICY_PORT),
-        /// Who may connect. Everybody if empty.
+        /// Allowed sources. Empty allows all sources.
         2: objects("from", &NETWORK_POLICY_PEER),
     }
 
-    /// Connections that are allowed: to these peers, at these ports.
+    /// Allows outgoing connections that match both to and ports.
     static NETWORK_POLICY_EGRESS_RULE = "NetworkPolicyEgressRule" {
-        /// The ports of the peers. All if empty.
+        /// Destination ports. Empty allows all ports.
         1: objects("ports", &NETWORK_POLICY_PORT),
-        /// Whom the pods may reach. Everybody if empty.
+        /// Allowed destinations. Empty allows all destinations.
         2: objects("to", &NETWORK_POLICY_PEER),
     }
 
-    /// A port, or several.
+    /// A port or a range of ports.
     static NETWORK_POLICY_PORT = "NetworkPolicyPort" {
-        /// TCP, UDP or SCTP.
+        /// TCP (default), UDP or SCTP.
         1: text("protocol", "Protocol").one_of(&PROTOCOL).pointer().or("TCP"),
-        /// Its number, or its name in the pods. Every port of the protocol if nothing is said.
+        /// Port number, or the name of a container port. If unset, all ports of the protocol match.
         2: int_or_string("port"),
-        /// The last one of a range that begins at port.
+        /// Last port of a range that starts at port, inclusive.
         3: int32("endPort").pointer(),
     }
 
-    /// Pods, by their labels and those of their namespaces, or addresses.
+    /// The other end of a connection: pods selected by label, or an IP range.
     static NETWORK_POLICY_PEER = "NetworkPolicyPeer" {
-        /// Pods with these labels: of the policy's namespace, unless namespaceSelector is set.
+        /// Selects pods in the policy's namespace, or in the namespaces of namespaceSelector if
+        /// that is set.
         1: object("podSelector", &LABEL_SELECTOR),
-        /// Namespaces with these labels. All if empty.
+        /// Selects namespaces by label. An empty selector matches all of them.
         2: object("namespaceSelector", &LABEL_SELECTOR),
-        /// Addresses outside the cluster.
+        /// An IP range, usually outside the cluster. Cannot be combined with the selectors.
         3: object("ipBlock", &IP_BLOCK),
     }
 
-    /// A range of addresses.
+    /// An IP range with optional exceptions.
     static IP_BLOCK = "IPBlock" {
-        /// The range: 192.0.2.0/24.
+        /// The range, such as 192.0.2.0/24.
         1: string("cidr").required(),
-        /// Parts of it that do not count.
+        /// CIDRs within the range to exclude.
         2: strings("except"),
     }
 }
@@ -239,7 +243,7 @@ fn is_strictly_within(part: (IpAddr, u32), whole: (IpAddr, u32)) -> bool {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Pod-Selector", "The pods that the policy is about."),
+        Column::text("Pod-Selector", "Pods that the policy applies to."),
         Column::AGE,
     ],
     cells: |o, now| vec![name(o), selector(&o["spec"]["podSelector"]), age(o, now)],

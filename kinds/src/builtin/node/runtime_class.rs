@@ -33,25 +33,31 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// A named way to run containers, which a pod chooses by runtimeClassName.
+    /// A container runtime configuration that pods select with runtimeClassName.
     static RUNTIME_CLASS = "RuntimeClass" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// The name of the runtime in the container runtime's configuration. Cannot be changed.
+        /// Runtime to use. skiff supports runc, and crun, youki and nvidia if they are installed.
+        /// Immutable.
         2: string("handler").required(),
-        /// What a pod of this class uses beyond its containers.
+        /// Resources that each pod of this class needs on top of its containers' requests.
         3: object("overhead", &OVERHEAD),
-        /// The node selector and tolerations that its pods get.
+        /// Node selector and tolerations that are added to pods of this class.
         4: object("scheduling", &SCHEDULING),
     }
 
+    /// The resources that a runtime itself uses.
     static OVERHEAD = "Overhead" {
+        /// Amounts added for each pod.
         1: quantities("podFixed"),
     }
 
+    /// Directs pods to the nodes that support a runtime.
     static SCHEDULING = "Scheduling" {
+        /// Labels merged into the pod's nodeSelector. A pod with a conflicting value is rejected.
         1: string_map("nodeSelector").atomic(),
+        /// Tolerations added to the pod.
         2: objects("tolerations", &TOLERATION),
     }
 }
@@ -86,10 +92,6 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 }
 
 static COLUMNS: Columns = Columns {
-    columns: &[
-        Column::NAME,
-        Column::text("Handler", "What the node's containerd calls the runtime."),
-        Column::AGE,
-    ],
+    columns: &[Column::NAME, Column::text("Handler", "Name of the runtime handler."), Column::AGE],
     cells: |o, now| vec![name(o), text(o, "handler").into(), age(o, now)],
 };

@@ -40,7 +40,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Limits how many of some pods may be evicted at once, as a drain does.
+    /// Limits how many pods of a set can be evicted at once, for example by kubectl drain.
     static POD_DISRUPTION_BUDGET = "PodDisruptionBudget" {
         string("apiVersion"),
         string("kind"),
@@ -49,31 +49,35 @@ tables! {
         3: object("status", &POD_DISRUPTION_BUDGET_STATUS).or_empty(),
     }
 
-    /// Which pods, and how many have to stay.
+    /// The protected pods and their budget. Set either minAvailable or maxUnavailable.
     static POD_DISRUPTION_BUDGET_SPEC = "PodDisruptionBudgetSpec" {
-        /// How many have to stay, as a number or in percent.
+        /// How many pods must remain ready after an eviction, as a number or a percentage.
         1: int_or_string("minAvailable"),
-        /// The labels of the pods.
+        /// Selects the protected pods. An empty selector matches all pods in the namespace.
         2: object("selector", &LABEL_SELECTOR).replaced(),
-        /// How many may be away, as a number or in percent.
+        /// How many pods can be unavailable after an eviction, as a number or a percentage.
         3: int_or_string("maxUnavailable"),
-        /// AlwaysAllow lets pods go that are not ready, whatever the others do.
+        /// When running pods that are not ready can be evicted: IfHealthyBudget (default) only
+        /// while the budget is met, AlwaysAllow at any time.
         4: text("unhealthyPodEvictionPolicy", "UnhealthyPodEvictionPolicyType").pointer(),
     }
 
-    /// How many pods may be evicted now.
+    /// The current state of a disruption budget.
     static POD_DISRUPTION_BUDGET_STATUS = "PodDisruptionBudgetStatus" {
+        /// The metadata.generation that this status was computed from.
         1: int64("observedGeneration"),
-        /// Pods whose eviction was granted and that are not seen going yet.
+        /// Pods whose eviction was allowed but whose deletion the controller has not seen yet, with
+        /// the time of each.
         2: times("disruptedPods"),
-        /// Pods that may be evicted now.
+        /// Number of pods that can be evicted now.
         3: int32("disruptionsAllowed").required().or_int(0),
-        /// Pods that are ready.
+        /// Number of selected pods that are ready.
         4: int32("currentHealthy").required().or_int(0),
-        /// Pods that have to be ready.
+        /// Number of pods that must be ready.
         5: int32("desiredHealthy").required().or_int(0),
-        /// Pods that there should be.
+        /// Total number of pods that the budget is calculated from.
         6: int32("expectedPods").required().or_int(0),
+        /// DisruptionAllowed reports whether an eviction is possible now.
         7: objects("conditions", &CONDITION).keyed(&["type"]).merge("type"),
     }
 }
@@ -122,8 +126,8 @@ fn validate_status(new: &Value, _old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Min Available", "How many pods have to stay."),
-        Column::text("Max Unavailable", "How many pods may be away."),
+        Column::text("Min Available", "How many pods must remain available."),
+        Column::text("Max Unavailable", "How many pods can be unavailable."),
         Column::integer("Allowed Disruptions", "How many pods may be evicted now."),
         Column::AGE,
     ],

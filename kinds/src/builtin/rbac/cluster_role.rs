@@ -32,18 +32,21 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { name: NameRule::PathSegment, validate, ..Rules::DEFAULT };
 
 tables! {
-    /// What may be done in the whole cluster, or in any namespace where a RoleBinding names it.
+    /// A set of permissions that a ClusterRoleBinding grants cluster-wide, or a RoleBinding in one
+    /// namespace.
     static CLUSTER_ROLE = "ClusterRole" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Verbs and the resources or paths that they are allowed on. Rules only add; none forbids.
+        /// Allowed operations. Rules are additive, and there are no deny rules.
         2: objects("rules", &POLICY_RULE),
-        /// Selects the ClusterRoles whose rules are copied into this one.
+        /// Builds rules from other ClusterRoles. If it is set, a controller overwrites rules.
         3: object("aggregationRule", &AGGREGATION_RULE),
     }
 
+    /// Selects ClusterRoles whose rules are combined.
     static AGGREGATION_RULE = "AggregationRule" {
+        /// A ClusterRole is included if it matches any of these selectors.
         1: objects("clusterRoleSelectors", &LABEL_SELECTOR),
     }
 }

@@ -33,14 +33,14 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Gives users, groups and service accounts a ClusterRole in the whole cluster.
+    /// Grants a ClusterRole to users, groups and service accounts across the whole cluster.
     static CLUSTER_ROLE_BINDING = "ClusterRoleBinding" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Who gets the role.
+        /// Users, groups and service accounts that get the role.
         2: objects("subjects", &SUBJECT),
-        /// The ClusterRole. Cannot be changed.
+        /// ClusterRole to grant. Immutable.
         3: object("roleRef", &ROLE_REF).required(),
     }
 }

@@ -29,20 +29,28 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { name: NameRule::PathSegment, validate, ..Rules::DEFAULT };
 
 tables! {
-    /// What may be done within one namespace. A RoleBinding gives it to somebody.
+    /// A set of permissions within one namespace. A RoleBinding grants it.
     static ROLE = "Role" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Verbs and the resources that they are allowed on. Rules only add; none forbids.
+        /// Allowed operations. Rules are additive, and there are no deny rules.
         2: objects("rules", &POLICY_RULE),
     }
 
+    /// Allows verbs either on API resources or on non-resource URLs.
     pub(crate) static POLICY_RULE = "PolicyRule" {
+        /// Allowed verbs, such as get, list, watch, create, update, patch and delete. "*" allows
+        /// all.
         1: strings("verbs").required(),
+        /// API groups of the resources. "" is the core group, and "*" matches all.
         2: strings("apiGroups"),
+        /// Plural resource names, such as pods, or subresources, such as pods/log. "*" matches all.
         3: strings("resources"),
+        /// Restricts the rule to objects with these names. Empty allows any name.
         4: strings("resourceNames"),
+        /// URL paths, such as /healthz. A trailing * matches any suffix. Effective only through a
+        /// ClusterRoleBinding.
         5: strings("nonResourceURLs"),
     }
 }

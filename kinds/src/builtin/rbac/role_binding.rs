@@ -32,27 +32,36 @@ static RULES: Rules =
     Rules { name: NameRule::PathSegment, validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// Gives users, groups and service accounts a role within one namespace.
+    /// Grants a Role or ClusterRole to users, groups and service accounts within one namespace.
     static ROLE_BINDING = "RoleBinding" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Who gets the role.
+        /// Users, groups and service accounts that get the role.
         2: objects("subjects", &SUBJECT),
-        /// A Role of this namespace, or a ClusterRole. Cannot be changed.
+        /// Role in this namespace, or ClusterRole, to grant. Immutable.
         3: object("roleRef", &ROLE_REF).required(),
     }
 
+    /// A user, group or service account in a binding.
     pub(crate) static SUBJECT = "Subject".atomic() {
+        /// User, Group or ServiceAccount.
         1: string("kind").required(),
+        /// Defaults to rbac.authorization.k8s.io for users and groups. Empty for service accounts.
         2: string("apiGroup"),
+        /// Name of the user, group or service account.
         3: string("name").required(),
+        /// Namespace of a service account. In a RoleBinding, defaults to the binding's namespace.
         4: string("namespace"),
     }
 
+    /// Identifies the role that a binding grants.
     pub(crate) static ROLE_REF = "RoleRef".atomic() {
+        /// Always rbac.authorization.k8s.io.
         1: string("apiGroup").required(),
+        /// Role or ClusterRole.
         2: string("kind").required(),
+        /// Name of the role.
         3: string("name").required(),
     }
 }
@@ -132,7 +141,7 @@ pub(crate) fn defaults(binding: &mut Value) {
 pub(crate) static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Role", "The role that is given."),
+        Column::text("Role", "Role that the binding grants."),
         Column::AGE,
         Column::text("Users", "Users in the binding").wide(),
         Column::text("Groups", "Groups in the binding").wide(),

@@ -31,18 +31,19 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { has_generation: true, validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// A named priority. Pods of a higher one are scheduled first, and may preempt others.
+    /// A named pod priority. Pods with higher priority are scheduled first and can preempt others.
     static PRIORITY_CLASS = "PriorityClass" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// The priority of the pods that name it. Higher is more important.
+        /// Priority of the pods in this class. Higher is more important. Immutable.
         2: int32("value").required(),
-        /// Pods that name no class get this one.
+        /// Use this class for pods without a priorityClassName. Only one class can set it.
         3: boolean("globalDefault"),
-        /// For people: when to use it.
+        /// Free text that tells users when to choose this class.
         4: string("description"),
-        /// PreemptLowerPriority, or Never: its pods wait for room.
+        /// PreemptLowerPriority (default) lets these pods evict lower-priority pods. Never makes
+        /// them wait for free capacity.
         5: text("preemptionPolicy", "PreemptionPolicy")
             .one_of(&PREEMPTION_POLICY)
             .pointer()
@@ -104,13 +105,13 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::integer("Value", "How important a pod of it is: of more, the more."),
+        Column::integer("Value", "Priority of its pods. Higher is more important."),
         Column {
             kind: "boolean",
-            ..Column::text("Global-Default", "Whether pods without a class are of this one.")
+            ..Column::text("Global-Default", "Whether this is the default class.")
         },
         Column::AGE,
-        Column::text("PreemptionPolicy", "Whether its pods may take the place of others."),
+        Column::text("PreemptionPolicy", "Whether its pods can preempt others."),
     ],
     cells: |o, now| {
         vec![

@@ -9,90 +9,93 @@ use crate::path::Path;
 use crate::validation::{Errors, flag, list, map, text};
 
 tables! {
-    /// What every object has: a name, labels, and who it belongs to.
+    /// Metadata that all stored objects have, such as name, labels and owners.
     pub static OBJECT_META = "ObjectMeta" {
-        /// Unique among the objects of its kind in the namespace. Cannot be changed.
+        /// Name of the object, unique for its kind within the namespace. Immutable.
         1: string("name"),
-        /// Begins a name that the server completes, where no name is given.
+        /// If name is empty, the server builds one from this prefix and a random suffix.
         2: string("generateName"),
-        /// The space the name is unique in. Empty for kinds of the whole cluster.
+        /// Namespace of the object. Empty for cluster-scoped kinds.
         3: string("namespace"),
-        /// Not used any more.
+        /// Deprecated and no longer set.
         4: string("selfLink"),
-        /// Tells the object from all others, also from later ones of the same name. Set by the
-        /// server.
+        /// Unique ID assigned by the server. An object that is recreated with the same name gets a
+        /// new one.
         5: text("uid", "UID"),
-        /// Changes with every write. An update that names an older one is refused.
+        /// Opaque version that changes with every write. An update that carries an outdated one
+        /// fails with a conflict.
         6: string("resourceVersion"),
-        /// Counts the changes of what is wanted.
+        /// Counter that the server increments when the desired state changes.
         7: int64("generation"),
-        /// When the object was created.
+        /// When the object was created. Set by the server.
         8: time("creationTimestamp"),
-        /// When the object is to go. Set once somebody has asked for its deletion.
+        /// Set by the server when deletion is requested, to the end of the grace period. The object
+        /// remains until its finalizers are removed.
         9: time("deletionTimestamp"),
-        /// How many seconds it has for its end.
+        /// Grace period of the pending deletion, in seconds. Set by the server.
         10: int64("deletionGracePeriodSeconds").pointer(),
-        /// Names and values to select objects by.
+        /// Key-value pairs that selectors can match.
         11: string_map("labels"),
-        /// Names and values that tools leave with an object. Nothing is selected by them.
+        /// Key-value pairs for tools and controllers. Selectors cannot match them.
         12: string_map("annotations"),
-        /// The objects this one belongs to. When all are gone, it is deleted.
+        /// Owners of this object. The garbage collector deletes it once all of them are gone.
         13: objects("ownerReferences", &OWNER_REFERENCE).keyed(&["uid"]).merge("uid"),
-        /// Who has work to do before the object may go. It stays until the list is empty.
+        /// Cleanup steps that block deletion. Each controller removes its entry when it is done.
         14: strings("finalizers").set().merge(""),
         // An empty list forgets the entries; none keeps them.
-        /// Which writer set which field. Kept by the server for apply.
+        /// Records which field manager owns each field. The server maintains it for server-side
+        /// apply.
         17: objects("managedFields", &MANAGED_FIELDS_ENTRY).pointer(),
     }
 
-    /// An object that this one belongs to, in the same namespace or in none.
+    /// Identifies an owner, which must be cluster-scoped or in the same namespace.
     static OWNER_REFERENCE = "OwnerReference".atomic() {
-        /// The owner's group and version.
+        /// API group and version of the owner.
         5: string("apiVersion").required(),
-        /// The owner's kind.
+        /// Kind of the owner.
         1: string("kind").required(),
-        /// The owner's name.
+        /// Name of the owner.
         3: string("name").required(),
-        /// The owner's uid, so that a new object of its name is not taken for it.
+        /// UID of the owner. A new object with the same name does not count as the owner.
         4: text("uid", "UID").required(),
-        /// Whether the owner manages this object. One owner at most does.
+        /// Marks the owner that manages this object. Only one owner can set it.
         6: boolean("controller").pointer(),
-        /// Whether an owner deleted in the foreground waits for this object to go.
+        /// If true, foreground deletion of the owner waits until this object is deleted.
         7: boolean("blockOwnerDeletion").pointer(),
     }
 
-    /// The fields that one writer has set.
+    /// The fields that one field manager owns.
     static MANAGED_FIELDS_ENTRY = "ManagedFieldsEntry" {
-        /// The writer's name.
+        /// Name of the field manager.
         1: string("manager"),
-        /// How it wrote them: Apply or Update.
+        /// Apply for server-side apply, Update for any other write.
         2: text("operation", "ManagedFieldsOperationType"),
-        /// The version that the fields are named in.
+        /// API version that the field paths belong to.
         3: string("apiVersion"),
-        /// When it changed them last.
+        /// When the manager last changed these fields.
         4: time("time"),
-        /// The format of fieldsV1: FieldsV1.
+        /// Format of the field set. Always FieldsV1.
         6: string("fieldsType"),
-        /// The fields, as a tree of their names.
+        /// The owned fields, as a tree of field names and list keys.
         7: any("fieldsV1"),
-        /// The subresource it wrote them through.
+        /// Subresource that the manager wrote to, such as status. Empty for the main resource.
         8: string("subresource"),
     }
 
     // `metav1.Condition`; the older kinds have conditions of their own.
-    /// One thing that is true, false or not known of the object, and since when.
+    /// One aspect of an object's state, and whether it currently holds.
     pub(crate) static CONDITION = "Condition" {
-        /// What it is about.
+        /// Name of the condition.
         1: string("type").required(),
         /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
-        /// The generation of the object that this was seen at.
+        /// The metadata.generation that this status was computed from.
         3: int64("observedGeneration"),
-        /// Since when the status is so.
+        /// When the condition's status last changed.
         4: time("lastTransitionTime").required(),
-        /// Why, in one word.
+        /// CamelCase code that explains the status.
         5: string("reason").required(),
-        /// Why, in a sentence.
+        /// Explanation of the status, for people to read.
         6: string("message").required(),
     }
 }

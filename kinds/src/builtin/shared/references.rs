@@ -3,37 +3,37 @@
 use crate::field_table::tables;
 
 tables! {
-    /// Another object.
+    /// Identifies another object.
     pub(crate) static OBJECT_REFERENCE = "ObjectReference".atomic() {
-        /// Its kind.
+        /// Kind of the object.
         1: string("kind"),
-        /// Its namespace.
+        /// Namespace of the object.
         2: string("namespace"),
-        /// Its name.
+        /// Name of the object.
         3: string("name"),
-        /// Its uid.
+        /// UID of the object.
         4: text("uid", "UID"),
-        /// Its group and version.
+        /// API group and version of the object.
         5: string("apiVersion"),
-        /// The version of it that is meant.
+        /// Version of the object when the reference was made.
         6: string("resourceVersion"),
-        /// The part of it that is meant: spec.containers{web}.
+        /// Narrows the reference to part of the object, such as spec.containers{web}.
         7: string("fieldPath"),
     }
 
-    /// Another object in the same namespace.
+    /// Identifies an object in the same namespace.
     pub(crate) static LOCAL_OBJECT_REFERENCE = "LocalObjectReference".atomic() {
-        /// Its name.
+        /// Name of the object.
         1: string("name"),
     }
 
-    /// Another object of any kind in the same namespace.
+    /// Identifies an object of any kind in the same namespace.
     pub(crate) static TYPED_LOCAL_OBJECT_REFERENCE = "TypedLocalObjectReference".atomic() {
-        /// Its group. Empty for the core group.
+        /// API group of the object. Omit it for the core group.
         1: string("apiGroup").pointer(),
-        /// Its kind.
+        /// Kind of the object.
         2: string("kind").required(),
-        /// Its name.
+        /// Name of the object.
         3: string("name").required(),
     }
 }

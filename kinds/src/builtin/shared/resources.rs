@@ -9,19 +9,23 @@ use crate::path::Path;
 use crate::validation::{Errors, map};
 
 tables! {
-    /// What is asked for, and what may be used.
+    /// Resource requests and limits.
     pub(crate) static RESOURCE_REQUIREMENTS = "ResourceRequirements" {
-        /// The most that may be used. Who takes more memory is ended, who wants more processor time
-        /// waits.
+        /// Upper bounds by resource name. CPU use above the limit is throttled, and memory use
+        /// above it gets the container killed.
         1: quantities("limits"),
-        /// What the scheduler sets aside on a node. As much as the limits if nothing is said.
+        /// Amounts that the scheduler reserves on the node. A request that is omitted defaults to
+        /// the limit.
         2: quantities("requests"),
-        /// Which of the pod's device claims this container uses.
+        /// Entries of spec.resourceClaims that the container uses. Not supported by skiff.
         3: objects("claims", &RESOURCE_CLAIM).keyed(&["name"]),
     }
 
+    /// Refers to an entry of the pod's resourceClaims. Not supported by skiff.
     static RESOURCE_CLAIM = "ResourceClaim" {
+        /// Name of the entry.
         1: string("name").required(),
+        /// Restricts the container to one request of the claim.
         2: string("request"),
     }
 }

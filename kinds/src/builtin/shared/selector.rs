@@ -11,22 +11,22 @@ use crate::path::Path;
 use crate::validation::{Errors, list, map, text};
 
 tables! {
-    /// Selects objects by their labels. All conditions must hold; an empty selector takes every
-    /// object.
+    /// Selects objects by label. An object must meet all requirements, so an empty selector matches
+    /// everything.
     pub(crate) static LABEL_SELECTOR = "LabelSelector".atomic() {
-        /// Labels that an object must have with just these values.
+        /// Labels that an object must have, with exactly these values.
         1: string_map("matchLabels"),
-        /// Conditions on single labels.
+        /// Set-based requirements on labels.
         2: objects("matchExpressions", &LABEL_SELECTOR_REQUIREMENT),
     }
 
-    /// A condition on one label.
+    /// A requirement on one label.
     static LABEL_SELECTOR_REQUIREMENT = "LabelSelectorRequirement" {
-        /// The label's name.
+        /// Key of the label.
         1: string("key").required(),
         /// In, NotIn, Exists or DoesNotExist.
         2: text("operator", "LabelSelectorOperator").required(),
-        /// The values for In and NotIn.
+        /// Values to compare with. Required for In and NotIn, and not allowed otherwise.
         3: strings("values"),
     }
 }

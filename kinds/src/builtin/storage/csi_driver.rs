@@ -33,7 +33,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// What a CSI driver needs of the cluster. It has the driver's name.
+    /// Describes how the cluster interacts with the CSI driver of the same name.
     static CSI_DRIVER = "CSIDriver" {
         string("apiVersion"),
         string("kind"),
@@ -41,22 +41,38 @@ tables! {
         2: object("spec", &CSI_DRIVER_SPEC).or_empty(),
     }
 
+    /// The features and requirements of a CSI driver.
     static CSI_DRIVER_SPEC = "CSIDriverSpec" {
+        /// Whether volumes must be attached to a node before they are mounted. Defaults to true.
         1: boolean("attachRequired").pointer().or_bool(true),
+        /// Pass the pod's name, namespace, UID and service account to the driver on mount.
         2: boolean("podInfoOnMount").pointer().or_bool(false),
+        /// Persistent (default) for PersistentVolumes, Ephemeral for inline volumes, or both.
         3: texts("volumeLifecycleModes", "VolumeLifecycleMode").set(),
+        /// Whether the scheduler checks the driver's CSIStorageCapacity objects for free space.
         4: boolean("storageCapacity").pointer().or_bool(false),
+        /// When a pod's fsGroup is applied: File (always), None (never) or ReadWriteOnceWithFSType
+        /// (default, only to ReadWriteOnce volumes with an fsType).
         5: text("fsGroupPolicy", "FSGroupPolicy").pointer().or("ReadWriteOnceWithFSType"),
+        /// Service account tokens of the pod to pass to the driver on mount.
         6: objects("tokenRequests", &TOKEN_REQUEST),
+        /// Call NodePublishVolume periodically, so that the driver can refresh a mounted volume.
         7: boolean("requiresRepublish").pointer().or_bool(false),
+        /// Whether the driver supports SELinux context mount options. Ignored by skiff.
         8: boolean("seLinuxMount").pointer().or_bool(false),
+        /// Seconds between refreshes of a node's volume limit. Ignored by skiff.
         9: int64("nodeAllocatableUpdatePeriodSeconds").pointer(),
+        /// Pass tokens to the driver as secrets instead of in the volume context. Ignored by skiff.
         10: boolean("serviceAccountTokenInSecrets").pointer(),
+        /// Keep the driver's pods off nodes where it is not registered. Ignored by skiff.
         11: boolean("preventPodSchedulingIfMissing").pointer(),
     }
 
+    /// A service account token for a CSI driver.
     static TOKEN_REQUEST = "TokenRequest" {
+        /// Audience of the token. Empty means the API server.
         1: string("audience").required(),
+        /// Lifetime of the token in seconds.
         2: int64("expirationSeconds").pointer(),
     }
 }
@@ -135,7 +151,7 @@ static COLUMNS: Columns = Columns {
         },
         Column {
             kind: "boolean",
-            ..Column::text("PodInfoOnMount", "Whether the driver is told of the pod.")
+            ..Column::text("PodInfoOnMount", "Whether mounts include pod information.")
         },
         Column {
             kind: "boolean",
@@ -147,9 +163,9 @@ static COLUMNS: Columns = Columns {
         Column::text("TokenRequests", "Audiences of the tokens that the driver gets."),
         Column {
             kind: "boolean",
-            ..Column::text("RequiresRepublish", "Whether it is asked for a volume again and again.")
+            ..Column::text("RequiresRepublish", "Whether volumes are republished periodically.")
         },
-        Column::text("Modes", "Whose life its volumes have: their own, or that of a pod."),
+        Column::text("Modes", "Supported volume lifecycle modes."),
         Column::AGE,
     ],
     cells: |o, now| {

@@ -34,7 +34,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };
 
 tables! {
-    /// The CSI drivers that are registered on a node. It has the node's name.
+    /// Lists the CSI drivers that are registered on the node of the same name.
     static CSI_NODE = "CSINode" {
         string("apiVersion"),
         string("kind"),
@@ -42,18 +42,27 @@ tables! {
         2: object("spec", &CSI_NODE_SPEC).required(),
     }
 
+    /// The CSI drivers on a node.
     static CSI_NODE_SPEC = "CSINodeSpec" {
+        /// One entry for each registered driver.
         1: objects("drivers", &CSI_NODE_DRIVER).required().keyed(&["name"]).merge("name"),
     }
 
+    /// A CSI driver on a node.
     static CSI_NODE_DRIVER = "CSINodeDriver" {
+        /// Name of the driver.
         1: string("name").required(),
+        /// The driver's own ID for this node.
         2: string("nodeID").required(),
+        /// Node labels that the driver uses for topology.
         3: strings("topologyKeys"),
+        /// Volume limits of the driver on this node.
         4: object("allocatable", &VOLUME_NODE_RESOURCES),
     }
 
+    /// The volume limits of a CSI driver on a node.
     static VOLUME_NODE_RESOURCES = "VolumeNodeResources" {
+        /// Maximum number of the driver's volumes on the node. Unset means no limit.
         1: int32("count").pointer(),
     }
 }

@@ -34,14 +34,18 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// How much room a CSI driver has for volumes of one class in one part of the cluster.
+    /// Free space that a CSI driver reports for one StorageClass on a set of nodes.
     static CSI_STORAGE_CAPACITY = "CSIStorageCapacity" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
+        /// Selects the nodes that can access this storage. Immutable.
         2: object("nodeTopology", &LABEL_SELECTOR),
+        /// StorageClass that the free space applies to. Immutable.
         3: string("storageClassName").required(),
+        /// Total free space.
         4: quantity("capacity").pointer(),
+        /// Size of the largest volume that can be created.
         5: quantity("maximumVolumeSize").pointer(),
     }
 }
@@ -76,8 +80,8 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("StorageClassName", "The class whose volumes have that much room."),
-        Column::text("Capacity", "How much room there is."),
+        Column::text("StorageClassName", "StorageClass that has the free space."),
+        Column::text("Capacity", "Free space."),
     ],
     cells: |o, _| vec![name(o), text(o, "storageClassName").into(), text(o, "capacity").into()],
 };

@@ -33,39 +33,46 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// Says who makes the volumes for the claims that name it, and how.
+    /// Defines how volumes are provisioned for the claims that name this class.
     static STORAGE_CLASS = "StorageClass" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
-        /// Who makes the volumes: the name of a CSI driver, for example.
+        /// Provisioner that creates the volumes, such as the name of a CSI driver. Immutable.
         2: string("provisioner").required(),
-        /// Passed to the provisioner as they are.
+        /// Provisioner-specific settings. Immutable.
         3: string_map("parameters"),
-        /// What becomes of a volume when its claim is deleted: Delete or Retain.
+        /// What happens to a provisioned volume when its claim is deleted: Delete (default) or
+        /// Retain.
         4: text("reclaimPolicy", "PersistentVolumeReclaimPolicy")
             .one_of(&RECLAIM_POLICY)
             .pointer()
             .or("Delete"),
-        /// The options that its volumes are mounted with.
+        /// Mount options for provisioned volumes.
         5: strings("mountOptions"),
-        /// Whether its claims may ask for more later.
+        /// Whether a claim's requested size can be increased later.
         6: boolean("allowVolumeExpansion").pointer(),
-        /// Immediate, or WaitForFirstConsumer: a volume is made once a pod has a node.
+        /// Immediate (default) provisions a volume when the claim is created. WaitForFirstConsumer
+        /// waits until a node is chosen for a pod that uses it.
         7: text("volumeBindingMode", "VolumeBindingMode")
             .one_of(&VOLUME_BINDING_MODE)
             .pointer()
             .or("Immediate"),
-        /// The parts of the cluster in which volumes may be made.
+        /// Zones or other topology domains in which volumes can be provisioned. Empty allows all.
         8: objects("allowedTopologies", &TOPOLOGY_SELECTOR_TERM),
     }
 
+    /// Selects topology domains by node label.
     pub(crate) static TOPOLOGY_SELECTOR_TERM = "TopologySelectorTerm".atomic() {
+        /// Requirements that must all be met.
         1: objects("matchLabelExpressions", &TOPOLOGY_SELECTOR_LABEL_REQUIREMENT),
     }
 
+    /// A requirement on one topology label.
     static TOPOLOGY_SELECTOR_LABEL_REQUIREMENT = "TopologySelectorLabelRequirement" {
+        /// Key of the label.
         1: string("key").required(),
+        /// Allowed values.
         2: strings("values").required(),
     }
 }
@@ -124,8 +131,8 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Provisioner", "Who makes its volumes."),
-        Column::text("ReclaimPolicy", "What becomes of a volume when its claim is gone."),
+        Column::text("Provisioner", "Provisioner that creates the volumes."),
+        Column::text("ReclaimPolicy", "What happens when a claim is deleted."),
         Column::text("VolumeBindingMode", "When a claim gets its volume."),
         Column {
             kind: "boolean",

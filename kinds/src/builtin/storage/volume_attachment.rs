@@ -40,7 +40,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Asks a CSI driver to attach a volume to a node. Its status says whether it is attached.
+    /// A request for a CSI driver to attach a volume to a node.
     static VOLUME_ATTACHMENT = "VolumeAttachment" {
         string("apiVersion"),
         string("kind"),
@@ -49,27 +49,43 @@ tables! {
         3: object("status", &VOLUME_ATTACHMENT_STATUS).or_empty(),
     }
 
+    /// The volume, node and driver of an attachment. Immutable.
     static VOLUME_ATTACHMENT_SPEC = "VolumeAttachmentSpec" {
+        /// Name of the CSI driver.
         1: string("attacher").required(),
+        /// Volume to attach.
         2: object("source", &VOLUME_ATTACHMENT_SOURCE).required(),
+        /// Node to attach the volume to.
         3: string("nodeName").required(),
     }
 
+    /// The volume to attach. Set exactly one field.
     static VOLUME_ATTACHMENT_SOURCE = "VolumeAttachmentSource" {
+        /// Name of a PersistentVolume.
         1: string("persistentVolumeName").pointer(),
+        /// A legacy inline volume of a pod, translated to CSI.
         2: object("inlineVolumeSpec", &PERSISTENT_VOLUME_SPEC),
     }
 
+    /// The result of attaching or detaching a volume.
     static VOLUME_ATTACHMENT_STATUS = "VolumeAttachmentStatus" {
+        /// Whether the volume is attached.
         1: boolean("attached").required(),
+        /// Data that the driver returned on attach and needs for mounting.
         2: string_map("attachmentMetadata"),
+        /// Most recent error from attaching.
         3: object("attachError", &VOLUME_ERROR),
+        /// Most recent error from detaching.
         4: object("detachError", &VOLUME_ERROR),
     }
 
+    /// An error from attaching or detaching a volume.
     static VOLUME_ERROR = "VolumeError" {
+        /// When the error occurred.
         1: time("time"),
+        /// Text of the error.
         2: string("message"),
+        /// gRPC status code that the driver returned.
         3: int32("errorCode").pointer(),
     }
 }
@@ -108,10 +124,10 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Attacher", "The driver that attaches it."),
-        Column::text("PV", "The volume."),
-        Column::text("Node", "The node that it is attached to."),
-        Column { kind: "boolean", ..Column::text("Attached", "Whether it is attached.") },
+        Column::text("Attacher", "CSI driver that attaches the volume."),
+        Column::text("PV", "Name of the PersistentVolume."),
+        Column::text("Node", "Node that the volume is attached to."),
+        Column { kind: "boolean", ..Column::text("Attached", "Whether the volume is attached.") },
         Column::AGE,
     ],
     cells: |o, now| {

@@ -31,12 +31,15 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// Parameters of a CSI driver that can be changed on a volume in use, such as its throughput.
+    /// CSI parameters that can be changed on an existing volume, such as throughput. skiff stores
+    /// it, but it has no effect.
     static VOLUME_ATTRIBUTES_CLASS = "VolumeAttributesClass" {
         string("apiVersion"),
         string("kind"),
         1: object("metadata", &OBJECT_META),
+        /// Name of the CSI driver. Immutable.
         2: string("driverName").required(),
+        /// Driver-specific settings. Immutable.
         3: string_map("parameters"),
     }
 }
@@ -61,10 +64,6 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 }
 
 static COLUMNS: Columns = Columns {
-    columns: &[
-        Column::NAME,
-        Column::text("DriverName", "The driver that knows these attributes."),
-        Column::AGE,
-    ],
+    columns: &[Column::NAME, Column::text("DriverName", "CSI driver of the class."), Column::AGE],
     cells: |o, now| vec![name(o), text(o, "driverName").into(), age(o, now)],
 };

@@ -68,11 +68,11 @@ const SHOWN: usize = 2;
 pub(crate) static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Reference", "What it scales."),
-        Column::text("Targets", "Of each metric the value and the target."),
-        Column::text("MinPods", "The fewest pods that it leaves."),
-        Column::text("MaxPods", "The most pods that it asks for."),
-        Column::integer("Replicas", "How many pods there are."),
+        Column::text("Reference", "Workload that is scaled."),
+        Column::text("Targets", "Current value and target of each metric."),
+        Column::text("MinPods", "Minimum replica count."),
+        Column::text("MaxPods", "Maximum replica count."),
+        Column::integer("Replicas", "Current number of pods."),
         Column::AGE,
     ],
     cells: |o, now| {

@@ -51,7 +51,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Runs pods until so many have succeeded.
+    /// Runs pods until a given number of them succeed.
     static JOB = "Job" {
         string("apiVersion"),
         string("kind"),
@@ -60,41 +60,48 @@ tables! {
         3: object("status", &JOB_STATUS).or_empty(),
     }
 
-    /// How many pods have to succeed, how many run at once, and what becomes of failures.
+    /// The pod template, completion target and failure handling of a Job.
     pub(crate) static JOB_SPEC = "JobSpec" {
-        /// How many pods run at once at most.
+        /// Maximum number of pods that run at once. Defaults to 1.
         1: int32("parallelism").pointer(),
-        /// How many pods have to succeed. Without it one success is enough.
+        /// Number of pods that must succeed. If unset, the Job completes once one pod has succeeded
+        /// and the others have exited.
         2: int32("completions").pointer(),
-        /// How long it may take; then it fails, with what still runs.
+        /// Seconds after its start at which the Job fails and its pods are stopped.
         3: int64("activeDeadlineSeconds").pointer(),
-        /// What the failure of a pod means, by exit code or condition.
+        /// Rules that handle pod failures by exit code or pod condition. Requires restartPolicy
+        /// Never.
         11: object("podFailurePolicy", &POD_FAILURE_POLICY),
-        /// Which indexes are enough for the whole to succeed.
+        /// Rules that let an Indexed Job succeed before all indexes have.
         16: object("successPolicy", &SUCCESS_POLICY),
-        /// How many pods may fail.
+        /// Number of retries before the Job fails. Defaults to 6, or to no practical limit with
+        /// backoffLimitPerIndex.
         7: int32("backoffLimit").pointer(),
-        /// How many pods of one index may fail.
+        /// Number of retries for each index of an Indexed Job.
         12: int32("backoffLimitPerIndex").pointer(),
-        /// How many indexes may fail for good.
+        /// The Job fails once more than this many indexes have failed. Requires
+        /// backoffLimitPerIndex.
         13: int32("maxFailedIndexes").pointer(),
-        /// The labels by which it knows its pods. Generated.
+        /// Selects the Job's pods. The server generates it unless manualSelector is true.
         4: object("selector", &LABEL_SELECTOR),
-        /// Whether the selector is not generated: then it must match no other pods.
+        /// If true, you provide the selector, and must make sure that it matches no other pods.
         5: boolean("manualSelector").pointer(),
-        /// What the pods are made from.
+        /// Template for the pods. Its restartPolicy must be Never or OnFailure.
         6: object("template", &POD_TEMPLATE_SPEC).required().or_empty(),
-        /// How long it is kept after its end.
+        /// Seconds after finishing at which the Job and its pods are deleted. If unset, they are
+        /// kept.
         8: int32("ttlSecondsAfterFinished").pointer(),
-        /// Indexed gives each pod an index of its own.
+        /// NonIndexed (default) counts any successful pod. Indexed gives each pod an index in
+        /// JOB_COMPLETION_INDEX, and needs one success per index.
         9: text("completionMode", "CompletionMode").one_of(&COMPLETION_MODE).pointer(),
-        /// Whether it pauses: its pods are removed until it goes on.
+        /// If true, running pods are deleted and none are created until it is false again.
         10: boolean("suspend").pointer(),
-        /// Whether a pod that is asked to go is replaced at once, or once it has ended.
+        /// TerminatingOrFailed replaces a pod as soon as it starts terminating. Failed waits until
+        /// it has stopped, and is the default with podFailurePolicy.
         14: text("podReplacementPolicy", "PodReplacementPolicy")
             .one_of(&POD_REPLACEMENT_POLICY)
             .pointer(),
-        /// The controller that looks after it, if it is not the cluster's own.
+        /// Name of an external controller that manages the Job instead of the built-in one.
         15: string("managedBy").pointer(),
     }
 }

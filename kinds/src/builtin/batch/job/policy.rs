@@ -11,41 +11,54 @@ use crate::path::Path;
 use crate::validation::{Errors, list, number, text};
 
 tables! {
-    /// What failures of pods mean. The first rule that is met decides.
+    /// How a Job handles failed pods.
     pub(crate) static POD_FAILURE_POLICY = "PodFailurePolicy" {
+        /// Rules, checked in order. The first match applies. Without a match, the failure counts
+        /// toward backoffLimit.
         1: objects("rules", &POD_FAILURE_POLICY_RULE).required(),
     }
 
-    /// One exit code or condition, and what follows from it.
+    /// An action for certain pod failures. Set either onExitCodes or onPodConditions.
     static POD_FAILURE_POLICY_RULE = "PodFailurePolicyRule" {
-        /// FailJob ends the Job, FailIndex gives the index up, Ignore does not count it, Count
-        /// does.
+        /// FailJob fails the Job, FailIndex fails the pod's index, Ignore retries without counting
+        /// the failure, and Count counts it toward backoffLimit.
         1: text("action", "PodFailurePolicyAction").one_of(&FAILURE_ACTION).required(),
+        /// Matches the exit codes of failed containers.
         2: object("onExitCodes", &ON_EXIT_CODES),
+        /// Matches a pod that has any of these conditions.
         3: objects("onPodConditions", &ON_POD_CONDITION),
     }
 
+    /// Matches a container's exit code.
     static ON_EXIT_CODES = "PodFailurePolicyOnExitCodesRequirement" {
+        /// Check only this container. By default, all containers are checked.
         1: string("containerName").pointer(),
+        /// In or NotIn.
         2: text("operator", "PodFailurePolicyOnExitCodesOperator").required(),
+        /// Exit codes to compare with.
         3: int32s("values").required().set(),
     }
 
+    /// Matches a pod condition.
     static ON_POD_CONDITION = "PodFailurePolicyOnPodConditionsPattern" {
+        /// Type of the condition, such as DisruptionTarget.
         1: text("type", "PodConditionType").required(),
+        /// Status that the condition must have. Defaults to True.
         2: text("status", "ConditionStatus").or("True"),
     }
 
-    /// When some indexes are enough. Any rule that is met will do.
+    /// When an Indexed Job succeeds early.
     pub(crate) static SUCCESS_POLICY = "SuccessPolicy" {
+        /// Alternatives. The Job succeeds as soon as one is met, and its remaining pods are
+        /// stopped.
         1: objects("rules", &SUCCESS_POLICY_RULE).required(),
     }
 
-    /// Some indexes, or a number of them.
+    /// Indexes that must succeed, by list, by count or both.
     static SUCCESS_POLICY_RULE = "SuccessPolicyRule" {
-        /// Those that have to succeed: 1,3-5.
+        /// Indexes that must succeed, such as 1,3-5.
         1: string("succeededIndexes").pointer(),
-        /// How many have to succeed, of those listed or of all.
+        /// Number of indexes that must succeed. With succeededIndexes, only those are counted.
         2: int32("succeededCount").pointer(),
     }
 }

@@ -13,43 +13,54 @@ use crate::path::Path;
 use crate::validation::{Errors, flag, list, number, text};
 
 tables! {
-    /// How far the work has come.
+    /// The progress of a Job.
     pub(crate) static JOB_STATUS = "JobStatus" {
-        /// What is true of it: SuccessCriteriaMet, Complete, FailureTarget, Failed, Suspended.
+        /// Conditions of the Job: SuccessCriteriaMet, Complete, FailureTarget, Failed and
+        /// Suspended.
         1: objects("conditions", &JOB_CONDITION).merge("type"),
-        /// When its first pods were made.
+        /// When the Job started or was last resumed.
         2: time("startTime"),
-        /// When it had succeeded.
+        /// When the Job completed. Not set if it failed.
         3: time("completionTime"),
-        /// Pods that run or wait to run.
+        /// Number of pending and running pods.
         4: int32("active"),
-        /// Pods that have succeeded.
+        /// Number of pods that have succeeded.
         5: int32("succeeded"),
-        /// Pods that have failed.
+        /// Number of pods that have failed.
         6: int32("failed"),
-        /// Pods on their way out.
+        /// Number of pods that are being deleted and have not yet stopped.
         11: int32("terminating").pointer(),
-        /// Indexes that have succeeded: 1,3-5.
+        /// Indexes that have succeeded, such as 1,3-5.
         7: string("completedIndexes"),
-        /// Indexes that were given up.
+        /// Indexes that have failed and will not be retried.
         10: string("failedIndexes").pointer(),
-        /// Pods that have ended and are about to be counted.
+        /// Finished pods that are not yet included in succeeded or failed.
         8: object("uncountedTerminatedPods", &UNCOUNTED_TERMINATED_PODS),
-        /// Pods that are ready.
+        /// Number of active pods that are ready.
         9: int32("ready").pointer(),
     }
 
+    /// One aspect of an object's state, and whether it currently holds.
     static JOB_CONDITION = "JobCondition" {
+        /// SuccessCriteriaMet, Complete, FailureTarget, Failed or Suspended.
         1: text("type", "JobConditionType").required(),
+        /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
+        /// When the condition was last checked.
         3: time("lastProbeTime"),
+        /// When the condition's status last changed.
         4: time("lastTransitionTime"),
+        /// CamelCase code that explains the status.
         5: string("reason"),
+        /// Explanation of the status, for people to read.
         6: string("message"),
     }
 
+    /// Finished pods that the Job controller has yet to count.
     static UNCOUNTED_TERMINATED_PODS = "UncountedTerminatedPods" {
+        /// UIDs of the pods that succeeded.
         1: texts("succeeded", "UID").set(),
+        /// UIDs of the pods that failed.
         2: texts("failed", "UID").set(),
     }
 }

@@ -55,7 +55,8 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Storage that outlives pods. A claim is bound to it, and pods use the claim.
+    /// Storage that exists independently of pods. Pods use it through a PersistentVolumeClaim that
+    /// is bound to it.
     static PERSISTENT_VOLUME = "PersistentVolume" {
         string("apiVersion"),
         string("kind"),
@@ -64,53 +65,96 @@ tables! {
         3: object("status", &PERSISTENT_VOLUME_STATUS).or_empty(),
     }
 
+    /// A volume's capacity, access modes and storage backend. Set exactly one backend.
     pub(crate) static PERSISTENT_VOLUME_SPEC = "PersistentVolumeSpec" {
+        /// Size of the volume, under the key storage.
         1: quantities("capacity"),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         1: object("gcePersistentDisk", &GCE_PERSISTENT_DISK).inside(2),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         2: object("awsElasticBlockStore", &AWS_ELASTIC_BLOCK_STORE).inside(2),
+        /// A file or directory on the node. Its content outlives the pod but does not move between
+        /// nodes.
         3: object("hostPath", &HOST_PATH).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         4: object("glusterfs", &GLUSTERFS_PERSISTENT).inside(2),
+        /// A directory exported by an NFS server.
         5: object("nfs", &NFS).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         6: object("rbd", &RBD_PERSISTENT).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         7: object("iscsi", &ISCSI_PERSISTENT).inside(2),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         8: object("cinder", &CINDER_PERSISTENT).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         9: object("cephfs", &CEPH_FS_PERSISTENT).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         10: object("fc", &FC).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         11: object("flocker", &FLOCKER).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         12: object("flexVolume", &FLEX_PERSISTENT).inside(2),
+        /// An Azure Files share. Requires its CSI driver.
         13: object("azureFile", &AZURE_FILE_PERSISTENT).inside(2),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         14: object("vsphereVolume", &VSPHERE_VOLUME).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         15: object("quobyte", &QUOBYTE).inside(2),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         16: object("azureDisk", &AZURE_DISK).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         17: object("photonPersistentDisk", &PHOTON_PERSISTENT_DISK).inside(2),
+        /// Deprecated in favor of csi. Requires the vendor's CSI driver.
         18: object("portworxVolume", &PORTWORX).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         19: object("scaleIO", &SCALE_IO_PERSISTENT).inside(2),
+        /// A directory or block device on one node. Requires nodeAffinity.
         20: object("local", &LOCAL).inside(2),
+        /// Not supported by skiff. Use a CSI driver.
         21: object("storageos", &STORAGE_OS_PERSISTENT).inside(2),
+        /// A volume provided by a CSI driver.
         22: object("csi", &CSI_PERSISTENT).inside(2),
+        /// Access modes that the volume supports: ReadWriteOnce, ReadOnlyMany, ReadWriteMany or
+        /// ReadWriteOncePod.
         3: texts("accessModes", "PersistentVolumeAccessMode").one_of(&ACCESS_MODE),
+        /// The PersistentVolumeClaim that the volume is bound to or reserved for.
         4: object("claimRef", &OBJECT_REFERENCE).granular(),
+        /// What happens when the claim is deleted. Retain (default) keeps the volume and its data,
+        /// and Delete removes both. Recycle is deprecated.
         5: text("persistentVolumeReclaimPolicy", "PersistentVolumeReclaimPolicy")
             .one_of(&RECLAIM_POLICY)
             .or("Retain"),
+        /// StorageClass of the volume. Only claims for the same class can bind to it.
         6: string("storageClassName"),
+        /// Options for mounting the volume, such as noatime.
         7: strings("mountOptions"),
+        /// Filesystem (default), or Block for a raw device.
         8: text("volumeMode", "PersistentVolumeMode")
             .one_of(&VOLUME_MODE)
             .pointer()
             .or("Filesystem"),
+        /// Nodes that can access the volume. Pods that use it are scheduled only there.
         9: object("nodeAffinity", &VOLUME_NODE_AFFINITY),
+        /// VolumeAttributesClass of the volume. Has no effect in skiff.
         10: string("volumeAttributesClassName").pointer(),
     }
 
+    /// The nodes that can access a volume.
     static VOLUME_NODE_AFFINITY = "VolumeNodeAffinity" {
+        /// Selector that a node must match.
         1: object("required", &NODE_SELECTOR),
     }
 
+    /// The state of a PersistentVolume.
     static PERSISTENT_VOLUME_STATUS = "PersistentVolumeStatus" {
+        /// Pending, Available, Bound, Released (its claim was deleted) or Failed (reclaiming it
+        /// failed).
         1: text("phase", "PersistentVolumePhase").or("Pending"),
+        /// Explanation of the phase, for people to read.
         2: string("message"),
+        /// CamelCase code that explains a failure.
         3: string("reason"),
+        /// When the phase last changed.
         4: time("lastPhaseTransitionTime"),
     }
 }
@@ -242,16 +286,16 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
 static COLUMNS: Columns = Columns {
     columns: &[
         Column::NAME,
-        Column::text("Capacity", "How much it holds."),
-        Column::text("Access Modes", "The ways in which it can be mounted."),
-        Column::text("Reclaim Policy", "What becomes of it when its claim is gone."),
-        Column::text("Status", "Whether it is available, bound to a claim, or released by one."),
-        Column::text("Claim", "The claim that it is for."),
-        Column::text("StorageClass", "The class that it belongs to."),
-        Column::text("VolumeAttributesClass", "The class of its attributes."),
-        Column::text("Reason", "Why it is in this status."),
+        Column::text("Capacity", "Size of the volume."),
+        Column::text("Access Modes", "Access modes that the volume supports."),
+        Column::text("Reclaim Policy", "What happens when the claim is deleted."),
+        Column::text("Status", "Phase, such as Available, Bound or Released."),
+        Column::text("Claim", "Claim that the volume is bound to."),
+        Column::text("StorageClass", "StorageClass of the volume."),
+        Column::text("VolumeAttributesClass", "VolumeAttributesClass of the volume."),
+        Column::text("Reason", "Reason for the status."),
         Column::AGE,
-        Column::text("VolumeMode", "Whether it is a file system or a block device.").wide(),
+        Column::text("VolumeMode", "Filesystem or Block.").wide(),
     ],
     cells: |o, now| {
         let (spec, status) = (&o["spec"], &o["status"]);

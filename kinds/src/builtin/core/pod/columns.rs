@@ -15,9 +15,9 @@ pub(crate) static COLUMNS: Columns = Columns {
         Column::text("Restarts", "How often containers were restarted, and when the last one was."),
         Column::AGE,
         Column::text("IP", "The address of the pod.").wide(),
-        Column::text("Node", "The node that it runs on.").wide(),
-        Column::text("Nominated Node", "The node where room is being made for it.").wide(),
-        Column::text("Readiness Gates", "How many of its readiness gates are open.").wide(),
+        Column::text("Node", "Node that the pod is assigned to.").wide(),
+        Column::text("Nominated Node", "Node where pods are preempted for this one.").wide(),
+        Column::text("Readiness Gates", "How many readiness gates are True.").wide(),
     ],
     cells: |pod, now| {
         let seen = Seen::of(pod);

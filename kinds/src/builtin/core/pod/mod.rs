@@ -70,7 +70,7 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// One or more containers that run together on a node and share its network address.
+    /// One or more containers that run together on a node and share an IP address and volumes.
     pub(crate) static POD = "Pod" {
         string("apiVersion"),
         string("kind"),

@@ -4,171 +4,203 @@ use crate::builtin::shared::resources::RESOURCE_REQUIREMENTS;
 use crate::field_table::tables;
 
 tables! {
-    /// How the pod is doing, as its node says.
+    /// The state of a pod, as last reported by its node.
     pub(crate) static POD_STATUS = "PodStatus" {
-        /// The generation of the pod that the node has seen.
+        /// The metadata.generation that this status was computed from.
         17: int64("observedGeneration"),
-        /// The whole in one word: Pending, Running, Succeeded, Failed or Unknown.
+        /// Overall state: Pending, Running, Succeeded, Failed or Unknown.
         1: text("phase", "PodPhase").one_of(&POD_PHASE),
-        /// What is true of it: scheduled, initialized, ready.
+        /// Conditions of the pod, such as PodScheduled, Initialized and Ready.
         2: objects("conditions", &POD_CONDITION).keyed(&["type"]).merge("type"),
-        /// Why it is so, in a sentence.
+        /// Explanation of the pod's state, for people to read.
         3: string("message"),
-        /// Why it is so, in one word: Evicted.
+        /// CamelCase code that explains the pod's state, such as Evicted.
         4: string("reason"),
-        /// The node where room is being made for it.
+        /// Node on which the scheduler is preempting other pods to fit this one.
         11: string("nominatedNodeName"),
-        /// The address of its node.
+        /// Primary IP address of the pod's node.
         5: string("hostIP"),
-        /// The addresses of its node.
+        /// IP addresses of the pod's node, one per IP family.
         16: objects("hostIPs", &HOST_IP).merge("ip"),
-        /// The pod's address in the cluster.
+        /// Primary IP address of the pod.
         6: string("podIP"),
-        /// The pod's addresses, one a family.
+        /// IP addresses of the pod, one per IP family.
         12: objects("podIPs", &POD_IP).keyed(&["ip"]).merge("ip"),
-        /// When the node took it on.
+        /// When the kubelet accepted the pod, before it pulled any image.
         7: time("startTime"),
-        /// How each init container is doing.
+        /// Status of each init container.
         10: objects("initContainerStatuses", &CONTAINER_STATUS),
-        /// How each container is doing.
+        /// Status of each main container.
         8: objects("containerStatuses", &CONTAINER_STATUS),
-        /// Who has to go first when a node runs out of memory: BestEffort, then Burstable, then
-        /// Guaranteed.
+        /// Quality of service class, derived from requests and limits. When a node runs out of
+        /// memory, BestEffort pods are killed first, then Burstable, then Guaranteed.
         9: text("qosClass", "PodQOSClass"),
-        /// How each ephemeral container is doing.
+        /// Status of each ephemeral container.
         13: objects("ephemeralContainerStatuses", &CONTAINER_STATUS),
+        /// Deprecated. See the conditions PodResizePending and PodResizeInProgress.
         14: text("resize", "PodResizeStatus"),
+        /// Status of the pod's resource claims. Not supported by skiff.
         15: objects("resourceClaimStatuses", &POD_RESOURCE_CLAIM_STATUS)
             .keyed(&["name"])
             .merge("name")
             .retain_keys(),
     }
 
-    /// One thing that is true or false of a pod.
+    /// One aspect of an object's state, and whether it currently holds.
     static POD_CONDITION = "PodCondition" {
-        /// What it is about: PodScheduled, Initialized, ContainersReady, Ready.
+        /// Name of the condition, such as PodScheduled, Initialized, ContainersReady or Ready.
         1: text("type", "PodConditionType").required(),
+        /// The pod generation that the condition applies to. skiff does not set it.
         7: int64("observedGeneration"),
         /// True, False or Unknown.
         2: text("status", "ConditionStatus").required(),
-        /// When it was last looked at.
+        /// When the condition was last checked.
         3: time("lastProbeTime"),
-        /// Since when the status is so.
+        /// When the condition's status last changed.
         4: time("lastTransitionTime"),
-        /// Why, in one word.
+        /// CamelCase code that explains the status.
         5: string("reason"),
-        /// Why, in a sentence.
+        /// Explanation of the status, for people to read.
         6: string("message"),
     }
 
+    /// An IP address of a node.
     static HOST_IP = "HostIP" {
+        /// IPv4 or IPv6 address.
         1: string("ip").required(),
     }
 
+    /// An IP address of a pod.
     static POD_IP = "PodIP" {
+        /// IPv4 or IPv6 address.
         1: string("ip").required(),
     }
 
-    /// How a container is doing.
+    /// The state of one container.
     static CONTAINER_STATUS = "ContainerStatus" {
-        /// The container.
+        /// Name of the container.
         1: string("name").required(),
-        /// What it does now.
+        /// Current state: waiting, running or terminated.
         2: object("state", &CONTAINER_STATE),
-        /// How it ended the last time.
+        /// How the previous run of the container ended.
         3: object("lastState", &CONTAINER_STATE),
-        /// Whether it can take requests.
+        /// Whether the container is running and passes its readiness probe.
         4: boolean("ready").required(),
-        /// How often it was started again.
+        /// Number of restarts.
         5: int32("restartCount").required(),
-        /// The image it runs.
+        /// Image that the container runs.
         6: string("image").required(),
-        /// The digest of that image.
+        /// Digest of that image.
         7: string("imageID").required(),
-        /// Its id in the runtime.
+        /// ID of the container in the container runtime.
         8: string("containerID"),
-        /// Whether its startup probe has succeeded.
+        /// Whether the container is running and has passed its startup probe.
         9: boolean("started").pointer(),
+        /// Requests that the node has reserved for the container.
         10: quantities("allocatedResources"),
-        /// What it has now.
+        /// Requests and limits in effect. They can differ from the spec during a resize.
         11: object("resources", &RESOURCE_REQUIREMENTS),
+        /// Status of each volume mount.
         12: objects("volumeMounts", &VOLUME_MOUNT_STATUS).keyed(&["mountPath"]).merge("mountPath"),
+        /// User and groups that the container was started with.
         13: object("user", &CONTAINER_USER),
+        /// Health of the container's devices. Not supported by skiff.
         14: objects("allocatedResourcesStatus", &RESOURCE_STATUS).keyed(&["name"]).merge("name"),
+        /// Signal that stops the container.
         15: text("stopSignal", "Signal").pointer(),
     }
 
-    /// Exactly one is set.
+    /// The state of a container. At most one field is set.
     static CONTAINER_STATE = "ContainerState" {
-        /// It has not started, and why.
+        /// Set while the container waits to start or restart.
         1: object("waiting", &CONTAINER_STATE_WAITING),
-        /// It runs, and since when.
+        /// Set while the container runs.
         2: object("running", &CONTAINER_STATE_RUNNING),
-        /// It has ended, and how.
+        /// Set after the container has exited.
         3: object("terminated", &CONTAINER_STATE_TERMINATED),
     }
 
-    /// Why a container has not started.
+    /// Why a container is not running yet.
     static CONTAINER_STATE_WAITING = "ContainerStateWaiting" {
-        /// In one word: ContainerCreating, CrashLoopBackOff, ImagePullBackOff.
+        /// CamelCase code, such as ContainerCreating, CrashLoopBackOff or ImagePullBackOff.
         1: string("reason"),
-        /// In a sentence.
+        /// Details, for people to read.
         2: string("message"),
     }
 
-    /// A container that runs.
+    /// Details of a running container.
     static CONTAINER_STATE_RUNNING = "ContainerStateRunning" {
-        /// Since when.
+        /// When this run started.
         1: time("startedAt"),
     }
 
-    /// How a container has ended.
+    /// Details of a container that has exited.
     static CONTAINER_STATE_TERMINATED = "ContainerStateTerminated" {
-        /// The program's exit code.
+        /// Exit code of the main process.
         1: int32("exitCode").required(),
-        /// The signal that ended it.
+        /// Number of the signal that ended the process.
         2: int32("signal"),
-        /// Why, in one word: Completed, Error, OOMKilled.
+        /// CamelCase code, such as Completed, Error or OOMKilled.
         3: string("reason"),
-        /// What it left in its termination message.
+        /// The container's termination message, or details of the error.
         4: string("message"),
-        /// When it had started.
+        /// When this run started.
         5: time("startedAt"),
-        /// When it ended.
+        /// When this run ended.
         6: time("finishedAt"),
-        /// Its id in the runtime.
+        /// ID of the container in the container runtime.
         7: string("containerID"),
     }
 
+    /// The state of a volume mount.
     static VOLUME_MOUNT_STATUS = "VolumeMountStatus" {
+        /// Name of the volume.
         1: string("name").required(),
+        /// Path in the container.
         2: string("mountPath").required(),
+        /// Whether the mount is read-only.
         3: boolean("readOnly"),
+        /// For a read-only mount, whether mounts inside it are read-only too: Enabled or Disabled.
         4: text("recursiveReadOnly", "RecursiveReadOnlyMode").pointer(),
     }
 
+    /// The identity that a container was started with.
     static CONTAINER_USER = "ContainerUser" {
+        /// The identity on Linux.
         1: object("linux", &LINUX_CONTAINER_USER),
     }
 
+    /// The Linux user and groups of a container's first process.
     static LINUX_CONTAINER_USER = "LinuxContainerUser" {
+        /// User ID.
         1: int64("uid").required(),
+        /// Primary group ID.
         2: int64("gid").required(),
+        /// Supplementary group IDs.
         3: int64s("supplementalGroups"),
     }
 
+    /// Health of the devices of one resource. Not supported by skiff.
     static RESOURCE_STATUS = "ResourceStatus" {
+        /// Name of the resource.
         1: text("name", "ResourceName").required(),
+        /// Health of each device.
         2: objects("resources", &RESOURCE_HEALTH).keyed(&["resourceID"]),
     }
 
+    /// Health of one device. Not supported by skiff.
     static RESOURCE_HEALTH = "ResourceHealth" {
+        /// ID of the device.
         1: text("resourceID", "ResourceID").required(),
+        /// Healthy, Unhealthy or Unknown.
         2: text("health", "ResourceHealthStatus"),
     }
 
+    /// The ResourceClaim created for a pod. Not supported by skiff.
     static POD_RESOURCE_CLAIM_STATUS = "PodResourceClaimStatus" {
+        /// Name of the entry in spec.resourceClaims.
         1: string("name").required(),
+        /// Name of the created ResourceClaim.
         2: string("resourceClaimName").pointer(),
     }
 }

@@ -17,93 +17,108 @@ use crate::path::Path;
 use crate::validation::{Errors, list, number, text};
 
 tables! {
-    /// A program in an image, and how to run it.
+    /// A container in a pod: its image and how to run it.
     pub(crate) static CONTAINER = "Container" {
-        /// Tells the containers of a pod apart. Cannot be changed.
+        /// Name of the container, unique within the pod. Immutable.
         1: string("name").required(),
-        /// The image to run: nginx:1.27, registry.example.com/team/web@sha256:….
+        /// Image to run, such as nginx:1.27 or registry.example.com/team/web@sha256:DIGEST.
         2: string("image"),
-        /// What is run instead of the image's entrypoint. $(NAME) stands for a variable of env.
+        /// Replaces the image's ENTRYPOINT. No shell is involved. $(NAME) expands to an environment
+        /// variable of the container.
         3: strings("command"),
-        /// The arguments, instead of the image's own. $(NAME) stands for a variable of env.
+        /// Replaces the image's CMD. $(NAME) expands to an environment variable of the container.
         4: strings("args"),
-        /// The folder that the program starts in, instead of the image's.
+        /// Working directory of the process. Defaults to the image's.
         5: string("workingDir"),
-        /// Ports that the container listens on. Those that are not listed can be reached as well.
+        /// Ports that the container listens on. Ports that are not listed are still reachable.
         6: objects("ports", &CONTAINER_PORT)
             .keyed(&["containerPort", "protocol"])
             .merge("containerPort"),
-        /// Config maps and secrets that become environment variables, key by key.
+        /// ConfigMaps and Secrets whose keys all become environment variables.
         19: objects("envFrom", &ENV_FROM_SOURCE),
-        /// Environment variables, one by one. They come before those of envFrom.
+        /// Environment variables. They override variables of the same name from envFrom.
         7: objects("env", &ENV_VAR).keyed(&["name"]).merge("name"),
-        /// What the container asks for and may use of processor, memory and devices.
+        /// Requests and limits for CPU, memory and other resources.
         8: object("resources", &RESOURCE_REQUIREMENTS).or_empty(),
-        /// Which resources can change without a restart.
+        /// Whether resizing CPU or memory in place restarts the container.
         23: objects("resizePolicy", &CONTAINER_RESIZE_POLICY),
-        /// Whether it is started again when it ends, in place of what the pod says. An init
-        /// container with Always runs beside the others for as long as the pod does.
+        /// Overrides the pod's restartPolicy for this container. Always turns an init container
+        /// into a sidecar that runs as long as the pod.
         24: text("restartPolicy", "ContainerRestartPolicy").pointer(),
-        /// Exit codes after which it is started again whatever its restartPolicy says.
+        /// Rules that choose an action by exit code. The first match applies. If none matches,
+        /// restartPolicy does.
         25: objects("restartPolicyRules", &CONTAINER_RESTART_RULE),
-        /// Where the pod's volumes are seen in the container.
+        /// Volumes to mount, and their paths in the container.
         9: objects("volumeMounts", &VOLUME_MOUNT).keyed(&["mountPath"]).merge("mountPath"),
-        /// Raw disks that the container sees as devices.
+        /// Block volumes to expose as devices in the container.
         21: objects("volumeDevices", &VOLUME_DEVICE).keyed(&["devicePath"]).merge("devicePath"),
-        /// Asks now and then whether the container still works. It is restarted when it does not.
+        /// Periodic health check. When it fails, the container is killed and its restart policy
+        /// applies.
         10: object("livenessProbe", &PROBE),
-        /// Asks now and then whether the container can take requests. Services send it none while
-        /// it cannot.
+        /// Periodic readiness check. While it fails, Services send no traffic to the pod.
         11: object("readinessProbe", &PROBE),
-        /// Asks whether the container has started. The other probes wait for it.
+        /// Check that must succeed once before the other probes begin. When it fails, the container
+        /// is killed and its restart policy applies.
         22: object("startupProbe", &PROBE),
-        /// What is done right after the start and before the end.
+        /// Hooks that run after the container starts and before it stops.
         12: object("lifecycle", &LIFECYCLE),
-        /// The file whose content is shown in the pod's status after the end.
+        /// File whose content is copied into the pod's status when the container exits. Defaults to
+        /// /dev/termination-log.
         13: string("terminationMessagePath").or("/dev/termination-log"),
-        /// Whether the end of the log is shown where that file is empty.
+        /// File (default) uses only the termination message file. FallbackToLogsOnError uses the
+        /// end of the log if the container fails and the file is empty.
         20: text("terminationMessagePolicy", "TerminationMessagePolicy")
             .one_of(&TERMINATION_MESSAGE_POLICY)
             .or("File"),
-        /// When the image is fetched anew: Always, IfNotPresent or Never. Always for the tag
-        /// latest, if nothing is said.
+        /// When to pull the image: Always, IfNotPresent or Never. Defaults to Always for the tag
+        /// latest or an image with neither tag nor digest, otherwise to IfNotPresent.
         14: text("imagePullPolicy", "PullPolicy").one_of(&PULL_POLICY),
-        /// User, groups and kernel protections. They come before those of the pod.
+        /// Security settings for this container. They take precedence over the pod's.
         15: object("securityContext", &SECURITY_CONTEXT),
-        /// Keeps an input open that clients can attach to.
+        /// Keep standard input open so that clients can attach to it.
         16: boolean("stdin"),
-        /// Closes the input after the first client has gone.
+        /// Close standard input when the first attached client disconnects.
         17: boolean("stdinOnce"),
-        /// Gives the container a terminal. Wants stdin too.
+        /// Give the container a terminal. Use it together with stdin.
         18: boolean("tty"),
     }
 
+    /// An action to take when a container exits with certain codes.
     pub(crate) static CONTAINER_RESTART_RULE = "ContainerRestartRule" {
+        /// Restart restarts this container. RestartAllContainers restarts the whole pod in place,
+        /// from its first init container.
         1: text("action", "ContainerRestartRuleAction").required(),
+        /// Exit codes that trigger the action.
         2: object("exitCodes", &CONTAINER_RESTART_RULE_ON_EXIT_CODES),
     }
 
+    /// Matches a container's exit code.
     static CONTAINER_RESTART_RULE_ON_EXIT_CODES = "ContainerRestartRuleOnExitCodes" {
+        /// In or NotIn.
         1: text("operator", "ContainerRestartRuleOnExitCodesOperator").required(),
+        /// Exit codes to compare with.
         2: int32s("values").set(),
     }
 
     /// A port that a container listens on.
     pub(crate) static CONTAINER_PORT = "ContainerPort" {
-        /// A name that services can use instead of the number.
+        /// Name that Services and probes can use instead of the number.
         1: string("name"),
-        /// A port of the node that leads to it.
+        /// Port on the node that is forwarded to containerPort.
         2: int32("hostPort"),
-        /// The port's number.
+        /// Port number, from 1 to 65535.
         3: int32("containerPort").required(),
-        /// TCP, UDP or SCTP.
+        /// TCP (default), UDP or SCTP.
         4: text("protocol", "Protocol").one_of(&PROTOCOL).or("TCP"),
-        /// The address of the node that hostPort is on. All of them if empty.
+        /// Node address for hostPort. Defaults to all addresses.
         5: string("hostIP"),
     }
 
+    /// How a container reacts when one resource is resized.
     pub(crate) static CONTAINER_RESIZE_POLICY = "ContainerResizePolicy" {
+        /// cpu or memory.
         1: text("resourceName", "ResourceName").required(),
+        /// NotRequired applies the change to the running container. RestartContainer restarts it.
         2: text("restartPolicy", "ResourceResizeRestartPolicy").required(),
     }
 }

@@ -10,94 +10,101 @@ use crate::validation::{Errors, list, text};
 tables! {
     /// An environment variable.
     pub(crate) static ENV_VAR = "EnvVar" {
-        /// The variable's name.
+        /// Name of the variable.
         1: string("name").required(),
-        /// The value. $(NAME) stands for a variable that came before.
+        /// Literal value. $(NAME) expands to a variable defined earlier, and $$ gives a literal $.
         2: string("value"),
-        /// Where the value comes from, instead of value.
+        /// Reads the value from another source. Cannot be combined with value.
         3: object("valueFrom", &ENV_VAR_SOURCE),
     }
 
-    /// Where the value of an environment variable comes from. Exactly one is set.
+    /// The source of an environment variable's value. Set exactly one field.
     static ENV_VAR_SOURCE = "EnvVarSource" {
-        /// A field of the pod: metadata.name, status.podIP.
+        /// A field of the pod, such as metadata.name or status.podIP.
         1: object("fieldRef", &OBJECT_FIELD_SELECTOR),
-        /// What a container asks for or may use: limits.memory.
+        /// A container's request or limit, such as limits.memory.
         2: object("resourceFieldRef", &RESOURCE_FIELD_SELECTOR),
-        /// A key of a config map.
+        /// One key of a ConfigMap.
         3: object("configMapKeyRef", &CONFIG_MAP_KEY_SELECTOR),
-        /// A key of a secret.
+        /// One key of a Secret.
         4: object("secretKeyRef", &SECRET_KEY_SELECTOR),
-        /// A variable of a file that another container has written to an emptyDir volume.
+        /// A variable from an env file in an emptyDir volume, read when the container starts.
         5: object("fileKeyRef", &FILE_KEY_SELECTOR),
     }
 
+    /// Selects a variable from an env file in a volume.
     static FILE_KEY_SELECTOR = "FileKeySelector".atomic() {
+        /// Name of the emptyDir volume that holds the file.
         1: string("volumeName").required(),
+        /// Path of the file, relative to the volume.
         2: string("path").required(),
+        /// Name of the variable in the file.
         3: string("key").required(),
+        /// If true, the container starts even if the file or the variable is missing.
         4: boolean("optional").pointer().or_bool(false),
     }
 
-    /// A field of the pod.
+    /// Selects a field of the pod.
     pub(crate) static OBJECT_FIELD_SELECTOR = "ObjectFieldSelector".atomic() {
-        /// The version that the path is written for.
+        /// API version of fieldPath. Defaults to v1.
         1: string("apiVersion").or("v1"),
-        /// The field: metadata.labels['app'].
+        /// Path of the field, such as metadata.labels['app'].
         2: string("fieldPath").required(),
     }
 
-    /// A request or limit of a container.
+    /// Selects a container's request or limit.
     pub(crate) static RESOURCE_FIELD_SELECTOR = "ResourceFieldSelector".atomic() {
-        /// The container. Its own for a variable; to be named for a volume.
+        /// Container to read from. Required in a volume. In env, defaults to the current container.
         1: string("containerName"),
-        /// What is wanted: requests.cpu.
+        /// Request or limit to read, such as requests.cpu.
         2: string("resource").required(),
-        /// The unit of the number: 1Mi.
+        /// Unit of the result, such as 1m or 1Mi. The result is rounded up.
         3: quantity("divisor").or("0"),
     }
 
-    /// A key of a config map.
+    /// Selects one key of a ConfigMap.
     static CONFIG_MAP_KEY_SELECTOR = "ConfigMapKeySelector".atomic() {
-        /// The config map.
+        /// Name of the ConfigMap, in the pod's namespace.
         1: string("name").inside(1),
-        /// The key.
+        /// Key whose value is used.
         2: string("key").required(),
-        /// Whether the pod starts without it.
+        /// If true, the container starts even if the ConfigMap or the key is missing.
         3: boolean("optional").pointer(),
     }
 
-    /// A key of a secret.
+    /// Selects one key of a Secret.
     static SECRET_KEY_SELECTOR = "SecretKeySelector".atomic() {
-        /// The secret.
+        /// Name of the Secret, in the pod's namespace.
         1: string("name").inside(1),
-        /// The key.
+        /// Key whose value is used.
         2: string("key").required(),
-        /// Whether the pod starts without it.
+        /// If true, the container starts even if the Secret or the key is missing.
         3: boolean("optional").pointer(),
     }
 
-    /// A config map or secret whose keys become environment variables.
+    /// A ConfigMap or Secret whose keys become environment variables.
     pub(crate) static ENV_FROM_SOURCE = "EnvFromSource" {
-        /// Stands in front of each name.
+        /// Prefix added to each variable name.
         1: string("prefix"),
-        /// The config map.
+        /// ConfigMap to read.
         2: object("configMapRef", &CONFIG_MAP_ENV_SOURCE),
-        /// The secret.
+        /// Secret to read.
         3: object("secretRef", &SECRET_ENV_SOURCE),
     }
 
-    /// A config map.
+    /// A ConfigMap to read environment variables from.
     static CONFIG_MAP_ENV_SOURCE = "ConfigMapEnvSource" {
+        /// Name of the ConfigMap, in the pod's namespace.
         1: string("name").inside(1),
-        /// Whether the pod starts without it.
+        /// If true, the container starts even if the ConfigMap is missing.
         2: boolean("optional").pointer(),
     }
 
-    /// A secret.
+    /// A Secret to read environment variables from.
     static SECRET_ENV_SOURCE = "SecretEnvSource" {
+        /// Name of the Secret, in the pod's namespace.
         1: string("name").inside(1),
-        /// Whether the pod starts without it.
+        /// If true, the container starts even if the Secret is missing.
         2: boolean("optional").pointer(),
     }
 }

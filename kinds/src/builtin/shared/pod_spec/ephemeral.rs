@@ -20,51 +20,76 @@ use crate::path::Path;
 use crate::validation::{Errors, list, text};
 
 tables! {
-    /// A container that is added to a running pod to look into it. It is not restarted, and has no
-    /// ports or probes.
+    /// A debugging container added to a running pod. It is never restarted and cannot be changed or
+    /// removed.
     pub(crate) static EPHEMERAL_CONTAINER = "EphemeralContainer" {
-        /// Tells it from the other containers of the pod.
+        /// Name of the container, unique within the pod. Immutable.
         1: string("name").required().inside(1),
-        /// The image to run.
+        /// Image to run, such as nginx:1.27 or registry.example.com/team/web@sha256:DIGEST.
         2: string("image").inside(1),
-        /// What is run instead of the image's entrypoint.
+        /// Replaces the image's ENTRYPOINT. No shell is involved. $(NAME) expands to an environment
+        /// variable of the container.
         3: strings("command").inside(1),
-        /// The arguments, instead of the image's own.
+        /// Replaces the image's CMD. $(NAME) expands to an environment variable of the container.
         4: strings("args").inside(1),
+        /// Working directory of the process. Defaults to the image's.
         5: string("workingDir").inside(1),
+        /// Not allowed in an ephemeral container.
         6: objects("ports", &CONTAINER_PORT)
             .keyed(&["containerPort", "protocol"])
             .merge("containerPort")
             .inside(1),
+        /// ConfigMaps and Secrets whose keys all become environment variables.
         19: objects("envFrom", &ENV_FROM_SOURCE).inside(1),
+        /// Environment variables. They override variables of the same name from envFrom.
         7: objects("env", &ENV_VAR).keyed(&["name"]).merge("name").inside(1),
+        /// Not allowed in an ephemeral container.
         8: object("resources", &RESOURCE_REQUIREMENTS).or_empty().inside(1),
+        /// Not allowed in an ephemeral container.
         23: objects("resizePolicy", &CONTAINER_RESIZE_POLICY).inside(1),
+        /// Not allowed in an ephemeral container.
         24: text("restartPolicy", "ContainerRestartPolicy").pointer().inside(1),
+        /// Not allowed in an ephemeral container.
         25: objects("restartPolicyRules", &CONTAINER_RESTART_RULE).inside(1),
+        /// Volumes to mount, and their paths in the container.
         9: objects("volumeMounts", &VOLUME_MOUNT)
             .keyed(&["mountPath"])
             .merge("mountPath")
             .inside(1),
+        /// Block volumes to expose as devices in the container.
         21: objects("volumeDevices", &VOLUME_DEVICE)
             .keyed(&["devicePath"])
             .merge("devicePath")
             .inside(1),
+        /// Not allowed in an ephemeral container.
         10: object("livenessProbe", &PROBE).inside(1),
+        /// Not allowed in an ephemeral container.
         11: object("readinessProbe", &PROBE).inside(1),
+        /// Not allowed in an ephemeral container.
         22: object("startupProbe", &PROBE).inside(1),
+        /// Not allowed in an ephemeral container.
         12: object("lifecycle", &LIFECYCLE).inside(1),
+        /// File whose content is copied into the pod's status when the container exits. Defaults to
+        /// /dev/termination-log.
         13: string("terminationMessagePath").or("/dev/termination-log").inside(1),
+        /// File (default) uses only the termination message file. FallbackToLogsOnError uses the
+        /// end of the log if the container fails and the file is empty.
         20: text("terminationMessagePolicy", "TerminationMessagePolicy")
             .one_of(&TERMINATION_MESSAGE_POLICY)
             .or("File")
             .inside(1),
+        /// When to pull the image: Always, IfNotPresent or Never. Defaults to Always for the tag
+        /// latest or an image with neither tag nor digest, otherwise to IfNotPresent.
         14: text("imagePullPolicy", "PullPolicy").one_of(&PULL_POLICY).inside(1),
+        /// Security settings for this container. They take precedence over the pod's.
         15: object("securityContext", &SECURITY_CONTEXT).inside(1),
+        /// Keep standard input open so that clients can attach to it.
         16: boolean("stdin").inside(1),
+        /// Close standard input when the first attached client disconnects.
         17: boolean("stdinOnce").inside(1),
+        /// Give the container a terminal. Use it together with stdin.
         18: boolean("tty").inside(1),
-        /// The container whose processes it sees.
+        /// Container whose processes this one can see.
         2: string("targetContainerName"),
     }
 }

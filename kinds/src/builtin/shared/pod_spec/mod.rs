@@ -34,149 +34,173 @@ use crate::path::Path;
 use crate::validation::{Errors, flag, list, map, number, text};
 
 tables! {
-    /// What the pods of a workload are made from.
+    /// The template from which a controller creates pods.
     pub(crate) static POD_TEMPLATE_SPEC = "PodTemplateSpec" {
-        /// The labels and annotations that each pod gets.
+        /// Labels and annotations for each pod.
         1: object("metadata", &OBJECT_META).or_empty(),
-        /// What each pod is made of.
+        /// Spec for each pod.
         2: object("spec", &POD_SPEC).or_empty(),
     }
 
-    /// What a pod is made of, where it may run, and how.
+    /// A pod's containers, volumes and scheduling constraints.
     pub static POD_SPEC = "PodSpec" {
-        /// Files and folders that the containers can mount.
+        /// Volumes that the containers can mount.
         1: objects("volumes", &VOLUME).keyed(&["name"]).merge("name").retain_keys(),
-        /// Containers that run one after the other before the others start. With restartPolicy
-        /// Always they keep running beside them.
+        /// Containers that run in order before the main containers start. Each must succeed, except
+        /// that one with restartPolicy Always keeps running as a sidecar.
         20: objects("initContainers", &CONTAINER).keyed(&["name"]).merge("name"),
-        /// The containers of the pod. There is at least one, and the list cannot change.
+        /// The main containers. At least one is required, and none can be added or removed later.
         2: objects("containers", &CONTAINER).keyed(&["name"]).merge("name").required(),
-        /// Containers added to a running pod to look into it. Written through their own
-        /// subresource.
+        /// Debugging containers added to a running pod, as by kubectl debug. Set through the
+        /// ephemeralcontainers subresource.
         34: objects("ephemeralContainers", &EPHEMERAL_CONTAINER).keyed(&["name"]).merge("name"),
-        /// Whether containers that end are started again: Always, OnFailure or Never.
+        /// When to restart a container that exits: Always (default), OnFailure or Never.
         3: text("restartPolicy", "RestartPolicy").one_of(&RESTART_POLICY).or("Always"),
-        /// How long the containers have to end by themselves once the pod is deleted. After that
-        /// they are killed.
+        /// Seconds that the containers get to shut down before they are killed, including preStop
+        /// hooks. Defaults to 30.
         4: int64("terminationGracePeriodSeconds").pointer().or_int(30),
-        /// How long the pod may run before it is ended and marked as failed.
+        /// Seconds after its start at which the pod is stopped and marked Failed.
         5: int64("activeDeadlineSeconds").pointer(),
-        /// Whom the containers ask for names: the cluster first, or what the node asks.
+        /// Source of the pod's DNS settings. ClusterFirst (default) uses cluster DNS, Default uses
+        /// the node's settings, and None uses only dnsConfig. With hostNetwork, set
+        /// ClusterFirstWithHostNet to use cluster DNS.
         6: text("dnsPolicy", "DNSPolicy").one_of(&DNS_POLICY).or("ClusterFirst"),
         /// Labels that a node must have to run the pod.
         7: string_map("nodeSelector").atomic(),
-        /// Who the pod's programs are to the API server.
+        /// ServiceAccount that the pod authenticates as. Defaults to the one named default.
         8: string("serviceAccountName"),
-        /// The old name of serviceAccountName.
+        /// Deprecated. Use serviceAccountName.
         9: string("serviceAccount"),
-        /// Whether the containers find a token of the service account among their files.
+        /// Whether to mount an API token into the containers. Overrides the ServiceAccount's
+        /// setting.
         21: boolean("automountServiceAccountToken").pointer(),
-        /// The node that runs the pod. The scheduler sets it; who sets it first chooses the node
-        /// himself.
+        /// Node that the pod is assigned to. The scheduler sets it. Setting it yourself bypasses
+        /// the scheduler.
         10: string("nodeName"),
-        /// Uses the node's network instead of one of the pod's own.
+        /// Run the pod in the node's network namespace, with the node's addresses and ports.
         11: boolean("hostNetwork"),
-        /// Sees the node's processes.
+        /// Run the pod in the node's PID namespace, so that it sees the node's processes.
         12: boolean("hostPID"),
-        /// Shares memory and semaphores with the node's processes.
+        /// Run the pod in the node's IPC namespace.
         13: boolean("hostIPC"),
-        /// Lets the containers see each other's processes.
+        /// Run all containers in one PID namespace, so that they see each other's processes.
         27: boolean("shareProcessNamespace").pointer(),
-        /// Users, groups and kernel protections for all containers. Those of a container come
-        /// first.
+        /// Security settings for all containers. A container's own settings take precedence.
         14: object("securityContext", &POD_SECURITY_CONTEXT).or_empty(),
-        /// Secrets with the names and passwords for registries.
+        /// Secrets with registry credentials, of type kubernetes.io/dockerconfigjson, in the pod's
+        /// namespace.
         15: objects("imagePullSecrets", &LOCAL_OBJECT_REFERENCE).keyed(&["name"]).merge("name"),
-        /// The name that the pod has for itself. Its own name if nothing is said.
+        /// Hostname inside the pod. Defaults to the pod's name.
         16: string("hostname"),
-        /// Together with the hostname gives the pod a name in the DNS of a headless service.
+        /// Name of a headless Service under which the pod gets the DNS name
+        /// HOSTNAME.SUBDOMAIN.NAMESPACE.svc.
         17: string("subdomain"),
-        /// Nodes and other pods that it must or would rather be near, or away from.
+        /// Scheduling rules based on node labels and on where other pods run.
         18: object("affinity", &AFFINITY),
-        /// Which scheduler finds a node for the pod.
+        /// Scheduler responsible for the pod. Defaults to default-scheduler.
         19: string("schedulerName").or("default-scheduler"),
-        /// Taints of nodes that do not keep the pod away.
+        /// Node taints that the pod tolerates.
         22: objects("tolerations", &TOLERATION),
-        /// More lines for the file /etc/hosts of the containers.
+        /// Extra entries for the pod's /etc/hosts.
         23: objects("hostAliases", &HOST_ALIAS).keyed(&["ip"]).merge("ip"),
-        /// Names how important the pod is. More important ones are scheduled first and may take the
-        /// place of others.
+        /// PriorityClass of the pod. Pods with higher priority are scheduled first and can preempt
+        /// others.
         24: string("priorityClassName"),
-        /// The number behind priorityClassName. Set by the server.
+        /// Numeric priority. The server sets it from priorityClassName.
         25: int32("priority").pointer(),
-        /// More name servers, search domains and options than dnsPolicy gives.
+        /// DNS settings that are merged into those from dnsPolicy.
         26: object("dnsConfig", &POD_DNS_CONFIG),
-        /// More conditions that must be true before the pod counts as ready.
+        /// Extra pod conditions that must be True before the pod is Ready.
         28: objects("readinessGates", &POD_READINESS_GATE),
-        /// Names another way to run containers, such as in a virtual machine.
+        /// RuntimeClass that selects the container runtime for the pod.
         29: string("runtimeClassName").pointer(),
-        /// Whether services of the namespace are told to the containers as environment variables.
+        /// Whether containers get environment variables for each Service in the namespace. Defaults
+        /// to true.
         30: boolean("enableServiceLinks").pointer(),
-        /// Whether less important pods may be ended to make room.
+        /// PreemptLowerPriority lets the scheduler evict lower-priority pods to fit this one. Never
+        /// makes it wait.
         31: text("preemptionPolicy", "PreemptionPolicy").one_of(&PREEMPTION_POLICY).pointer(),
-        /// What running the pod costs beside its containers. Set from the runtime class.
+        /// Resources that the pod needs on top of its containers' requests. The server sets it from
+        /// the RuntimeClass.
         32: quantities("overhead"),
-        /// How evenly pods like this one are spread over zones or nodes.
+        /// Rules for spreading matching pods evenly across nodes, zones or other topology domains.
         33: objects("topologySpreadConstraints", &TOPOLOGY_SPREAD_CONSTRAINT)
             .keyed(&["topologyKey", "whenUnsatisfiable"])
             .merge("topologyKey"),
-        /// Makes the hostname the full name in the DNS.
+        /// Use the pod's fully qualified domain name as its hostname.
         35: boolean("setHostnameAsFQDN").pointer(),
-        /// The operating system that the containers are made for.
+        /// Operating system that the containers need. skiff runs only linux.
         36: object("os", &POD_OS),
-        /// Whether user ids in the pod are those of the node.
+        /// Whether the pod shares the node's user namespace. Defaults to true. skiff does not
+        /// support false.
         37: boolean("hostUsers").pointer(),
-        /// Names of those the scheduler waits for. It looks for a node once the list is empty.
+        /// The pod is not scheduled until all of these gates are removed. Gates cannot be added
+        /// after creation.
         38: objects("schedulingGates", &POD_SCHEDULING_GATE).keyed(&["name"]).merge("name"),
-        /// Devices that must be set aside before the pod can start.
+        /// Claims for dynamic resource allocation. Not supported by skiff.
         39: objects("resourceClaims", &POD_RESOURCE_CLAIM)
             .keyed(&["name"])
             .merge("name")
             .retain_keys(),
-        /// What the containers together ask for and may use.
+        /// Requests and limits for the pod as a whole. Not supported by skiff: set them per
+        /// container.
         40: object("resources", &RESOURCE_REQUIREMENTS),
-        /// What the pod takes for its own name, whatever else is said. The DNS does not know it.
+        /// Hostname inside the pod, overriding hostname and subdomain. It does not affect DNS
+        /// records.
         41: string("hostnameOverride").pointer(),
     }
 
-    /// A line of /etc/hosts.
+    /// An entry in /etc/hosts.
     static HOST_ALIAS = "HostAlias" {
-        /// The address.
+        /// IP address that the names resolve to.
         1: string("ip").required(),
-        /// Its names.
+        /// Hostnames for the address.
         2: strings("hostnames"),
     }
 
-    /// How the containers ask for names.
+    /// Additions to the pod's /etc/resolv.conf.
     static POD_DNS_CONFIG = "PodDNSConfig" {
-        /// Addresses of name servers.
+        /// IP addresses of DNS servers.
         1: strings("nameservers"),
-        /// Domains that short names are looked for in.
+        /// Search domains for short names.
         2: strings("searches"),
-        /// Options of the resolver, such as ndots.
+        /// Resolver options, such as ndots.
         3: objects("options", &POD_DNS_CONFIG_OPTION),
     }
 
+    /// A resolver option.
     static POD_DNS_CONFIG_OPTION = "PodDNSConfigOption" {
+        /// Name of the option, such as ndots.
         1: string("name"),
+        /// Value of the option, if it takes one.
         2: string("value").pointer(),
     }
 
+    /// A condition that the pod's readiness depends on.
     static POD_READINESS_GATE = "PodReadinessGate" {
+        /// Type of the condition in status.conditions.
         1: text("conditionType", "PodConditionType").required(),
     }
 
+    /// The operating system that a pod needs.
     static POD_OS = "PodOS" {
+        /// linux or windows. skiff runs only linux.
         1: text("name", "OSName").required(),
     }
 
+    /// A gate that holds a pod back from scheduling.
     static POD_SCHEDULING_GATE = "PodSchedulingGate" {
+        /// Name of the gate, unique within the pod.
         1: string("name").required(),
     }
 
+    /// A claim for dynamic resource allocation. Not supported by skiff.
     static POD_RESOURCE_CLAIM = "PodResourceClaim" {
+        /// Name that containers use for the claim.
         1: string("name").required(),
+        /// An existing ResourceClaim to use.
         3: string("resourceClaimName").pointer(),
+        /// A ResourceClaimTemplate to create the claim from.
         4: string("resourceClaimTemplateName").pointer(),
     }
 }

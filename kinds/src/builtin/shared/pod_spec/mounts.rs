@@ -10,29 +10,33 @@ use crate::path::Path;
 use crate::validation::{Errors, flag, list, text};
 
 tables! {
-    /// Where a volume is seen in a container.
+    /// Mounts a volume into a container.
     pub(crate) static VOLUME_MOUNT = "VolumeMount" {
-        /// The volume, by its name in the pod.
+        /// Name of an entry in the pod's volumes.
         1: string("name").required(),
-        /// Whether the container can only read it.
+        /// Mount the volume read-only.
         2: boolean("readOnly"),
-        /// Whether that holds for what is mounted below it as well.
+        /// Whether readOnly also covers mounts inside the volume: Disabled (default), IfPossible or
+        /// Enabled.
         7: text("recursiveReadOnly", "RecursiveReadOnlyMode").pointer(),
-        /// The path in the container.
+        /// Path in the container.
         3: string("mountPath").required(),
-        /// A file or folder of the volume that is mounted instead of the whole.
+        /// Mount only this file or directory of the volume. It does not receive later updates of a
+        /// ConfigMap or Secret.
         4: string("subPath"),
-        /// Whether mounts made later are seen on the other side.
+        /// Whether later mounts are shared between the node and the container: None (default),
+        /// HostToContainer, or Bidirectional, which needs a privileged container.
         5: text("mountPropagation", "MountPropagationMode").one_of(&MOUNT_PROPAGATION).pointer(),
-        /// As subPath, with $(NAME) for environment variables.
+        /// Like subPath, but $(NAME) expands to an environment variable. Cannot be combined with
+        /// subPath.
         6: string("subPathExpr"),
     }
 
-    /// Where a raw disk is seen in a container.
+    /// Exposes a block volume as a device in a container.
     pub(crate) static VOLUME_DEVICE = "VolumeDevice" {
-        /// The volume, by its name in the pod.
+        /// Name of an entry in the pod's volumes. Its claim must have volumeMode Block.
         1: string("name").required(),
-        /// The path of the device in the container.
+        /// Path of the device in the container.
         2: string("devicePath").required(),
     }
 }

@@ -9,96 +9,101 @@ use crate::path::Path;
 use crate::validation::{Errors, list, number, text};
 
 tables! {
-    /// A question that is put to a container again and again.
+    /// A check that the kubelet runs periodically on a container. Set exactly one of exec, httpGet,
+    /// tcpSocket and grpc.
     pub(crate) static PROBE = "Probe" {
-        /// Runs a command. Exit code 0 is a yes.
+        /// Run a command in the container. Exit code 0 is a success.
         1: object("exec", &EXEC_ACTION).inside(1),
-        /// Asks by HTTP. An answer from 200 to 399 is a yes.
+        /// Send an HTTP GET request. A status from 200 to 399 is a success.
         2: object("httpGet", &HTTP_GET_ACTION).inside(1),
-        /// Connects to a port. Success is a yes.
+        /// Open a TCP connection. The probe succeeds if it is accepted.
         3: object("tcpSocket", &TCP_SOCKET_ACTION).inside(1),
-        /// Asks the health service of gRPC.
+        /// Call the gRPC health service. SERVING is a success.
         4: object("grpc", &GRPC_ACTION).inside(1),
-        /// How long to wait after the start of the container.
+        /// Seconds between the container's start and the first check.
         2: int32("initialDelaySeconds"),
-        /// How long an answer may take.
+        /// Seconds after which a check counts as failed. Defaults to 1.
         3: int32("timeoutSeconds").or_int(1),
-        /// How often it is asked.
+        /// Seconds between checks. Defaults to 10.
         4: int32("periodSeconds").or_int(10),
-        /// How many yes in a row make up for a no.
+        /// Successes in a row needed to recover from a failure. Defaults to 1, and only readiness
+        /// probes can use more.
         5: int32("successThreshold").or_int(1),
-        /// How many no in a row count.
+        /// Failures in a row after which the probe has failed. Defaults to 3.
         6: int32("failureThreshold").or_int(3),
-        /// How long the container has for its end when the probe fails, instead of the pod's time.
+        /// Overrides the pod's grace period when this probe causes the container to be killed.
         7: int64("terminationGracePeriodSeconds").pointer(),
     }
 
-    /// A command in the container.
+    /// Runs a command in the container.
     static EXEC_ACTION = "ExecAction" {
-        /// The program and its arguments. There is no shell unless it is named.
+        /// The program and its arguments. For shell syntax, run a shell explicitly.
         1: strings("command"),
     }
 
-    /// A request by HTTP.
+    /// Sends an HTTP GET request.
     static HTTP_GET_ACTION = "HTTPGetAction" {
-        /// The path to ask for.
+        /// Request path. Defaults to /.
         1: string("path").or("/"),
-        /// The port, by number or by name.
+        /// Number or name of a container port.
         2: int_or_string("port").required(),
-        /// The host to connect to. The pod itself if empty.
+        /// Host to connect to. Defaults to the pod's IP address.
         3: string("host"),
-        /// HTTP or HTTPS. The certificate is not checked.
+        /// HTTP (default) or HTTPS. The certificate is not verified.
         4: text("scheme", "URIScheme").one_of(&URI_SCHEME).or("HTTP"),
-        /// More headers to send.
+        /// Extra request headers.
         5: objects("httpHeaders", &HTTP_HEADER),
     }
 
+    /// An HTTP request header.
     static HTTP_HEADER = "HTTPHeader" {
+        /// Name of the header.
         1: string("name").required(),
+        /// Value of the header.
         2: string("value").required(),
     }
 
-    /// A connection to a port.
+    /// Opens a TCP connection.
     static TCP_SOCKET_ACTION = "TCPSocketAction" {
-        /// The port, by number or by name.
+        /// Number or name of a container port.
         1: int_or_string("port").required(),
-        /// The host to connect to. The pod itself if empty.
+        /// Host to connect to. Defaults to the pod's IP address.
         2: string("host"),
     }
 
-    /// A question to the health service of gRPC.
+    /// Calls grpc.health.v1.Health/Check.
     static GRPC_ACTION = "GRPCAction" {
-        /// The port's number.
+        /// Port number. Names are not allowed.
         1: int32("port").required(),
-        /// The name of the service to ask for.
+        /// Service name to send in the request. Empty checks the server as a whole.
         2: string("service").pointer().or(""),
     }
 
-    /// A pause.
+    /// Waits for a fixed time.
     static SLEEP_ACTION = "SleepAction" {
-        /// How long it is.
+        /// Seconds to wait.
         1: int64("seconds").required(),
     }
 
-    /// What is done at the start and the end of a container.
+    /// Hooks for the start and stop of a container.
     pub(crate) static LIFECYCLE = "Lifecycle" {
-        /// Done right after the start. The container is ended if it fails.
+        /// Runs right after the container starts. If it fails, the container is killed.
         1: object("postStart", &LIFECYCLE_HANDLER),
-        /// Done before the container is told to end, within its time for that.
+        /// Runs before the stop signal is sent. Its duration counts against the grace period.
         2: object("preStop", &LIFECYCLE_HANDLER),
-        /// The signal that asks the container to end, instead of the image's.
+        /// Signal that stops the container, such as SIGQUIT. Overrides the image's STOPSIGNAL.
         3: text("stopSignal", "Signal").pointer(),
     }
 
-    /// One thing to do. Exactly one is set.
+    /// The action of a hook. Set exactly one field.
     static LIFECYCLE_HANDLER = "LifecycleHandler" {
-        /// Runs a command.
+        /// Run a command in the container.
         1: object("exec", &EXEC_ACTION),
-        /// Asks by HTTP.
+        /// Send an HTTP GET request.
         2: object("httpGet", &HTTP_GET_ACTION),
-        /// Not served any more.
+        /// Deprecated. A hook that uses it fails.
         3: object("tcpSocket", &TCP_SOCKET_ACTION),
-        /// Waits.
+        /// Wait for a fixed time.
         4: object("sleep", &SLEEP_ACTION),
     }
 }

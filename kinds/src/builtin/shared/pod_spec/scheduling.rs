@@ -13,122 +13,144 @@ use crate::path::Path;
 use crate::validation::{Errors, list, number, text};
 
 tables! {
-    /// What the scheduler considers beside the resources.
+    /// Scheduling rules based on node labels and on other pods.
     pub(crate) static AFFINITY = "Affinity" {
-        /// Which nodes the pod must or would rather run on.
+        /// Nodes that the pod requires or prefers.
         1: object("nodeAffinity", &NODE_AFFINITY),
-        /// Which other pods it must or would rather run near.
+        /// Pods that this pod should share a node or zone with.
         2: object("podAffinity", &POD_AFFINITY),
-        /// Which other pods it must or would rather run away from.
+        /// Pods that this pod should not share a node or zone with.
         3: object("podAntiAffinity", &POD_ANTI_AFFINITY),
     }
 
-    /// Conditions on nodes.
+    /// Rules that attract a pod to certain nodes.
     static NODE_AFFINITY = "NodeAffinity" {
-        /// Must hold when a node is chosen. A running pod stays.
+        /// Rules that a node must meet for the pod to be scheduled there. A running pod is not
+        /// evicted if they stop holding.
         1: object("requiredDuringSchedulingIgnoredDuringExecution", &NODE_SELECTOR),
-        /// Wishes, each with a weight.
+        /// Weighted preferences. The scheduler favors nodes that meet them, but can choose others.
         2: objects("preferredDuringSchedulingIgnoredDuringExecution", &PREFERRED_SCHEDULING_TERM),
     }
 
-    /// Conditions on nodes, of which one must hold.
+    /// Selects nodes.
     pub(crate) static NODE_SELECTOR = "NodeSelector".atomic() {
-        /// The conditions.
+        /// Alternatives. A node must match at least one.
         1: objects("nodeSelectorTerms", &NODE_SELECTOR_TERM).required(),
     }
 
-    /// Conditions that must hold together.
+    /// Requirements that a node must all meet. An empty term matches no node.
     static NODE_SELECTOR_TERM = "NodeSelectorTerm".atomic() {
-        /// Conditions on the node's labels.
+        /// Requirements on the node's labels.
         1: objects("matchExpressions", &NODE_SELECTOR_REQUIREMENT),
-        /// Conditions on the node's fields: metadata.name.
+        /// Requirements on the node's fields. Only metadata.name is supported.
         2: objects("matchFields", &NODE_SELECTOR_REQUIREMENT),
     }
 
+    /// A requirement on one label or field of a node.
     static NODE_SELECTOR_REQUIREMENT = "NodeSelectorRequirement" {
+        /// Label key or field path.
         1: string("key").required(),
+        /// In, NotIn, Exists, DoesNotExist, Gt or Lt.
         2: text("operator", "NodeSelectorOperator").one_of(&NODE_SELECTOR_OPERATOR).required(),
+        /// Values to compare with: at least one for In and NotIn, one integer for Gt and Lt, and
+        /// none otherwise.
         3: strings("values"),
     }
 
+    /// A scheduling preference and its weight.
     static PREFERRED_SCHEDULING_TERM = "PreferredSchedulingTerm" {
+        /// Importance of this preference relative to the others, from 1 to 100.
         1: int32("weight").required(),
+        /// The nodes to prefer.
         2: object("preference", &NODE_SELECTOR_TERM).required(),
     }
 
-    /// Conditions on where other pods run.
+    /// Rules that place a pod near other pods.
     static POD_AFFINITY = "PodAffinity" {
-        /// Must hold when a node is chosen. A running pod stays.
+        /// Rules that a node must meet for the pod to be scheduled there. A running pod is not
+        /// evicted if they stop holding.
         1: objects("requiredDuringSchedulingIgnoredDuringExecution", &POD_AFFINITY_TERM),
-        /// Wishes, each with a weight.
+        /// Weighted preferences. The scheduler favors nodes that meet them, but can choose others.
         2: objects("preferredDuringSchedulingIgnoredDuringExecution", &WEIGHTED_POD_AFFINITY_TERM),
     }
 
-    /// Conditions on where other pods do not run.
+    /// Rules that keep a pod away from other pods.
     static POD_ANTI_AFFINITY = "PodAntiAffinity" {
-        /// Must hold when a node is chosen. A running pod stays.
+        /// Rules that a node must meet for the pod to be scheduled there. A running pod is not
+        /// evicted if they stop holding.
         1: objects("requiredDuringSchedulingIgnoredDuringExecution", &POD_AFFINITY_TERM),
-        /// Wishes, each with a weight.
+        /// Weighted preferences. The scheduler favors nodes that meet them, but can choose others.
         2: objects("preferredDuringSchedulingIgnoredDuringExecution", &WEIGHTED_POD_AFFINITY_TERM),
     }
 
+    /// A scheduling preference and its weight.
     static WEIGHTED_POD_AFFINITY_TERM = "WeightedPodAffinityTerm" {
+        /// Importance of this preference relative to the others, from 1 to 100.
         1: int32("weight").required(),
+        /// The pods and topology that the preference applies to.
         2: object("podAffinityTerm", &POD_AFFINITY_TERM).required(),
     }
 
-    /// Other pods, and what counts as near them.
+    /// Selects other pods, and defines which nodes count as near them.
     static POD_AFFINITY_TERM = "PodAffinityTerm" {
-        /// The labels of the other pods.
+        /// Labels of the other pods.
         1: object("labelSelector", &LABEL_SELECTOR),
-        /// The namespaces they are in. The pod's own if nothing is said.
+        /// Namespaces of the other pods. If this and namespaceSelector are unset, the pod's own
+        /// namespace is used.
         2: strings("namespaces"),
-        /// The label of nodes that makes two of them the same place: kubernetes.io/hostname.
+        /// Node label, such as kubernetes.io/hostname. Nodes with the same value form one topology
+        /// domain.
         3: string("topologyKey").required(),
-        /// The labels of the namespaces they are in.
+        /// Selects more namespaces by label. An empty selector matches all namespaces.
         4: object("namespaceSelector", &LABEL_SELECTOR),
-        /// Labels of this pod that the others must share.
+        /// Label keys for which the other pods must have the same value as this pod.
         5: strings("matchLabelKeys"),
-        /// Labels of this pod that the others must not share.
+        /// Label keys for which the other pods must not have the same value as this pod.
         6: strings("mismatchLabelKeys"),
     }
 
-    /// Taints that do not keep the pod away. Empty fields stand for any.
+    /// Allows a pod to run on nodes with a matching taint.
     pub(crate) static TOLERATION = "Toleration" {
-        /// The taint's key.
+        /// Key of the taint. Empty with operator Exists matches all taints.
         1: string("key"),
-        /// Equal compares the value, Exists does not.
+        /// Equal (default) compares the value. Exists accepts any value.
         2: text("operator", "TolerationOperator").one_of(&TOLERATION_OPERATOR),
-        /// The taint's value.
+        /// Value of the taint, for operator Equal.
         3: string("value"),
-        /// What the taint would do: NoSchedule, PreferNoSchedule or NoExecute.
+        /// NoSchedule, PreferNoSchedule or NoExecute. Empty matches all three.
         4: text("effect", "TaintEffect").one_of(&TAINT_EFFECT),
-        /// How long the pod stays on a node that got a NoExecute taint. For ever if nothing is
-        /// said.
+        /// Seconds that the pod can stay on a node with a matching NoExecute taint. If unset, it
+        /// stays indefinitely.
         5: int64("tolerationSeconds").pointer(),
     }
 
-    /// How evenly pods are spread over places.
+    /// Spreads matching pods evenly across topology domains, such as nodes or zones.
     pub(crate) static TOPOLOGY_SPREAD_CONSTRAINT = "TopologySpreadConstraint" {
-        /// By how many pods two places may differ.
+        /// How many more matching pods a domain can have than the domain with the fewest.
         1: int32("maxSkew").required(),
-        /// The label of nodes that makes two of them the same place.
+        /// Node label, such as topology.kubernetes.io/zone. Nodes with the same value form one
+        /// domain.
         2: string("topologyKey").required(),
-        /// DoNotSchedule lets the pod wait, ScheduleAnyway puts it where it does least harm.
+        /// DoNotSchedule leaves the pod Pending rather than exceed maxSkew. ScheduleAnyway only
+        /// prefers nodes that reduce the skew.
         3: text("whenUnsatisfiable", "UnsatisfiableConstraintAction")
             .one_of(&WHEN_UNSATISFIABLE)
             .required(),
-        /// Which pods are counted.
+        /// Selects the pods to count.
         4: object("labelSelector", &LABEL_SELECTOR),
-        /// How many places there should be at least.
+        /// With fewer eligible domains than this, the smallest count is taken to be 0. Requires
+        /// DoNotSchedule.
         5: int32("minDomains").pointer(),
-        /// Whether nodes that the pod cannot run on count.
+        /// Honor (default) counts only nodes that match the pod's node affinity and nodeSelector.
+        /// Ignore counts all nodes.
         6: text("nodeAffinityPolicy", "NodeInclusionPolicy")
             .one_of(&NODE_INCLUSION_POLICY)
             .pointer(),
-        /// Whether nodes with taints that the pod does not tolerate count.
+        /// Honor counts only nodes whose taints the pod tolerates. Ignore (default) counts all
+        /// nodes.
         7: text("nodeTaintsPolicy", "NodeInclusionPolicy").one_of(&NODE_INCLUSION_POLICY).pointer(),
-        /// Labels of this pod that the counted ones must share.
+        /// Label keys for which counted pods must have the same value as this pod, such as
+        /// pod-template-hash.
         8: strings("matchLabelKeys"),
     }
 }

@@ -11,105 +11,129 @@ use crate::path::Path;
 use crate::validation::{Errors, flag, list, number, text};
 
 tables! {
-    /// What a container may do to the node, and as whom.
+    /// Security settings of a container.
     pub(crate) static SECURITY_CONTEXT = "SecurityContext" {
-        /// Rights of root, one by one, that are added or taken away.
+        /// Linux capabilities to add or drop.
         1: object("capabilities", &CAPABILITIES),
-        /// Lets the container do everything on the node.
+        /// Give the container all capabilities and access to the node's devices. This amounts to
+        /// root on the node.
         2: boolean("privileged").pointer(),
-        /// The SELinux label of the container.
+        /// SELinux label. skiff does not support it on hosts that use SELinux, and ignores it on
+        /// others.
         3: object("seLinuxOptions", &SE_LINUX_OPTIONS),
-        /// For Windows containers only.
+        /// Settings for Windows containers. Ignored by skiff.
         10: object("windowsOptions", &WINDOWS_OPTIONS),
-        /// The user id of the program, instead of the image's.
+        /// User ID of the process. Defaults to the image's USER.
         4: int64("runAsUser").pointer(),
-        /// The group id of the program.
+        /// Primary group ID of the process.
         8: int64("runAsGroup").pointer(),
-        /// Refuses to start the container as root.
+        /// If true, a container that would run as user ID 0 is not started.
         5: boolean("runAsNonRoot").pointer(),
-        /// Whether the container's own files can only be read.
+        /// Make the container's root filesystem read-only. Volumes are not affected.
         6: boolean("readOnlyRootFilesystem").pointer(),
-        /// Whether a program can get more rights than the one that started it.
+        /// If false, processes cannot gain privileges, for example through setuid programs.
         7: boolean("allowPrivilegeEscalation").pointer(),
-        /// How much of /proc is hidden.
+        /// Default masks sensitive paths in /proc. skiff does not support Unmasked.
         9: text("procMount", "ProcMountType").one_of(&PROC_MOUNT).pointer(),
-        /// Which system calls the container may make.
+        /// Seccomp profile that restricts system calls.
         11: object("seccompProfile", &SECCOMP_PROFILE),
-        /// The AppArmor profile that the container runs under.
+        /// AppArmor profile. skiff supports only Unconfined.
         12: object("appArmorProfile", &APP_ARMOR_PROFILE),
     }
 
-    /// What all containers of a pod may do to the node, and as whom.
+    /// Security settings for all containers of a pod.
     pub(crate) static POD_SECURITY_CONTEXT = "PodSecurityContext" {
-        /// The SELinux label of the containers.
+        /// SELinux label. skiff does not support it on hosts that use SELinux, and ignores it on
+        /// others.
         1: object("seLinuxOptions", &SE_LINUX_OPTIONS),
-        /// For Windows containers only.
+        /// Settings for Windows containers. Ignored by skiff.
         8: object("windowsOptions", &WINDOWS_OPTIONS),
-        /// The user id of the programs, instead of the images' own.
+        /// User ID of the process. Defaults to the image's USER.
         2: int64("runAsUser").pointer(),
-        /// The group id of the programs.
+        /// Primary group ID of the process.
         6: int64("runAsGroup").pointer(),
-        /// Refuses to start containers as root.
+        /// If true, a container that would run as user ID 0 is not started.
         3: boolean("runAsNonRoot").pointer(),
-        /// More groups that the programs belong to.
+        /// Extra group IDs for the processes in all containers.
         4: int64s("supplementalGroups"),
-        /// Whether groups that the image names for the user count as well.
+        /// Merge (default) also adds the user's groups from the image's /etc/group. Strict does
+        /// not.
         12: text("supplementalGroupsPolicy", "SupplementalGroupsPolicy")
             .one_of(&SUPPLEMENTAL_GROUPS_POLICY)
             .pointer(),
-        /// The group that owns the files of the pod's volumes.
+        /// Group ID that is added to all containers and made the group owner of volumes that
+        /// support it.
         5: int64("fsGroup").pointer(),
-        /// Settings of the kernel for the pod.
+        /// Kernel parameters for the pod. skiff allows only the safe sysctls.
         7: objects("sysctls", &SYSCTL),
-        /// Whether the owner of files is set at each start, or only where it differs.
+        /// Always (default) applies fsGroup to all files at each mount. OnRootMismatch skips this
+        /// if the volume's root directory is already correct.
         9: text("fsGroupChangePolicy", "PodFSGroupChangePolicy")
             .one_of(&FS_GROUP_CHANGE_POLICY)
             .pointer(),
-        /// Which system calls the containers may make.
+        /// Seccomp profile that restricts system calls.
         10: object("seccompProfile", &SECCOMP_PROFILE),
-        /// The AppArmor profile that the containers run under.
+        /// AppArmor profile. skiff supports only Unconfined.
         11: object("appArmorProfile", &APP_ARMOR_PROFILE),
-        /// How volumes get their SELinux label.
+        /// How volumes get their SELinux label. Ignored by skiff.
         13: text("seLinuxChangePolicy", "PodSELinuxChangePolicy").pointer(),
     }
 
-    /// Rights of root, one by one: NET_ADMIN.
+    /// Changes to the default Linux capabilities. Names omit the CAP_ prefix, as in NET_ADMIN.
     static CAPABILITIES = "Capabilities" {
-        /// Rights beside the usual ones.
+        /// Capabilities to add.
         1: texts("add", "Capability"),
-        /// Rights taken away. ALL takes every one.
+        /// Capabilities to remove. ALL removes every one.
         2: texts("drop", "Capability"),
     }
 
+    /// The parts of an SELinux label.
     static SE_LINUX_OPTIONS = "SELinuxOptions" {
+        /// SELinux user.
         1: string("user"),
+        /// SELinux role.
         2: string("role"),
+        /// SELinux type.
         3: string("type"),
+        /// SELinux level, such as s0:c1,c2.
         4: string("level"),
     }
 
+    /// Settings for Windows containers. Ignored by skiff.
     static WINDOWS_OPTIONS = "WindowsSecurityContextOptions" {
+        /// Name of a credential spec for a group managed service account.
         1: string("gmsaCredentialSpecName").pointer(),
+        /// Content of that credential spec.
         2: string("gmsaCredentialSpec").pointer(),
+        /// Windows user to run as.
         3: string("runAsUserName").pointer(),
+        /// Run directly on the Windows host.
         4: boolean("hostProcess").pointer(),
     }
 
-    /// Which system calls may be made.
+    /// Selects a seccomp profile.
     static SECCOMP_PROFILE = "SeccompProfile" {
-        /// RuntimeDefault, Unconfined, or Localhost for a file of the node.
+        /// RuntimeDefault for the built-in profile, Localhost for a file on the node, or Unconfined
+        /// for none.
         1: text("type", "SeccompProfileType").one_of(&PROFILE_TYPE).required(),
-        /// That file, below the kubelet's folder of profiles.
+        /// For type Localhost, the path of the profile relative to kubelet/seccomp in the node's
+        /// data directory.
         2: string("localhostProfile").pointer(),
     }
 
+    /// Selects an AppArmor profile.
     static APP_ARMOR_PROFILE = "AppArmorProfile" {
+        /// RuntimeDefault, Localhost or Unconfined. skiff supports only Unconfined.
         1: text("type", "AppArmorProfileType").one_of(&PROFILE_TYPE).required(),
+        /// For type Localhost, the name of a profile loaded on the node.
         2: string("localhostProfile").pointer(),
     }
 
+    /// A kernel parameter.
     static SYSCTL = "Sysctl" {
+        /// Name of the parameter, such as net.ipv4.ip_local_port_range.
         1: string("name").required(),
+        /// Value to set.
         2: string("value").required(),
     }
 }
