@@ -46,7 +46,7 @@ fn an_address_of_the_pool_moves_when_its_node_is_lost() {
     let first = answering(cluster, &client);
     let at = if first == "node-2" { 1 } else { 2 };
     let way = cluster.skiff(&["trace", "svc/web", "--from", "outside"]);
-    assert!(way.contains(&format!("node {first} answers for it on its link")), "{way}");
+    assert!(way.contains(&format!("announced by node {first}")), "{way}");
     let way = cluster.skiff(&["trace", "http://198.19.77.201/"]);
     assert!(way.contains("reaches Service web"), "{way}");
 

@@ -17,31 +17,32 @@ const WAYS: &[(&str, &str)] = &[
     // Services, from everywhere.
     ("svc/web", "Node node-1 reaches Service web in pod web."),
     ("svc/web --from pod/other", "Pod other reaches Service web in pod web."),
-    ("svc/web --from outside", "A client outside reaches Service web in pod web."),
+    ("svc/web --from outside", "An external client reaches Service web in pod web."),
     ("svc/headless --from pod/other", "Pod other reaches Service headless in pod web."),
     (
         "svc/named",
-        "!Service named is another name of shop.example: whoever looks it up goes there.",
+        "!Service named is an ExternalName for shop.example: clients connect to that host directly.",
     ),
     (
         "svc/portless",
-        "!Service portless is another name of shop.example: whoever looks it up goes there.",
+        "!Service portless is an ExternalName for shop.example: clients connect to that host directly.",
     ),
     (
         "svc/moved --from pod/other",
-        "Pod other reaches Service moved in pod web, at port 8080: its name leads to the pods themselves, not to its port 80.",
+        "Pod other reaches Service moved in pod web on port 8080: a headless Service resolves to pod IPs, so its \
+         port 80 does not apply.",
     ),
     ("svc/nobody", "!Service nobody has no endpoint: no pod has the labels app=nobody."),
     (
         "svc/wrong",
-        "!Node node-1 does not reach Service wrong: nothing in pod web listens on port 9090, but on 8080.",
+        "!Node node-1 does not reach Service wrong: nothing in pod web listens on port 9090 (open ports: 8080).",
     ),
     ("pod/web:8080", "Node node-1 reaches Pod web."),
     // Names and addresses.
     ("pod/other web:80", "Pod other reaches Service web in pod web."),
-    ("pod/other dns web", "web is 10.43.0.200, the Service default/web."),
+    ("pod/other dns web", "web resolves to 10.43.0.200, the Service default/web."),
     ("10.43.0.200:80", "Node node-1 reaches Service web in pod web."),
-    ("NODE:30080 --from outside", "A client outside reaches Service web in pod web."),
+    ("NODE:30080 --from outside", "An external client reaches Service web in pod web."),
     (
         "NODE:7777",
         "!Node node-1 does not reach Node node-1: nothing on node node-1 listens on port 7777.",
@@ -49,67 +50,73 @@ const WAYS: &[(&str, &str)] = &[
     // Where rules let nobody through, it is told which.
     (
         "svc/ranged --from outside",
-        "!Node node-1 drops what a client outside sends to Service ranged: it is for 192.0.2.0/24 alone (the client is taken to be 203.0.113.1: try --from ADDRESS).",
+        "!Node node-1 drops traffic from an external client to Service ranged: loadBalancerSourceRanges allows only \
+         192.0.2.0/24 (assuming client address 203.0.113.1; set it with --from ADDRESS).",
     ),
     ("svc/ranged --from 192.0.2.5", "Client 192.0.2.5 reaches Service ranged in pod web."),
     (
         "10.43.99.99:80",
-        "!Node node-1 does not reach 10.43.99.99:80: it is an address for Services, and none has it.",
+        "!Node node-1 does not reach 10.43.99.99:80: the address is in the Service CIDR but is not assigned.",
     ),
     (
         "10.42.0.250:80",
-        "!Node node-1 does not reach 10.42.0.250:80: 10.42.0.250 is an address for pods, and none has it.",
+        "!Node node-1 does not reach 10.42.0.250:80: 10.42.0.250 is in the pod CIDR but is not assigned.",
     ),
     (
         "http://web.test/gone",
-        "!If web.test leads to node node-1, Ingress web leads to Service gone, which does not exist.",
+        "!If web.test points to node node-1, Ingress web routes to Service gone, which does not exist.",
     ),
     // URLs: the ingress, and whoever else has a port.
     (
         "http://web.test/",
-        "If web.test leads to node node-1, a client outside reaches http://web.test/ in pod web.",
+        "If web.test points to node node-1, an external client reaches http://web.test/ in pod web.",
     ),
     (
         "http://web.test/api/v2",
-        "If web.test leads to node node-1, a client outside reaches http://web.test/api/v2 in pod web.",
+        "If web.test points to node node-1, an external client reaches http://web.test/api/v2 in pod web.",
     ),
     (
         "http://web.test/named",
-        "!If web.test leads to node node-1, Ingress web leads to Service named, another name of shop.example: the ingress goes there, and no further is known.",
+        "!If web.test points to node node-1, Ingress web routes to Service named, an ExternalName for shop.example, \
+         which cannot be traced further.",
     ),
     (
         "http://web.test/other",
-        "!If web.test leads to node node-1, no rule of an Ingress takes web.test/other: the answer is 404.",
+        "!If web.test points to node node-1, no Ingress rule matches web.test/other: the response is 404.",
     ),
     (
         "http://safe.test/",
-        "!If safe.test leads to node node-1, Ingress safe answers by itself: 308 Permanent Redirect, to https://safe.test/.",
+        "!If safe.test points to node node-1, Ingress safe responds directly: 308 Permanent Redirect, to \
+         https://safe.test/.",
     ),
     (
         "https://safe.test/",
-        "If safe.test leads to node node-1, a client outside reaches https://safe.test/ in pod web.",
+        "If safe.test points to node node-1, an external client reaches https://safe.test/ in pod web.",
     ),
-    ("http://NODE:30080/", "A client outside reaches Service web in pod web."),
-    ("http://NODE:8081/", "A client outside reaches Pod mapped."),
-    ("http://NODE:7777/", "!Nothing listens on port 7777 of node node-1: no ingress, no Service."),
+    ("http://NODE:30080/", "An external client reaches Service web in pod web."),
+    ("http://NODE:8081/", "An external client reaches Pod mapped."),
+    (
+        "http://NODE:7777/",
+        "!Nothing listens on port 7777 of node node-1: neither the ingress nor a Service uses it.",
+    ),
 ];
 
 /// The same of ways that are asked for in one proxy mode alone.
 const MORE_WAYS: &[(&str, &str)] = &[
     // One number for two protocols.
     ("http://both:53/ --from pod/other", "Pod other reaches Service both in pod web."),
-    ("http://NODE/both", "A client outside reaches http://NODE/both in pod web."),
+    ("http://NODE/both", "An external client reaches http://NODE/both in pod web."),
     (
         "svc/both:udp",
-        "!Node node-1 does not reach Service both: nothing in pod web listens on port 8080/UDP, nor on any other.",
+        "!Node node-1 does not reach Service both: nothing in pod web listens on port 8080/UDP (open ports: none).",
     ),
     (
         "http://both:54/ --from pod/other",
-        "!Service both has port 54 for UDP alone, and HTTP goes by TCP.",
+        "!Service both exposes port 54 for UDP only, but HTTP needs TCP.",
     ),
     (
         "http://NODE/udp",
-        "!Ingress any leads to port 54 of Service both, which is for UDP: the answer is 503.",
+        "!Ingress any routes to port 54 of Service both, which uses UDP: the response is 503.",
     ),
     // What a pod's hosts file says, and its loopback.
     ("pod/other alias.test:80", "Pod other reaches Service web in pod web."),
@@ -117,46 +124,51 @@ const MORE_WAYS: &[(&str, &str)] = &[
     ("pod/other localhost:8080", "Pod other reaches 127.0.0.1:8080 in pod other."),
     (
         "pod/other 127.0.0.1:81",
-        "!Pod other does not reach 127.0.0.1:81: nothing in pod other listens on port 81, but on 8080.",
+        "!Pod other does not reach 127.0.0.1:81: nothing in pod other listens on port 81 (open ports: 8080).",
     ),
     // Addresses that are no pod's.
     (
         "svc/manual",
-        "!Node node-1 does not reach Service manual: 10.42.0.250 is an address for pods, and none has it.",
+        "!Node node-1 does not reach Service manual: 10.42.0.250 is in the pod CIDR but is not assigned.",
     ),
-    ("10.43.0.10:53", "Node node-1 reaches Service kube-dns in the DNS server of node node-1."),
+    ("10.43.0.10:53", "Node node-1 reaches Service kube-dns at the DNS server on node node-1."),
     (
         "svc/kube-system/kube-dns:dns --from pod/other",
-        "Pod other reaches Service kube-dns in the DNS server of node node-1.",
+        "Pod other reaches Service kube-dns at the DNS server on node node-1.",
     ),
     (
         "NODE:80 --from outside",
-        "A client outside reaches Node node-1: what listens there on port 80 is no Service's.",
+        "An external client reaches Node node-1: port 80 belongs to a host process, not a Service.",
     ),
     (
         "http://192.0.2.9/",
-        "!If 192.0.2.9 leads to node node-1, no rule of an Ingress takes 192.0.2.9/: the answer is 404.",
+        "!If 192.0.2.9 points to node node-1, no Ingress rule matches 192.0.2.9/: the response is 404.",
     ),
     (
         "svc/pending --from outside",
-        "A client outside reaches Service pending in pod web (by node port 30081, since its load balancer has no address yet: see `describe service pending`).",
+        "An external client reaches Service pending in pod web (via node port 30081, because its load balancer has \
+         no address yet: see `describe service pending`).",
     ),
     // Annotations of Ingresses.
     (
         "http://NODE/all",
-        "!A client outside does not reach http://NODE/all: nothing in pod web listens on port 9090, but on 8080; the canary all gets all requests.",
+        "!An external client does not reach http://NODE/all: nothing in pod web listens on port 9090 (open ports: \
+         8080); the canary all gets all requests.",
     ),
     (
         "http://NODE/some",
-        "A client outside reaches http://NODE/some in pod web; the canary some gets 30% of the requests, and by it a client outside does not reach http://NODE/some: nothing in pod web listens on port 9090, but on 8080.",
+        "An external client reaches http://NODE/some in pod web; the canary some gets 30% of the requests, and on \
+         that path an external client does not reach http://NODE/some: nothing in pod web listens on port 9090 \
+         (open ports: 8080).",
     ),
     (
         "http://NODE/tls",
-        "A client outside reaches http://NODE/tls in pod web, if the pod speaks HTTPS, as the ingress does to it.",
+        "An external client reaches http://NODE/tls in pod web, if the pod accepts HTTPS from the ingress.",
     ),
     (
         "http://NODE/few",
-        "!Ingress few answers by itself: 403 Forbidden, since it does not admit 203.0.113.1 (the client is taken to be 203.0.113.1: try --from ADDRESS).",
+        "!Ingress few responds directly: 403 Forbidden, because client address 203.0.113.1 is not allowed (assuming \
+         client address 203.0.113.1; set it with --from ADDRESS).",
     ),
     ("http://NODE/few --from 192.0.2.5", "Client 192.0.2.5 reaches http://NODE/few in pod web."),
 ];
@@ -343,7 +355,7 @@ fn beside_a_firewall(cluster: &Cluster, mode: &str) {
          chain o { type filter hook output priority 0; tcp dport 7 accept; }; }");
     let may_drop = |chain: &str| {
         format!(
-            "; another program's firewall may drop it (chain {chain} of inet fw on node node-1): --live finds out."
+            "; another program's firewall may drop it (chain {chain} of inet fw on node node-1): check with --live."
         )
     };
     assert_eq!(
@@ -370,12 +382,13 @@ fn without_forwarding(cluster: &Cluster) {
     set(0);
     assert_eq!(
         traced(cluster, "svc/web --from outside"),
-        "!A client outside does not reach Service web: node node-1 forwards no packets: set net.ipv4.ip_forward=1 there."
+        "!An external client does not reach Service web: node node-1 has IP forwarding disabled: set \
+         net.ipv4.ip_forward=1 there."
     );
     // The bridge alone is between these two.
     assert_eq!(
         traced(cluster, "pod/web:8080 --from pod/other --live"),
-        "Pod other reaches Pod web: a probe was connected."
+        "Pod other reaches Pod web; confirmed by the probe (connected)."
     );
     set(1);
 }
@@ -386,7 +399,7 @@ fn as_json_and_as_a_picture(cluster: &Cluster) {
     let hops = story["hops"].as_array().expect("hops");
     let stages: Vec<&Value> = hops.iter().map(|hop| &hop["stage"]).collect();
     assert_eq!(stages, ["service", "endpoints", "rules", "route", "pods", "container"]);
-    let container = format!("web: container web of {}, running", images::WEB_1);
+    let container = format!("web: container web, image {}, running", images::WEB_1);
     assert_eq!((&hops[5]["details"], &story["reached"]), (&json!([container]), &json!(true)));
 
     let drawn = cluster.try_skiff(&["trace", "svc/nobody", "-o", "svg"]);
@@ -438,6 +451,6 @@ fn followed(cluster: &Cluster) {
     eventually("the end of the way", SOON, || {
         round += 1;
         cluster.skiff(&["annotate", "--overwrite", "ingress", "web", &format!("round={round}")]);
-        has_told("no rule of an Ingress takes safe.test/")
+        has_told("no Ingress rule matches safe.test/")
     });
 }

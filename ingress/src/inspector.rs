@@ -102,9 +102,9 @@ fn in_words(route: &Route, client: &Client, response: &Response<ResponseBody>) -
     let url = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
     match (url, route.policy.closed) {
         (Some(url), _) => format!("{status}, to {url}"),
-        (None, Some(why)) => format!("{status}, since {why}"),
+        (None, Some(why)) => format!("{status}, because {why}"),
         (None, None) if !route.policy.admits(client.ip) => {
-            format!("{status}, since it does not admit {}", client.ip)
+            format!("{status}, because client address {} is not allowed", client.ip)
         }
         (None, None) => status.to_string(),
     }

@@ -129,7 +129,7 @@ impl Counters {
         self.0.wake.notify_one();
         match timeout(PATIENCE, answer).await {
             Ok(Ok(answer)) => answer,
-            _ => Err("the service proxy of this node does not answer: its log says why".to_owned()),
+            _ => Err("the service proxy on this node is not responding: see its log".to_owned()),
         }
     }
 

@@ -127,5 +127,5 @@ fn the_endpoints_node_tells_what_it_does_with_a_probe_from_another() {
     eventually("nothing of it is left", || left(&lab) == before);
     let again =
         lab.node.within(|| Ok(look(&NodeTraceSpec { listener, ..NodeTraceSpec::default() }, None)));
-    assert!(again.unwrap().unknown[0].contains("nobody listens any more"));
+    assert!(again.unwrap().unknown[0].contains("the probe listener no longer exists"));
 }

@@ -174,7 +174,7 @@ fn egress_policies_cover_dns_and_ingress(machines: &Machines) {
     }
     let traced = cluster.try_skiff(&["trace", "dns", "v4", "--from", "pod/client"]);
     let text = String::from_utf8_lossy(&traced.stdout);
-    assert!(text.contains("default/test does not allow the sender to reach the DNS"), "{text}");
+    assert!(text.contains("default/test does not allow egress to the DNS"), "{text}");
 }
 
 /// From the ingress on the server to a pod on the agent.

@@ -56,13 +56,13 @@ fn validity(certificate: &X509Certificate<'_>) -> (SystemTime, SystemTime) {
     (at(certificate.validity().not_before), at(certificate.validity().not_after))
 }
 
-/// `ended at 2026-01-01T00:00:00Z`; none: it is valid now.
+/// `expired at 2026-01-01T00:00:00Z`; none: it is valid now.
 pub fn out_of_time(key: &CertifiedKey, now: SystemTime) -> Option<String> {
     let (not_before, not_after) = validity(&parse(key.cert.first()?).ok()?);
     if now >= not_after {
-        return Some(format!("ended at {}", Timestamp::seconds(not_after)));
+        return Some(format!("expired at {}", Timestamp::seconds(not_after)));
     }
-    (now < not_before).then(|| format!("begins at {}", Timestamp::seconds(not_before)))
+    (now < not_before).then(|| format!("only becomes valid at {}", Timestamp::seconds(not_before)))
 }
 
 /// The reader's own words show lines as numbers of bytes.
@@ -155,8 +155,8 @@ mod tests {
         let good = read(&secret(&(a.cert_pem.clone() + &ca.cert_pem), &a.key_pem)).expect("good");
         let at = |time| out_of_time(&good.key, time).unwrap_or_default();
         assert_eq!(at(good.not_before), "");
-        assert!(at(good.not_after).starts_with("ended at 2"));
-        assert!(at(SystemTime::UNIX_EPOCH).starts_with("begins at 2"));
+        assert!(at(good.not_after).starts_with("expired at 2"));
+        assert!(at(SystemTime::UNIX_EPOCH).starts_with("only becomes valid at 2"));
         assert_eq!((good.names, good.remark), (vec!["a.example".to_owned()], None));
         let mended = read(&secret(&(ca.cert_pem.clone() + &a.cert_pem), &a.key_pem));
         let mended = mended.expect("can be mended");

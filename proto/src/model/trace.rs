@@ -106,7 +106,7 @@ model! {
         canary_percent: u32,
         /// Whose certificate it shows: `Secret`, `cluster` or `node`; empty: it speaks no TLS.
         certificate: String,
-        /// Why clients refuse that certificate: `ended at 2026-01-01T00:00:00Z`; empty: it is within its time.
+        /// Why clients refuse that certificate: `expired at 2026-01-01T00:00:00Z`; empty: it is within its time.
         certificate_fault: String,
     }
     TracedPod {

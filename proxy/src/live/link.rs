@@ -101,7 +101,8 @@ fn link(connection: &mut Connection, index: u32, name: &str) -> io::Result<Link>
 /// The node's end of the link of a pod, and the bridge that it is a port of.
 pub fn of_pod(network: &Path) -> io::Result<(String, String)> {
     let inside = within(network, || link(&mut Connection::open(NETLINK_ROUTE)?, 0, POD_LINK))?;
-    let peer = inside.peer.ok_or_else(|| io::Error::other("it is no end of a pair"))?;
+    let peer =
+        inside.peer.ok_or_else(|| io::Error::other("the interface is not part of a veth pair"))?;
     let mut connection = Connection::open(NETLINK_ROUTE)?;
     let outside = link(&mut connection, peer, "")?;
     let bridge = outside.bridge.map(|bridge| name_of(&mut connection, bridge));

@@ -54,7 +54,7 @@ pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceSta
     let mut status = NodeTraceStatus::default();
     if question.listen || question.listener != 0 {
         if let Err(why) = hear(question, &mut status) {
-            status.unknown.push(format!("which rules the kernel applies: {why}"));
+            status.unknown.push(format!("cannot trace the kernel's rules: {why}"));
         }
         return status;
     }
@@ -68,7 +68,7 @@ pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceSta
                 if question.probe {
                     match send(question, sandbox, &packets[0], &node, &mut status) {
                         Ok(probe) => status.probe = Some(probe),
-                        Err(why) => status.unknown.push(format!("what a probe finds: {why}")),
+                        Err(why) => status.unknown.push(format!("cannot send the probe: {why}")),
                     }
                     return status;
                 }
@@ -81,7 +81,7 @@ pub fn look(question: &NodeTraceSpec, sandbox: Option<&Sandbox>) -> NodeTraceSta
         if let Some(path) = &sandbox.network {
             match link::of_pod(path) {
                 Ok((link, bridge)) => (pod.link, pod.bridge) = (link, bridge),
-                Err(why) => status.unknown.push(format!("the pod's link: {why}")),
+                Err(why) => status.unknown.push(format!("cannot find the pod's interface: {why}")),
             }
         }
         status.pod = Some(pod);
@@ -144,15 +144,17 @@ fn family_of(packet: &Packet) -> Family {
 /// One for each destination.
 fn packets(question: &NodeTraceSpec) -> Result<(Vec<Packet>, Node), String> {
     let address = |text: &str| -> Result<IpAddr, String> {
-        text.parse().map_err(|_| format!("{text:?} is no address"))
+        text.parse().map_err(|_| format!("{text:?} is not a valid IP address"))
     };
     let protocol = Protocol::read(&question.protocol)
-        .ok_or_else(|| format!("{:?} is no protocol", question.protocol))?;
-    let addresses = node_addresses().map_err(|why| format!("the node's addresses: {why}"))?;
+        .ok_or_else(|| format!("{:?} is not a supported protocol", question.protocol))?;
+    let addresses =
+        node_addresses().map_err(|why| format!("cannot list the node's addresses: {why}"))?;
     let node = Node { addresses: addresses.into_iter().collect(), ..Node::default() };
     let mut destinations = vec![SocketAddr::new(address(&question.destination)?, question.port)];
     for other in question.others.iter().take(MOST_DESTINATIONS) {
-        destinations.push(other.parse().map_err(|_| format!("{other:?} is no destination"))?);
+        destinations
+            .push(other.parse().map_err(|_| format!("{other:?} is not a valid destination"))?);
     }
     let packet = |destination: SocketAddr| {
         let source = match question.source.is_empty() {
@@ -185,7 +187,7 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
     let (services, policies) = Listing::read(family)
         .and_then(|listed| Ok((Services::read(&listed)?, Policies::read(&listed))))
         .unwrap_or_else(|why| {
-            status.unknown.push(format!("the rules of the kernel: {why}"));
+            status.unknown.push(format!("cannot read the kernel's rules: {why}"));
             (Services::None, None)
         });
     status.proxy_mode = services.mode().to_owned();
@@ -198,7 +200,7 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
     });
     for packet in packets {
         let outcomes = services.ask(packet, node).unwrap_or_else(|why| {
-            status.unknown.push(format!("the rules of services: {why}"));
+            status.unknown.push(format!("cannot evaluate the Service rules: {why}"));
             Vec::new()
         });
         for (number, mut outcome) in outcomes.into_iter().enumerate() {
@@ -232,14 +234,14 @@ fn go_on(
     }
     let target = outcome.target.parse().unwrap_or(packet.destination);
     outcome.route = link::route(target.ip())
-        .map_err(|why| unknown.push(format!("the route to {}: {why}", target.ip())))
+        .map_err(|why| unknown.push(format!("cannot look up the route to {}: {why}", target.ip())))
         .ok();
     if let Some(route) = outcome.route.as_mut().filter(|route| route.local)
         && packet.protocol != Protocol::Sctp
     {
         match pod::listeners(packet.protocol, target.port()) {
             Ok(listens) => route.listens = Some(listens),
-            Err(why) => unknown.push(format!("who listens on the node: {why}")),
+            Err(why) => unknown.push(format!("cannot list the node's listening sockets: {why}")),
         }
     }
     // No policy applies to what a node sends to its pods, or to what a pod sends to itself.
@@ -247,7 +249,7 @@ fn go_on(
         let hook = if is_for_node(outcome) { "input" } else { "forward" };
         let asked = policies.map(|policies| policies.ask(packet, node, target, hook));
         let policy = asked.transpose().unwrap_or_else(|why| {
-            unknown.push(format!("network policies: {why}"));
+            unknown.push(format!("cannot evaluate NetworkPolicies: {why}"));
             None
         });
         // On the node itself, rules match only the DNS server and the ingress.

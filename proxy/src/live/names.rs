@@ -113,7 +113,7 @@ fn ask(server: IpAddr, name: &str) -> io::Result<(Vec<IpAddr>, String)> {
     for kind in [ADDRESS, ADDRESS_6] {
         socket.send(&question(name, kind).ok_or(io::ErrorKind::InvalidInput)?)?;
         let length = socket.recv(&mut answer).map_err(|why| match why.kind() {
-            io::ErrorKind::WouldBlock => io::Error::other("no answer"),
+            io::ErrorKind::WouldBlock => io::Error::other("no response"),
             _ => why,
         })?;
         let (addresses, fault) = read(&answer[..length]).ok_or(io::ErrorKind::InvalidData)?;

@@ -33,7 +33,9 @@ pub fn within<T: Send>(
             setns(space.as_fd(), CloneFlags::CLONE_NEWNET)?;
             work()
         });
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread in it panicked")))
+        thread.join().unwrap_or_else(|_| {
+            Err(io::Error::other("the thread in the network namespace panicked"))
+        })
     })
 }
 
@@ -53,10 +55,10 @@ pub fn look(sandbox: &Sandbox, question: &NodeTraceSpec, unknown: &mut Vec<Strin
             pod.ports = ports.into_iter().collect();
             match lookups {
                 Ok(lookups) => pod.lookups = lookups,
-                Err(why) => unknown.push(format!("what names mean in the pod: {why}")),
+                Err(why) => unknown.push(format!("cannot resolve names in the pod: {why}")),
             }
         }
-        Err(why) => unknown.push(format!("who listens in the pod: {why}")),
+        Err(why) => unknown.push(format!("cannot list the pod's listening sockets: {why}")),
     }
     pod
 }
@@ -65,7 +67,7 @@ fn lookups(sandbox: &Sandbox, name: &str) -> io::Result<Vec<skiff_proto::model::
     if name.is_empty() {
         return Ok(Vec::new());
     }
-    let pid = sandbox.pid.ok_or_else(|| io::Error::other("none of its containers runs"))?;
+    let pid = sandbox.pid.ok_or_else(|| io::Error::other("none of its containers is running"))?;
     // An image may have no such file.
     let hosts = read(&format!("/proc/{pid}/root{}", names::HOSTS), FILE_BYTES).unwrap_or_default();
     if let Some(found) = names::in_hosts(&hosts, name) {

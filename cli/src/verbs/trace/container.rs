@@ -30,14 +30,14 @@ pub fn receiver(pod: &Pod, port: u16, protocol: &str) -> Receiver {
         let told = format!("one of {}: none declares port {port}", names.join(", "));
         return Receiver { name: String::new(), told };
     };
-    let mut told = format!("container {} of {}", container.name, container.image);
+    let mut told = format!("container {}, image {}", container.name, container.image);
     let status = &pod.status;
     let mut statuses = status.container_statuses.iter().chain(&status.init_container_statuses);
     if let Some(status) = statuses.find(|status| status.name == container.name) {
         told += &match (&status.state.running, &status.state.waiting) {
             (Some(_), _) => ", running".to_owned(),
             (_, Some(waiting)) => format!(", waiting: {}", waiting.reason),
-            _ => ", ended".to_owned(),
+            _ => ", terminated".to_owned(),
         };
         match status.restart_count {
             0 => {}
@@ -64,8 +64,8 @@ mod tests {
             "status": {"containerStatuses": [{"name": "web", "restartCount": 2, "state": {"running": {}}}]}});
         let mut pod: Pod = serde_json::from_value(pod).expect("a pod");
         for (port, protocol, told) in [
-            (80, "TCP", "container web of i:1, running, restarted 2 times"),
-            (15000, "TCP", "container mesh of i:1"),
+            (80, "TCP", "container web, image i:1, running, restarted 2 times"),
+            (15000, "TCP", "container mesh, image i:1"),
             (80, "UDP", "one of web, mesh: none declares port 80"),
             (9, "TCP", "one of web, mesh: none declares port 9"),
         ] {

@@ -88,10 +88,10 @@ fn why_not_ready(pod: &Pod, events: &[Event]) -> Option<NotReady> {
         return Some(NotReady::new("is being deleted", "are being deleted", ""));
     }
     if matches!(&*status.phase, "Succeeded" | "Failed") {
-        return Some(NotReady::new("has ended", "have ended", status.reason.clone()));
+        return Some(NotReady::new("has terminated", "have terminated", status.reason.clone()));
     }
     if let Some(scheduled) = condition("PodScheduled").filter(|c| c.status == "False") {
-        let (one, many) = ("is on no node", "are on no node");
+        let (one, many) = ("is not scheduled", "are not scheduled");
         return Some(NotReady::new(one, many, scheduled.message.clone()));
     }
     let statuses = status.init_container_statuses.iter().chain(&status.container_statuses);
@@ -99,7 +99,7 @@ fn why_not_ready(pod: &Pod, events: &[Event]) -> Option<NotReady> {
         if let Some(waiting) = &container.state.waiting
             && !matches!(&*waiting.reason, "" | "PodInitializing")
         {
-            let (one, many) = ("does not run", "do not run");
+            let (one, many) = ("is not running", "are not running");
             return Some(NotReady::new(one, many, waiting.reason.clone()));
         }
     }
@@ -136,7 +136,7 @@ fn failure(pod: &Pod, probe: &Probe, events: &[Event]) -> String {
     };
     match message.rsplit_once("statuscode: ") {
         Some((_, code)) => format!("HTTP {code} from {asked}"),
-        None if message.is_empty() => format!("{asked} does not answer"),
+        None if message.is_empty() => format!("no response from {asked}"),
         None => format!("{asked}: {}", message.lines().next().unwrap_or_default()),
     }
 }
@@ -148,7 +148,7 @@ pub fn missing(pod: &Pod, reason: Option<&NotReady>) -> End {
         address: pod.status.pod_ip.clone(),
         node: pod.spec.node_name.clone(),
         reached: false,
-        why: reason.map_or_else(|| "is no endpoint yet".to_owned(), |reason| reason.told(1)),
+        why: reason.map_or_else(|| "is not an endpoint yet".to_owned(), |reason| reason.told(1)),
     }
 }
 
@@ -178,7 +178,7 @@ pub fn why_none(
 ) -> String {
     let name = &service.metadata.name;
     if service.spec.selector.is_empty() {
-        return format!("Service {name} selects no pods, and nobody has made endpoints for it");
+        return format!("Service {name} has no selector and no manually created endpoints");
     }
     if selected.is_empty() {
         let labels: Vec<String> =
@@ -193,7 +193,7 @@ pub fn why_none(
     if groups.is_empty() {
         let port = match &port.target_port {
             Some(IntOrString::String(named)) => format!("its pods have no port named {named}"),
-            _ => "its pods have just become ready, or the controllers do not run".to_owned(),
+            _ => "its pods have just become ready, or the controllers are not running".to_owned(),
         };
         return format!("Service {name} has no ready endpoint: {port}");
     }
@@ -249,7 +249,8 @@ mod tests {
             {"name": "c", "state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
         check(
             &[pod("a", unready), pod("b", pulling)],
-            "Service web has no ready endpoint: 1 pod does not run: ImagePullBackOff; 1 pod fails its readiness probe: HTTP 503 from :8080/healthz",
+            "Service web has no ready endpoint: 1 pod is not running: ImagePullBackOff; 1 pod fails its readiness \
+             probe: HTTP 503 from :8080/healthz",
         );
         let ready =
             json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});

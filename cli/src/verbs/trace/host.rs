@@ -35,12 +35,12 @@ struct Answer {
 
 async fn ask(world: &World, name: &str, from: Option<&From>) -> anyhow::Result<Answer> {
     let Some(From::Pod(named)) = from else {
-        anyhow::bail!("what {name} means depends on the pod that asks: say --from pod/NAME")
+        anyhow::bail!("resolving {name} depends on the client pod: set --from pod/NAME")
     };
     let (namespace, pod) = world.place(named);
     let pod: Pod = world.one(resource::PODS, namespace, pod).await?;
     let about = &pod.metadata;
-    anyhow::ensure!(!pod.spec.node_name.is_empty(), "pod {} runs on no node yet", about.name);
+    anyhow::ensure!(!pod.spec.node_name.is_empty(), "pod {} is not scheduled yet", about.name);
     let spec =
         NodeTraceSpec { pod: about.uid.clone(), name: name.to_owned(), ..Default::default() };
     let status = world.ask(&pod.spec.node_name, spec).await.map_err(anyhow::Error::msg)?;
@@ -48,7 +48,7 @@ async fn ask(world: &World, name: &str, from: Option<&From>) -> anyhow::Result<A
     let hop = |lookup: &skiff_proto::model::TracedLookup| {
         let found = !lookup.addresses.is_empty();
         let says = if found { lookup.addresses.join(", ") } else { lookup.fault.clone() };
-        let kind = if lookup.server.starts_with('/') { "File" } else { "Name server" };
+        let kind = if lookup.server.starts_with('/') { "File" } else { "DNS server" };
         let object = format!("{kind} {}", lookup.server);
         Hop::new("name", object, format!("{}: {says}", lookup.name)).passing(found)
     };
@@ -60,12 +60,12 @@ async fn ask(world: &World, name: &str, from: Option<&From>) -> anyhow::Result<A
                 hops.push(Hop::new("policy", "NetworkPolicies", "denied").passing(false));
                 Err(why)
             }
-            None => Err(format!("the name server says {}", last.fault)),
+            None => Err(format!("the DNS lookup failed ({})", last.fault)),
         },
         None => Err(some_of(&status.unknown)),
     };
     let addresses =
-        addresses.map_err(|why| format!("{name} means nothing to pod {}: {why}", about.name));
+        addresses.map_err(|why| format!("{name} does not resolve in pod {}: {why}", about.name));
     Ok(Answer { pod: format!("Pod {}", about.name), hops, addresses })
 }
 
@@ -95,7 +95,7 @@ pub async fn look_up(world: &World, name: &str, from: Option<From>) -> anyhow::R
         format!(", the Service {}/{}", service.metadata.namespace, service.metadata.name)
     });
     story.reached = true;
-    story.conclusion = format!("{name} is {}{what}", some_of(&addresses));
+    story.conclusion = format!("{name} resolves to {}{what}", some_of(&addresses));
     Ok(story)
 }
 
@@ -202,7 +202,9 @@ pub async fn to_address(
     if let Some(story) = to_owner(world, address, port, by, from.clone()).await? {
         return Ok(story);
     }
-    let Some(port) = port else { anyhow::bail!("say the port: {}", socket(address, 80)) };
+    let Some(port) = port else {
+        anyhow::bail!("a port is required, as in {}", socket(address, 80))
+    };
     elsewhere(world, address, port, from).await
 }
 
@@ -239,7 +241,10 @@ pub async fn to_owner(
             let known: Vec<String> =
                 service.spec.ports.iter().map(|port| port.port.to_string()).collect();
             let known = known.join(", ");
-            anyhow::bail!("{address} is Service {}, which has the ports {known}", about.name)
+            anyhow::bail!(
+                "{address} is Service {}, which has the ports {known}: specify one of them",
+                about.name
+            )
         };
         if !fits(found) {
             return Ok(Some(not_for_http(&origin, &about.name, found)));
@@ -259,10 +264,10 @@ pub async fn to_owner(
 
 fn not_for_http(origin: &Origin, service: &str, port: &ServicePort) -> Story {
     let to = format!("Service {service}");
-    let says = format!("has port {} for {} alone", port.port, port.protocol);
+    let says = format!("exposes port {} for {} only", port.port, port.protocol);
     let mut story = Story { from: origin.told.clone(), to: to.clone(), ..Story::default() };
     story.push(Hop::new("service", &to, &says));
-    story.fail(format!("{to} {says}, and HTTP goes by TCP"));
+    story.fail(format!("{to} {says}, but HTTP needs TCP"));
     story
 }
 
@@ -301,13 +306,16 @@ async fn elsewhere(
     if is_loopback(address) && endpoint.node.is_empty() {
         anyhow::ensure!(
             !origin.pod.is_empty(),
-            "{address} is the sender itself: say --from pod/NAME or --from node/NAME"
+            "{address} is a loopback address: set --from pod/NAME or --from node/NAME"
         );
         within_pod(world, &origin, endpoint, &mut story).await;
         return Ok(story);
     }
     if origin.node.is_empty() {
-        anyhow::ensure!(!endpoint.node.is_empty(), "{address} is nobody's in this cluster");
+        anyhow::ensure!(
+            !endpoint.node.is_empty(),
+            "{address} does not belong to a Service, pod or node of this cluster"
+        );
         origin.node.clone_from(&endpoint.node);
     }
     straight(world, &mut story, &origin, vec![endpoint], "TCP", &[]).await;
@@ -318,15 +326,15 @@ async fn elsewhere(
     let is_node = story.ends.iter().any(|end| !end.node.is_empty());
     story.conclusion = match (is_node, world.range_of(address).await) {
         (true, _) => {
-            format!("{from} reaches {to}: what listens there on port {port} is no Service's")
+            format!("{from} reaches {to}: port {port} belongs to a host process, not a Service")
         }
         (false, None) => format!(
-            "What {} sends to {to} leaves the cluster: who answers there is not known here",
+            "Traffic from {} to {to} leaves the cluster and cannot be traced further",
             inside(from)
         ),
         (false, Some(whose)) => {
             let why = format!(
-                "{from} does not reach {to}: it is an address for {whose}, and none has it"
+                "{from} does not reach {to}: the address is in the {whose} CIDR but is not assigned"
             );
             story.fail(why);
             return Ok(story);

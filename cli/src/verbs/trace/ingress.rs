@@ -39,7 +39,7 @@ pub fn find<'a>(
     for ingress in sorted {
         let name = format!("{}/{}", ingress.metadata.namespace, ingress.metadata.name);
         if let Some(class) = class(ingress).filter(|class| !ours.contains(class)) {
-            others.push(format!("{name}: its class {class:?} is another controller's"));
+            others.push(format!("{name}: its class {class:?} belongs to another controller"));
             continue;
         }
         for (fit, found) in rules(ingress, host, path) {
@@ -47,14 +47,14 @@ pub fn find<'a>(
             match (fit, &mut best) {
                 (Err(why), _) => others.push(format!("{name}: {rule}: {why}")),
                 (Ok(fit), Some((known, taker))) if fit <= *known => {
-                    others.push(format!("{name}: {rule}: {} fits better", taker.rule));
+                    others.push(format!("{name}: {rule}: {} takes precedence", taker.rule));
                 }
                 (Ok(fit), best) => {
                     let before = best.replace((fit, found));
                     others.extend(before.map(|(_, before)| {
                         let meta = &before.ingress.metadata;
                         let name = format!("{}/{}", meta.namespace, meta.name);
-                        format!("{name}: {}: {rule} fits better", before.rule)
+                        format!("{name}: {}: {rule} takes precedence", before.rule)
                     }));
                 }
             }
@@ -76,10 +76,10 @@ fn rules<'a>(ingress: &'a Ingress, host: &str, path: &str) -> Vec<Judged<'a>> {
         let of_host = if rule.host.is_empty() { "*" } else { &rule.host };
         for known in rule.http.iter().flat_map(|http| &http.paths) {
             let fit = host_fit(&rule.host, host)
-                .ok_or_else(|| format!("the host is {host}"))
+                .ok_or_else(|| format!("does not match host {host}"))
                 .and_then(|tier| {
                     let (exact, length) = path_fit(&known.path_type, &known.path, path)
-                        .ok_or_else(|| format!("the path is {path}"))?;
+                        .ok_or_else(|| format!("does not match path {path}"))?;
                     Ok((tier, exact, length))
                 });
             let rule = format!("{of_host}{} ({})", known.path, known.path_type);
@@ -152,10 +152,10 @@ mod tests {
         assert_eq!(
             others,
             [
-                "shop/a: shop.example/ (Prefix): shop.example/cart (Prefix) fits better",
-                "shop/a: shop.example/car (Prefix): the path is /cart/1",
-                "shop/b: *.example/cart/1 (Exact): shop.example/cart (Prefix) fits better",
-                "shop/c: its class \"nginx\" is another controller's",
+                "shop/a: shop.example/ (Prefix): shop.example/cart (Prefix) takes precedence",
+                "shop/a: shop.example/car (Prefix): does not match path /cart/1",
+                "shop/b: *.example/cart/1 (Exact): shop.example/cart (Prefix) takes precedence",
+                "shop/c: its class \"nginx\" belongs to another controller",
             ]
         );
         assert!(find(&ingresses, &classes, "a.b.example", "/cart/1").0.is_none());

@@ -11,7 +11,7 @@ use super::world::World;
 /// Sends one from where the way begins, and tells of it.
 pub async fn send(world: &World, story: &mut Story) {
     let Some(attempt) = story.attempt.take() else {
-        story.push(Hop::new("probe", "Probe", "none was sent: there is no address to send it to"));
+        story.push(Hop::new("probe", "Probe", "not sent: no destination address"));
         return;
     };
     let listeners = listen(world, story, &attempt).await;
@@ -26,7 +26,7 @@ pub async fn send(world: &World, story: &mut Story) {
             tell(story, &attempt, probe, unknown);
         }
         None => {
-            let says = format!("none was sent: {}", some_of(&unknown));
+            let says = format!("not sent: {}", some_of(&unknown));
             story.push(Hop::new("probe", "Probe", says).passing(false));
         }
     }
@@ -84,16 +84,16 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
     let time = format!("{}.{:02} ms", probe.micros / 1000, probe.micros % 1000 / 10);
     let outcome = match &*probe.answer {
         "refused" => format!("refused after {time}"),
-        "unreachable" => "no route to it".to_owned(),
-        "silent" => "no answer".to_owned(),
-        answer => format!("{answer} after {time}, by {by}"),
+        "unreachable" => "no route to host".to_owned(),
+        "silent" => "no response".to_owned(),
+        answer => format!("{answer} after {time}, endpoint {by}"),
     };
     let flow = Some(&probe.flow).filter(|flow| !flow.is_empty());
     let hop = Hop::new("probe", "Probe", format!("{} -> {to}: {outcome}", probe.source))
         .with(probe.steps.iter().map(step))
         .with(flow.map(|flow| format!("connection tracking: {flow}")))
         .with(probe.counted.iter().map(|counted| format!("counted: {counted}")))
-        .with(unknown.into_iter().map(|what| format!("not known: {what}")))
+        .with(unknown.into_iter().map(|what| format!("unknown: {what}")))
         .passing(is_answered);
     // A server need not answer what is no question to it.
     let last = probe.steps.last().filter(|last| last.verdict == "drop");
@@ -101,10 +101,12 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
     let known = std::mem::take(&mut story.conclusion);
     story.conclusion = match (story.reached, is_answered) {
         (_, true) if attempt.ends_at_ingress => {
-            format!("{known} (a probe was connected to the ingress, and went no further)")
+            format!("{known} (the probe only connected to the ingress)")
         }
-        (true, true) => format!("{known}: a probe was {}", probe.answer),
-        (true, false) if tells_nothing => format!("{known}, as far as an empty datagram can tell"),
+        (true, true) => format!("{known}; confirmed by the probe ({})", probe.answer),
+        (true, false) if tells_nothing => {
+            format!("{known} (the empty UDP probe got no response, which is inconclusive)")
+        }
         (true, false) => {
             let why = match last {
                 Some(last) if last.node.is_empty() => {
@@ -113,12 +115,17 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
                 Some(TracedStep { node, chain, table, .. }) => {
                     format!("chain {chain} of {table} on node {node} dropped it")
                 }
-                None => format!("no rule stopped it on its way to {by}"),
+                None => format!("no rule dropped it on the path to {by}"),
             };
-            format!("{} does not reach {}: a probe got {outcome}, {why}", story.from, story.to)
+            format!(
+                "{} does not reach {}: the probe failed ({outcome}); {why}",
+                story.from, story.to
+            )
         }
-        (false, true) => format!("{known}; yet a probe was {} by {by}", probe.answer),
-        (false, false) => format!("{known} (a probe: {outcome})"),
+        (false, true) => {
+            format!("{known}; however, the probe succeeded ({}, endpoint {by})", probe.answer)
+        }
+        (false, false) => format!("{known} (probe: {outcome})"),
     };
     story.reached = match attempt.ends_at_ingress {
         true => story.reached && is_answered,
@@ -132,7 +139,7 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
 
 /// `ip skiff-proxy services: ip daddr . th dport vmap @service-ips  = goto all-1`
 fn step(step: &TracedStep) -> String {
-    let rule = if step.rule.is_empty() { "by its policy" } else { &step.rule };
+    let rule = if step.rule.is_empty() { "chain policy" } else { &step.rule };
     let says_itself = rule.ends_with(&step.verdict) || step.verdict == "continue";
     let verdict = if says_itself { String::new() } else { format!("  = {}", step.verdict) };
     let node = if step.node.is_empty() { "" } else { &format!("node {}, ", step.node) };
@@ -177,20 +184,22 @@ mod tests {
 
     #[test]
     fn a_probe_confirms_or_contradicts() {
-        check(true, "TCP", "connected", "true It is reached: a probe was connected");
-        let dropped = "false Pod x does not reach Service web: a probe got no answer, chain forward of ip others dropped it";
+        check(true, "TCP", "connected", "true It is reached; confirmed by the probe (connected)");
+        let dropped = "false Pod x does not reach Service web: the probe failed (no response); chain forward of ip others \
+             dropped it";
         check(true, "TCP", "dropped", dropped);
         check(true, "UDP", "dropped", dropped);
-        let entered = "false It is not (a probe was connected to the ingress, and went no further)";
+        let entered = "false It is not (the probe only connected to the ingress)";
         check(false, "HTTP", "connected", entered);
-        check(false, "TCP", "refused", "false It is not (a probe: refused after 0.34 ms)");
+        check(false, "TCP", "refused", "false It is not (probe: refused after 0.34 ms)");
         check(
             false,
             "TCP",
             "connected",
-            "true It is not; yet a probe was connected by 10.42.0.5:8080",
+            "true It is not; however, the probe succeeded (connected, endpoint 10.42.0.5:8080)",
         );
-        let silent = "true It is reached, as far as an empty datagram can tell";
+        let silent =
+            "true It is reached (the empty UDP probe got no response, which is inconclusive)";
         check(true, "UDP", "silent", silent);
     }
 
@@ -203,7 +212,7 @@ mod tests {
         };
         assert_eq!(told("tcp dport vmap @m", "goto a"), "ip t c: tcp dport vmap @m  = goto a");
         assert_eq!(told("jump services", "jump services"), "ip t c: jump services");
-        assert_eq!(told("", "drop"), "ip t c: by its policy  = drop");
+        assert_eq!(told("", "drop"), "ip t c: chain policy  = drop");
         let there = TracedStep { node: "n2".into(), table: "ip t".into(), ..TracedStep::default() };
         assert!(step(&there).starts_with("node n2, ip t "));
     }

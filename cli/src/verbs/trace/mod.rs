@@ -38,20 +38,22 @@ use world::World;
 
 #[derive(Debug, Args)]
 pub struct Trace {
-    /// svc/NAME[:PORT], pod/NAME:PORT, https://HOST/PATH, HOST[:PORT], or dns NAME; before it may
-    /// stand where the request comes from
+    /// Destination: svc/NAME[:PORT], pod/NAME:PORT, a URL, HOST[:PORT], or `dns NAME`. The source
+    /// may precede it instead of being given with --from
     #[arg(required = true, num_args = 1.., value_name = "TO")]
     way: Vec<String>,
-    /// pod/NAME, node/NAME, outside, or an address [default: outside for URLs, else a node]
-    #[arg(long)]
+    /// Source of the request: pod/NAME, node/NAME, `outside`, or an IP address [default: outside
+    /// for URLs, otherwise a node]
+    #[arg(long, value_name = "SOURCE")]
     from: Option<String>,
-    /// Send a real packet, too, and tell what the kernel did with it
+    /// Also send a real packet and report how the kernel handled it
     #[arg(long)]
     live: bool,
-    /// Tell it again whenever something on the way changes
+    /// Keep running and print the trace again whenever the path changes
     #[arg(short, long)]
     follow: bool,
-    #[arg(short, long, value_enum, default_value_t)]
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
     output: Form,
 }
 
@@ -60,7 +62,7 @@ enum Form {
     #[default]
     Text,
     Json,
-    /// A picture
+    /// A diagram
     Svg,
 }
 
@@ -70,14 +72,14 @@ impl Trace {
         let way = target::parse(&self.way, self.from.as_deref())?;
         anyhow::ensure!(
             !self.live || !matches!(way.0, Some(From::Address(_))),
-            "a real packet comes from pod/NAME, node/NAME or outside, not from any address"
+            "--live cannot send from an arbitrary address: set --from to pod/NAME, node/NAME or outside"
         );
         if !self.follow {
             let story = self.look(session, &way).await?;
             self.print(&story)?;
             return Ok(i32::from(!story.reached));
         }
-        anyhow::ensure!(self.output != Form::Svg, "a picture does not follow: leave out one flag");
+        anyhow::ensure!(self.output != Form::Svg, "--follow cannot be combined with --output svg");
         let namespaces = target::namespaces(&way, &session.namespace);
         let is_https = matches!(&way.1, To::Url(url) if url.is_https);
         let changes = Changes::watch(&session.api, &namespaces, is_https);

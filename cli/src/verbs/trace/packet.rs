@@ -56,7 +56,9 @@ impl Origin {
     /// For the end of a sentence that depends on the client's address; empty: the user has said who the client is.
     pub fn assumption(&self) -> String {
         match [SOMEBODY, SOMEBODY_IPV6].contains(&&*self.source) && !self.other.is_empty() {
-            true => format!(" (the client is taken to be {}: try --from ADDRESS)", self.source),
+            true => {
+                format!(" (assuming client address {}; set it with --from ADDRESS)", self.source)
+            }
             false => String::new(),
         }
     }
@@ -144,7 +146,7 @@ impl Leg {
         }
         if matches!(&*self.outcome.verdict, "dropped" | "rejected") {
             return Some(format!(
-                "the service proxy of node {} has {} it",
+                "the service proxy on node {} {} the packet",
                 self.node, self.outcome.verdict
             ));
         }
@@ -155,14 +157,14 @@ impl Leg {
         if let Some((node, outcome)) = self.outcomes().find(|(_, of)| !of.forwarding_off.is_empty())
         {
             let key = &outcome.forwarding_off;
-            return Some(format!("node {node} forwards no packets: set {key}=1 there"));
+            return Some(format!("node {node} has IP forwarding disabled: set {key}=1 there"));
         }
         if self.silent.is_some() {
             return self.silent.clone();
         }
         if self.is_vacant && !self.ends_on_node() {
             return Some(format!(
-                "{} is an address for pods, and none has it",
+                "{} is in the pod CIDR but is not assigned",
                 self.endpoint.address
             ));
         }
@@ -179,7 +181,7 @@ impl Leg {
             Some(listens) if !listens.iter().any(|at| takes(at, address)) => {
                 let listens = listens.join(", ");
                 return Some(format!(
-                    "what listens on port {port} of node {node} does so on {listens} alone, not on {address}"
+                    "port {port} on node {node} is bound only to {listens}, not to {address}"
                 ));
             }
             _ => {}
@@ -188,20 +190,20 @@ impl Leg {
         if pod.listens.is_empty() {
             let others: Vec<String> = pod.ports.iter().map(u16::to_string).collect();
             let others = match others.is_empty() {
-                true => "nor on any other".to_owned(),
-                false => format!("but on {}", others.join(", ")),
+                true => "none".to_owned(),
+                false => format!("{}", others.join(", ")),
             };
-            return Some(format!("nothing in pod {name} listens on port {port}, {others}"));
+            return Some(format!(
+                "nothing in pod {name} listens on port {port} (open ports: {others})"
+            ));
         }
         let listens = pod.listens.join(", ");
         let loopback = |at: &String| at.starts_with("127.") || at.starts_with("[::1]");
         self.listener().is_none().then(|| match pod.listens.iter().all(loopback) {
-            true => format!(
-                "what listens on port {port} of pod {name} does so for the pod itself alone, on {listens}"
-            ),
-            false => format!(
-                "what listens on port {port} of pod {name} does so on {listens} alone, not on {address}"
-            ),
+            true => format!("port {port} in pod {name} is bound only to loopback ({listens})"),
+            false => {
+                format!("port {port} in pod {name} is bound only to {listens}, not to {address}")
+            }
         })
     }
 
@@ -238,7 +240,7 @@ pub fn depart(
     story.hops.extend(policy(&legs));
     let Some(why) = legs[0].fault("TCP") else { return true };
     if story.hops.last().is_none_or(|last| last.stage != "policy" || last.passes) {
-        story.push(Hop::new("route", "Routes", format!("it does not leave node {node}")));
+        story.push(Hop::new("route", "Routes", format!("the packet does not leave node {node}")));
     }
     story.fail(format!("{} does not reach {}: {why}", story.from, story.to));
     false
@@ -268,10 +270,10 @@ pub fn denial(policy: &TracedPolicy, pod: &str) -> String {
         .filter_map(|known| known.strip_prefix(direction)?.strip_prefix(' '))
         .collect();
     let names = names.into_iter().collect::<Vec<_>>().join(", ");
-    let names = if names.is_empty() { "of its namespace".to_owned() } else { names };
+    let names = if names.is_empty() { "in its namespace".to_owned() } else { names };
     match direction {
-        "egress" => format!("NetworkPolicy {names} does not allow the sender to reach {pod}"),
-        _ => format!("NetworkPolicy {names} does not allow it to reach pod {pod}"),
+        "egress" => format!("NetworkPolicy {names} does not allow egress to {pod}"),
+        _ => format!("NetworkPolicy {names} does not allow ingress to pod {pod}"),
     }
 }
 
@@ -282,21 +284,22 @@ pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
     let is_kept = outcomes.iter().flat_map(|of| &of.rules).any(|rule| rule.contains("@affinity "));
     let says = match outcomes.first().map(|outcome| &*outcome.verdict) {
         Some("endpoint") if is_kept => {
-            format!("{mode}: to {}, where session affinity keeps the client", outcomes[0].target)
+            format!("{mode}: to {} (session affinity)", outcomes[0].target)
         }
         Some("endpoint") if outcomes.len() == 1 => format!("{mode}: to {}", outcomes[0].target),
         Some("endpoint") => {
-            format!("{mode}: to one of {}, by lot", count(outcomes.len(), "endpoint"))
+            format!("{mode}: random choice among {}", count(outcomes.len(), "endpoint"))
         }
-        Some("rejected") => format!("{mode}: refused"),
+        Some("rejected") => format!("{mode}: rejected"),
         Some("dropped") => format!("{mode}: dropped"),
-        _ => format!("{mode}: no service has this address"),
+        _ => format!("{mode}: no Service has this address"),
     };
     let mut details: Vec<String> = Vec::new();
     if let Some(first) = outcomes.first() {
         details.extend(first.rules.clone());
         if first.masqueraded {
-            details.push("the endpoint sees the node's address instead of the sender's".to_owned());
+            details
+                .push("masqueraded: the endpoint sees the node's IP, not the client's".to_owned());
         }
     }
     let target = |endpoint: &Endpoint| socket(&endpoint.address, endpoint.port);
@@ -313,8 +316,10 @@ pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
             }
         }
         let missing = wanted.difference(&found).filter(|_| !is_kept);
-        let missing = missing.map(|at| format!("the kernel leaves out {at}"));
-        let stale = found.difference(&wanted).map(|at| format!("the kernel still has {at}"));
+        let missing = missing.map(|at| format!("missing from the kernel's rules: {at}"));
+        let stale = found
+            .difference(&wanted)
+            .map(|at| format!("stale endpoint in the kernel's rules: {at}"));
         details.extend(missing.chain(stale));
     }
     let passes = outcomes.iter().any(|outcome| outcome.verdict == "endpoint");
@@ -338,18 +343,18 @@ fn policy(legs: &[Leg]) -> Option<Hop> {
         let about: Vec<_> =
             policies.iter().filter(|known| !known.allowed || !known.policies.is_empty()).collect();
         if about.is_empty() {
-            details.push(format!("{}: none is about it", leg.name()));
+            details.push(format!("{}: no policy applies", leg.name()));
         }
         for policy in about {
             let verdict = if policy.allowed { "allowed" } else { "denied" };
             let by = policy.policies.join(", ");
-            details.push(format!("{}: {verdict}, asked were {by}", leg.name()));
+            details.push(format!("{}: {verdict} (evaluated: {by})", leg.name()));
         }
     }
     details.dedup();
     let says = match allowed == legs.len() {
         true => "allowed".to_owned(),
-        false => format!("{allowed} of {} allowed", count(legs.len(), "way")),
+        false => format!("{allowed} of {} allowed", count(legs.len(), "path")),
     };
     is_asked.then(|| Hop::new("policy", "NetworkPolicies", says).with(details).passing(allowed > 0))
 }
@@ -361,14 +366,13 @@ fn route(legs: &[Leg]) -> Option<Hop> {
         let Some(route) = &leg.outcome.route else { continue };
         let gateway = match route.gateway.is_empty() {
             true => String::new(),
-            false => format!(" by way of {}", route.gateway),
+            false => format!(" via {}", route.gateway),
         };
         devices.insert(route.device.as_str());
-        details.push(format!("{}: through {}{gateway}", leg.name(), route.device));
+        details.push(format!("{}: dev {}{gateway}", leg.name(), route.device));
     }
     let says = devices.into_iter().collect::<Vec<_>>().join(", ");
-    (!details.is_empty())
-        .then(|| Hop::new("route", "Routes", format!("through {says}")).with(details))
+    (!details.is_empty()).then(|| Hop::new("route", "Routes", format!("dev {says}")).with(details))
 }
 
 fn pods(legs: &[Leg], protocol: &str) -> Option<Hop> {
@@ -377,17 +381,17 @@ fn pods(legs: &[Leg], protocol: &str) -> Option<Hop> {
     for leg in legs {
         if let Some(why) = &leg.silent {
             unknown += 1;
-            details.push(format!("{}: not known, {why}", leg.name()));
+            details.push(format!("{}: unknown, {why}", leg.name()));
         }
         let Some(pod) = leg.pod() else { continue };
         let link = match (pod.link.is_empty(), pod.bridge.is_empty()) {
-            (true, _) => "on the node's own network".to_owned(),
-            (_, true) => format!("behind {}", pod.link),
-            (..) => format!("behind {} of {}", pod.link, pod.bridge),
+            (true, _) => "host network".to_owned(),
+            (_, true) => format!("interface {}", pod.link),
+            (..) => format!("interface {} on bridge {}", pod.link, pod.bridge),
         };
         let listener = leg.listener();
         let listens = match listener.or(pod.listens.first()) {
-            Some(at) if listener.is_none() => format!("listens on {at} alone"),
+            Some(at) if listener.is_none() => format!("listens only on {at}"),
             Some(at) => format!("listens on {at}"),
             None if is_seen(protocol) => format!("nothing listens on {}", leg.endpoint.port),
             None => String::new(),
@@ -396,11 +400,11 @@ fn pods(legs: &[Leg], protocol: &str) -> Option<Hop> {
         let words = [link, listens].into_iter().filter(|words| !words.is_empty());
         details.push(format!("{}: {}", leg.name(), words.collect::<Vec<_>>().join(", ")));
     }
-    let mut says = format!("something listens in {listening} of {}", count(details.len(), "pod"));
+    let mut says = format!("the port is open in {listening} of {}", count(details.len(), "pod"));
     if !is_seen(protocol) {
-        says = format!("what listens by {protocol} is not known");
+        says = format!("{protocol} listeners cannot be checked");
     } else if unknown > 0 {
-        says += &format!(", {unknown} not known");
+        says += &format!(", {unknown} unknown");
     }
     (!details.is_empty()).then(|| {
         Hop::new("pods", "Pods", says).with(details).passing(listening > 0 || !is_seen(protocol))
@@ -411,7 +415,7 @@ fn containers(legs: &[Leg]) -> Option<Hop> {
     let (mut names, mut details) = (BTreeSet::new(), Vec::new());
     for leg in legs {
         let Some(container) = &leg.container else { continue };
-        names.insert(if container.name.is_empty() { "not known" } else { &container.name });
+        names.insert(if container.name.is_empty() { "unknown" } else { &container.name });
         details.push(format!("{}: {}", leg.name(), container.told));
     }
     let says = Vec::from_iter(names).join(", ");
@@ -466,7 +470,7 @@ mod tests {
         assert_eq!(faults, Vec::<String>::new());
         assert_eq!(hops.iter().map(|hop| hop.stage).collect::<Vec<_>>(), ["route", "pods"]);
         let (_, faults) = stages(&[leg("web-1", &[])], "TCP");
-        assert_eq!(faults, ["nothing in pod web-1 listens on port 8080, but on 80"]);
+        assert_eq!(faults, ["nothing in pod web-1 listens on port 8080 (open ports: 80)"]);
         let mut denied = leg("web-1", &[]);
         denied.outcome.policy = Some(TracedPolicy {
             allowed: false,
@@ -474,11 +478,14 @@ mod tests {
             rules: vec!["ingress-shop: counter packets 1 bytes 60 drop".into()],
         });
         let (_, faults) = stages(&[denied], "TCP");
-        assert_eq!(faults, ["NetworkPolicy shop/deny does not allow it to reach pod web-1"]);
+        assert_eq!(faults, ["NetworkPolicy shop/deny does not allow ingress to pod web-1"]);
         let (_, faults) = stages(&[leg("web-1", &["127.0.0.1:8080"])], "TCP");
-        assert!(faults[0].ends_with("for the pod itself alone, on 127.0.0.1:8080"), "{faults:?}");
+        assert!(faults[0].ends_with("bound only to loopback (127.0.0.1:8080)"), "{faults:?}");
         let (_, faults) = stages(&[leg("web-1", &["10.42.0.6:8080"])], "TCP");
-        assert!(faults[0].ends_with("on 10.42.0.6:8080 alone, not on 10.42.0.5"), "{faults:?}");
+        assert!(
+            faults[0].ends_with("bound only to 10.42.0.6:8080, not to 10.42.0.5"),
+            "{faults:?}"
+        );
     }
 
     /// Nobody knows whether a node that is away would have answered.
@@ -486,17 +493,17 @@ mod tests {
     fn what_a_silent_node_would_do_is_not_known() {
         let silent = Leg {
             there: None,
-            silent: Some("node n2 does not answer".into()),
+            silent: Some("node n2 is not responding".into()),
             ..leg("web-2", &[])
         };
         for (legs, expected) in [
             (
                 vec![leg("web-1", &["[::]:8080"]), silent.clone()],
-                "Pod x reaches Service web at 1 of 2 endpoints: node n2 does not answer",
+                "Pod x reaches Service web at 1 of 2 endpoints: node n2 is not responding",
             ),
             (
                 vec![silent],
-                "Whether Pod x reaches Service web is not known: node n2 does not answer",
+                "Cannot determine whether Pod x reaches Service web: node n2 is not responding",
             ),
         ] {
             let mut story =
@@ -515,18 +522,18 @@ mod tests {
         };
         assert_eq!(
             told(leg("y", &[]), "UDP"),
-            "X does not reach Pod y: nothing in pod y listens on port 8080/UDP, but on 80"
+            "X does not reach Pod y: nothing in pod y listens on port 8080/UDP (open ports: 80)"
         );
         assert_eq!(
             told(leg("y", &[]), "SCTP"),
-            "X reaches Pod y, if something listens there by SCTP"
+            "X reaches Pod y, if something listens on that SCTP port"
         );
         let mut far = leg("y", &["[::]:8080"]);
         let off = TraceOutcome { forwarding_off: "a.b".into(), ..TraceOutcome::default() };
         far.there.as_mut().expect("it has answered").outcomes.push(off);
         assert_eq!(
             told(far, "TCP"),
-            "X does not reach Pod y: node n1 forwards no packets: set a.b=1 there"
+            "X does not reach Pod y: node n1 has IP forwarding disabled: set a.b=1 there"
         );
     }
 
@@ -540,7 +547,7 @@ mod tests {
         assert!(!depart(&mut story, "n1", ("192.0.2.2", 80), outcome));
         assert_eq!(
             story.conclusion,
-            "Pod x does not reach http://a/: NetworkPolicy shop/x does not allow the sender to reach 192.0.2.2:80"
+            "Pod x does not reach http://a/: NetworkPolicy shop/x does not allow egress to 192.0.2.2:80"
         );
     }
 

@@ -58,7 +58,7 @@ pub async fn to_service(
             Some(node) => node.to_owned(),
             None => match world.announcer(&front.address).await {
                 Some(node) => {
-                    let says = format!("node {node} answers for it on its link");
+                    let says = format!("announced by node {node}");
                     story.push(Hop::new("announcer", front.address.clone(), says));
                     node
                 }
@@ -76,7 +76,7 @@ pub async fn to_service(
     through_proxy(world, origin, &front, backend, &mut story).await;
     if is_pending {
         story.conclusion += &format!(
-            " (by node port {}, since its load balancer has no address yet: see `describe service {name}`)",
+            " (via node port {}, because its load balancer has no address yet: see `describe service {name}`)",
             front.port
         );
     }
@@ -99,12 +99,12 @@ async fn to_cluster_dns(
 ) {
     let node = origin.node.clone();
     if let Some(service) = story.hops.last_mut() {
-        service.says = format!("{front}/{protocol}: the DNS server of each node answers there");
+        service.says = format!("{front}/{protocol}: served by the DNS server on each node");
     }
     let endpoint = Endpoint { address: front.address, port: front.port, pod: String::new(), node };
     straight(world, story, origin, vec![endpoint], protocol, &[]).await;
     if story.reached {
-        story.conclusion += &format!(" in the DNS server of node {}", origin.node);
+        story.conclusion += &format!(" at the DNS server on node {}", origin.node);
     }
 }
 
@@ -117,7 +117,7 @@ async fn through_proxy(
     story: &mut Story,
 ) {
     if let Some((node, outcome)) = passed_on(world, &origin, front, protocol(&backend)).await {
-        let says = format!("leaves it to node {node}, whose address it is");
+        let says = format!("forwards to node {node}, which owns the address");
         story.push(Hop::new("rules", format!("Node {}", origin.node), says));
         if !depart(story, &origin.node, (&front.address, front.port), outcome) {
             return;
@@ -143,14 +143,14 @@ async fn through_proxy(
     let (status, inside) = match asked {
         Ok(told) => told,
         Err(why) => {
-            story.push(Hop::new("rules", format!("Node {}", origin.node), "not known"));
-            story.fail(format!("What happens on the way is not known: {why}"));
+            story.push(Hop::new("rules", format!("Node {}", origin.node), "unknown"));
+            story.fail(format!("Cannot trace the path: {why}"));
             return;
         }
     };
     if status.outcomes.first().is_some_and(|outcome| outcome.verdict == "relayed") {
         let says = format!("{}: the proxy itself connects to an endpoint", status.proxy_mode);
-        let detail = "the endpoint sees the node's address instead of the sender's".to_owned();
+        let detail = "the endpoint sees the node's IP, not the client's".to_owned();
         story.push(Hop::new("rules", format!("Node {}", origin.node), says).with([detail]));
         if !is_served(&origin, &backend.service, front) {
             story.fail(dropped(&origin, &backend.service, front));
@@ -179,7 +179,7 @@ async fn through_proxy(
     if is_headless && story.reached && front.port != backend.port.port {
         let (pods, own) = (front.port, backend.port.port);
         story.conclusion += &format!(
-            ", at port {pods}: its name leads to the pods themselves, not to its port {own}"
+            " on port {pods}: a headless Service resolves to pod IPs, so its port {own} does not apply"
         );
     }
 }
@@ -216,8 +216,8 @@ pub fn of_service(backend: &Backend, front: Option<&impl std::fmt::Display>) -> 
     let target =
         port.target_port.as_ref().map_or_else(|| port.port.to_string(), ToString::to_string);
     let says = match front {
-        _ if spec.type_ == "ExternalName" => format!("another name of {}", spec.external_name),
-        Some(front) if spec.cluster_ip == "None" => format!("headless: its name leads to {front}"),
+        _ if spec.type_ == "ExternalName" => format!("ExternalName for {}", spec.external_name),
+        Some(front) if spec.cluster_ip == "None" => format!("headless: resolves to {front}"),
         Some(front) => format!("{} {front} -> port {target} of its pods", spec.type_),
         None => format!("{} with port {}", spec.type_, port.port),
     };
@@ -238,7 +238,7 @@ fn front(world: &World, backend: &Backend, origin: &Origin) -> Result<Front, Str
     if spec.type_ == "ExternalName" {
         let other = &spec.external_name;
         return Err(format!(
-            "Service {name} is another name of {other}: whoever looks it up goes there"
+            "Service {name} is an ExternalName for {other}: clients connect to that host directly"
         ));
     }
     let is_outside = origin.node.is_empty();
@@ -269,7 +269,7 @@ fn front(world: &World, backend: &Backend, origin: &Origin) -> Result<Front, Str
             "Service {name} has no node port, and its load balancer has no address yet: see `describe service {name}`"
         )),
         (0, _) | (_, None) => Err(format!(
-            "Service {name} is of type {} and has no address outside the cluster: an Ingress or the type LoadBalancer gives it one",
+            "Service {name} is of type {} and has no external address: expose it with an Ingress or type LoadBalancer",
             spec.type_
         )),
         (port, Some(address)) => Ok(at(address, port)),
@@ -287,19 +287,20 @@ fn stopped(
     let is_headless = service.spec.cluster_ip == "None";
     let Some(first) = status.outcomes.first() else {
         let why = status.unknown.join("; ");
-        return Some(format!("What the kernel of node {node} does is not known: {why}"));
+        return Some(format!("Cannot read the Service rules on node {node}: {why}"));
     };
     match &*first.verdict {
         "rejected" => Some(format!(
-            "Node {node} refuses connections to Service {name}, though it has endpoints: its rules are not up to date"
+            "Node {node} rejects connections to Service {name} although it has endpoints: the node's rules are out \
+             of date"
         )),
         "dropped" => Some(dropped(origin, service, front)),
         "untouched" if is_loopback(&front.address) => Some(format!(
-            "Node {node} serves no node ports at {}: ask at the node's own address",
+            "Node {node} does not serve node ports on {}: use the node's IP",
             front.address
         )),
         "untouched" if !is_headless => Some(format!(
-            "The kernel of node {node} has no rules for Service {name}: the proxy does not run there, or has not written them yet"
+            "Node {node} has no rules for Service {name}: the service proxy is not running there, or has not synced yet"
         )),
         _ => None,
     }
@@ -327,17 +328,17 @@ fn dropped(origin: &Origin, service: &Service, front: &Front) -> String {
     };
     let why = if !is_served(origin, service, front) {
         format!(
-            "it is for {} alone{}",
+            "loadBalancerSourceRanges allows only {}{}",
             spec.load_balancer_source_ranges.join(", "),
             origin.assumption()
         )
     } else if policy == "Local" {
-        format!("its {field} is Local, and none of its endpoints is there")
+        format!("its {field} is Local, and it has no endpoint on this node")
     } else {
-        "its rules say so, whatever the Service says".to_owned()
+        "the node's rules do not match the Service's spec".to_owned()
     };
     let sender = inside(&origin.told);
-    format!("Node {} drops what {sender} sends to Service {name}: {why}", origin.node)
+    format!("Node {} drops traffic from {sender} to Service {name}: {why}", origin.node)
 }
 
 /// The endpoint that an outcome leads to, as the API knows it.
@@ -376,7 +377,7 @@ pub fn finish(story: &mut Story, legs: &[Leg], protocol: &str) {
         Some(why) => {
             story.reached = false;
             story.conclusion = match legs.iter().all(|leg| leg.silent.is_some()) {
-                true => format!("Whether {} reaches {to} is not known: {why}", inside(&from)),
+                true => format!("Cannot determine whether {} reaches {to}: {why}", inside(&from)),
                 false => format!("{from} does not reach {to}: {why}"),
             };
         }
@@ -398,9 +399,9 @@ fn note_unseen(story: &mut Story, legs: &[Leg], protocol: &str) {
     }
     if !outside.is_empty() {
         story.conclusion +=
-            &format!(", if something outside the cluster answers at {}", some_of(&outside));
+            &format!(", if a host outside the cluster responds at {}", some_of(&outside));
     } else if !is_seen(protocol) {
-        story.conclusion += &format!(", if something listens there by {protocol}");
+        story.conclusion += &format!(", if something listens on that {protocol} port");
     }
 }
 
@@ -423,7 +424,7 @@ pub async fn to_pod(
     let says = format!("{phase} {}", socket(&address, port));
     story.push(Hop::new("pod", format!("Pod {name}"), says));
     if address.is_empty() {
-        story.fail(format!("Pod {name} has no address: it is {phase}"));
+        story.fail(format!("Pod {name} has no IP address: it is {phase}"));
         return Ok(story);
     }
     if origin.node.is_empty() {
@@ -449,7 +450,7 @@ pub async fn straight(
     }
     match direct(world, origin, endpoints, protocol, pods).await {
         Ok(legs) => finish(story, &legs, protocol),
-        Err(why) => story.fail(format!("What happens on the way is not known: {why}")),
+        Err(why) => story.fail(format!("Cannot trace the path: {why}")),
     }
 }
 

@@ -116,8 +116,8 @@ impl Story {
             return;
         }
         let remedy = match self.firewalls.is_empty() {
-            true => "--live from the ingress's node to the pod finds out",
-            false => "--live finds out",
+            true => "check with --live from the ingress's node to the pod",
+            false => "check with --live",
         };
         self.conclusion +=
             &format!("; another program's firewall may drop it ({}): {remedy}", some_of(&chains));
@@ -135,10 +135,10 @@ impl Story {
     }
 }
 
-/// As it stands within a sentence: `a client outside`, but `Pod x`.
+/// As it stands within a sentence: `an external client`, but `Pod x`.
 pub fn inside(told: &str) -> String {
     match told.split_once(' ') {
-        Some((first @ ("A" | "The" | "No" | "Nothing" | "What" | "Whether"), rest)) => {
+        Some((first @ ("An" | "The" | "No" | "Nothing" | "Cannot" | "Traffic"), rest)) => {
             format!("{} {rest}", first.to_lowercase())
         }
         _ => told.to_owned(),

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //! CLIENT            NODE node-1                        PODS
-//! [Pod x] ────────▶ [nftables: to one of 2 endpoints]  ┌▶ [web-1 10.42.0.5:8080]
+//! [Pod x] ────────▶ [nftables: to 10.42.0.5:8080    ]  ┌▶ [web-1 10.42.0.5:8080]
 //!                   │ decided by Service web, ...      │
 //!                   ▼                                  │
 //!                   [NetworkPolicies: allowed]         │
 //!                   ▼                                  │
-//!                   [Routes: through skiff0] ──────────┴▶ [web-2 10.42.1.6:8080]
+//!                   [Routes: dev skiff0] ──────────────┴▶ [web-2 10.42.1.6:8080]
 //! ```
 
 use std::fmt::Write;
@@ -157,7 +157,7 @@ fn client(story: &Story) -> Stop {
     let names = story.hops.iter().filter(|hop| hop.stage == "name");
     let passes = names.clone().next_back().is_none_or(|name| name.passes || story.hops.len() > 1);
     let mut stop = Stop::new(&story.from, width, passes);
-    stop.add(Style::Plain, &format!("wants {}", story.to), width);
+    stop.add(Style::Plain, &format!("connects to {}", story.to), width);
     for name in names {
         stop.add(Style::Small, &format!("{}: {}", name.object, name.says), width);
     }
@@ -192,7 +192,7 @@ fn node_stops(hops: &[Hop], width: usize) -> Vec<Stop> {
 /// Somebody on the node chooses an endpoint by itself, as the ingress does.
 fn choice(deciding: Vec<&Hop>, width: usize) -> Stop {
     let says = deciding.last().map_or("", |hop| &hop.says);
-    let mut stop = Stop::new("The choice of an endpoint", width, true);
+    let mut stop = Stop::new("Endpoint selection", width, true);
     stop.add(Style::Plain, says, width);
     decided(&mut stop, &deciding, width);
     stop
@@ -200,7 +200,7 @@ fn choice(deciding: Vec<&Hop>, width: usize) -> Stop {
 
 fn stop(hop: &Hop, deciding: Vec<&Hop>, width: usize) -> Stop {
     let title = match hop.stage {
-        "rules" => "Rules of Services in the kernel",
+        "rules" => "Service rules in the kernel",
         "listener" => "Listener",
         _ => &hop.object,
     };
@@ -313,8 +313,7 @@ impl Picture {
     /// Below the lanes: what the kernel did with a real packet. Returns where it ends.
     fn probe(&mut self, probe: &Hop, y: usize) -> usize {
         let width = WIDTH - 2 * MARGIN;
-        let mut stop =
-            Stop::new("A real packet, and what the kernel did with it", width, probe.passes);
+        let mut stop = Stop::new("Live probe", width, probe.passes);
         stop.add(Style::Plain, &probe.says, width);
         probe.details.iter().for_each(|line| stop.add(Style::Code, line, width));
         self.stop(&stop, (MARGIN, y, width));
@@ -411,10 +410,10 @@ mod tests {
             let stops = node_stops(hops, 500);
             stops.iter().map(|stop| stop.lines[0].1.clone()).collect()
         };
-        assert_eq!(titles(&hops), ["Rules of Services in the kernel", "Routes"]);
+        assert_eq!(titles(&hops), ["Service rules in the kernel", "Routes"]);
         // The ingress sends to pods by itself.
         let direct = [hops[0].clone(), hops[1].clone(), hops[3].clone()];
-        assert_eq!(titles(&direct), ["The choice of an endpoint", "Routes"]);
+        assert_eq!(titles(&direct), ["Endpoint selection", "Routes"]);
         let broken = [hops[0].clone(), hops[1].clone().passing(false)];
         assert_eq!(titles(&broken), ["EndpointSlices of web"]);
     }

@@ -75,7 +75,10 @@ pub fn parse(words: &[String], from: Option<&str>) -> anyhow::Result<(Option<Fro
         [first, to @ ..] if !to.is_empty() && first != "dns" => (Some(first.as_str()), to),
         to => (None, to),
     };
-    anyhow::ensure!(first.is_none() || from.is_none(), "say once where the request comes from");
+    anyhow::ensure!(
+        first.is_none() || from.is_none(),
+        "specify the source once: either as the first argument or with --from"
+    );
     let from = first.or(from).map(From::parse).transpose()?;
     Ok((from, To::parse(to)?))
 }
@@ -98,12 +101,16 @@ pub fn namespaces((from, to): &(Option<From>, To), default: &str) -> BTreeSet<St
 impl To {
     /// `svc/web:80`, `pod/web-1:8080`, `https://host/path`, `web.demo:80`, or `dns NAME`.
     fn parse(words: &[String]) -> anyhow::Result<Self> {
-        let [first, rest @ ..] = words else { anyhow::bail!("say where to: svc/NAME:PORT") };
+        let [first, rest @ ..] = words else {
+            anyhow::bail!("a destination is required, such as svc/NAME:PORT")
+        };
         if first == "dns" {
-            let [name] = rest else { anyhow::bail!("say one name: trace dns web.demo") };
+            let [name] = rest else {
+                anyhow::bail!("trace dns takes exactly one name, as in `trace dns web.demo`")
+            };
             return Ok(Self::Name(name.clone()));
         }
-        anyhow::ensure!(rest.is_empty(), "trace follows one request at a time");
+        anyhow::ensure!(rest.is_empty(), "trace takes exactly one destination");
         if let Some(url) = Url::parse(first)? {
             return Ok(Self::Url(url));
         }
@@ -116,10 +123,13 @@ impl To {
             "svc" | "service" | "services" => Ok(Self::Service { name, port: port.to_owned() }),
             "po" | "pod" | "pods" => {
                 let port = port.parse();
-                let port = port.with_context(|| format!("say the port: pod/{}:8080", name.name))?;
+                let port = port
+                    .with_context(|| format!("a port is required, as in pod/{}:8080", name.name))?;
                 Ok(Self::Pod { name, port })
             }
-            _ => anyhow::bail!("requests go to services, pods and URLs, not to {kind:?}"),
+            _ => anyhow::bail!(
+                "cannot trace to {kind:?}: the destination must be a Service, pod, host or URL"
+            ),
         }
     }
 }
@@ -130,12 +140,12 @@ impl Host {
         let whole = text.parse::<IpAddr>().is_ok();
         let (name, port) = match text.rsplit_once(':') {
             Some((name, port)) if !whole && !port.contains(']') => {
-                (name, Some(port.parse().with_context(|| format!("{port:?} is no port"))?))
+                (name, Some(port.parse().with_context(|| format!("{port:?} is not a valid port"))?))
             }
             _ => (text, None),
         };
         let name = name.trim_start_matches('[').trim_end_matches(']').to_owned();
-        anyhow::ensure!(!name.is_empty(), "{text:?} names no host");
+        anyhow::ensure!(!name.is_empty(), "{text:?} has no host");
         Ok(Self { name, port })
     }
 }
@@ -165,19 +175,19 @@ impl Url {
         let is_https = match scheme {
             "https" => true,
             "http" => false,
-            _ => anyhow::bail!("only http and https are traced, not {scheme:?}"),
+            _ => anyhow::bail!("unsupported URL scheme {scheme:?}: use http or https"),
         };
         let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         let authority = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !port.contains(']') => {
-                (host, port.parse().with_context(|| format!("{port:?} is no port"))?)
+                (host, port.parse().with_context(|| format!("{port:?} is not a valid port"))?)
             }
             _ => (authority, if is_https { 443 } else { 80 }),
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        anyhow::ensure!(!host.is_empty(), "{text:?} names no host");
+        anyhow::ensure!(!host.is_empty(), "{text:?} has no host");
         let path = path.split(['?', '#']).next().unwrap_or_default();
         let path = if path.is_empty() { "/" } else { path };
         Ok(Some(Self { is_https, host: host.to_ascii_lowercase(), port, path: path.to_owned() }))
@@ -196,7 +206,7 @@ impl From {
             Some(("pod" | "pods" | "po", name)) => Ok(Self::Pod(Named::parse(name))),
             Some(("node" | "nodes" | "no", name)) => Ok(Self::Node(name.to_owned())),
             _ => anyhow::bail!(
-                "{text:?} sends nothing: requests come from pod/NAME, node/NAME, outside, or an address"
+                "invalid source {text:?}: use pod/NAME, node/NAME, outside, or an IP address"
             ),
         }
     }

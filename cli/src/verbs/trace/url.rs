@@ -84,8 +84,8 @@ pub async fn trace(
     let entry = match entry {
         Ok(entry) => entry,
         Err(why) => {
-            story.push(Hop::new("listener", format!("Node {node}"), "not known"));
-            story.fail(format!("What the ingress of node {node} does is not known: {why}"));
+            story.push(Hop::new("listener", format!("Node {node}"), "unknown"));
+            story.fail(format!("Cannot query the ingress on node {node}: {why}"));
             return Ok(story);
         }
     };
@@ -114,8 +114,10 @@ pub async fn trace(
         from_ingress(world, &node, &ingress, known, &mut story).await;
     }
     if story.reached && ingress.certificate == "node" && url.host.parse::<IpAddr>().is_err() {
-        story.conclusion +=
-            &format!("; the certificate is not for {}, and clients that check refuse it", url.host);
+        story.conclusion += &format!(
+            "; the certificate is not valid for {}, so clients that verify it reject it",
+            url.host
+        );
     }
     if ingress.checks_client {
         story.conclusion += &client.assumption();
@@ -165,8 +167,8 @@ async fn leave(world: &World, client: &Origin, to: (&str, u16), story: &mut Stor
     match world.first_step(client, to, "TCP").await {
         Ok(outcome) => depart(story, &client.node, to, outcome),
         Err(why) => {
-            story.push(Hop::new("rules", format!("Node {}", client.node), "not known"));
-            story.fail(format!("What happens on the way is not known: {why}"));
+            story.push(Hop::new("rules", format!("Node {}", client.node), "unknown"));
+            story.fail(format!("Cannot trace the path: {why}"));
             false
         }
     }
@@ -179,7 +181,7 @@ fn shake_hands(ingresses: &[Ingress], url: &Url, live: &TracedIngress, story: &m
     }
     let fault = &live.certificate_fault;
     if !fault.is_empty() {
-        story.fail(format!("The certificate for {} {fault}: clients refuse it", url.host));
+        story.fail(format!("The certificate for {} {fault}: clients reject it", url.host));
     }
     fault.is_empty()
 }
@@ -197,8 +199,7 @@ async fn from_ingress(
     let ingress = if percent == 100 { canary } else { name_of(&live.ingress) };
     to_backend(world, node, ingress, (&live.service, &live.port), known, story).await;
     if story.reached && !live.protocol.is_empty() {
-        story.conclusion +=
-            &format!(", if the pod speaks {}, as the ingress does to it", live.protocol);
+        story.conclusion += &format!(", if the pod accepts {} from the ingress", live.protocol);
     }
     if percent == 100 {
         story.conclusion += &format!("; the canary {canary} gets all requests");
@@ -208,7 +209,7 @@ async fn from_ingress(
         let backend = (&*live.canary_service, &*live.canary_port);
         to_backend(world, node, canary, backend, None, &mut other).await;
         story.conclusion += &format!(
-            "; the canary {canary} gets {percent}% of the requests, and by it {}",
+            "; the canary {canary} gets {percent}% of the requests, and on that path {}",
             inside(&other.conclusion)
         );
         story.reached |= other.reached;
@@ -233,7 +234,7 @@ async fn to_backend(
                 let legs = connected(world, &backend, node).await;
                 (backend, legs)
             }
-            Err(why) => return story.fail(format!("Ingress {ingress} leads to {why}")),
+            Err(why) => return story.fail(format!("Ingress {ingress} routes to {why}")),
         },
     };
     let backend = backend.near(world, node);
@@ -242,13 +243,13 @@ async fn to_backend(
     if spec.type_ == "ExternalName" {
         let other = &spec.external_name;
         return story.fail(format!(
-            "Ingress {ingress} leads to Service {name}, another name of {other}: the ingress goes there, and no further is known"
+            "Ingress {ingress} routes to Service {name}, an ExternalName for {other}, which cannot be traced further"
         ));
     }
     let protocol = protocol(&backend);
     if protocol != "TCP" {
         return story.fail(format!(
-            "Ingress {ingress} leads to port {port} of Service {name}, which is for {protocol}: the answer is 503"
+            "Ingress {ingress} routes to port {port} of Service {name}, which uses {protocol}: the response is 503"
         ));
     }
     if !behind(&backend, story) {
@@ -256,7 +257,7 @@ async fn to_backend(
     }
     match legs {
         Ok(legs) => finish(story, &legs, protocol),
-        Err(why) => story.fail(format!("What happens behind the ingress is not known: {why}")),
+        Err(why) => story.fail(format!("Cannot trace the path behind the ingress: {why}")),
     }
 }
 
@@ -279,25 +280,27 @@ fn taken(
 ) -> bool {
     let asked = format!("{}{}", url.host, url.path);
     if live.ingress.is_empty() {
-        story.push(Hop::new("ingress", "Ingresses", format!("none takes {asked}")).with(others));
-        story.fail(format!("No rule of an Ingress takes {asked}: the answer is 404"));
+        story.push(
+            Hop::new("ingress", "Ingresses", format!("no rule matches {asked}")).with(others),
+        );
+        story.fail(format!("No Ingress rule matches {asked}: the response is 404"));
         return false;
     }
     let name = name_of(&live.ingress);
-    let says = found.map_or_else(|| format!("takes {asked}"), |found| found.rule.clone());
+    let says = found.map_or_else(|| format!("matches {asked}"), |found| found.rule.clone());
     let canary = Some(&live.canary).filter(|other| !other.is_empty());
     let share = match live.canary_percent {
-        0 => "none but those with its header or cookie".to_owned(),
+        0 => "only requests with its header or cookie".to_owned(),
         percent => format!("{percent}% of the requests"),
     };
     // What is no rule to this program is none of the others either.
     let others = others.into_iter().filter(|_| found.is_some());
     let hop = Hop::new("ingress", format!("Ingress {name}"), says)
         .with(canary.map(|other| format!("the canary {other} gets {share}")))
-        .with(others.map(|other| format!("not {other}")));
+        .with(others.map(|other| format!("skipped {other}")));
     story.push(hop);
     if !live.answer.is_empty() {
-        story.fail(format!("Ingress {name} answers by itself: {}", live.answer));
+        story.fail(format!("Ingress {name} responds directly: {}", live.answer));
     }
     live.answer.is_empty()
 }
@@ -315,7 +318,7 @@ fn backend_of(found: &Found<'_>) -> Option<(String, String)> {
 /// By `shop/web` and a port, or what is there instead.
 async fn backend(world: &World, service: &str, port: &str) -> Result<Backend, String> {
     let Some((namespace, name)) = service.split_once('/') else {
-        return Err("something that is no Service".to_owned());
+        return Err("a backend that is not a Service".to_owned());
     };
     if let Ok(backend) = world.backend(namespace, name, port).await {
         return Ok(backend);
@@ -350,7 +353,7 @@ async fn resolve(host: String, port: u16, known: Option<Vec<String>>) -> Address
         return Ok(known);
     }
     let asked = timeout(lookup_timeout(&host), tokio::net::lookup_host((host, port))).await;
-    let found = asked.map_err(|_| "no answer yet".to_owned())?.map_err(|why| why.to_string())?;
+    let found = asked.map_err(|_| "lookup timed out".to_owned())?.map_err(|why| why.to_string())?;
     Ok(found.map(|at| at.ip().to_string()).collect())
 }
 
@@ -402,11 +405,11 @@ fn led_to(
     let node = known.unwrap_or(likely).to_owned();
     let says = match (addresses, known) {
         (Ok(_), Some(node)) => format!("{}, node {node}", resolved.join(", ")),
-        (Ok(_), None) => format!("{}, which is no node of this cluster", resolved.join(", ")),
-        (Err(why), _) => format!("means nothing here ({why}): as if it led to node {node}"),
+        (Ok(_), None) => format!("{}, which is not a node of this cluster", resolved.join(", ")),
+        (Err(why), _) => format!("does not resolve on this host ({why}); assuming node {node}"),
     };
     story.push(Hop::new("name", url.host.clone(), says).passing(known.is_some()));
-    story.condition = known.is_none().then(|| format!("{} leads to node {node}", url.host));
+    story.condition = known.is_none().then(|| format!("{} points to node {node}", url.host));
     node
 }
 
@@ -414,16 +417,18 @@ fn listening(outcome: &TraceOutcome) -> String {
     let listens = outcome.route.iter().flat_map(|route| &route.listens).flatten();
     let listens: Vec<&str> = listens.map(String::as_str).collect();
     match listens.is_empty() {
-        true => "nothing listens there".to_owned(),
-        false => format!("something listens on {}", listens.join(", ")),
+        true => "nothing listens on this port".to_owned(),
+        false => format!("a process listens on {}", listens.join(", ")),
     }
 }
 
 fn nobody(node: &str, port: u16, outcome: &TraceOutcome) -> String {
     let is_there = outcome.route.iter().flat_map(|route| &route.listens).any(|at| !at.is_empty());
     match is_there {
-        true => format!("What listens on port {port} of node {node} is not the cluster's"),
-        false => format!("Nothing listens on port {port} of node {node}: no ingress, no Service"),
+        true => format!("The process on port {port} of node {node} is not part of the cluster"),
+        false => format!(
+            "Nothing listens on port {port} of node {node}: neither the ingress nor a Service uses it"
+        ),
     }
 }
 
@@ -442,14 +447,18 @@ fn certificate(ingresses: &[Ingress], host: &str, live: &TracedIngress) -> Hop {
         ("Secret", secret) => {
             let comma = if live.certificate_fault.is_empty() { "" } else { ", " };
             let says = format!("for {host}{comma}{}", live.certificate_fault);
-            return Hop::new("certificate", secret.as_deref().unwrap_or("A Secret's"), says);
+            return Hop::new("certificate", secret.as_deref().unwrap_or("TLS Secret"), says);
         }
-        ("cluster", _) => {
-            Hop::new("certificate", "The cluster's own", format!("issued for {host}"))
-        }
-        _ => Hop::new("certificate", "The node's own", format!("not for {host}")),
+        ("cluster", _) => Hop::new(
+            "certificate",
+            "Default certificate",
+            format!("issued for {host} by the cluster CA"),
+        ),
+        _ => Hop::new("certificate", "Node certificate", format!("not valid for {host}")),
     };
-    hop.with(named.map(|secret| format!("{secret} is named, and not used: its Events tell why")))
+    hop.with(named.map(|secret| {
+        format!("{secret} is referenced but not used: see the Events for the reason")
+    }))
 }
 
 #[cfg(test)]
@@ -459,11 +468,14 @@ mod tests {
     #[test]
     fn a_certificate_out_of_its_time_ends_the_way() {
         let url = Url { is_https: true, host: "a.test".into(), port: 443, path: "/".into() };
-        let (certificate, certificate_fault) = ("Secret".into(), "ended at noon".into());
+        let (certificate, certificate_fault) = ("Secret".into(), "expired at noon".into());
         let live = TracedIngress { certificate, certificate_fault, ..TracedIngress::default() };
         let mut story = Story::default();
         assert!(!shake_hands(&[], &url, &live, &mut story) && !story.hops[0].passes);
-        assert_eq!(story.conclusion, "The certificate for a.test ended at noon: clients refuse it");
+        assert_eq!(
+            story.conclusion,
+            "The certificate for a.test expired at noon: clients reject it"
+        );
     }
 
     #[test]

@@ -87,7 +87,7 @@ fn is_in(range: &str, address: &str) -> bool {
 }
 
 pub fn silent(node: &str) -> String {
-    format!("node {node} does not answer")
+    format!("node {node} is not responding")
 }
 
 impl World {
@@ -144,7 +144,7 @@ impl World {
     /// Whom an address of the cluster's ranges is for.
     pub async fn range_of(&self, address: &str) -> Option<&'static str> {
         if self.node_around(address).is_some() {
-            return Some("pods");
+            return Some("pod");
         }
         let target = Target::all(&resource::SERVICE_CIDRS, "");
         // Another Kubernetes may not tell them.
@@ -159,7 +159,7 @@ impl World {
                 .filter_map(|range| range.as_str())
                 .any(|range| is_in(range, address))
         });
-        of_services.then_some("Services")
+        of_services.then_some("Service")
     }
 
     /// The node that answers on its link for an address of the load balancers' pool.
@@ -199,7 +199,7 @@ impl World {
                 let (namespace, name) = self.place(named);
                 let pod: Pod = self.one(resource::PODS, namespace, name).await?;
                 let running = !pod.spec.node_name.is_empty() && !pod.status.pod_ip.is_empty();
-                anyhow::ensure!(running, "pod {name} does not run yet: it sends nothing");
+                anyhow::ensure!(running, "cannot trace from pod {name}: it is not running yet");
                 let source = if pod.spec.host_network { "" } else { &pod.status.pod_ip };
                 let other = pod.status.pod_ips.get(1).filter(|_| !pod.spec.host_network);
                 Origin {
@@ -212,7 +212,7 @@ impl World {
                 }
             }
             From::Node(name) => {
-                anyhow::ensure!(self.address_of(name).is_some(), "there is no node {name}");
+                anyhow::ensure!(self.address_of(name).is_some(), "node {name} not found");
                 let told = format!("Node {name}");
                 Origin { told, node: name.clone(), ..Origin::default() }
             }
@@ -221,7 +221,7 @@ impl World {
                 Origin { told, source: address.to_string(), ..Origin::default() }
             }
             From::Outside => Origin {
-                told: "A client outside".to_owned(),
+                told: "An external client".to_owned(),
                 source: SOMEBODY.to_owned(),
                 other: SOMEBODY_IPV6.to_owned(),
                 ..Origin::default()
@@ -294,7 +294,7 @@ impl World {
         let Some(port) = found.cloned().or_else(|| is_name.then(Default::default)) else {
             let known: Vec<String> = ports.iter().map(|port| port.port.to_string()).collect();
             let known = known.join(", ");
-            anyhow::bail!("Service {name} has the ports {known}: say one of them, svc/{name}:PORT");
+            anyhow::bail!("Service {name} has the ports {known}: specify one as svc/{name}:PORT");
         };
         let taking = taking(&port, &slices, &Location::default());
         let mut backend = Backend { service, port, taking, slices, pods, events: Vec::new() };
@@ -349,7 +349,7 @@ impl World {
             true => self.all::<Pod>(resource::PODS, "", ListOptions::default()).await,
             false => Ok(Vec::new()),
         };
-        let all = all.map_err(|why| format!("the pods of all namespaces cannot be read: {why}"));
+        let all = all.map_err(|why| format!("cannot list pods in all namespaces: {why}"));
         let legs = outcomes.into_iter().map(|(endpoint, outcome)| {
             let mut pod = named(&endpoint);
             let mut leg = Leg { endpoint, node: origin.node.clone(), outcome, ..Leg::default() };

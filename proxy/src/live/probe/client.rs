@@ -72,7 +72,7 @@ pub fn within_client<T: Send>(
         true => (IPV4.0.into(), IPV4.1.into(), IPV4.2),
         false => (IPV6.0.into(), IPV6.1.into(), IPV6.2),
     };
-    let busy = |_| io::Error::other("another probe from outside is on its way: try again");
+    let busy = |_| io::Error::other("another external probe is in progress: try again");
     let only = CLIENT.try_lock().map_err(busy)?;
     // A connection stays in the network in which it was opened.
     let mut outer = Connection::open(NETLINK_ROUTE)?;

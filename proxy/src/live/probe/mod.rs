@@ -72,7 +72,7 @@ pub fn send(
     probe.source = from.to_string();
     let mut asked = |what: &str, why: io::Error| unknown.push(format!("{what}: {why}"));
     let listener = Listener::open(protocol, Meant::Between(from, to))
-        .map_err(|why| asked("which rules the kernel applies", why))
+        .map_err(|why| asked("cannot trace the kernel's rules", why))
         .ok();
     let began = Instant::now();
     probe.answer = ask(&socket, protocol, to)?.to_owned();
@@ -88,12 +88,12 @@ pub fn send(
             probe.flow = flow.to_string();
         }
         Ok(None) => {}
-        Err(why) => asked("the entry of connection tracking", why),
+        Err(why) => asked("cannot read the conntrack entry", why),
     }
     drop(socket);
     std::thread::sleep(SETTLE);
     if let Err(why) = flow::forget(protocol, from, to) {
-        asked("the entry of connection tracking stays until it is old", why);
+        asked("cannot delete the probe's conntrack entry", why);
     }
     Ok(probe)
 }
@@ -104,7 +104,7 @@ fn open(protocol: Protocol, to: SocketAddr) -> io::Result<(Socket, SocketAddr)> 
     let kind = match protocol {
         Protocol::Tcp => Type::STREAM,
         Protocol::Udp => Type::DGRAM,
-        Protocol::Sctp => return Err(io::Error::other("no probe is sent by SCTP")),
+        Protocol::Sctp => return Err(io::Error::other("SCTP probes are not supported")),
     };
     let socket = Socket::new(Domain::for_address(to), kind, None)?;
     match to.is_ipv4() {

@@ -44,6 +44,7 @@ pub fn listen(protocol: Protocol, family: Family) -> io::Result<u32> {
 /// The rules that the probe has passed here; the listener ends.
 pub fn heard(number: u32) -> io::Result<Vec<TracedStep>> {
     let listener = listeners().remove(&number);
-    let listener = listener.ok_or_else(|| io::Error::other("nobody listens any more"))?;
+    let listener =
+        listener.ok_or_else(|| io::Error::other("the probe listener no longer exists"))?;
     Ok(listener.heard().steps)
 }
