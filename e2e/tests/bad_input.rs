@@ -87,8 +87,7 @@ fn a_port_already_taken_is_named_with_its_flag() {
     let said: Vec<&str> = text.lines().filter(|line| line.starts_with("error: ")).collect();
     assert_eq!(said.len(), 1, "one error: {text}");
     let who = format!("listen on 127.0.0.1:2379: process {} (", cluster.server_pid());
-    let mend =
-        "has port 2379. Stop that one first, or choose another port with --store-listen-port";
+    let mend = "is using port 2379. Stop it first, or choose another port with --store-listen-port";
     assert!(said[0].contains(&who) && said[0].contains(mend), "{text}");
 }
 
@@ -109,8 +108,10 @@ fn a_data_folder_in_use_is_refused() {
     let done = second.output().expect("starts");
     let text = String::from_utf8_lossy(&done.stderr).into_owned();
     assert!(!done.status.success());
-    let who =
-        format!("another skiff has the data folder {}: process ", cluster.path("data").display());
+    let who = format!(
+        "another skiff is using the data directory {}: process ",
+        cluster.path("data").display()
+    );
     assert!(text.contains(&who), "{text}");
 }
 
@@ -162,7 +163,7 @@ fn check_accepts_the_ports_of_a_running_server_only() {
         if report.contains("port 80 is free") { Err(report) } else { Ok(report) }
     });
     other.kill().and_then(|()| other.wait()).expect("httpd ends");
-    assert!(report.contains("missing  port 80 ") && report.contains("1 thing"), "{report}");
+    assert!(report.contains("missing  port 80 ") && report.contains("1 check failed"), "{report}");
 }
 
 /// `skiff check | head -1`: nobody is bothered with a panic.

@@ -221,7 +221,7 @@ fn snapshots(member: &Member) {
         text(&output.stdout)
     };
     let status = skiff(&["snapshot", "status", path]);
-    assert!(status.contains("whole, its hashes match"), "{status}");
+    assert!(status.contains("checksums match"), "{status}");
     let restored = member.data_dir().with_extension("restored");
     let to = restored.to_str().expect("UTF-8");
     skiff(&["snapshot", "restore", path, "--store-only", "--data-dir", to]);

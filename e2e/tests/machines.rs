@@ -243,7 +243,7 @@ fn a_trace_tells_the_way(cluster: &Cluster) {
         assert!(text.contains(words), "{words:?} is not in {text}");
     }
     let text = traced(cluster, &["svc/far", "--from", "pod/one", "--live"]);
-    assert!(text.ends_with("in pod far: a probe was connected.\n"), "{text}");
+    assert!(text.ends_with("in pod far; confirmed by the probe (connected).\n"), "{text}");
     for words in ["ip skiff-proxy services", "connection tracking: ", "translated to", "counted: "]
     {
         assert!(text.contains(words), "{words:?} is not in {text}");
@@ -251,16 +251,16 @@ fn a_trace_tells_the_way(cluster: &Cluster) {
     let text = cluster.skiff(&["describe", "service", "far"]);
     assert!(text.contains("Traffic:") && text.contains("Connections"), "{text}");
     let text = traced(cluster, &["svc/far:80", "--from", "pod/two"]);
-    let end = "Pod two does not reach Service far: NetworkPolicy default/alone does not allow the sender to reach far.\n";
+    let end = "Pod two does not reach Service far: NetworkPolicy default/alone does not allow egress to far.\n";
     assert!(text.ends_with(end), "{text}");
     let url = format!(
         "http://{}/",
         field(cluster, &["node", "node-2"], "{.status.addresses[0].address}")
     );
     let text = traced(cluster, &[&url, "--from", "pod/two"]);
-    assert!(text.contains("NetworkPolicy default/alone does not allow the sender"), "{text}");
+    assert!(text.contains("NetworkPolicy default/alone does not allow egress"), "{text}");
     let text = traced(cluster, &["pod/far:9090", "--from", "node/node-2"]);
-    assert!(text.contains("nothing in pod far listens on port 9090, but on 8080"), "{text}");
+    assert!(text.contains("nothing in pod far listens on port 9090 (open ports: 8080)"), "{text}");
     cluster.skiff(&["delete", "networkpolicy", "only-one", "alone"]);
     eventually("no policy, no table", SOON, || {
         let tables = cluster.host.run("nft", &["list", "tables"]);
@@ -482,9 +482,9 @@ fn routes_to_the_nodes_themselves_and_machines_that_may_not_join() {
         assert!(said.contains(words), "{words:?} is not in {said}");
     };
     refused(&token, "another machine is node node-2");
-    refused(&format!("{bootstrap}.{}", "0".repeat(64)), "is of another cluster than the token");
+    refused(&format!("{bootstrap}.{}", "0".repeat(64)), "the token is not for the cluster at");
     refused(&format!("zzzzzz.0123456789abcdef.{hash}"), "this cluster has no token zzzzzz");
-    refused(bootstrap, "the token is not whole");
+    refused(bootstrap, "the token is malformed");
     let listed = cluster.skiff(&["token", "list"]);
     assert!(listed.contains(id) && !listed.contains(bootstrap), "{listed}");
     cluster.skiff(&["token", "delete", id]);
@@ -538,7 +538,7 @@ fn a_stolen_key_is_of_no_use(machines: &mut Machines) {
         machines.server.skiff(&end);
         let agent = &mut machines.agents[0];
         let said = agent.last_words();
-        assert!(said.contains("no member of the cluster any more"), "{said}");
+        assert!(said.contains("no longer a member of the cluster"), "{said}");
         let refused = a_thief_reads(machines).expect_err("of no use");
         assert!(refused.contains("the certificate of node node-2 is revoked"), "{refused}");
         // The machine itself comes back, with a token and another key.

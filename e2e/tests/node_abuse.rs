@@ -218,7 +218,7 @@ fn a_chain_that_cannot_be_undone() {
     cluster.wait_field(&["node", "node-1"], ready, "True", Duration::from_secs(3));
     let done = cluster.clean_up();
     let said = String::from_utf8_lossy(&done.stdout).into_owned();
-    assert!(done.status.success() && said.contains("removed  data folder"), "{said}");
+    assert!(done.status.success() && said.contains("removed  data directory"), "{said}");
 }
 
 fn a_port_taken_while_the_server_was_away(cluster: &mut Cluster) {

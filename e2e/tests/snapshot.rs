@@ -52,7 +52,7 @@ fn a_cluster_is_restored_on_another_host() {
     let place = restored.path().join("data").display().to_string();
     good(snapshot(&host, &["restore", &file, "--data-dir", &place]));
     let (done, said) = snapshot(&host, &["restore", &file, "--data-dir", &place]);
-    assert!(!done && said.contains("restore into an empty folder"), "{said}");
+    assert!(!done && said.contains("restore into an empty directory"), "{said}");
     let new = Cluster::start_on(host, restored, &["--disable-agent".to_owned()]);
     assert_eq!((new.skiff(&uid), new.skiff(&version)), before);
     let watch = format!("/api/v1/secrets?watch=1&timeoutSeconds=1&resourceVersion={}0", before.1);
@@ -108,9 +108,9 @@ fn snapshots_by_the_clock_are_restored_with_their_passphrase() {
     let file = path("newest");
     std::fs::copy(dir.path().join("saved").join(newest), &file).expect("copies");
     let (done, said) = snapshot(&old.host, &["status", &file]);
-    assert!(!done && said.contains("is encrypted: give --passphrase-file"), "{said}");
+    assert!(!done && said.contains("is encrypted: set --passphrase-file"), "{said}");
     let (done, said) = snapshot(&old.host, &["status", &file, "--passphrase-file", &path("other")]);
-    assert!(!done && said.contains("the passphrase is another one"), "{said}");
+    assert!(!done && said.contains("wrong passphrase"), "{said}");
     let host = Host::new("clocked");
     let restored = folder();
     let place = restored.path().join("data").display().to_string();

@@ -203,11 +203,18 @@ impl Running {
                 continue;
             }
             if tokio::time::timeout(STOP_LIMIT, &mut task).await.is_err() {
-                tracing::warn!(part = name, "did not stop in {STOP_LIMIT:?}, leaving it behind");
+                tracing::warn!(
+                    component = name,
+                    "did not stop in {STOP_LIMIT:?}, leaving it behind"
+                );
                 task.abort();
                 continue;
             }
-            tracing::info!(part = name, took_ms = begin.elapsed().as_millis() as u64, "stopped");
+            tracing::info!(
+                component = name,
+                took_ms = begin.elapsed().as_millis() as u64,
+                "stopped"
+            );
         }
     }
 }

@@ -40,27 +40,27 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub struct CertArgs {
     #[command(subcommand)]
     command: Cert,
-    /// The folder of the server or agent
-    #[arg(long, global = true, default_value = DATA_DIR)]
+    /// Data directory of the server or agent
+    #[arg(long, global = true, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Its run folder
-    #[arg(long, global = true, default_value = "/run/skiff")]
+    /// Run directory of the server or agent
+    #[arg(long, global = true, default_value = "/run/skiff", value_name = "DIR")]
     run_dir: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Cert {
-    /// Show whose they are, and when they are renewed and end
+    /// List this machine's certificates, with their renewal and expiry times
     #[command(alias = "ls")]
     List,
-    /// Have new ones now, as when a key may have been seen
+    /// Renew this machine's certificates now, for example after a key was exposed
     Rotate,
-    /// Put a new authority in the place of the cluster's, while everything runs. In two steps: first old and new are
-    /// trusted and all machines get new certificates, then, with --finish, the old one is trusted no more
+    /// Replace the cluster's CA without downtime. The first run adds a new CA and renews all
+    /// machines' certificates. A second run with --finish stops trusting the old CA
     RotateCa(RotateCa),
-    /// End the use of all certificates that a user or a node has, as of a lost laptop
+    /// Revoke all certificates of a user or node
     Revoke {
-        /// As the certificate names the user: `skiff auth whoami` says it. Of a node: node/NAME
+        /// User name as `skiff auth whoami` prints it, or node/NAME for a node
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
     },
@@ -68,11 +68,11 @@ enum Cert {
 
 #[derive(Debug, Args)]
 struct RotateCa {
-    /// The last step: trust the old authority no more
+    /// Complete the rotation: stop trusting the old CA
     #[arg(long)]
     finish: bool,
-    /// How long to wait for machines that have no new certificates yet
-    #[arg(long, default_value = "1m")]
+    /// How long to wait for all machines to get new certificates
+    #[arg(long, default_value = "1m", value_name = "DURATION")]
     timeout: GoDuration,
 }
 
@@ -100,7 +100,7 @@ fn certificates(data_dir: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     found.sort();
     anyhow::ensure!(
         !found.is_empty(),
-        "{} has no certificates: run this on a server or an agent, or name its folder with --data-dir",
+        "no certificates found in {}: run this on a server or agent, or set --data-dir",
         data_dir.display()
     );
     Ok(found)
@@ -119,12 +119,12 @@ fn list(data_dir: &Path) -> anyhow::Result<()> {
         let own = key_hash(&first)?;
         for before in all.filter(|pem| key_hash(pem).is_ok_and(|hash| hash != own)) {
             let mut row = row(&path, &before, SystemTime::now())?;
-            row[0] += " (before)";
+            row[0] += " (previous)";
             rows.push(row);
             both = true;
         }
     }
-    let header = ["CERTIFICATE", "OF", "GROUP", "RENEWED", "ENDS", "LEFT"];
+    let header = ["CERTIFICATE", "SUBJECT", "GROUP", "RENEWS", "EXPIRES", "TTL"];
     print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
     if both {
         tell(format_args!("\n{BOTH}\n"));
@@ -132,8 +132,8 @@ fn list(data_dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-const BOTH: &str = "The authority is being exchanged: new certificates are of the new one, and both are trusted. \
-                    `skiff cert rotate-ca --finish` ends the trust in the one before.";
+const BOTH: &str = "A CA rotation is in progress: the new CA signs certificates, and both CAs are trusted. Run `skiff cert \
+     rotate-ca --finish` to stop trusting the previous CA.";
 
 fn is_authority(path: &Path) -> bool {
     path.file_stem().is_some_and(|name| name.to_string_lossy().ends_with("ca"))
@@ -160,21 +160,23 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
     let signs = short(&state.signs);
     if args.finish {
         print(format_args!(
-            "authority {signs} is the only one trusted now: kubeconfigs and tokens from before the exchange are void\n"
+            "only CA {signs} is trusted now: kubeconfigs and tokens from before the rotation are no longer valid\n"
         ));
         return Ok(0);
     }
     let before = short(&state.before);
-    print(format_args!("authority {signs} signs, and {before} is trusted beside it\n"));
+    print(format_args!(
+        "CA {signs} now signs certificates; the previous CA {before} is still trusted\n"
+    ));
     if !state.behind.is_empty() {
         let behind = state.behind.join("\n  ");
-        tell(format_args!("These still have to follow:\n  {behind}\n"));
+        tell(format_args!("Still waiting for:\n  {behind}\n"));
         return Ok(1);
     }
     let since = Timestamp::seconds(UNIX_EPOCH + Duration::from_secs(state.since.unsigned_abs()));
-    print(format_args!("every machine has new certificates\n"));
+    print(format_args!("all servers and nodes have new certificates\n"));
     tell(format_args!(
-        "Replace kubeconfigs that were handed out before {since} (skiff kubeconfig), then run `skiff cert rotate-ca \
+        "Replace kubeconfigs that were issued before {since} (skiff kubeconfig), then run `skiff cert rotate-ca \
          --finish`.\n"
     ));
     Ok(0)
@@ -183,10 +185,11 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
 fn row(path: &Path, text: &str, now: SystemTime) -> anyhow::Result<Vec<String>> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let der = CertificateDer::from_pem_slice(text.as_bytes())
-        .map_err(|error| anyhow::anyhow!("{} does not read: {error:?}", path.display()))?;
+        .map_err(|error| anyhow::anyhow!("cannot parse {}: {error:?}", path.display()))?;
     let whose = peer(&der)?;
     let (renewed, ends) = (renew_at(text)?, expires_at(text)?);
-    let left = ends.duration_since(now).map_or("<ended>".to_owned(), skiff_proto::duration::human);
+    let left =
+        ends.duration_since(now).map_or("<expired>".to_owned(), skiff_proto::duration::human);
     // Nobody renews an authority: machines know it by its key.
     let renewed = match name.ends_with("ca") {
         true => "<never>".to_owned(),
@@ -210,17 +213,19 @@ async fn rotate(args: &CertArgs) -> anyhow::Result<()> {
     }
     let Some(pid) = claims::holder(&args.run_dir) else {
         tell(format_args!(
-            "Nothing runs with {}: a server makes new ones at its next start.\n",
+            "No skiff process is using {}. A server issues new certificates when it next starts.\n",
             args.run_dir.display()
         ));
         return Ok(());
     };
-    kill(Pid::from_raw(pid), Signal::SIGHUP).with_context(|| format!("ask process {pid}"))?;
+    kill(Pid::from_raw(pid), Signal::SIGHUP)
+        .with_context(|| format!("send SIGHUP to process {pid}"))?;
     let deadline = SystemTime::now() + PATIENCE;
     while !renewed(&before, &args.data_dir) {
         anyhow::ensure!(
             SystemTime::now() < deadline,
-            "process {pid} has not renewed them within {PATIENCE:?}; its log says why, and it goes on trying"
+            "process {pid} did not renew its certificates within {PATIENCE:?} and keeps retrying; see its log for \
+             the cause"
         );
         tokio::time::sleep(PAUSE).await;
     }
@@ -236,10 +241,14 @@ async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {
         let revoked = servers.revoke(RevokeRequest { user: user.clone() }).await;
         revoked.map_err(|status| explain(status.into()))?;
         let mend = match (node, given.as_str()) {
-            (Some(_), _) => "the machine joins again with a token, and its node stays".to_owned(),
+            (Some(_), _) => {
+                "the Node object is kept, and the node must rejoin with a token".to_owned()
+            }
             // Of the server's own kubeconfig.
-            (None, ADMIN) => "`skiff cert rotate` on a server writes another kubeconfig".to_owned(),
-            _ => format!("`skiff kubeconfig --user {given}` makes another"),
+            (None, ADMIN) => {
+                "run `skiff cert rotate` on a server to write a new kubeconfig".to_owned()
+            }
+            _ => format!("run `skiff kubeconfig --user {given}` to issue a new one"),
         };
         print(format_args!("certificates of {user} revoked: {mend}\n"));
     }

@@ -17,13 +17,13 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The server's data folder
-    #[arg(long, default_value = "/var/lib/skiff")]
+    /// Data directory that the server or agent will use
+    #[arg(long, default_value = "/var/lib/skiff", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Do not check whether the ports are free
+    /// Do not check whether the required ports are free
     #[arg(long)]
     skip_ports: bool,
-    /// That this machine would join: https://HOST:6443
+    /// URL of the server that this machine will join, such as `https://HOST:6443`
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     server: Vec<String>,
     #[command(flatten)]
@@ -40,7 +40,7 @@ enum Finding {
 const PORTS: [(u16, &str); 5] = [
     (6443, "API; --https-listen-port"),
     (2379, "store; --store-listen-port"),
-    (10250, "node; --kubelet-port"),
+    (10250, "kubelet; --kubelet-port"),
     (80, "ingress; --ingress-http-port"),
     (443, "ingress; --ingress-https-port"),
 ];
@@ -79,8 +79,8 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     }
     match missing {
         0 => print(format_args!("this host can run skiff\n")),
-        1 => print(format_args!("1 thing is missing\n")),
-        n => print(format_args!("{n} things are missing\n")),
+        1 => print(format_args!("1 check failed\n")),
+        n => print(format_args!("{n} checks failed\n")),
     }
     Ok(i32::from(missing > 0))
 }
@@ -94,44 +94,46 @@ fn address(args: &CheckArgs) -> Vec<Finding> {
     };
     let config = match ServerConfig::from_args(args) {
         Ok(config) => config,
-        Err(why) => return vec![Finding::Missing("an address".into(), why.to_string())],
+        Err(why) => return vec![Finding::Missing("node IP".into(), why.to_string())],
     };
-    let what = format!("address {}: {}", config.node_ip, config.node_ip_choice);
+    let what = format!("node IP {} ({})", config.node_ip, config.node_ip_choice);
     let address = match config.check_node_ip() {
-        Err(why) => Finding::Missing("an address".into(), why.to_string()),
-        Ok(()) if config.node_ip.is_loopback() => {
-            Finding::Warning(what, "for more than one machine, choose one with --node-ip".into())
-        }
+        Err(why) => Finding::Missing("node IP".into(), why.to_string()),
+        Ok(()) if config.node_ip.is_loopback() => Finding::Warning(
+            what,
+            "other nodes cannot reach a loopback address; set --node-ip for a multi-node cluster"
+                .into(),
+        ),
         Ok(()) => Finding::Good(what),
     };
     let routes = match config.check_routes() {
         Ok(()) => {
-            Finding::Good("no network of this machine is in the cluster's usual ranges".into())
+            Finding::Good("no host network is inside the default pod and Service CIDRs".into())
         }
-        Err(why) => Finding::Warning("networks".into(), why.to_string()),
+        Err(why) => Finding::Warning("CIDR conflict".into(), why.to_string()),
     };
     vec![address, routes]
 }
 
 fn way(url: &str) -> Finding {
     let connected = place(url)
-        .ok_or_else(|| std::io::Error::other("it is no URL such as https://10.0.0.1:6443"))
+        .ok_or_else(|| std::io::Error::other("expected a URL such as https://10.0.0.1:6443"))
         .and_then(|place| place.to_socket_addrs())
         .and_then(|mut found| found.next().ok_or_else(|| std::io::ErrorKind::NotFound.into()))
         .and_then(|address| TcpStream::connect_timeout(&address, PATIENCE));
     match connected {
-        Ok(_) => Finding::Good(format!("{url} answers")),
-        Err(error) => Finding::Missing(format!("the server {url}"), explain(url, &error)),
+        Ok(_) => Finding::Good(format!("server {url} is reachable")),
+        Err(error) => Finding::Missing(format!("connection to server {url}"), explain(url, &error)),
     }
 }
 
 fn root() -> Finding {
     if nix::unistd::geteuid().is_root() {
-        Finding::Good("runs as root".into())
+        Finding::Good("running as root".into())
     } else {
         Finding::Missing(
-            "not root".into(),
-            "skiff server makes namespaces, mounts and rules: run it with sudo".into(),
+            "root privileges".into(),
+            "skiff creates namespaces, mounts and firewall rules: run it with sudo".into(),
         )
     }
 }
@@ -148,12 +150,15 @@ fn installed(program: &str, package: &str) -> Finding {
 
 fn cgroups() -> Finding {
     if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        return Finding::Good("cgroups, version 2".into());
+        return Finding::Good("cgroup v2".into());
     }
     if Path::new("/sys/fs/cgroup/memory").is_dir() && Path::new("/sys/fs/cgroup/cpu").is_dir() {
-        return Finding::Good("cgroups, version 1".into());
+        return Finding::Good("cgroup v1".into());
     }
-    Finding::Missing("cgroups".into(), "mount them: mount -t cgroup2 none /sys/fs/cgroup".into())
+    Finding::Missing(
+        "cgroups".into(),
+        "mount the cgroup filesystem: mount -t cgroup2 none /sys/fs/cgroup".into(),
+    )
 }
 
 fn overlay() -> Finding {
@@ -162,8 +167,8 @@ fn overlay() -> Finding {
         Finding::Good("overlayfs".into())
     } else {
         Finding::Warning(
-            "no overlayfs".into(),
-            "images are copied instead of layered; modprobe overlay brings it".into(),
+            "overlayfs is not available".into(),
+            "image layers will be copied, which uses more disk space; run: modprobe overlay".into(),
         )
     }
 }
@@ -172,8 +177,8 @@ fn bridge() -> Finding {
     match Path::new("/proc/sys/net/bridge/bridge-nf-call-iptables").exists() {
         true => Finding::Good("br_netfilter".into()),
         false => Finding::Warning(
-            "no br_netfilter".into(),
-            "a pod cannot reach itself through its service on the same bridge; modprobe br_netfilter".into(),
+            "br_netfilter is not loaded".into(),
+            "a pod cannot reach itself through its Service; run: modprobe br_netfilter".into(),
         ),
     }
 }
@@ -182,7 +187,7 @@ fn forwarding() -> Finding {
     let on = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap_or_default();
     match on.trim() {
         "1" => Finding::Good("IPv4 forwarding".into()),
-        _ => Finding::Good("IPv4 forwarding (off now, skiff server turns it on)".into()),
+        _ => Finding::Good("IPv4 forwarding (disabled; skiff enables it at startup)".into()),
     }
 }
 
@@ -191,7 +196,7 @@ fn disk(data_dir: &Path) -> Finding {
     let existing = data_dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("/"));
     let Ok(stat) = nix::sys::statvfs::statvfs(existing) else {
         return Finding::Warning(
-            format!("free space of {} is not known", existing.display()),
+            format!("cannot determine the free space in {}", existing.display()),
             "statvfs failed".into(),
         );
     };
@@ -201,7 +206,7 @@ fn disk(data_dir: &Path) -> Finding {
     } else {
         Finding::Warning(
             format!("only {free} MiB free for {}", data_dir.display()),
-            "free some, or choose another --data-dir".into(),
+            "free up disk space, or set another --data-dir".into(),
         )
     }
 }
@@ -219,7 +224,7 @@ fn free(port: u16, what: &str) -> Finding {
             None => Finding::Missing(
                 format!("port {port} ({what}): {error}"),
                 format!(
-                    "stop the program that uses it (ss -ltnp sport = :{port}), or choose another port"
+                    "stop the process that uses it (ss -ltnp sport = :{port}), or choose another port"
                 ),
             ),
         },

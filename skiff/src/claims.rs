@@ -49,7 +49,7 @@ impl Claims {
         let kubelet = config.enabled("kubelet").then_some(&config.log_dir);
         for dir in [Some(&config.run_dir), Some(&config.data_dir), kubelet].into_iter().flatten() {
             std::fs::create_dir_all(dir)
-                .with_context(|| format!("make the folder {}", dir.display()))?;
+                .with_context(|| format!("create directory {}", dir.display()))?;
         }
         Claims::of_what_is_there(config)
     }
@@ -58,9 +58,9 @@ impl Claims {
     pub fn of_what_is_there(config: &ServerConfig) -> anyhow::Result<Claims> {
         let mut claims = Claims::default();
         claims.run_folder(config)?;
-        claims.folder("data folder", &config.data_dir, "--data-dir")?;
+        claims.folder("data directory", &config.data_dir, "--data-dir")?;
         if config.enabled("kubelet") {
-            claims.folder("folder of container logs", &config.log_dir, "--log-dir")?;
+            claims.folder("container log directory", &config.log_dir, "--log-dir")?;
         }
         if config.enabled("proxy") {
             claims.service_rules()?;
@@ -78,22 +78,18 @@ impl Claims {
     pub fn of_parts(config: &ServerConfig, parts: &[&str]) -> anyhow::Result<Claims> {
         let mut claims = Claims::default();
         if parts.contains(&"apiserver") {
-            claims.own_folder(
-                "folder of authorities",
-                &config.data_dir.join("tls"),
-                "--data-dir",
-            )?;
+            claims.own_folder("CA directory", &config.data_dir.join("tls"), "--data-dir")?;
         }
         if parts.contains(&"kubelet") {
             std::fs::create_dir_all(&config.run_dir)
-                .with_context(|| format!("make the folder {}", config.run_dir.display()))?;
+                .with_context(|| format!("create directory {}", config.run_dir.display()))?;
             claims.run_folder(config)?;
             claims.own_folder(
-                "kubelet's folder",
+                "kubelet directory",
                 &config.data_dir.join("kubelet"),
                 "--data-dir",
             )?;
-            claims.own_folder("folder of container logs", &config.log_dir, "--log-dir")?;
+            claims.own_folder("container log directory", &config.log_dir, "--log-dir")?;
             if config.cni_conf_dir.is_none() {
                 claims.pod_network()?;
             }
@@ -124,22 +120,22 @@ impl Claims {
 
     fn own_folder(&mut self, what: &str, dir: &Path, flag: &str) -> anyhow::Result<()> {
         std::fs::create_dir_all(dir)
-            .with_context(|| format!("make the folder {}", dir.display()))?;
+            .with_context(|| format!("create directory {}", dir.display()))?;
         self.folder(what, dir, flag)
     }
 
     fn service_rules(&mut self) -> anyhow::Result<()> {
-        let mend = "leave the proxy of one of them out (--disable proxy)";
-        self.of_network(SERVICE_RULES, "the rules of services", mend)
+        let mend = "disable the proxy in one of them (--disable proxy)";
+        self.of_network(SERVICE_RULES, "the Service rules", mend)
     }
 
     fn cluster_dns(&mut self) -> anyhow::Result<()> {
-        let mend = "leave the DNS of one of them out (--disable dns)";
+        let mend = "disable DNS in one of them (--disable dns)";
         self.of_network(CLUSTER_DNS, "the cluster DNS address", mend)
     }
 
     fn pod_network(&mut self) -> anyhow::Result<()> {
-        let mend = "give one of them another pod network (--cni-conf-dir)";
+        let mend = "use another CNI configuration for one of them (--cni-conf-dir)";
         self.of_network(POD_NETWORK, "the pod network (the bridge skiff0)", mend)
     }
 
@@ -158,11 +154,11 @@ impl Claims {
             .mode(0o600)
             .open(&path);
         let mut file =
-            opened.with_context(|| format!("lock the run folder: {}", path.display()))?;
+            opened.with_context(|| format!("lock the run directory: {}", path.display()))?;
         if !locks(&file).with_context(|| format!("lock {}", path.display()))? {
             let holder = Holder::noted(&mut file, &path);
             anyhow::bail!(refusal(
-                &format!("the run folder {}", dir.display()),
+                &format!("the run directory {}", dir.display()),
                 &holder,
                 "--run-dir"
             ));
@@ -171,7 +167,7 @@ impl Claims {
         let noted = file.set_len(0).and_then(|()| file.write_all(note.as_bytes()));
         if let Err(error) = noted {
             // On a full disk the lock holds all the same.
-            tracing::warn!(%error, "cannot note in {} who has it", path.display());
+            tracing::warn!(%error, "cannot record the lock holder in {}", path.display());
         }
         self.files.push(file);
         Ok(())
@@ -200,7 +196,7 @@ impl Claims {
             Ok(true) => self.files.push(file),
             Ok(false) => anyhow::bail!(refusal(what, &Holder::of_lock(&file), flag)),
             // Some network filesystems have no locks; what matters most is on none of these.
-            Err(error) => tracing::warn!(%error, "{what} cannot be locked"),
+            Err(error) => tracing::warn!(%error, "cannot lock {what}"),
         }
         Ok(())
     }
@@ -227,8 +223,8 @@ impl Claims {
             }
         }
         anyhow::bail!(
-            "another skiff has {what} in this network namespace: {}. Two cannot share it. Stop that one, {mend}, or \
-             start this one in a network namespace of its own (ip netns exec NAME skiff server ...)",
+            "another skiff is using {what} in this network namespace: {}. Stop it, {mend}, or start this one in a \
+             separate network namespace (ip netns exec NAME skiff server ...)",
             Holder::of_socket(name)
         )
     }
@@ -262,8 +258,8 @@ fn locks(file: &File) -> io::Result<bool> {
 
 fn refusal(what: &str, holder: &Holder, flag: &str) -> String {
     format!(
-        "another skiff has {what}: {holder}. Stop that one first, or give this one its own with {flag} (two servers \
-         of one host differ in --run-dir, --data-dir, --log-dir, --write-kubeconfig, --https-listen-port, \
+        "another skiff is using {what}: {holder}. Stop it first, or set a different {flag} (two servers on one host \
+         need different values for --run-dir, --data-dir, --log-dir, --write-kubeconfig, --https-listen-port, \
          --store-listen-port, --kubelet-port, --ingress-http-port and --ingress-https-port)"
     )
 }
@@ -316,7 +312,7 @@ impl Holder {
         let mut text = String::new();
         let read = file.rewind().and_then(|()| file.take(4096).read_to_string(&mut text));
         if let Err(error) = read {
-            tracing::debug!(%error, "{} cannot be read", path.display());
+            tracing::debug!(%error, "cannot read {}", path.display());
         }
         let (noted, locked) = (Holder::parse(&text), Holder::of_lock(file));
         if locked.pid.is_some() && locked.pid != noted.pid { locked } else { noted }
@@ -375,13 +371,13 @@ impl std::fmt::Display for Holder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.pid {
             Some(pid) => write!(f, "process {pid}")?,
-            None => f.write_str("a process that this one cannot see")?,
+            None => f.write_str("an unknown process")?,
         }
         if let Some(command) = &self.command {
             write!(f, " ({command})")?;
         }
         if let Some(dir) = &self.data_dir {
-            write!(f, " with the data folder {}", dir.display())?;
+            write!(f, " with the data directory {}", dir.display())?;
         }
         Ok(())
     }
@@ -433,23 +429,25 @@ mod tests {
         let held = Claims::take(&one).expect("nobody has them");
         let pid = std::process::id();
         let text = refused(&one);
-        let run =
-            format!("another skiff has the run folder {}: process {pid} (", one.run_dir.display());
+        let run = format!(
+            "another skiff is using the run directory {}: process {pid} (",
+            one.run_dir.display()
+        );
         assert!(text.starts_with(&run), "{text}");
         assert!(
-            text.contains(&format!("with the data folder {}", one.data_dir.display())),
+            text.contains(&format!("with the data directory {}", one.data_dir.display())),
             "{text}"
         );
-        assert!(text.contains("its own with --run-dir "), "{text}");
+        assert!(text.contains("set a different --run-dir "), "{text}");
         let other = config(dir.path(), "other");
         for (broken, part) in [
             (
                 ServerConfig { data_dir: one.data_dir.clone(), ..other.clone() },
-                "its own with --data-dir ",
+                "set a different --data-dir ",
             ),
             (
                 ServerConfig { log_dir: one.log_dir.clone(), ..other.clone() },
-                "its own with --log-dir ",
+                "set a different --log-dir ",
             ),
         ] {
             let text = refused(&broken);
@@ -469,7 +467,7 @@ mod tests {
         one.kubeconfig(&path).expect("nobody has it");
         one.kubeconfig(&path).expect("it has it already");
         let text = other.kubeconfig(&path).expect_err("is refused").to_string();
-        assert!(text.contains("its own with --write-kubeconfig "), "{text}");
+        assert!(text.contains("set a different --write-kubeconfig "), "{text}");
         drop(one);
         other.kubeconfig(&path).expect("it was let go");
     }
@@ -483,7 +481,7 @@ mod tests {
             other.of_network(&name, "the rules", "mend it").expect_err("is refused").to_string();
         let pid = std::process::id();
         assert!(
-            text.starts_with("another skiff has the rules in this network namespace: process"),
+            text.starts_with("another skiff is using the rules in this network namespace: process"),
             "{text}"
         );
         assert!(text.contains(&format!("process {pid} (")) && text.contains("mend it"), "{text}");

@@ -16,8 +16,9 @@ use crate::server::{network, parts};
 pub struct CleanupArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// The data folder, too: all objects, images and keys
-    #[arg(long)]
+    /// Also delete the data directory with all objects, images and keys, the container logs and the
+    /// kubeconfig
+    #[arg(long, help_heading = "Cleanup")]
     data: bool,
 }
 
@@ -26,7 +27,7 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     skiff_kit::telemetry::init("warn");
     let config = ServerConfig::from_args(args.server.clone())?;
     let mut claims = Claims::of_what_is_there(&config)
-        .context("a server still runs with what would be removed; stop it first")?;
+        .context("cannot clean up while skiff is running; stop it first")?;
     let mut cleaning = Cleaning::default();
     // A part that was left out has nothing here: its rules, if there are any, are another server's.
     if config.enabled("kubelet") {
@@ -48,7 +49,7 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     }
     if config.enabled("kubelet") && config.cni_conf_dir.is_none() {
         let leases = network::Paths::new(&config.data_dir).leases;
-        cleaning.step("the way to other nodes", || {
+        cleaning.step("routes to other nodes", || {
             skiff_cni::backend::remove().map(drop).map_err(Into::into)
         });
         cleaning.after_all("bridge and masquerade rules", || {
@@ -56,9 +57,9 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
             removed.map(drop).map_err(Into::into)
         });
     }
-    cleaning.after_all("run folder", || remove_dir(&config.run_dir));
+    cleaning.after_all("run directory", || remove_dir(&config.run_dir));
     if args.data {
-        cleaning.after_all("data folder", || remove_dir(&config.data_dir));
+        cleaning.after_all("data directory", || remove_dir(&config.data_dir));
         cleaning.after_all("container logs", || remove_dir(&config.log_dir));
         let kubeconfig = &config.write_kubeconfig;
         cleaning.after_all("kubeconfig", || {
@@ -77,9 +78,14 @@ pub fn left_out(config: &ServerConfig, claims: &Claims) {
         config.enabled("kubelet") && !config.enabled(part) && claims.is_nobody_elses(part)
     };
     let removed = |part: &str, outcome: anyhow::Result<bool>| match outcome {
-        Ok(true) => tracing::info!(part, "left out now: its rules of before are removed"),
+        Ok(true) => {
+            tracing::info!(component = part, "removed the leftover rules of a disabled component")
+        }
         Ok(false) => {}
-        Err(why) => tracing::warn!(part, "left out now, but its rules of before stay: {why:#}"),
+        Err(why) => tracing::warn!(
+            component = part,
+            "cannot remove the leftover rules of a disabled component: {why:#}"
+        ),
     };
     if is_left_out("proxy") {
         removed("proxy", skiff_proxy::cleanup().map_err(Into::into));
@@ -112,7 +118,7 @@ impl Cleaning {
     /// What the steps before need, also when they are run again: it goes only if all of them have succeeded.
     fn after_all(&mut self, what: &str, remove: impl FnOnce() -> anyhow::Result<()>) {
         match self.failed {
-            true => say(format_args!("kept     {what}: needed when this is run again")),
+            true => say(format_args!("kept     {what}: needed to retry the cleanup")),
             false => self.step(what, remove),
         }
     }
@@ -196,12 +202,12 @@ mod tests {
             rules = true;
             Ok(())
         });
-        cleaning.after_all("data folder", || remove_dir(&dir));
+        cleaning.after_all("data directory", || remove_dir(&dir));
         assert!(cleaning.failed && rules && dir.exists());
         // The second run, after the cause was mended.
         let mut cleaning = Cleaning::default();
         cleaning.step("pods", || Ok(()));
-        cleaning.after_all("data folder", || remove_dir(&dir));
+        cleaning.after_all("data directory", || remove_dir(&dir));
         assert!(!cleaning.failed && !dir.exists());
     }
 

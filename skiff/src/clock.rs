@@ -31,7 +31,7 @@ pub async fn until_outside(span: Range<SystemTime>) {
         }
         let waited = async { timer?.rung().await };
         if let Err(error) = waited.await {
-            tracing::debug!(%error, "no timer of the wall clock");
+            tracing::debug!(%error, "cannot use a wall-clock timer, polling instead");
             let left = span.end.duration_since(now).unwrap_or_default();
             tokio::time::sleep(left.min(WITHOUT_TIMER)).await;
         }

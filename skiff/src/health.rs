@@ -56,13 +56,13 @@ fn respond(request: &[u8], left: usize) -> (&'static str, String) {
     let mut words = text.split_whitespace();
     let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     if method != "GET" {
-        return ("405 Method Not Allowed", "only GET is answered here".into());
+        return ("405 Method Not Allowed", "only GET is supported".into());
     }
     match (target.split('?').next().unwrap_or_default(), left) {
         ("/livez" | "/healthz", _) | ("/readyz", 0) => ("200 OK", "ok".into()),
-        ("/readyz", left) => ("503 Service Unavailable", format!("{left} not ready yet")),
+        ("/readyz", left) => ("503 Service Unavailable", format!("components not ready: {left}")),
         ("/metrics", _) => ("200 OK", skiff_kit::metrics::text()),
-        _ => ("404 Not Found", "/livez, /readyz and /metrics are answered here".into()),
+        _ => ("404 Not Found", "not found: the endpoints are /livez, /readyz and /metrics".into()),
     }
 }
 

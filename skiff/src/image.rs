@@ -11,32 +11,44 @@ use skiff_kubelet::runtime::{Config, Containerd};
 pub struct ImageArgs {
     #[command(subcommand)]
     command: Image,
-    /// containerd's socket
-    #[arg(long, global = true, default_value = "/run/skiff/containerd/containerd.sock")]
+    /// Path of the containerd socket
+    #[arg(
+        long,
+        global = true,
+        default_value = "/run/skiff/containerd/containerd.sock",
+        value_name = "SOCKET"
+    )]
     containerd_address: PathBuf,
-    /// The server's data folder
-    #[arg(long, global = true, default_value = "/var/lib/skiff")]
+    /// Data directory of the server or agent
+    #[arg(long, global = true, default_value = "/var/lib/skiff", value_name = "DIR")]
     data_dir: PathBuf,
-    /// The server's run folder
-    #[arg(long, global = true, default_value = "/run/skiff")]
+    /// Run directory of the server or agent
+    #[arg(long, global = true, default_value = "/run/skiff", value_name = "DIR")]
     run_dir: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
 enum Image {
-    /// Read OCI or docker archives: skiff image import web.tar
+    /// Import images from OCI or Docker archives
     Import {
-        #[arg(required = true)]
+        /// Archives to import
+        #[arg(required = true, value_name = "FILE")]
         archives: Vec<PathBuf>,
     },
-    /// List images
+    /// List the images on this node
     #[command(alias = "ls")]
     List,
-    /// Fetch an image from its registry
-    Pull { image: String },
-    /// Remove an image
+    /// Pull an image from its registry
+    Pull {
+        /// Image name, such as registry.example/web:2
+        image: String,
+    },
+    /// Remove an image from this node
     #[command(alias = "rm")]
-    Remove { image: String },
+    Remove {
+        /// Image name, such as registry.example/web:2
+        image: String,
+    },
 }
 
 pub async fn run(args: ImageArgs) -> anyhow::Result<i32> {
@@ -46,7 +58,9 @@ pub async fn run(args: ImageArgs) -> anyhow::Result<i32> {
         ..Config::new(&args.containerd_address)
     };
     let runtime = Containerd::connect(config).await.map_err(|error| {
-        anyhow::anyhow!("{error}; is the server running on this host? (or name its socket with --containerd-address)")
+        anyhow::anyhow!(
+            "{error}; check that skiff is running on this host, or set --containerd-address"
+        )
     })?;
     match args.command {
         Image::Import { archives } => {

@@ -35,19 +35,19 @@ pub fn write(
         // The file that is there now is another one.
         Ok(()) => claims.kubeconfig(&path)?,
         Err(error) if is_full(&error) => {
-            tracing::warn!("{error}; it is written when there is space");
+            tracing::warn!("{error}; retrying until there is free disk space");
             skiff_kit::spawn(async move {
                 while let Err(error) = kubeconfig.write(&path) {
-                    tracing::debug!(%error, "the kubeconfig has to wait");
+                    tracing::debug!(%error, "cannot write the kubeconfig yet");
                     tokio::time::sleep(RETRY).await;
                 }
-                tracing::info!("the kubeconfig {} is written now", path.display());
+                tracing::info!("wrote the kubeconfig {}", path.display());
             });
         }
         Err(error) => {
             return Err(error).with_context(|| {
                 format!(
-                    "write the kubeconfig {}: choose another place with --write-kubeconfig",
+                    "write the kubeconfig {}: choose another path with --write-kubeconfig",
                     path.display()
                 )
             });

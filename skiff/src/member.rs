@@ -24,22 +24,22 @@ use crate::config::DATA_DIR;
 pub struct MemberArgs {
     #[command(subcommand)]
     command: Verb,
-    /// The folder of the server on this host
-    #[arg(long, global = true, default_value = DATA_DIR)]
+    /// Data directory of the server on this host
+    #[arg(long, global = true, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Its store
+    /// Client URL of that server's store
     #[arg(long, global = true, value_name = "URL", default_value = "https://127.0.0.1:2379")]
     endpoint: String,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show the servers, who of them leads, and where they reach each other
+    /// List the servers with their peer addresses, and show the leader
     #[command(alias = "ls")]
     List,
-    /// Take the place of a server that will not come back; one that runs stops
+    /// Remove a server from the cluster permanently. If it is running, it stops
     Remove {
-        /// Of the server, or its ID
+        /// Name or ID of the server
         name: String,
     },
 }
@@ -50,15 +50,20 @@ pub async fn run(args: MemberArgs) -> anyhow::Result<i32> {
     match args.command {
         Verb::List => {
             let rows: Vec<_> = members.iter().map(|member| row(member, leader)).collect();
-            let header = ["NAME", "ID", "ROLE", "PEERS REACH IT AT"];
+            let header = ["NAME", "ID", "ROLE", "PEER URL"];
             print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
         }
         Verb::Remove { name } => {
             let member = find(&members, &name)?;
             let request = MemberRemoveRequest { id: member.id };
             let removed = ClusterClient::new(channel(store)).member_remove(request).await;
-            removed.map_err(Status::from).with_context(|| format!("{name} stays"))?;
-            print(format_args!("server {name} removed: {} left\n", members.len() - 1));
+            removed
+                .map_err(Status::from)
+                .with_context(|| format!("cannot remove server {name}"))?;
+            print(format_args!(
+                "server {name} removed; remaining members: {}\n",
+                members.len() - 1
+            ));
         }
     }
     Ok(0)
@@ -70,7 +75,7 @@ impl MemberArgs {
             let path = self.data_dir.join("tls").join(name);
             std::fs::read_to_string(&path).with_context(|| {
                 let path = path.display();
-                format!("read {path}: run this on a server, or name its folder with --data-dir")
+                format!("read {path}: run this on a server, or set --data-dir")
             })
         };
         let identity =
@@ -85,10 +90,10 @@ async fn members(store: &Arc<Dialer>) -> anyhow::Result<(Vec<Member>, u64)> {
     // What this member knows, so that a list is there also without a majority.
     let request = MemberListRequest { linearizable: false };
     let listed = ClusterClient::new(channel(store.clone())).member_list(request).await;
-    let mut members = listed.map_err(Status::from).context("ask the store")?.into_inner().members;
+    let mut members = listed.map_err(Status::from).context("query the store")?.into_inner().members;
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let status = MaintenanceClient::new(channel(store.clone())).status(StatusRequest {}).await;
-    let status = status.map_err(Status::from).context("ask the store")?.into_inner();
+    let status = status.map_err(Status::from).context("query the store")?.into_inner();
     Ok((members, status.leader))
 }
 
@@ -107,7 +112,7 @@ fn find<'a>(members: &'a [Member], name: &str) -> anyhow::Result<&'a Member> {
     let found = members.iter().find(|member| member.name == name);
     found.or_else(|| members.iter().find(|member| Some(member.id) == id)).with_context(|| {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        format!("there is no server {name}, but {}", names.join(", "))
+        format!("server {name} not found; the members are {}", names.join(", "))
     })
 }
 
@@ -131,6 +136,6 @@ mod tests {
         assert_eq!(find(&members, "s1").expect("by name").id, 1);
         assert_eq!(find(&members, "1a").expect("by ID").id, 26);
         let why = find(&members, "s9").expect_err("nobody").to_string();
-        assert!(why.starts_with("there is no server s9, but s1, s2"), "{why}");
+        assert!(why.starts_with("server s9 not found; the members are s1, s2"), "{why}");
     }
 }

@@ -66,7 +66,7 @@ fn refusal(address: SocketAddr, flag: &str, error: &Error) -> anyhow::Error {
     match holders.as_slice() {
         [] => anyhow::anyhow!("listen on {address}: {error}; choose another port with {flag}"),
         _ => anyhow::anyhow!(
-            "listen on {address}: {} has port {port}. Stop that one first, or choose another port with {flag}",
+            "listen on {address}: {} is using port {port}. Stop it first, or choose another port with {flag}",
             holders.join(" and ")
         ),
     }
@@ -81,7 +81,7 @@ fn end_containers_at(address: SocketAddr, root: &str, logs: &Path) -> bool {
     for group in &groups {
         tracing::warn!(
             pod = pod_of(group, logs),
-            "had port {}, which is the server's own: its container is started anew",
+            "restarting a container that uses port {}, which skiff needs",
             address.port()
         );
         for pid in processes().filter(|pid| container_group(*pid, root).as_ref() == Some(group)) {

@@ -20,8 +20,8 @@ use skiff_store::{Config, InitialMember, RestoreOptions, SnapshotStatus, Store};
 const DATA_DIR: &str = "/var/lib/skiff";
 /// Of all that a server keeps beside its store; certificates are a few KiB.
 const MAX_KEPT_BYTES: u64 = 1 << 20;
-const STALE: &str = "no majority of the servers answers, so the snapshot may be stale: it holds what this one server \
-                     has, and the others may have later writes";
+const STALE: &str = "quorum is lost, so the snapshot may be stale: it contains this server's data, and other servers may have newer \
+     writes";
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
@@ -31,20 +31,23 @@ pub struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Save a running store, and the cluster's authorities and keys, to FILE
+    /// Save a running store and the cluster's CAs and keys to a file
     Save(SaveArgs),
-    /// Make a new cluster's data folder from FILE
+    /// Create the data directory of a new cluster from a snapshot
     Restore(RestoreArgs),
-    /// Verify FILE, and say what it holds
+    /// Verify a snapshot and summarize its contents
     Status(StatusArgs),
 }
 
 #[derive(Debug, Args)]
 struct SaveArgs {
+    /// Snapshot file to write
     file: PathBuf,
-    /// The server's folder: its certificates open the store and are kept in FILE
-    #[arg(long, default_value = DATA_DIR)]
+    /// Data directory of the server. Its certificates are used to connect to the store and are
+    /// included in the snapshot
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
+    /// Comma-separated client URLs of the store
     #[arg(
         long,
         value_name = "URL",
@@ -52,62 +55,72 @@ struct SaveArgs {
         default_value = "https://127.0.0.1:2379"
     )]
     endpoints: Vec<String>,
-    /// CA of the store [default: <data-dir>/tls/store-ca.crt]
+    /// CA certificate for verifying the store [default: <data-dir>/tls/store-ca.crt]
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
-    /// [default: <data-dir>/tls/store-client.crt]
+    /// Client certificate for the store [default: <data-dir>/tls/store-client.crt]
     #[arg(long, value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// [default: <data-dir>/tls/store-client.key]
+    /// Private key of the client certificate [default: <data-dir>/tls/store-client.key]
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// Without <data-dir>/tls: of a `skiff store`, or where keys must not leave the host
+    /// Leave out the CAs and keys. Use it for a standalone `skiff store`, or if keys must not leave
+    /// the host
     #[arg(long)]
     store_only: bool,
-    /// Encrypt FILE with the passphrase in this one
+    /// Encrypt the snapshot with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct RestoreArgs {
+    /// Snapshot file to read
     file: PathBuf,
-    /// The new server's folder; with --store-only that of `skiff store`
-    #[arg(long, default_value = DATA_DIR)]
+    /// Data directory of the new server, or of `skiff store` with --store-only
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// This member's name
+    /// Name of this store member
     #[arg(long, default_value = "default")]
     name: String,
-    /// All members of the new cluster: NAME=URL,... [default: this one alone]
-    #[arg(long, value_delimiter = ',')]
+    /// Comma-separated members of the new cluster [default: only this member]
+    #[arg(long, value_delimiter = ',', value_name = "NAME=URL")]
     initial_cluster: Vec<String>,
-    /// Tells the new cluster from the old one
-    #[arg(long, default_value = "skiff")]
+    /// Token that distinguishes the new cluster from the old one
+    #[arg(long, default_value = "skiff", value_name = "TOKEN")]
     initial_cluster_token: String,
-    #[arg(long, value_delimiter = ',', default_value = "http://127.0.0.1:2380")]
+    /// Comma-separated URLs at which other members reach this one
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "http://127.0.0.1:2380",
+        value_name = "URL"
+    )]
     initial_advertise_peer_urls: Vec<String>,
-    /// Leave out this many revisions, which clients may have seen after the snapshot [default: 1000000000; with
-    /// --store-only 0]
-    #[arg(long)]
+    /// Advance the revision by this much, past any that clients saw after the snapshot [default:
+    /// 1000000000, or 0 with --store-only]
+    #[arg(long, value_name = "NUMBER")]
     bump_revision: Option<u64>,
-    /// With --store-only: tell all watches from before to list again, as a whole cluster always does
+    /// With --store-only, mark earlier revisions as compacted so that watchers list again. A full
+    /// restore always does this
     #[arg(long)]
     mark_compacted: bool,
-    /// The store alone, right into --data-dir
+    /// Restore only the store, directly into --data-dir
     #[arg(long)]
     store_only: bool,
-    /// With which FILE was encrypted
+    /// Decrypt the snapshot with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct StatusArgs {
+    /// Snapshot file to read
     file: PathBuf,
-    /// json
-    #[arg(short, long)]
+    /// Set to `json` for JSON output
+    #[arg(short, long, value_name = "FORMAT")]
     output: Option<String>,
-    /// With which FILE was encrypted
+    /// Decrypt the snapshot with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
@@ -209,8 +222,12 @@ fn room(dir: &Path) -> &Path {
 
 /// The server's certificates and keys.
 fn keep(dir: &Path) -> anyhow::Result<Vec<Kept>> {
-    let say =
-        || format!("read {}: is --data-dir the server's? Without one: --store-only", dir.display());
+    let say = || {
+        format!(
+            "read {}: set --data-dir to the server's data directory, or use --store-only",
+            dir.display()
+        )
+    };
     let mut kept = Vec::new();
     for entry in std::fs::read_dir(dir).with_context(say)? {
         let entry = entry.with_context(say)?;
@@ -221,7 +238,7 @@ fn keep(dir: &Path) -> anyhow::Result<Vec<Kept>> {
         }
         if metadata.len() > MAX_KEPT_BYTES {
             bail!(
-                "{} is no certificate or key: it has {} bytes",
+                "{} is too large for a certificate or key ({} bytes): move it out of that directory",
                 entry.path().display(),
                 metadata.len()
             );
@@ -232,7 +249,7 @@ fn keep(dir: &Path) -> anyhow::Result<Vec<Kept>> {
     kept.sort_by(|a, b| a.name.cmp(&b.name));
     if kept.is_empty() {
         bail!(
-            "{} holds no certificates: is --data-dir the server's? Without one: --store-only",
+            "no certificates found in {}: set --data-dir to the server's data directory, or use --store-only",
             dir.display()
         );
     }
@@ -256,8 +273,8 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     if !args.store_only {
         if status.files.is_empty() {
             bail!(
-                "{} holds a store alone, without a cluster's certificates: restore it with --store-only, \
-                 or put the old cluster's files in {} and restore with --store-only to {}",
+                "{} contains only the store, without the cluster's certificates: restore it with --store-only, or \
+                 copy the old cluster's certificates to {} and restore with --store-only --data-dir {}",
                 args.file.display(),
                 tls.display(),
                 store_dir.display()
@@ -265,7 +282,7 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         }
         if store_dir.exists() || tls.exists() {
             bail!(
-                "{} holds a cluster already: restore into an empty folder",
+                "{} already contains a cluster: restore into an empty directory",
                 args.data_dir.display()
             );
         }
@@ -292,7 +309,7 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
 
 fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
     use std::io::Write as _;
-    std::fs::create_dir_all(dir).with_context(|| format!("make the folder {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
     for file in files {
         let path = dir.join(&file.name);
         let mut options = std::fs::OpenOptions::new();
@@ -307,7 +324,7 @@ fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
     }
     std::fs::File::open(dir)
         .and_then(|dir| dir.sync_all())
-        .with_context(|| format!("sync the folder {}", dir.display()))
+        .with_context(|| format!("sync directory {}", dir.display()))
 }
 
 /// `NAME=URL` each; a name that comes again has another URL.
@@ -317,7 +334,7 @@ fn members(given: &[String]) -> anyhow::Result<Vec<InitialMember>> {
         let (name, url) = text
             .split_once('=')
             .filter(|(name, url)| !name.is_empty() && !url.is_empty())
-            .with_context(|| format!("--initial-cluster {text} is no NAME=URL"))?;
+            .with_context(|| format!("--initial-cluster {text} must have the form NAME=URL"))?;
         match members.iter_mut().find(|member| member.name == name) {
             Some(member) => member.peer_urls.push(url.to_owned()),
             None => members
@@ -347,7 +364,7 @@ fn status(args: &StatusArgs) -> anyhow::Result<()> {
             });
             println!("{json:#}");
         }
-        Some(other) => bail!("--output {other} is not known: json"),
+        Some(other) => bail!("unsupported --output {other}: the only format is json"),
     }
     Ok(())
 }
@@ -355,13 +372,13 @@ fn status(args: &StatusArgs) -> anyhow::Result<()> {
 fn summary(status: &SnapshotStatus) -> String {
     let created = match &status.manifest {
         Some(manifest) => format!("{} by skiff {}", manifest.created, manifest.version),
-        None => "not said: saved through etcd's API".to_owned(),
+        None => "unknown (saved through the etcd API)".to_owned(),
     };
     let files: Vec<_> = status.files.iter().map(|file| file.name.as_str()).collect();
-    let files = if files.is_empty() { "none: the store alone".to_owned() } else { files.join(" ") };
+    let files = if files.is_empty() { "none (store only)".to_owned() } else { files.join(" ") };
     format!(
-        "verified:    whole, its hashes match\ncreated:     {created}\ncluster:     {:x}\n\
-         revision:    {} (history from {})\nrecords:     {}\nsize:        {} bytes\nwith files:  {files}",
+        "verified:    checksums match\ncreated:     {created}\ncluster:     {:x}\nrevision:    {} (history from \
+         {})\nrecords:     {}\nsize:        {} bytes\nfiles:       {files}",
         status.cluster_id, status.revision, status.compacted, status.records, status.bytes
     )
 }
@@ -377,6 +394,6 @@ mod tests {
         assert_eq!(members.len(), 2);
         assert_eq!(members[0].peer_urls, ["http://a:1", "http://a:2"]);
         let text = super::members(&["a".to_owned()]).expect_err("no URL").to_string();
-        assert_eq!(text, "--initial-cluster a is no NAME=URL");
+        assert_eq!(text, "--initial-cluster a must have the form NAME=URL");
     }
 }

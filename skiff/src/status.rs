@@ -22,7 +22,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let has_quorum = servers.as_ref().is_none_or(|servers| spare(servers).is_some());
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
-        let header = ["SERVER", "PEERS REACH IT AT", "VERSION", "STATE"];
+        let header = ["SERVER", "PEER URL", "VERSION", "STATE"];
         print(format_args!("{}\n{}\n", table::layout(&header, &rows, true), verdict(&servers)));
     }
     let write_error = if has_quorum { machines::write_error(global).await? } else { None };
@@ -36,7 +36,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
             "Node status is unknown: nodes cannot report it until writes resume.\n"
         )),
         Ok(nodes) => print(format_args!("{}\n", of_nodes(&nodes))),
-        Err(status) => print(format_args!("The nodes are not known: {status}\n")),
+        Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
     }
     Ok(i32::from(!writes))
 }
@@ -44,11 +44,11 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
 fn row(server: &Server) -> Vec<String> {
     let or = |text: &str, none: &str| if text.is_empty() { none } else { text }.to_owned();
     let state = match server {
-        Server { answers: false, .. } => "does not answer",
-        Server { leads: true, .. } => "leads",
-        Server { witness: true, .. } => "votes, without data",
-        Server { votes: true, .. } => "follows",
-        _ => "catches up",
+        Server { answers: false, .. } => "unreachable",
+        Server { leads: true, .. } => "leader",
+        Server { witness: true, .. } => "witness",
+        Server { votes: true, .. } => "follower",
+        _ => "learner",
     };
     let name = or(&server.name, "<never started>");
     vec![name, server.address.clone(), or(&server.version, "<unknown>"), state.to_owned()]
@@ -67,17 +67,20 @@ fn verdict(servers: &[Server]) -> String {
     let silent = silent.join(", ");
     match spare(servers) {
         None => format!(
-            "No majority of the servers answers: nothing can be written, and what is read may be old. Pods and their traffic \
-             go on.\nStart {silent}. If they are gone for good, stop skiff on the server that is left, and have it go on \
-             without them:\n  skiff server --force-new-cluster\nWhat they alone had is lost then."
+            "Quorum is lost: writes fail and reads may be stale. Running pods and their traffic are not \
+             affected.\nStart {silent}. If they are permanently lost, stop skiff on the remaining server and \
+             restart it without them:\n  skiff server --force-new-cluster\nThis discards any writes that only the \
+             lost servers had."
         ),
         Some(0) if silent.is_empty() && servers.len() == 1 => {
-            "One server: while it is away nothing can be changed.".to_owned()
+            "Single server: the API is unavailable while it is down.".to_owned()
         }
-        Some(0) if silent.is_empty() => "No server may be lost: add one.".to_owned(),
-        Some(0) => format!("No other server may be lost: start {silent}."),
-        Some(1) => "Any one of the servers may be lost.".to_owned(),
-        Some(spare) => format!("Any {spare} of the servers may be lost."),
+        Some(0) if silent.is_empty() => {
+            "The cluster cannot tolerate a server failure: add a server or a witness.".to_owned()
+        }
+        Some(0) => format!("The cluster cannot tolerate another server failure: start {silent}."),
+        Some(1) => "The cluster can tolerate 1 server failure.".to_owned(),
+        Some(spare) => format!("The cluster can tolerate {spare} server failures."),
     }
 }
 
@@ -112,11 +115,17 @@ mod tests {
     #[test]
     fn who_may_be_lost_and_what_to_do_when_too_many_are() {
         let said = |answers: &[bool]| verdict(&servers(answers));
-        assert_eq!(said(&[true; 5]), "Any 2 of the servers may be lost.");
-        assert_eq!(said(&[true; 3]), "Any one of the servers may be lost.");
-        assert_eq!(said(&[true, false, true]), "No other server may be lost: start s2.");
-        assert_eq!(said(&[true, true]), "No server may be lost: add one.");
-        assert!(said(&[true]).starts_with("One server"));
+        assert_eq!(said(&[true; 5]), "The cluster can tolerate 2 server failures.");
+        assert_eq!(said(&[true; 3]), "The cluster can tolerate 1 server failure.");
+        assert_eq!(
+            said(&[true, false, true]),
+            "The cluster cannot tolerate another server failure: start s2."
+        );
+        assert_eq!(
+            said(&[true, true]),
+            "The cluster cannot tolerate a server failure: add a server or a witness."
+        );
+        assert!(said(&[true]).starts_with("Single server"));
         let lost = said(&[true, false, false]);
         assert!(
             lost.contains("Start s2, s3.") && lost.contains("skiff server --force-new-cluster")

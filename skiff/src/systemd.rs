@@ -57,7 +57,7 @@ pub fn tell(state: &str) {
     let sent = UnixDatagram::unbound()
         .and_then(|socket| socket.send_to_addr(state.as_bytes(), &manager.socket));
     if let Err(error) = sent {
-        tracing::debug!(%error, state, "the service manager does not hear");
+        tracing::debug!(%error, state, "cannot notify the service manager");
     }
 }
 
@@ -70,7 +70,9 @@ pub async fn host_goes_down() -> bool {
         // There is no systemd here.
         Ok(Err(_)) => false,
         Err(_) => {
-            tracing::warn!("systemctl does not say whether the host goes down: taken for no");
+            tracing::warn!(
+                "`systemctl is-system-running` timed out; assuming that the host is not shutting down"
+            );
             false
         }
     }
@@ -86,7 +88,8 @@ pub async fn keep_telling(alive: Alive) {
         match tokio::time::timeout(patience / 3, skiff_kit::spawn(alive())).await {
             Ok(_) => tell("WATCHDOG=1"),
             Err(_) => tracing::error!(
-                "this process does not answer itself; the service manager will end it"
+                "the internal health check timed out; the service manager's watchdog will kill this process if it \
+                 does not recover"
             ),
         }
     }

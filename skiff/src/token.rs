@@ -70,7 +70,8 @@ impl FromStr for Token {
                 Ok(Self { id: (*id).into(), secret: (*secret).into(), ca_hash: (*hash).into() })
             }
             _ => anyhow::bail!(
-                "the token is not whole: copy all that `skiff token create` printed, three parts with dots between"
+                "the token is malformed: expected three parts separated by dots. Copy the complete output of `skiff \
+                 token create`"
             ),
         }
     }
@@ -84,12 +85,13 @@ pub struct TokenArgs {
 
 #[derive(Debug, Subcommand)]
 enum TokenVerb {
-    /// Make a token and print it
+    /// Create a join token and print it
     Create(Create),
-    /// Show the tokens that there are; their secrets stay untold
+    /// List join tokens, without their secrets
     List,
-    /// Delete tokens by their first part: no machine joins with them any more
+    /// Delete join tokens, so that no more machines can join with them
     Delete {
+        /// Token IDs, as `skiff token list` prints them
         #[arg(required = true, value_name = "ID")]
         tokens: Vec<String>,
     },
@@ -97,10 +99,11 @@ enum TokenVerb {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Role {
+    /// Join as an agent
     Agent,
-    /// Or an agent
+    /// Join as a server or an agent
     Server,
-    /// `skiff store --witness`: a vote, and none of the cluster's keys
+    /// Join with `skiff store --witness`, which votes but gets none of the cluster's keys
     Witness,
 }
 
@@ -117,16 +120,17 @@ impl Role {
 
 #[derive(Debug, Args)]
 struct Create {
-    /// How long machines may join with it; 0: until it is deleted
-    #[arg(long, default_value = "24h")]
+    /// How long the token is valid. 0 means until it is deleted
+    #[arg(long, default_value = "24h", value_name = "DURATION")]
     ttl: GoDuration,
-    /// What it is for
-    #[arg(long, default_value = "")]
+    /// Note on the token's purpose
+    #[arg(long, default_value = "", value_name = "TEXT")]
     description: String,
-    /// What machines may become with it. One for servers gives them the cluster's keys
+    /// Role in which machines may join. A server token grants full control of the cluster,
+    /// including its CA keys
     #[arg(long, value_enum, default_value = "agent")]
     role: Role,
-    /// Print the whole command for the machine that is to join
+    /// Print the complete command to run on the joining machine
     #[arg(long)]
     print_join_command: bool,
 }
@@ -216,16 +220,17 @@ pub async fn ensure(
     let token: Token = text.parse()?;
     if past.contains(&token.ca_hash) {
         tracing::info!(
-            "--token names the authority that the cluster had before: machines join with another (skiff token create)"
+            "--token predates a CA rotation and can no longer be used to join; create a new one with `skiff token \
+             create`"
         );
         return Ok(());
     }
     anyhow::ensure!(
         token.ca_hash == key_hash(ca_pem)?,
-        "the token is of another cluster: its last part is the hash of another authority than this one's"
+        "the token belongs to another cluster: its CA hash does not match this cluster's CA"
     );
     let target = Target::all(&resource::SECRETS, NAMESPACE);
-    let secret = secret(&token, Role::Server, "of --token", Duration::ZERO, SystemTime::now());
+    let secret = secret(&token, Role::Server, "set by --token", Duration::ZERO, SystemTime::now());
     let json = Bytes::from(secret.to_string());
     match api.create(&target, json, &WriteOptions::default()).await {
         Err(status) if !status.is_already_exists() => Err(status.into()),
@@ -239,7 +244,7 @@ async fn address(api: &dyn Api) -> anyhow::Result<String> {
     let slice: EndpointSlice = api.get(&target).await.map_err(explain)?.parse()?;
     let address = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).next();
     let port = slice.ports.iter().map(|port| port.port).find(|port| *port > 0);
-    let (address, port) = address.zip(port).context("the API server has not said where it is")?;
+    let (address, port) = address.zip(port).context("cannot determine the API server's address: EndpointSlice default/kubernetes has no endpoint")?;
     Ok(if address.contains(':') {
         format!("[{address}]:{port}")
     } else {
@@ -256,7 +261,7 @@ async fn list(api: &dyn Api) -> anyhow::Result<()> {
         rows.push(row(&secret.parse()?, SystemTime::now()));
     }
     if rows.is_empty() {
-        tell(format_args!("No tokens found: skiff token create makes one.\n"));
+        tell(format_args!("No tokens found. Create one with `skiff token create`.\n"));
         return Ok(());
     }
     let header = ["TOKEN", "TTL", "EXPIRES", "DESCRIPTION"];
@@ -296,7 +301,7 @@ mod tests {
         assert_eq!(token.to_string().parse::<Token>().expect("reads"), token);
         assert_ne!(Token::random(token.ca_hash.clone()).expect("random").secret, token.secret);
         let half = token.bootstrap().parse::<Token>().expect_err("no hash").to_string();
-        assert!(half.contains("not whole"), "{half}");
+        assert!(half.contains("malformed"), "{half}");
     }
 
     #[test]

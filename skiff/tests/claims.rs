@@ -36,9 +36,10 @@ fn what_another_server_has_is_named_and_left_alone() {
         let run = run.display();
         for part in [
             format!(
-                "another skiff has the run folder {run}: process {pid} (skiff server) with the data folder /of/the/other"
+                "another skiff is using the run directory {run}: process {pid} (skiff server) with the data \
+                 directory /of/the/other"
             ),
-            "Stop that one first".to_owned(),
+            "Stop it first".to_owned(),
             "--run-dir".to_owned(),
         ] {
             assert!(said.contains(&part), "{verb:?}: {part} not in {said}");

@@ -78,17 +78,20 @@ fn the_cluster_gets_another_authority_while_it_works() {
         let (well, said) = output(&machines.server, &["cert", "rotate-ca", "--timeout", "5s"]);
         assert!(!well && said.contains("node node-4, which has no certificate"), "{said}");
         let (well, said) = output(&machines.server, &["cert", "rotate-ca", "--finish"]);
-        assert!(!well && said.contains("this would lock out node node-4"), "{said}");
+        assert!(
+            !well && said.contains("finishing the CA rotation would lock out node node-4"),
+            "{said}"
+        );
         agent.start();
         let (well, said) = output(&second, &["cert", "rotate-ca"]);
-        assert!(well && said.contains("every machine has new certificates"), "{said}");
+        assert!(well && said.contains("all servers and nodes have new certificates"), "{said}");
     });
     assert!(failures.is_empty() && writes > 10, "of {writes} writes failed {failures:?}");
     eprintln!("{writes} writes while everybody got new certificates");
 
     let data_of_third = third.path("data").display().to_string();
     let (_, listed) = output(&third, &["cert", "list", "--data-dir", &data_of_third]);
-    assert!(listed.contains("cluster-ca (before)") && listed.contains("store-ca (before)"));
+    assert!(listed.contains("cluster-ca (previous)") && listed.contains("store-ca (previous)"));
     assert!(listed.contains("rotate-ca --finish"), "{listed}");
     eventually("pods to trust both", SOON, || match root_ca(&machines.server) {
         both if both.contains(before.trim()) && both.len() > before.len() => Ok(()),
@@ -103,7 +106,10 @@ fn the_cluster_gets_another_authority_while_it_works() {
     machines.wait_node("node-4", "True");
 
     let (well, said) = output(&machines.server, &["cert", "rotate-ca", "--finish"]);
-    assert!(well && said.contains("is the only one trusted now"), "{said}");
+    assert!(
+        well && said.contains("is trusted now: kubeconfigs and tokens from before the rotation"),
+        "{said}"
+    );
     eventually("alice to be a stranger", SOON, || {
         match as_alice(&machines.server, &["get", "nodes"]) {
             Ok(_) => Err("her certificate still counts".to_owned()),
@@ -144,7 +150,7 @@ fn the_exchange_is_for_administrators() {
     let (well, said) = output(&cluster, &["--kubeconfig", &bob, "cert", "rotate-ca"]);
     assert!(!well && said.contains("only who is in the group system:masters"), "{said}");
     let (well, said) = output(&cluster, &["cert", "rotate-ca", "--finish"]);
-    assert!(!well && said.contains("no exchange is under way"), "{said}");
+    assert!(!well && said.contains("no CA rotation is in progress"), "{said}");
 }
 
 /// The first ones have ended, and the second ones are replaced, when this is over: no request fails, no watch ends.
@@ -176,9 +182,9 @@ fn certificates_of_a_minute_are_renewed_under_load() {
     watching.wait().expect("ends");
     let log = machines.agents[0].log();
     // Every 40 seconds, and not without end.
-    let renewals = log.matches("this node's certificates are renewed").count();
+    let renewals = log.matches("renewed this node's certificates").count();
     assert!((2..=6).contains(&renewals), "{log}");
-    let renewals = cluster.log().matches("certificates are renewed").count();
+    let renewals = cluster.log().matches("renewed this server's certificates").count();
     assert!((2..=12).contains(&renewals), "the server's: {renewals}");
     eprintln!("{written} writes and as many calls of a node, none failed");
 }

@@ -86,7 +86,7 @@ impl Lab {
             let said = self.client(&["status"])?;
             let leads = |server: &&&str| {
                 said.lines()
-                    .any(|line| line.starts_with(**server) && line.trim().ends_with("leads"))
+                    .any(|line| line.starts_with(**server) && line.trim().ends_with("leader"))
             };
             SERVERS.iter().find(leads).copied().ok_or(said.clone())
         })

@@ -36,7 +36,7 @@ fn one_of_three_servers_goes_on_when_the_others_are_gone_for_good() {
     let mut others = [join(&machines, 1, &token), join(&machines, 2, &token)];
     wait_servers(&machines.server, 3);
     let (writes, said) = status(&others[0]);
-    assert!(writes && said.contains("Any one of the servers may be lost."), "{said}");
+    assert!(writes && said.contains("The cluster can tolerate 1 server failure."), "{said}");
     for n in 0..20 {
         write(&others[n % 2], &format!("kept-{n}"));
     }
@@ -80,7 +80,7 @@ fn one_of_three_servers_goes_on_when_the_others_are_gone_for_good() {
     assert_eq!(kept.matches("/kept-").count(), 20, "{kept}");
     machines.server.skiff(&["create", "configmap", "after"]);
     let (writes, said) = status(&machines.server);
-    assert!(writes && said.contains("node-1") && !said.contains("does not answer"), "{said}");
+    assert!(writes && said.contains("node-1") && !said.contains("unreachable"), "{said}");
 
     // Its machine is made anew, and joins as any other.
     machines.server.skiff(&["delete", "node", "node-2", "node-3"]);
@@ -113,7 +113,7 @@ fn restored_on_other_machines(lan: &Lan, backup: &str) {
     wait_servers(&first, 3);
     first.skiff(&["delete", "node", "node-1", "node-2", "node-3"]);
     eventually("three members, and no more", SOON, || match status(&first) {
-        (true, said) if said.contains("Any one of the servers may be lost.") => Ok(()),
+        (true, said) if said.contains("The cluster can tolerate 1 server failure.") => Ok(()),
         (_, said) => Err(said),
     });
     first.kill_server();

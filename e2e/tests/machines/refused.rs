@@ -23,9 +23,9 @@ fn who_cannot_join_hears_why_and_joins_once_it_is_mended() {
     let url = std::mem::take(&mut agent.server);
     let closed = url.replace(":6443", ":6444");
     for (server, words) in [
-        (closed.as_str(), "is `skiff server` running there, and is that its port?"),
-        ("https://server.invalid:6443", "the name does not resolve: give the server's address"),
-        ("https://203.0.113.1:6443", "there is no way to that address from here"),
+        (closed.as_str(), "check that `skiff server` is running there and listens on that port"),
+        ("https://server.invalid:6443", "the name does not resolve: use the server's IP address"),
+        ("https://203.0.113.1:6443", "this host has no route to that address"),
     ] {
         if server.contains("203.0.113") {
             assert!(ip(&agent, "route del default"));
@@ -38,7 +38,7 @@ fn who_cannot_join_hears_why_and_joins_once_it_is_mended() {
         });
         std::thread::sleep(A_WHILE);
         let log = agent.log();
-        assert_eq!(log.matches("not joined yet").count(), 1, "{log}");
+        assert_eq!(log.matches("cannot join yet").count(), 1, "{log}");
         agent.kill();
         std::fs::remove_file(agent.dir.path().join("agent.log")).expect("a log");
     }
@@ -51,13 +51,13 @@ fn who_cannot_join_hears_why_and_joins_once_it_is_mended() {
     agent.server = url;
     agent.start();
     let said = agent.last_words();
-    let why = "this machine's network 10.42.7.0/24";
+    let why = "this host's network 10.42.7.0/24";
     assert!(said.contains(why) && said.contains("--cluster-cidr 10.42.0.0/16"), "{said}");
     assert!(ip(&agent, &format!("addr del {at}")));
     agent.start();
     machines.wait_node(&agent.name, "True");
     let log = agent.log();
-    assert!(log.contains("by it this machine reaches the server"), "{log}");
+    assert!(log.contains("route to the server"), "{log}");
 
     // Its data folder is of this cluster now, and it is sent to another one.
     agent.kill();
@@ -66,7 +66,7 @@ fn who_cannot_join_hears_why_and_joins_once_it_is_mended() {
     agent.start();
     let said = agent.last_words();
     assert!(
-        said.contains("the token is of another one") && said.contains("cleanup --data"),
+        said.contains("the token is for another cluster") && said.contains("cleanup --data"),
         "{said}"
     );
 }

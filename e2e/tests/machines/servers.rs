@@ -212,7 +212,7 @@ fn one_is_replaced(machines: &Machines, gone: &mut Cluster, left: &Cluster) {
     eventually("the others to forget it", SOON, || {
         match [&machines.server, left]
             .iter()
-            .any(|server| server.log().contains("no member of the store any more"))
+            .any(|server| server.log().contains("removed the store member because"))
         {
             true => Ok(()),
             false => Err("its member is still there".to_owned()),
@@ -238,7 +238,8 @@ fn one_moves(moved: &mut Cluster, other: &Cluster) {
     moved.start_server();
     eventually("the others to know where it is", SOON, || {
         let said = String::from_utf8_lossy(&other.try_skiff(&["status"]).stdout).into_owned();
-        let is_known = said.contains(&now) && said.contains("Any one of the servers may be lost");
+        let is_known =
+            said.contains(&now) && said.contains("The cluster can tolerate 1 server failure");
         if is_known { Ok(()) } else { Err(said) }
     });
     wait_servers(other, 3);

@@ -133,7 +133,7 @@ fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
 
     // It gets certificates of another authority, too.
     let said = machines.server.skiff(&["cert", "rotate-ca"]);
-    assert!(said.contains("every machine has new certificates"), "{said}");
+    assert!(said.contains("all servers and nodes have new certificates"), "{said}");
     machines.server.skiff(&["cert", "rotate-ca", "--finish"]);
     second.kill_server();
     writes(&machines.server, "after-the-exchange");

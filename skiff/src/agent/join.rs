@@ -55,15 +55,15 @@ pub async fn member(args: &AgentArgs, config: &ServerConfig) -> anyhow::Result<M
                 // The old key may be in other hands.
                 Membership::forget(&config.data_dir)?;
                 if token.is_none() {
-                    return Err(error.context("this machine is no member of the cluster any more"));
+                    return Err(error.context("this node is no longer a member of the cluster"));
                 }
-                tracing::info!("this machine's certificate is revoked; joining again by the token");
+                tracing::info!("this node's certificate is revoked; rejoining with the token");
             }
             Err(error) => return Err(error),
         }
     }
     let token = token.context(
-        "a machine joins with a token: run `skiff token create` on the server, and give what it prints as --token",
+        "a token is required to join: run `skiff token create` on a server and pass the result as --token",
     )?;
     let standing = Standing { token: token.bootstrap(), ca_hash: token.ca_hash, identity: None };
     retried(|| join(args, config, &standing)).await
@@ -74,8 +74,8 @@ fn check_cluster(member: &Membership, token: Option<&Token>) -> anyhow::Result<(
     let ca_hash = key_hash(&member.ca_pem)?;
     match token {
         Some(token) if token.ca_hash != ca_hash && !member.knew(&token.ca_hash) => anyhow::bail!(
-            "this machine is in the cluster with the authority {}, and the token is of another one ({}): to leave the \
-             first, run `skiff cleanup --data`",
+            "this node belongs to the cluster with CA {}, but the token is for another cluster (CA {}): run `skiff \
+             cleanup --data` to leave the current cluster",
             short(&ca_hash),
             short(&token.ca_hash)
         ),
@@ -106,14 +106,14 @@ async fn by_certificate(
             tracing::warn!("{why}");
         } else if member.valid_in(SystemTime::now() + MAX_CLOCK_DIFFERENCE)?.is_some() {
             tracing::warn!(
-                "this machine's certificate was signed while the clocks were ahead, and is not valid yet: it has to \
-                 join again"
+                "this node's certificate is not valid yet because it was signed while the clocks were ahead; the \
+                 node must rejoin"
             );
             return Ok(None);
         }
         return Ok(Some(member));
     }
-    tracing::info!("this machine's name or address has changed, or its certificate ended");
+    tracing::info!("this node's name or address has changed, or its certificate has expired");
     if !valid || !member.is_named(&config.node_name)? {
         return Ok(None);
     }
@@ -141,13 +141,15 @@ async fn up_to_date(args: &AgentArgs, member: Membership) -> anyhow::Result<Memb
             let changed =
                 now.settings.iter().filter(|(key, value)| member.settings.get(*key) != Some(value));
             for (key, value) in changed {
-                tracing::info!("the cluster has another setting than before: {key} {value}");
+                tracing::info!("cluster setting changed: {key} {value}");
             }
             Ok(now)
         }
         Ok(Err(why)) if is_revoked(&why) => Err(why),
         Ok(Err(why)) => {
-            tracing::info!("the certificate and the cluster's settings of before hold: {why:#}");
+            tracing::info!(
+                "cannot refresh the certificate and cluster settings, using the saved ones: {why:#}"
+            );
             Ok(member)
         }
         Err(_) => Ok(member),
@@ -167,7 +169,7 @@ where
             Err(Failure::Final(error)) => return Err(error.context("cannot join the cluster")),
             Err(Failure::Later(why)) => {
                 if why != told {
-                    tracing::warn!("not joined yet, trying again: {why}");
+                    tracing::warn!("cannot join yet, retrying: {why}");
                     told = why;
                 }
                 tokio::time::sleep(backoff.next()).await;
@@ -188,7 +190,7 @@ async fn join(
     request.taints = config.node_taints.iter().map(taint).collect();
     let answer = JoinClient::new(channel(dialer)).node(request).await;
     let answer = answer.map_err(|status| refused(status.into()))?.into_inner();
-    tracing::info!(node = name, %address, because = %config.node_ip_choice, "joined the cluster");
+    tracing::info!(node = name, %address, address_source = config.node_ip_choice.to_string(), "joined the cluster");
     Membership::keep(&config.data_dir, answer, SystemTime::now()).map_err(Failure::Final)
 }
 
@@ -232,8 +234,8 @@ async fn look(servers: &str) -> Result<ClusterResponse, Failure> {
     let answer = answer.map_err(|status| {
         let status = Status::from(status);
         Failure::Later(format!(
-            "the server at {servers} does not say which cluster it is of: is that the port of its API, as in \
-             https://10.0.0.1:6443? ({status})"
+            "cannot get cluster information from {servers}: check that this is the API server's port, as in \
+             https://10.0.0.1:6443 ({status})"
         ))
     })?;
     Ok(answer.into_inner())
@@ -246,8 +248,8 @@ fn dialer(servers: &str, tls: rustls::ClientConfig) -> Result<Arc<Dialer>, Failu
 fn untrusted(servers: &str, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::InvalidData {
         return Failure::Final(anyhow::anyhow!(
-            "the certificate of {servers} cannot be trusted ({error}): if it is the name, start the server with \
-             --tls-san and the host given here as --server"
+            "cannot verify the certificate of {servers} ({error}): if the host name does not match, start the server \
+             with --tls-san set to the host in --server"
         ));
     }
     Failure::Later(explain(servers, error))
@@ -264,15 +266,15 @@ pub fn refused(status: Status) -> Failure {
 pub fn explain(servers: &str, error: &io::Error) -> String {
     use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
     let mend = match error.kind() {
-        ConnectionRefused => "is `skiff server` running there, and is that its port?",
-        TimedOut => "is the machine up, and does a firewall let this port through?",
+        ConnectionRefused => "check that `skiff server` is running there and listens on that port",
+        TimedOut => "check that the host is up and that no firewall blocks this port",
         HostUnreachable | NetworkUnreachable => {
-            "there is no way to that address from here; look at `ip route`"
+            "this host has no route to that address; check `ip route`"
         }
         _ if error.to_string().contains("lookup address") => {
-            "the name does not resolve: give the server's address, or add the name to /etc/hosts"
+            "the name does not resolve: use the server's IP address, or add the name to /etc/hosts"
         }
-        _ => "is that the API of skiff?",
+        _ => "check that this is the address of a skiff API server",
     };
     format!("{servers}: {error}: {mend}")
 }
@@ -303,8 +305,8 @@ fn clock_difference(own: i64, server: i64) -> Option<String> {
     let way = if own < server { "behind" } else { "ahead of" };
     (apart > MAX_CLOCK_DIFFERENCE).then(|| {
         format!(
-            "this machine's clock is {} {way} the server's, so certificates would not be valid: set the one that \
-             is wrong (timedatectl set-ntp true)",
+            "this host's clock is {} {way} the server's, so certificates would not be valid: correct the wrong clock \
+             (timedatectl set-ntp true)",
             skiff_proto::duration::human(apart)
         )
     })
@@ -314,11 +316,11 @@ fn clock_difference(own: i64, server: i64) -> Option<String> {
 fn other_authority(servers: &str, of: &str, ca_hash: &str) -> String {
     let (server, token) = (short(of), short(ca_hash));
     if server == token {
-        return "the end of the token was changed on its way: copy all that `skiff token create` printed".into();
+        return "the token's CA hash is corrupted: copy the complete output of `skiff token create`".into();
     }
     format!(
-        "the server at {servers} is of another cluster than the token, or has another authority since the token was made: \
-         its authority is {server}, the token's is {token}. Run `skiff token create` on that server"
+        "the token is not for the cluster at {servers}, or predates a CA rotation: the server's CA is {server}, the \
+         token's is {token}. Run `skiff token create` on that server"
     )
 }
 
@@ -335,7 +337,7 @@ mod tests {
     fn a_clock_that_is_off_is_named() {
         assert_eq!(clock_difference(1_000_000, 1_000_300), None);
         let behind = clock_difference(1_000_000, 1_003_900).expect("too far");
-        assert!(behind.starts_with("this machine's clock is 65m behind the server's"), "{behind}");
+        assert!(behind.starts_with("this host's clock is 65m behind the server's"), "{behind}");
         let ahead = clock_difference(1_090_000, 1_000_000).expect("too far");
         assert!(ahead.contains("25h ahead of"), "{ahead}");
     }
@@ -345,10 +347,10 @@ mod tests {
         let (ours, theirs) = ("a".repeat(64), "b".repeat(64));
         let other = other_authority("https://s:6443", &ours, &theirs);
         assert!(
-            other.contains("its authority is aaaaaaaaaaaa, the token's is bbbbbbbbbbbb"),
+            other.contains("the server's CA is aaaaaaaaaaaa, the token's is bbbbbbbbbbbb"),
             "{other}"
         );
         let mistake = other_authority("https://s:6443", &ours, &format!("{}c", &ours[1..]));
-        assert!(mistake.starts_with("the end of the token was changed"), "{mistake}");
+        assert!(mistake.starts_with("the token's CA hash is corrupted"), "{mistake}");
     }
 }

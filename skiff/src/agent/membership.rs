@@ -68,8 +68,8 @@ impl Membership {
         };
         if let Some(wait) = member.valid_in(now)? {
             anyhow::bail!(
-                "the server has signed a certificate that is valid only in {}: its clock is ahead of this machine's. \
-                 Set the clock that is wrong (timedatectl set-ntp true)",
+                "the server issued a certificate that only becomes valid in {}: its clock is ahead of this host's. \
+                 Correct the wrong clock (timedatectl set-ntp true)",
                 human(wait)
             );
         }
@@ -219,7 +219,7 @@ mod tests {
         let early = answer();
         let now = pki::fresh_during(&early.client_pem).expect("reads").start - 24 * HOUR;
         let refused = Membership::keep(dir.path(), early, now).err().expect("refused").to_string();
-        assert!(refused.contains("valid only in 24h: its clock is ahead"), "{refused}");
+        assert!(refused.contains("only becomes valid in 24h: its clock is ahead"), "{refused}");
         let kept = Membership::load(dir.path()).expect("reads").expect("a member");
         assert_eq!(kept.client_pem, works.client_pem);
     }

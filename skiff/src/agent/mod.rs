@@ -95,12 +95,12 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
             why = version::too_far(&channel) => Err(why),
             status = removed::told(&*told) => {
                 Membership::forget(&folder)?;
-                Err(anyhow::anyhow!("this machine is no member of the cluster any more: {status}"))
+                Err(anyhow::anyhow!("this node is no longer a member of the cluster: {status}"))
             }
         }
     });
     parts::add_on_the_api(&mut graph, &wiring);
-    tracing::info!(node = config.node_name, address = %config.node_ip, because = %config.node_ip_choice, server = args.servers(), "starting");
+    tracing::info!(node = config.node_name, address = %config.node_ip, address_source = config.node_ip_choice.to_string(), server = args.servers(), "starting");
     let outcome = run_graph(graph, wiring, Box::new(|| Box::pin(async {})), None).await;
     drop(claims);
     outcome.map_err(|error| error.downcast().map_or_else(|other| other, Moved::start_again))

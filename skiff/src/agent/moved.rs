@@ -22,7 +22,7 @@ type Settings = BTreeMap<String, String>;
 
 /// Why the agent's parts were stopped.
 #[derive(Debug, thiserror::Error)]
-#[error("this machine's address has changed from {from} to {to}")]
+#[error("this node's address has changed from {from} to {to}")]
 pub struct Moved {
     from: IpAddr,
     to: IpAddr,
@@ -35,7 +35,7 @@ pub async fn noticed(args: &AgentArgs, config: &ServerConfig, settings: &Setting
         match follow(args, config, settings).await {
             Ok(moved) => return moved,
             Err(error) => tracing::warn!(
-                "addresses cannot be followed, so restart the agent when this machine gets another one: {error:#}"
+                "cannot watch for address changes; restart the agent if this node's address changes: {error:#}"
             ),
         }
     }
@@ -71,12 +71,14 @@ async fn follow(
 impl Moved {
     /// Replaces this process by a new start with the same arguments. Returns only if that fails.
     pub fn start_again(self) -> anyhow::Error {
-        tracing::info!("{self}: starting again; containers go on");
+        tracing::info!("{self}: restarting; containers keep running");
         let failed = std::env::current_exe().map(|program| {
             let mut command = Command::new(program);
             command.args(std::env::args_os().skip(1)).envs(systemd::environment()).exec()
         });
         let (Ok(error) | Err(error)) = failed;
-        anyhow::anyhow!("{self}, and the agent cannot start again by itself ({error}): start it")
+        anyhow::anyhow!(
+            "{self}, and the agent failed to restart itself ({error}): start it manually"
+        )
     }
 }

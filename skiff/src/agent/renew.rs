@@ -69,13 +69,13 @@ pub async fn forever(
             }
             match renew(&member, &shown, &server).await {
                 Ok(renewed) => {
-                    tracing::info!("this node's certificates are renewed");
+                    tracing::info!("renewed this node's certificates");
                     (member, due) = (renewed, false);
                     backoff.reset();
                 }
                 Err(error) => {
                     let wait = backoff.next();
-                    tracing::warn!(?wait, "certificates not renewed, trying again: {error:#}");
+                    tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                     tokio::time::sleep(wait).await;
                     due = true;
                 }
@@ -121,7 +121,7 @@ async fn renew(member: &Membership, shown: &Shown, server: &Server) -> anyhow::R
         let target = Target::one(&resource::NODES, "", renewed.name()?.as_str());
         let patch = Patch::Merge(Bytes::from(patch));
         let told = server.api.patch(&target, patch, &WriteOptions::default()).await;
-        told.context("tell the cluster whose certificates this node has now")?;
+        told.context("record the new CA on the Node object")?;
     }
     Ok(renewed)
 }

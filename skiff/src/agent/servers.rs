@@ -60,7 +60,7 @@ pub async fn follow(
         loop {
             let servers = told.borrow_and_update().clone();
             if servers != known {
-                tracing::info!(?servers, "the cluster's servers");
+                tracing::info!(?servers, "updated the server list");
                 dialer.learn(&servers);
                 if let Some(data_dir) = &data_dir {
                     keep(data_dir, &servers);
@@ -107,7 +107,7 @@ async fn watch_over(api: &dyn Api, dialer: &Dialer) {
         told &= !answered;
         if failures >= PATIENCE {
             if !std::mem::replace(&mut told, true) {
-                tracing::warn!("the server in use does not answer, going on with another");
+                tracing::warn!("the current server is not responding, switching to another");
             }
             dialer.pass_over();
             failures = 0;
@@ -137,7 +137,7 @@ fn read(data_dir: &Path) -> Vec<SocketAddr> {
 fn keep(data_dir: &Path, servers: &[SocketAddr]) {
     let text: String = servers.iter().map(|server| format!("{server}\n")).collect();
     if let Err(error) = write_private(&data_dir.join(FILE), text.as_bytes()) {
-        tracing::warn!("the next start knows only the servers of before: {error}");
+        tracing::warn!("cannot save the server list; the next start will use the old one: {error}");
     }
 }
 

@@ -55,7 +55,9 @@ pub async fn keep(mut servers: Servers, links: mpsc::Sender<Link>, shutdown: Can
                         let task = tasks.spawn(with_one(dialer, links.clone()));
                         kept.insert(urls, task);
                     }
-                    Err(why) => tracing::warn!("servers cannot call this node back: {why}"),
+                    Err(why) => {
+                        tracing::warn!("cannot open a tunnel for requests from the server: {why}")
+                    }
                 }
             }
             tokio::select! {
@@ -106,7 +108,7 @@ async fn with_one(dialer: Arc<Dialer>, links: mpsc::Sender<Link>) {
             }
             Err(status) => {
                 let wait = backoff.next();
-                tracing::debug!(server = ?dialer, ?wait, "no connection is ready, trying again: {status}");
+                tracing::debug!(server = ?dialer, ?wait, "cannot open the tunnel, retrying: {status}");
                 tokio::time::sleep(wait).await;
                 channel = connection();
             }
@@ -120,7 +122,7 @@ async fn taken(channel: &Channel) -> Result<Link, Status> {
     let pieces = futures_util::stream::poll_fn(move |context| pieces.poll_recv(context));
     let mut input = TunnelClient::new(channel.clone()).open(pieces).await?.into_inner();
     let first = input.message().await?;
-    let first = first.ok_or_else(|| Status::unavailable("the server stops"))?;
+    let first = first.ok_or_else(|| Status::unavailable("the server is shutting down"))?;
     let input = futures_util::stream::iter([Ok(first)]).chain(input);
     let input = input.map(|piece| piece.map(|piece| piece.data).map_err(io::Error::other));
     Ok(Link::through(input, output, |data| TunnelBytes { data }))

@@ -41,11 +41,11 @@ pub enum Choice {
 impl fmt::Display for Choice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Given => write!(f, "--node-ip says so"),
-            Self::In(ranges) => write!(f, "it is in --node-ip-cidr {ranges}"),
-            Self::TowardsServer => write!(f, "by it this machine reaches the server"),
-            Self::DefaultRoute => write!(f, "it is that of the default route"),
-            Self::Loopback => write!(f, "there is no other; no other machine reaches it"),
+            Self::Given => write!(f, "--node-ip"),
+            Self::In(ranges) => write!(f, "--node-ip-cidr {ranges}"),
+            Self::TowardsServer => write!(f, "route to the server"),
+            Self::DefaultRoute => write!(f, "default route"),
+            Self::Loopback => write!(f, "loopback fallback"),
         }
     }
 }
@@ -88,7 +88,7 @@ impl Addresses {
         let (cluster, service) = (&self.cluster_cidr, &self.service_cidr);
         if !service.is_like(cluster) {
             let why = format!(
-                "has other families than --cluster-cidr {cluster}, or in another order: give both the same"
+                "must have the same IP families as --cluster-cidr {cluster}, in the same order"
             );
             faults.add("service-cidr", service, &why);
         }
@@ -98,7 +98,7 @@ impl Addresses {
             }
             let (shortest, longest) = service_prefixes(range);
             if !(shortest..=longest).contains(&range.prefix()) {
-                let why = format!("must have a prefix from {shortest} to {longest}");
+                let why = format!("must have a prefix length from {shortest} to {longest}");
                 faults.add("service-cidr", range, &why);
             }
         }
@@ -108,7 +108,7 @@ impl Addresses {
     fn check_shares(&mut self, of_one: Option<u8>, faults: &mut Faults) {
         if let Some(bits) = of_one {
             if self.cluster_cidr.is_dual_stack() {
-                let why = "is for one range: use --node-cidr-mask-size-ipv4 and --node-cidr-mask-size-ipv6";
+                let why = "is for single-stack clusters: use --node-cidr-mask-size-ipv4 and --node-cidr-mask-size-ipv6";
                 faults.add("node-cidr-mask-size", bits, why);
             }
             match self.cluster_cidr.first().is_ipv4() {
@@ -125,7 +125,7 @@ impl Addresses {
             let (shortest, longest) = (range.prefix(), longest_share(range));
             if !(shortest..=longest).contains(&bits) {
                 let why =
-                    format!("is no share of --cluster-cidr {range}: give {shortest} to {longest}");
+                    format!("does not fit --cluster-cidr {range}: use {shortest} to {longest}");
                 faults.add(flag, bits, &why);
             }
         }
@@ -142,7 +142,7 @@ fn node_ips(args: &MachineArgs, faults: &mut Faults) -> (Vec<IpAddr>, Option<Cho
     let own = of_machine();
     let found = within(&own, &ranges);
     if found.is_empty() {
-        let why = format!("has no address of this machine: its own are {}", list(&own));
+        let why = format!("contains no address of this host; its addresses are {}", list(&own));
         faults.add("node-ip-cidr", ranges, &why);
     }
     (found, Some(Choice::In(ranges)))
@@ -160,7 +160,10 @@ impl ServerConfig {
 
 fn strange(wanted: &[IpAddr], own: &[IpAddr]) -> Option<String> {
     let strange = wanted.iter().find(|ip| !is_special(**ip) && !own.contains(ip))?;
-    Some(format!("--node-ip {strange} is no address of this machine: its own are {}", list(own)))
+    Some(format!(
+        "--node-ip {strange} is not an address of this host; its addresses are {}",
+        list(own)
+    ))
 }
 
 fn list(addresses: &[IpAddr]) -> String {
@@ -190,8 +193,10 @@ fn given(text: &str, faults: &mut Faults) -> Vec<IpAddr> {
         Ok(ips) if ips.len() == 1 || ips.len() == 2 && ips[0].is_ipv4() != ips[1].is_ipv4() => {
             return ips;
         }
-        Ok(_) => faults.add("node-ip", text, "is neither one address nor one of each family"),
-        Err(why) => faults.add("node-ip", text, &format!("does not read: {why}")),
+        Ok(_) => {
+            faults.add("node-ip", text, "must be one address, or one IPv4 and one IPv6 address")
+        }
+        Err(why) => faults.add("node-ip", text, &format!("is invalid: {why}")),
     }
     Vec::new()
 }
@@ -208,7 +213,7 @@ fn of_node(
         let first = given.iter().find(|ip| ip.is_ipv4() == preferred);
         if first.is_none() {
             let family = if preferred { "IPv4" } else { "IPv6" };
-            let why = format!("has no {family} address, which --cluster-cidr {cluster} asks for");
+            let why = format!("has no {family} address, which --cluster-cidr {cluster} requires");
             faults.add("node-ip", any, &why);
         }
         let first = first.unwrap_or(any);
@@ -303,18 +308,18 @@ mod tests {
         let told = |args: ServerArgs| addresses(args).err().expect("a fault").join("\n");
         let mut mixed = args("192.0.2.1", "10.42.0.0/16,fd42::/56");
         mixed.services.service_cidr = vec!["10.43.0.0/16".into()];
-        assert!(told(mixed).contains("--service-cidr 10.43.0.0/16 has other families"));
+        assert!(told(mixed).contains("--service-cidr 10.43.0.0/16 must have the same IP families"));
         assert!(
             told(args("192.0.2.1", "fd42::/56"))
                 .contains("--node-ip 192.0.2.1 has no IPv6 address")
         );
-        assert!(told(args("192.0.2.1,192.0.2.2", "")).contains("neither one address nor"));
+        assert!(told(args("192.0.2.1,192.0.2.2", "")).contains("must be one address, or"));
         let mut sized = args("192.0.2.1", "10.42.0.0/16,fd42::/56");
         sized.shares.node_cidr_mask_size = Some(25);
         assert!(told(sized).contains("use --node-cidr-mask-size-ipv4"));
         let mut sized = args("fd01::1", "fd42::/56");
         sized.shares.node_cidr_mask_size = Some(80);
-        assert!(told(sized).contains("give 56 to 72"));
+        assert!(told(sized).contains("use 56 to 72"));
     }
 
     #[test]
@@ -324,7 +329,7 @@ mod tests {
         assert_eq!(
             strange(&[[192, 168, 56, 12].into()], &own).as_deref(),
             Some(
-                "--node-ip 192.168.56.12 is no address of this machine: its own are 10.0.2.15, 192.168.56.21"
+                "--node-ip 192.168.56.12 is not an address of this host; its addresses are 10.0.2.15, 192.168.56.21"
             )
         );
     }
@@ -345,7 +350,7 @@ mod tests {
         nowhere.machine.node_ip_cidr = vec!["203.0.113.0/24".into()];
         let why = of(nowhere).expect_err("none").join("\n");
         assert!(
-            why.contains("--node-ip-cidr 203.0.113.0/24 has no address of this machine"),
+            why.contains("--node-ip-cidr 203.0.113.0/24 contains no address of this host"),
             "{why}"
         );
     }

@@ -16,17 +16,18 @@ use super::groups::{
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
-    /// YAML file with these flags as keys; flags win
-    #[arg(long, value_name = "FILE")]
+    /// YAML file whose keys are the names of these flags. Command-line flags take precedence
+    #[arg(long, value_name = "FILE", help_heading = "Configuration")]
     pub config: Option<PathBuf>,
-    /// Join the servers there: https://HOST:6443; the store and the control plane are theirs together from then on
-    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    /// Join the cluster at this URL as an additional server, such as `https://HOST:6443`. Separate
+    /// several URLs with commas
+    #[arg(long, value_name = "URL", value_delimiter = ',', help_heading = "Joining")]
     pub server: Vec<String>,
     #[command(flatten)]
     pub join: JoinArgs,
-    /// Go on without the other servers, when too few are left for a majority and the others are gone for good. Acts once:
-    /// again only after a start without it
-    #[arg(long)]
+    /// Recover from quorum loss by making this server the only member. Use it only if the other
+    /// servers are permanently lost. It takes effect once, and again only after a start without it
+    #[arg(long, help_heading = "Store")]
     pub force_new_cluster: bool,
     #[command(flatten)]
     pub machine: MachineArgs,
@@ -39,14 +40,16 @@ pub struct ServerArgs {
     pub listen: ListenArgs,
     #[command(flatten)]
     pub api: ApiArgs,
-    /// etcd API of the store, on loopback, by client certificate [default: 2379]
-    #[arg(long)]
+    /// Port of the store's etcd API. It listens on loopback and requires a client certificate
+    /// [default: 2379]
+    #[arg(long, value_name = "PORT", help_heading = "Store")]
     pub store_listen_port: Option<u16>,
-    /// Where the stores of other servers reach this one's, once there are any [default: 2380]
-    #[arg(long)]
+    /// Port for replication between servers. It is opened only when the cluster has other members
+    /// [default: 2380]
+    #[arg(long, value_name = "PORT", help_heading = "Store")]
     pub store_peer_port: Option<u16>,
-    /// What keeps the store's records on disk: segments or sled [default: segments]
-    #[arg(long, value_name = "ENGINE")]
+    /// Storage engine: `segments` or `sled` [default: segments]
+    #[arg(long, value_name = "ENGINE", help_heading = "Store")]
     pub store_engine: Option<String>,
     #[command(flatten)]
     pub snapshots: SnapshotArgs,
@@ -60,8 +63,9 @@ pub struct ServerArgs {
     pub backend: BackendArgs,
     #[command(flatten)]
     pub services: ServiceArgs,
-    /// Addresses for Services of type LoadBalancer, which nodes announce on their link: 192.0.2.240-192.0.2.250,... [default: the nodes' own]
-    #[arg(long, value_name = "RANGES")]
+    /// Comma-separated address ranges for LoadBalancer Services, such as `192.0.2.240-192.0.2.250`.
+    /// Nodes announce these addresses on their local network [default: the nodes' own addresses]
+    #[arg(long, value_name = "RANGES", help_heading = "Networking")]
     pub load_balancer_pool: Vec<String>,
     #[command(flatten)]
     pub pods: PodArgs,
@@ -71,12 +75,13 @@ pub struct ServerArgs {
     pub edge: EdgeArgs,
     #[command(flatten)]
     pub groups: GroupArgs,
-    /// Leave parts out: controllers, scheduler, kubelet, proxy, network-policy, ingress, dns, loadbalancer. Without
-    /// controllers, here or in another process, a new node keeps its taint not-ready
-    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    /// Comma-separated components not to run: `controllers`, `scheduler`, `kubelet`, `proxy`,
+    /// `network-policy`, `ingress`, `dns`, `loadbalancer`. If no process runs the controllers, new
+    /// nodes keep their not-ready taint
+    #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
-    /// Control plane only
-    #[arg(long)]
+    /// Run only the control plane, without a node
+    #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
 }
 over!(ServerArgs: config server join force_new_cluster machine folders towards listen api store_listen_port
@@ -96,7 +101,8 @@ impl ServerArgs {
     pub fn with_file(self) -> anyhow::Result<Self> {
         let Some(path) = &self.config else { return Ok(self) };
         let file = Self::of_file(path);
-        let file = file.with_context(|| format!("the configuration {}", path.display()))?;
+        let file =
+            file.with_context(|| format!("read the configuration file {}", path.display()))?;
         Ok(Self { config: None, ..self }.over(file))
     }
 
@@ -104,7 +110,7 @@ impl ServerArgs {
         let text = skiff_kit::text::read(path, skiff_kit::text::Format::Commented)?;
         let options = serde_saphyr::options! { emit_comments: false };
         let documents: Vec<BTreeMap<String, Value>> =
-            serde_saphyr::from_multiple_with_options(&text, options).context("does not read")?;
+            serde_saphyr::from_multiple_with_options(&text, options).context("invalid YAML")?;
         ensure!(documents.len() <= 1, "found a second YAML document where one was expected");
         let mut flags = Vec::new();
         for (key, value) in documents.into_iter().flatten() {
@@ -124,7 +130,10 @@ impl ServerArgs {
             let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
             anyhow::anyhow!("{}", first.replace("--", ""))
         })?;
-        ensure!(parsed.flags.config.is_none(), "config names another file: there is one");
+        ensure!(
+            parsed.flags.config.is_none(),
+            "the key config is not allowed in a configuration file"
+        );
         Ok(parsed.flags)
     }
 
@@ -206,6 +215,6 @@ fn scalar(key: &str, value: Value) -> anyhow::Result<String> {
     match value {
         Value::String(text) => Ok(text),
         Value::Number(number) => Ok(number.to_string()),
-        other => bail!("{key}: {other} is neither text nor a number"),
+        other => bail!("{key}: {other} is not a string or a number"),
     }
 }

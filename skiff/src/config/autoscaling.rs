@@ -13,7 +13,7 @@ pub fn checked(args: &GroupArgs, faults: &mut Faults) -> Option<(Autoscaling, Pa
     for text in &args.node_group {
         let Some(group) = faults.read::<NodeGroup>("node-group", text) else { continue };
         if groups.iter().any(|known| known.name == group.name) {
-            faults.add("node-group", text, "is there twice: each group has a name of its own");
+            faults.add("node-group", text, "is a duplicate: node group names must be unique");
         }
         groups.push(group);
     }
@@ -29,7 +29,7 @@ pub fn checked(args: &GroupArgs, faults: &mut Faults) -> Option<(Autoscaling, Pa
         faults.add(
             "node-group",
             &args.node_group[0],
-            "needs --node-group-command, which has the nodes",
+            "needs --node-group-command to add and remove nodes",
         );
         return None;
     };

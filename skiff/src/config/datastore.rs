@@ -85,12 +85,12 @@ fn fault(url: &str, has_ca: bool) -> Option<&'static str> {
         return (!has_ca).then_some("needs --datastore-cafile");
     }
     let Some(rest) = url.strip_prefix("http://") else {
-        return Some("is no https://HOST:PORT of an etcd cluster");
+        return Some("is not an etcd URL of the form https://HOST:PORT");
     };
     let host = rest.rsplit_once(':').map_or(rest, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    (!local).then_some("would send Secrets in the clear: http is for loopback only, use https")
+    (!local).then_some("would send Secrets unencrypted: http is for loopback only, use https")
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
             "--datastore-endpoint https://a:2379 needs --datastore-cafile",
         );
         check("http://10.0.0.1:2379", [None; 3], "loopback only");
-        check("mysql://a", all, "--datastore-endpoint mysql://a is no https://HOST:PORT");
+        check("mysql://a", all, "--datastore-endpoint mysql://a is not an etcd URL");
         check("https://a:1", [Some("ca"), Some("c"), None], "--datastore-certfile c needs");
         check("https://a:1", [Some("ca"), None, Some("k")], "--datastore-keyfile k needs");
         check("", all, "--datastore-cafile ca needs --datastore-endpoint");

@@ -138,7 +138,7 @@ impl ServerConfig {
             faults.add(
                 "node-name",
                 &node_name,
-                "is no DNS subdomain: use lower case letters, digits, '-' and '.'",
+                "is not a valid DNS subdomain: use lowercase letters, digits, '-' and '.'",
             );
         }
         let data_dir = folders.data_dir.unwrap_or_else(|| DATA_DIR.into());
@@ -163,7 +163,8 @@ impl ServerConfig {
         );
         let snapshots = args.snapshots.snapshot_schedule.and_then(|text| {
             if datastore.is_some() {
-                let why = "is for the embedded store: save an external one with its own tools";
+                let why =
+                    "is for the embedded store: back up an external datastore with its own tools";
                 faults.add("snapshot-schedule", &text, why);
             }
             let schedule = Schedule::parse(&text);
@@ -171,7 +172,7 @@ impl ServerConfig {
                 schedule.map_err(|why| faults.add("snapshot-schedule", &text, &why.to_string()));
             let keep = args.snapshots.snapshot_retention.unwrap_or(5);
             if keep == 0 {
-                faults.add("snapshot-retention", keep, "would keep none: give 1 or more");
+                faults.add("snapshot-retention", keep, "must be at least 1");
             }
             let dir = args.snapshots.snapshot_dir.unwrap_or_else(|| data_dir.join("snapshots"));
             let passphrase_file = args.snapshots.snapshot_passphrase_file;
@@ -194,7 +195,11 @@ impl ServerConfig {
             );
         }
         for part in disabled.iter().filter(|part| !PARTS.contains(&part.as_str())) {
-            faults.add("disable", part, &format!("is not a part: {}", PARTS.join(", ")));
+            faults.add(
+                "disable",
+                part,
+                &format!("is not a component; valid values: {}", PARTS.join(", ")),
+            );
         }
         for name in &pods.ingress_policy_namespace {
             if !is_subdomain(name) || name.contains('.') || name.len() > 63 {
@@ -356,7 +361,7 @@ impl Faults {
         T::Err: std::fmt::Display,
     {
         let read = text.trim().parse();
-        read.map_err(|error| self.add(flag, text, &format!("does not read: {error}"))).ok()
+        read.map_err(|error| self.add(flag, text, &format!("is invalid: {error}"))).ok()
     }
 
     fn time(&mut self, flag: &str, text: &Option<String>, default: Duration) -> Duration {
@@ -385,7 +390,7 @@ impl Faults {
         match text.parse::<GoDuration>().map(GoDuration::positive) {
             Ok(Some(time)) if (MIN_LIFETIME..=LEAF_LIFETIME).contains(&time) => return time,
             Ok(_) => self.add(flag, &text, "must be from 1m to 8760h"),
-            Err(error) => self.add(flag, &text, &format!("does not read: {error}")),
+            Err(error) => self.add(flag, &text, &format!("is invalid: {error}")),
         }
         LEAF_LIFETIME
     }
@@ -396,7 +401,11 @@ impl Faults {
         match parsed {
             Some((first, last)) if first > 0 && first <= last => (first, last),
             _ => {
-                self.add("service-node-port-range", text, "is no range such as 30000-32767");
+                self.add(
+                    "service-node-port-range",
+                    text,
+                    "is not a port range such as 30000-32767",
+                );
                 (30000, 32767)
             }
         }
@@ -409,7 +418,7 @@ impl Faults {
                 Some((key, value)) if !key.is_empty() => {
                     drop(pairs.insert(key.to_owned(), value.to_owned()))
                 }
-                _ => self.add("node-label", text, "is no KEY=VALUE"),
+                _ => self.add("node-label", text, "must have the form KEY=VALUE"),
             }
         }
         pairs
@@ -429,7 +438,7 @@ impl Faults {
                         time_added: None,
                     });
                 }
-                _ => self.add("node-taint", text, "is no KEY=VALUE:EFFECT"),
+                _ => self.add("node-taint", text, "must have the form KEY=VALUE:EFFECT"),
             }
         }
         taints
@@ -438,7 +447,7 @@ impl Faults {
     fn finish(self) -> anyhow::Result<()> {
         match self.0.len() {
             0 => Ok(()),
-            _ => anyhow::bail!("the configuration cannot be used:\n  {}", self.0.join("\n  ")),
+            _ => anyhow::bail!("invalid configuration:\n  {}", self.0.join("\n  ")),
         }
     }
 }
@@ -501,12 +510,12 @@ mod tests {
         };
         let text = ServerConfig::from_args(flags).expect_err("faults").to_string();
         for part in [
-            "--node-name Node_1 is no DNS subdomain",
+            "--node-name Node_1 is not a valid DNS subdomain",
             "--service-cidr 10.43.0.0/16 overlaps --cluster-cidr 10.43.0.0/16",
-            "--service-node-port-range 9-1 is no range",
-            "--node-taint a=b is no KEY=VALUE:EFFECT",
+            "--service-node-port-range 9-1 is not a port range",
+            "--node-taint a=b must have the form KEY=VALUE:EFFECT",
             "--cluster-dns 10.9.0.10 is not in --service-cidr 10.43.0.0/16",
-            "--disable web is not a part",
+            "--disable web is not a component",
             "--load-balancer-pool 10.43.9.1-10.43.9.9 overlaps --service-cidr 10.43.0.0/16",
         ] {
             assert!(text.contains(part), "{part} not in {text}");

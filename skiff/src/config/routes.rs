@@ -35,8 +35,8 @@ impl ServerConfig {
             let (link, network) =
                 networks.iter().find(|(link, network)| !link.starts_with(OWN) && inside(network))?;
             Some(format!(
-                "this machine's network {network} ({link}) is within the cluster's {flag} {range}: give the first server \
-                 another one, or, if nobody needs that network, remove it here (ip route del {network})"
+                "this host's network {network} ({link}) is within the cluster's {flag} {range}: start the first \
+                 server with a different CIDR, or remove the route if the network is unused (ip route del {network})"
             ))
         })
     }
@@ -91,7 +91,7 @@ mod tests {
         let config = ServerConfig::from_args(ServerArgs::default()).expect("defaults");
         let why = config.fault(&networks).expect("eth1");
         assert!(
-            why.starts_with("this machine's network 10.42.3.0/24 (eth1) is within the cluster's --cluster-cidr 10.42.0.0/16"),
+            why.starts_with("this host's network 10.42.3.0/24 (eth1) is within the cluster's --cluster-cidr 10.42.0.0/16"),
             "{why}"
         );
         assert_eq!(config.fault(&networks[..1]), None, "skiff's own bridge");

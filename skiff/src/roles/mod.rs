@@ -64,7 +64,9 @@ fn plan(role: Role) -> anyhow::Result<Plan> {
     let alone =
         |args: ServerArgs| ServerConfig::from_args(args).map(ServerConfig::without_control_plane);
     let (parts, user, port): (&'static [&'static str], _, _) = match &role {
-        Role::Apiserver(_) => anyhow::bail!("the API server has no API above it"),
+        Role::Apiserver(_) => {
+            anyhow::bail!("the API server cannot run as a client of another API server")
+        }
         Role::Controllers(_) => (&["controllers"], "system:kube-controller-manager", 10257),
         Role::Scheduler(_) => (&["scheduler"], "system:kube-scheduler", 10259),
         // A pod waits for its network policies before it starts, so who starts it enforces them.
@@ -114,14 +116,15 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
     let health = port::bind(health, "--health-address").await?;
     let server = kubeconfig(global).with_context(|| {
         format!(
-            "skiff {part} calls the API as a user of its own: give it --kubeconfig FILE, which `skiff kubeconfig \
-             --user {user} --server URL -o FILE` makes on the server"
+            "skiff {part} needs its own kubeconfig: run `skiff kubeconfig --user {user} --server URL -o FILE` on a \
+             server, then pass --kubeconfig FILE"
         )
     })?;
     let claims = Claims::of_parts(&config, parts)?;
     cleanup::left_out(&config, &claims);
-    let shown = Live::new(&certificate(&server)).context("the kubeconfig's certificate")?;
-    let trust = Trust::new(&server.ca_pem).context("the kubeconfig's authority")?;
+    let shown =
+        Live::new(&certificate(&server)).context("load the kubeconfig's client certificate")?;
+    let trust = Trust::new(&server.ca_pem).context("load the kubeconfig's CA")?;
     let tls = renew::Shown::client(&trust, &shown)?;
     let dialer = Dialer::new(&server.url, tls, &server.tls_name).map_err(anyhow::Error::msg)?;
     let channel = channel(dialer.clone());
@@ -156,14 +159,14 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
         }
     });
     parts::add_some(&mut graph, &wiring, parts);
-    tracing::info!(part, "starting");
+    tracing::info!(component = part, "starting");
     run_graph(graph, wiring, Box::new(|| Box::pin(async {})), Some(health)).await
 }
 
 fn kubeconfig(global: &Global) -> anyhow::Result<Server> {
     let named = global.kubeconfig.is_some() || std::env::var_os("KUBECONFIG").is_some();
     // Not the administrator's, which is what a client would take.
-    anyhow::ensure!(named, "no kubeconfig is named");
+    anyhow::ensure!(named, "neither --kubeconfig nor KUBECONFIG is set");
     let (server, _) = connect::server(global)?;
     anyhow::ensure!(!server.cert_pem.is_empty(), "the kubeconfig has no client certificate");
     Ok(server)
@@ -178,8 +181,8 @@ async fn follow_authorities(channel: &Channel, trust: &Trust) {
     loop {
         let others = others_trusted(channel, &trust.pem()).await;
         match trust.replace(&others) {
-            Ok(()) => tracing::info!("the cluster has other authorities, and they are trusted"),
-            Err(error) => tracing::warn!(%error, "the cluster's new authorities do not read"),
+            Ok(()) => tracing::info!("loaded the cluster's new CA bundle"),
+            Err(error) => tracing::warn!(%error, "cannot parse the cluster's new CA bundle"),
         }
     }
 }
@@ -196,13 +199,15 @@ async fn keep_fresh(global: &Global, shown: &Live, trust: &Trust, mut server: Se
         match kubeconfig(global) {
             Ok(new) if new.cert_pem != server.cert_pem => match shown.replace(&certificate(&new)) {
                 Ok(()) => {
-                    tracing::info!("the kubeconfig's new certificate is shown from now on");
+                    tracing::info!("loaded the kubeconfig's new client certificate");
                     (server, authorities) = (new, trust.pem());
                 }
-                Err(error) => tracing::warn!(%error, "the kubeconfig's new certificate"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot load the kubeconfig's new client certificate")
+                }
             },
             Ok(_) => {}
-            Err(error) => tracing::debug!("the kubeconfig: {error:#}"),
+            Err(error) => tracing::debug!("cannot reload the kubeconfig: {error:#}"),
         }
         tokio::time::sleep(LOOK).await;
     }

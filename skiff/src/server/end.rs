@@ -17,7 +17,7 @@ async fn signalled() {
     let (Ok(mut term), Ok(mut int)) =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
     else {
-        tracing::warn!("signals cannot be watched: end this process with SIGKILL");
+        tracing::warn!("cannot install signal handlers; graceful shutdown is unavailable");
         return std::future::pending().await;
     };
     tokio::select! {
@@ -37,9 +37,9 @@ pub async fn stop_on_signal(shutdown: CancellationToken, last_words: &'static st
 pub async fn stop_node_on_signal(shutdown: CancellationToken, wiring: Wiring) {
     signalled().await;
     if end_pods(&wiring).await {
-        tracing::info!("stopping with the host");
+        tracing::info!("stopping because the host is shutting down");
     } else {
-        tracing::info!("stopping; containers go on, the next start takes them up again");
+        tracing::info!("stopping; containers keep running and are adopted at the next start");
     }
     shutdown.cancel();
 }
@@ -54,7 +54,9 @@ async fn end_pods(Wiring { config, shared, .. }: &Wiring) -> bool {
     // Else it would be killed after the time that its unit has.
     systemd::tell(&format!("EXTEND_TIMEOUT_USEC={}", limit.as_micros()));
     if tokio::time::timeout(grace + AFTERWARDS / 2, shared.node_end.carry_out()).await.is_err() {
-        tracing::warn!("the kubelet does not answer; pods end with the host");
+        tracing::warn!(
+            "timed out waiting for the kubelet to stop pods; the host shutdown will kill them"
+        );
     }
     true
 }

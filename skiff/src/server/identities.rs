@@ -172,7 +172,7 @@ impl Shown {
                     }
                     Err(error) => {
                         let wait = backoff.next();
-                        tracing::warn!(?wait, "certificates not renewed, trying again: {error:#}");
+                        tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                         tokio::time::sleep(wait).await;
                         due = true;
                     }
@@ -204,8 +204,8 @@ fn warn_of_clock(authority: &Ca) {
     let made = pki::fresh_during(&authority.cert_pem).map(|span| span.start);
     if let Some(early) = made.ok().and_then(|made| made.duration_since(SystemTime::now()).ok()) {
         tracing::warn!(
-            "this machine's clock is {} before the cluster's authority was made: set it (timedatectl set-ntp true), \
-             and certificates are renewed by themselves; if the clock is right now, run `skiff cert rotate-ca`",
+            "this host's clock is {} earlier than the start of the cluster CA's validity. Correct it (timedatectl \
+             set-ntp true) and certificates renew automatically; if the clock is correct, run `skiff cert rotate-ca`",
             skiff_proto::duration::human(early)
         );
     }

@@ -33,7 +33,12 @@ pub async fn take_in(config: &ServerConfig, containerd: &Path) {
     }
     let runtime = match connect_containerd(config, containerd).await {
         Ok(runtime) => runtime,
-        Err(error) => return tracing::warn!("archives in {} not read: {error:#}", dir.display()),
+        Err(error) => {
+            return tracing::warn!(
+                "cannot import the image archives in {}: {error:#}",
+                dir.display()
+            );
+        }
     };
     let mut known = Known::new();
     for (path, mark) in archives {
@@ -41,10 +46,10 @@ pub async fn take_in(config: &ServerConfig, containerd: &Path) {
             match runtime.import(&path).await {
                 Ok(images) => {
                     let images: Vec<_> = images.iter().map(|image| &image.reference).collect();
-                    tracing::info!(archive = %path.display(), ?images, "images are taken in");
+                    tracing::info!(archive = %path.display(), ?images, "imported images");
                 }
                 Err(error) => {
-                    tracing::warn!("{error}; the next start tries it again");
+                    tracing::warn!("{error}; will retry at the next start");
                     continue;
                 }
             }
@@ -54,7 +59,7 @@ pub async fn take_in(config: &ServerConfig, containerd: &Path) {
     let text: String = known.into_iter().map(|mark| mark + "\n").collect();
     let written = std::fs::create_dir_all(config.data_dir.join("containerd"));
     if let Err(error) = written.and_then(|()| std::fs::write(&note, text)) {
-        tracing::warn!(%error, "cannot note which archives were read; the next start reads them again");
+        tracing::warn!(%error, "cannot record which archives were imported; they will be imported again at the next start");
     }
 }
 
@@ -69,7 +74,7 @@ fn archives(dir: &Path) -> Vec<(PathBuf, String)> {
         }
         if found.len() == MAX_ARCHIVES {
             tracing::warn!(
-                "more than {MAX_ARCHIVES} archives in {}: the rest is not read",
+                "more than {MAX_ARCHIVES} archives in {}: ignoring the rest",
                 dir.display()
             );
             break;

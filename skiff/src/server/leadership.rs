@@ -78,7 +78,7 @@ async fn while_told(
             match part.shutdown.run_until_cancelled(leading.changed()).await {
                 Some(Ok(())) => continue,
                 None => return Ok(()),
-                Some(Err(_)) => anyhow::bail!("nobody tells any more which server leads"),
+                Some(Err(_)) => anyhow::bail!("leader election stopped unexpectedly"),
             }
         }
         let stop = part.shutdown.child_token();

@@ -121,7 +121,7 @@ impl Members {
         let forget = TxnRequest { success: vec![forget], ..Default::default() };
         if let Err(error) = self.store.txn(forget).await {
             // Without its member it says nothing any more.
-            tracing::debug!(server = name, %error, "whose name it was stays written down");
+            tracing::debug!(server = name, %error, "cannot delete the removed server's name record");
         }
         Some(Ok(()))
     }
@@ -136,7 +136,9 @@ impl Members {
         let (store, tls, shutdown) = (self.store.clone(), self.tls.clone(), self.shutdown.clone());
         skiff_kit::spawn(async move {
             if let Err(error) = serve_peers(&store, listener, Some(tls), shutdown).await {
-                tracing::error!("other servers cannot reach this one's store: {error}");
+                tracing::error!(
+                    "the store's peer listener failed, so other servers cannot reach this one: {error}"
+                );
             }
         });
         *listens = true;
@@ -147,7 +149,7 @@ impl Members {
     pub async fn keep_name(&self) {
         let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(600));
         while let Err(error) = self.write_name().await {
-            tracing::debug!("this server's name is not written down as its own yet: {error:#}");
+            tracing::debug!("cannot register this server's name yet: {error:#}");
             tokio::time::sleep(backoff.next()).await;
         }
     }
@@ -158,7 +160,7 @@ impl Members {
         let own = Machine { key, member: self.store.identity().member_id };
         let (known, revision) = self.machine(name).await?;
         if known.as_ref() != Some(&own) && !self.write_machine(name, &own, revision).await? {
-            anyhow::bail!("it was changed meanwhile");
+            anyhow::bail!("the record was modified concurrently");
         }
         Ok(())
     }
@@ -206,10 +208,10 @@ impl Members {
         while self.count() > 1 && self.me().is_some_and(|me| me.node.peer_urls != own) {
             match self.store.member_update(self.store.identity().member_id, own.clone()).await {
                 Ok(()) => {
-                    return tracing::info!(url = own[0], "the other servers know the new address");
+                    return tracing::info!(url = own[0], "updated this server's peer URL");
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the other servers do not know the new address yet")
+                    tracing::debug!(%error, "cannot update this server's peer URL, retrying")
                 }
             }
             tokio::time::sleep(backoff.next()).await;
@@ -242,7 +244,7 @@ impl Servers for Members {
         if is_special(self.config.node_ip) {
             let own = self.config.node_ip;
             return Err(Status::bad_request(format!(
-                "the server that was asked has no address that others reach ({own}): start it with --node-ip"
+                "the existing server's address {own} is not reachable from other hosts: restart it with --node-ip"
             )));
         }
         self.listen().await.map_err(|error| Status::internal(format!("{error:#}")))?;
@@ -257,7 +259,7 @@ impl Servers for Members {
         for before in membership::before(&self.store.members(), me, known.as_ref(), &asked)? {
             tracing::info!(
                 server = asked.name,
-                "takes the place of a member that was there before"
+                "replacing a stale store member with the joining server"
             );
             self.store.member_remove(before).await.map_err(|error| refused(&error))?;
         }
@@ -269,8 +271,14 @@ impl Servers for Members {
             written => {
                 // Another machine has got the name from another server, or nobody knows: this one asks again.
                 self.store.member_remove(member).await.map_err(|error| refused(&error))?;
-                let why = written.map_or_else(|error| error.to_string(), |_| "it changed".into());
-                return Err(Status::unavailable(format!("whose name {} is: {why}", asked.name)));
+                let why = written.map_or_else(
+                    |error| error.to_string(),
+                    |_| "the record was modified concurrently".into(),
+                );
+                return Err(Status::unavailable(format!(
+                    "cannot register the server name {}: {why}",
+                    asked.name
+                )));
             }
         }
         Ok(ServerResponse {
@@ -356,8 +364,9 @@ impl Servers for Members {
 fn refused(error: &MemberError) -> Status {
     match error {
         MemberError::Unhealthy | MemberError::TooFewStarted => Status::unavailable(format!(
-            "{error}: start the servers that are down, or remove those that are gone for good (skiff delete node NAME)"
+            "{error}: start the servers that are down, or remove those that are permanently lost (skiff delete node \
+             NAME)"
         )),
-        error => Status::unavailable(format!("the store's members cannot be changed now: {error}")),
+        error => Status::unavailable(format!("cannot change the store's membership now: {error}")),
     }
 }

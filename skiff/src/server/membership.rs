@@ -34,7 +34,7 @@ pub fn before(
         } else if member.node.peer_urls.iter().any(|url| url == asked.peer_url) {
             if !member.node.name.is_empty() {
                 return Err(Status::bad_request(format!(
-                    "server {} is at {} already: give this one its own address with --node-ip",
+                    "server {} already uses {}: set a different address with --node-ip",
                     member.node.name, asked.peer_url
                 )));
             }
@@ -88,6 +88,6 @@ mod tests {
             assert!(why.contains(&format!("another machine is node {name}")), "{why}");
         }
         let why = asked("s5", "k5", 2).expect_err("an address");
-        assert!(why.starts_with("server s2 is at https://10.0.0.2:2380 already"), "{why}");
+        assert!(why.starts_with("server s2 already uses https://10.0.0.2:2380"), "{why}");
     }
 }

@@ -108,11 +108,11 @@ impl Shared {
     }
 
     fn store(&self) -> anyhow::Result<Arc<dyn Kv>> {
-        self.store.get().cloned().context("the store is not there")
+        self.store.get().cloned().context("the store has not started")
     }
 
     fn members(&self) -> anyhow::Result<Arc<Members>> {
-        self.members.get().cloned().context("the store's members are not known")
+        self.members.get().cloned().context("the embedded store has not started")
     }
 
     /// Those that are known to run.
@@ -121,7 +121,7 @@ impl Shared {
     }
 
     fn core(&self) -> anyhow::Result<Arc<Core>> {
-        self.core.get().cloned().context("the API server is not there")
+        self.core.get().cloned().context("the API server has not started")
     }
 
     /// The API in this process, as one of upstream's component users; or the one elsewhere.
@@ -189,7 +189,7 @@ pub async fn run_apiserver(
 ) -> anyhow::Result<()> {
     anyhow::ensure!(
         config.datastore.is_some(),
-        "an API server alone has its objects elsewhere: name `skiff store` or another etcd with --datastore-endpoint"
+        "a standalone API server needs an external store: set --datastore-endpoint to the URL of `skiff store` or etcd"
     );
     let claims = Claims::of_parts(&config, &["apiserver"])?;
     run_with(config, claims, Start { health, ..Start::default() }).await
@@ -249,15 +249,17 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
         identities.tokens_key_pem.clone(),
     );
     parts::add_on_the_api(&mut graph, &wiring);
-    tracing::info!(node = config.node_name, address = %config.node_ip, because = %config.node_ip_choice, data = %config.data_dir.display(), "starting");
+    tracing::info!(node = config.node_name, address = %config.node_ip, address_source = config.node_ip_choice.to_string(), data = %config.data_dir.display(), "starting");
     let stopped = CancellationToken::new();
     let renewed = {
         let config = config.clone();
         move |identities: &Identities| {
             let written = kubeconfig::write(&config, identities, &mut claims);
             match written {
-                Ok(()) => tracing::info!("certificates are renewed"),
-                Err(error) => tracing::warn!("the kubeconfig keeps its old certificate: {error:#}"),
+                Ok(()) => tracing::info!("renewed this server's certificates"),
+                Err(error) => tracing::warn!(
+                    "cannot write the renewed certificate to the kubeconfig: {error:#}"
+                ),
             }
         }
     };
@@ -300,7 +302,7 @@ pub async fn run_graph(
         beside.spawn(crate::health::serve(listener, waited_for));
     }
     let report = |part: &'static str, after: Duration| {
-        tracing::info!(part, after_ms = after.as_millis() as u64, "ready");
+        tracing::info!(component = part, after_ms = after.as_millis() as u64, "ready");
         left.send_modify(|left| *left = left.saturating_sub(1));
         if *left.borrow() == 0 {
             started();
@@ -313,7 +315,7 @@ pub async fn run_graph(
 pub fn tell_panics() {
     std::panic::set_hook(Box::new(|info| {
         let backtrace = std::backtrace::Backtrace::force_capture();
-        tracing::error!("nobody caught this: {info}\n{backtrace}");
+        tracing::error!("uncaught panic: {info}\n{backtrace}");
     }));
 }
 
@@ -327,7 +329,7 @@ pub fn started() {
         for pause in LET_GO {
             tokio::time::sleep(pause).await;
             if let Err(error) = skiff_kit::memory::release_code() {
-                tracing::debug!(%error, "the code of the start stays in memory");
+                tracing::debug!(%error, "cannot release the memory of startup code");
             }
         }
     });

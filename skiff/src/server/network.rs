@@ -63,7 +63,7 @@ pub fn prepare(config: &ServerConfig) -> anyhow::Result<()> {
     let paths = Paths::new(&config.data_dir);
     for dir in [&paths.conf, &paths.bin, &paths.leases] {
         std::fs::create_dir_all(dir)
-            .with_context(|| format!("make the folder {}", dir.display()))?;
+            .with_context(|| format!("create directory {}", dir.display()))?;
     }
     link_plugin(&paths.bin)
 }
@@ -115,7 +115,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
         Err(error) if there.is_ok() && error.kind() == io::ErrorKind::StorageFull => {
             // Half a file takes space for nothing.
             let _ = std::fs::remove_file(&temp);
-            tracing::warn!("{} stays as it was: {error}", path.display());
+            tracing::warn!("cannot update {}, keeping the old version: {error}", path.display());
             Ok(())
         }
         written => written,
@@ -141,7 +141,8 @@ async fn follow_rules(config: &Arc<ServerConfig>, shutdown: &CancellationToken) 
     let mut monitor = match Monitor::of_pod_network() {
         Ok(monitor) => monitor,
         Err(error) => {
-            tracing::warn!(%error, "changes of nftables cannot be followed: after a flush, pods reach the outside again with the next pod that starts");
+            tracing::warn!(%error, "cannot watch nftables; after a ruleset flush, pods lose external connectivity until the next pod \
+                 starts");
             return;
         }
     };
@@ -153,11 +154,11 @@ async fn follow_rules(config: &Arc<ServerConfig>, shutdown: &CancellationToken) 
             // Cancelled: the process ends.
             Ok(Ok(Ok(false))) | Err(_) => {}
             Ok(Err(panicked)) => panicked.tell("pod-network", "the rules"),
-            Ok(Ok(Ok(true))) => tracing::info!(
-                "another program had removed rules of the pod network; they are back"
-            ),
+            Ok(Ok(Ok(true))) => {
+                tracing::info!("restored pod network rules that another program removed")
+            }
             Ok(Ok(Err(error))) => {
-                tracing::warn!("rules of the pod network not repaired: {error:#}")
+                tracing::warn!("cannot restore the pod network rules: {error:#}")
             }
         }
     }
@@ -186,7 +187,7 @@ fn conf_path(data_dir: &Path) -> PathBuf {
 /// each start, since the binary may have moved.
 fn link_plugin(dir: &Path) -> anyhow::Result<()> {
     let link = dir.join(skiff_cni::PLUGIN_TYPE);
-    let program = std::env::current_exe().context("find this program's own path")?;
+    let program = std::env::current_exe().context("find the path of the skiff binary")?;
     let program = in_place(&program);
     if std::fs::read_link(&link).is_ok_and(|there| there == program) {
         return Ok(());

@@ -24,8 +24,8 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// A node that joins has its share of the pods' addresses long before.
 const SHARE_WITHIN: Duration = Duration::from_secs(10);
 
-const NO_SHARE: &str = "this node gets no addresses for its pods. If `skiff get events` says CIDRNotAvailable, none are \
-                        left: delete nodes that are gone, or make the cluster anew with a larger --cluster-cidr";
+const NO_SHARE: &str = "this node has no pod CIDR. If `skiff get events` shows CIDRNotAvailable, the cluster CIDR is exhausted: delete \
+     unused nodes, or recreate the cluster with a larger --cluster-cidr";
 
 /// Where a node is, and which addresses its pods have, of one family or of both.
 #[derive(Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub async fn follow(api: Arc<dyn Api>, config: Arc<ServerConfig>, shutdown: Canc
                 Duration::MAX
             }
             Some(why) => {
-                tracing::warn!("the way to other nodes is not whole, trying again: {why}");
+                tracing::warn!("cannot set up routes to other nodes, retrying: {why}");
                 backoff.next()
             }
         };
@@ -105,7 +105,7 @@ pub async fn follow(api: Arc<dyn Api>, config: Arc<ServerConfig>, shutdown: Canc
 async fn set(config: &Arc<ServerConfig>, nodes: &Cache<NodeNetwork>) -> anyhow::Result<bool> {
     let own = nodes.get("", &config.node_name);
     let Some(own) = own.filter(|own| !own.value.pods.is_empty()) else {
-        tracing::debug!(node = config.node_name, "waits for its range of pod addresses");
+        tracing::debug!(node = config.node_name, "waiting for a pod CIDR");
         return Ok(false);
     };
     let mut peers = Vec::new();
@@ -119,8 +119,8 @@ async fn set(config: &Arc<ServerConfig>, nodes: &Cache<NodeNetwork>) -> anyhow::
     let (config, pods) = (config.clone(), own.value.pods.clone());
     let changes = tokio::task::spawn_blocking(move || apply(&config, pods, &peers)).await??;
     if !changes.is_empty() {
-        tracing::info!(changes = changes.len(), "the way to other nodes is set");
-        tracing::debug!(?changes, "the way to other nodes");
+        tracing::info!(changes = changes.len(), "updated routes to other nodes");
+        tracing::debug!(?changes, "route changes");
     }
     Ok(true)
 }
@@ -138,7 +138,8 @@ fn links(has_ipv6: bool) -> Option<AsyncFd<Changes>> {
     let opened =
         Changes::open(has_ipv6).and_then(|changes| Ok(unsafe { AsyncFd::register(changes) }?));
     opened
-        .inspect_err(|error| tracing::warn!(%error, "links cannot be followed: after one was down, other nodes are reached again with the next change of a node"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot watch network interfaces; after one goes down, routes to other nodes are restored only when a \
+             Node changes"))
         .ok()
 }
 
@@ -150,7 +151,7 @@ async fn disturbed(links: &mut Option<AsyncFd<Changes>>) {
             Ok(Ok(true)) => return,
             Ok(Ok(false)) | Err(_) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "links are no longer followed");
+                tracing::warn!(%error, "stopped watching network interfaces");
                 *links = None;
             }
         }

@@ -43,8 +43,8 @@ async fn who_is_missing(store: &Store) -> anyhow::Result<()> {
         let silent = look(store).await?;
         if silent != told {
             tracing::warn!(
-                "waits for a majority of the servers; these do not answer: {}. Start them; if they are gone for good, \
-                 `skiff server --force-new-cluster` goes on without them",
+                "waiting for quorum; unreachable servers: {}. Start them, or run `skiff server --force-new-cluster` \
+                 if they are permanently lost",
                 silent.join(", ")
             );
             told = silent;
@@ -78,8 +78,8 @@ pub async fn look(store: &Store) -> anyhow::Result<Vec<String>> {
 fn kept_out(cluster_id: u64, own: &str, others: &[Other]) -> Option<String> {
     if let Some(Other { name, .. }) = others.iter().find(|other| other.cluster_id != cluster_id) {
         return Some(format!(
-            "server {name} is of another cluster now: it went on without this one (--force-new-cluster), or was made anew. \
-             To join it, clean this one up (skiff cleanup --data) and start it with --server and a token"
+            "server {name} now belongs to another cluster: it was started with --force-new-cluster or recreated. To \
+             join it, run `skiff cleanup --data` here, then start this server with --server and a token"
         ));
     }
     let too_far = |other: &&Other| !go_together(own, &other.version);
@@ -121,6 +121,6 @@ mod tests {
     #[test]
     fn who_was_left_behind_hears_it() {
         let why = kept_out(8, "0.1.0", &[other("s1", "0.1.0")]).expect("another cluster");
-        assert!(why.starts_with("server s1 is of another cluster now"), "{why}");
+        assert!(why.starts_with("server s1 now belongs to another cluster"), "{why}");
     }
 }

@@ -108,7 +108,7 @@ fn core_config(
     let issuer = format!("https://kubernetes.default.svc.{}", config.cluster_domain);
     let tokens = Issuer::new(issuer, tokens_key_pem).map_err(|why| {
         anyhow::anyhow!(
-            "{}: {why}; without it the next start makes another, and pods get new tokens",
+            "{}: {why}; if you delete this file, the next start generates a new key and pods get new tokens",
             config.data_dir.join("tls/service-account.key").display()
         )
     })?;
@@ -128,7 +128,7 @@ fn core_config(
         node_client: Some(live::client(node.trust.clone(), identity)?),
         trust: Some(node.trust.clone()),
         join: Some(Arc::new(skiff_apiserver::join::Config {
-            ca: node.authority.clone().context("an API server has an authority")?,
+            ca: node.authority.clone().context("the API server has no CA")?,
             lifetime: config.signing_duration,
             settings: config.shared_settings(),
             reserved: names_of_server(config),
@@ -327,7 +327,7 @@ fn ingress_tls(config: &ServerConfig, node: &NodeIdentity) -> anyhow::Result<ski
         let own = skiff_ingress::Own::Fixed(node.serving.clone());
         return Ok(skiff_ingress::Tls { listen, own, secrets: node.reads_secrets });
     }
-    let ca = node.authority.clone().context("a server has an authority")?;
+    let ca = node.authority.clone().context("the server has no CA")?;
     let names = vec!["localhost".to_owned(), config.node_name.clone()];
     let (of_server, _) = names_of_server(config);
     let reserved = skiff_ingress::Reserved::new(&config.cluster_domain, &of_server);
@@ -342,7 +342,7 @@ fn add_dns(graph: &mut Graph, wiring: Wiring) {
         let api = shared.api("system:dns", &[])?;
         let listen = config.cluster_dns.iter().map(|address| SocketAddr::new(*address, DNS_PORT));
         let listen: Vec<SocketAddr> = listen.collect();
-        let first = listen.first().context("there is no --cluster-dns")?;
+        let first = listen.first().context("--cluster-dns is not set")?;
         let mut settings = skiff_dns::Config::new(*first, &config.node_name);
         settings.listen = listen;
         settings.domain.clone_from(&config.cluster_domain);
@@ -401,7 +401,11 @@ where
     loop {
         match start().await {
             Err(error) if is_full(dir) => {
-                tracing::warn!(part, "waits for space in {}: {error}", dir.display());
+                tracing::warn!(
+                    component = part,
+                    "waiting for free disk space in {}: {error}",
+                    dir.display()
+                );
                 tokio::time::sleep(SPACE_RETRY).await;
             }
             outcome => return outcome,
@@ -417,7 +421,7 @@ fn is_full(dir: &Path) -> bool {
 fn add_kubelet(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, node, shared } = wiring;
     graph.add("kubelet", &["apiserver", "containerd"], move |part| async move {
-        let address = shared.containerd.get().context("containerd is not there")?;
+        let address = shared.containerd.get().context("containerd has not started")?;
         let runtime = Arc::new(connect_containerd(&config, address).await?);
         if config.cni_conf_dir.is_none() {
             network::prepare(&config)?;

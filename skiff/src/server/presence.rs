@@ -123,10 +123,10 @@ impl Presence {
             }
             let wait = backoff.next();
             match self.is_alone() {
-                true => tracing::debug!(?wait, "not written down as a server yet: {error}"),
+                true => tracing::debug!(?wait, "cannot register this server yet: {error}"),
                 false => tracing::warn!(
                     ?wait,
-                    "the other servers may not see this one, trying again: {error}"
+                    "cannot keep this server registered with the others, retrying: {error}"
                 ),
             }
             if shutdown.run_until_cancelled(sleep(wait)).await.is_none() {
@@ -151,7 +151,11 @@ impl Presence {
             .leading
             .send_if_modified(|known| std::mem::replace(known, leading) != leading);
         if changed && *self.told.several.borrow() {
-            let what = if leading { "work here now" } else { "work on another server" };
+            let what = if leading {
+                "are now active on this server"
+            } else {
+                "are on standby on this server"
+            };
             tracing::info!("controllers and scheduler {what}");
         }
     }
@@ -210,7 +214,7 @@ impl Presence {
                     change = changes.messages.recv() => match change {
                         Some(WatchMessage::Events { .. }) => break,
                         Some(WatchMessage::Progress { .. }) => {}
-                        _ => return Err(KvError::Internal("the watch of the servers ended".into())),
+                        _ => return Err(KvError::Internal("the watch on the server list ended".into())),
                     },
                     () = sleep_until(renewed + lasts / 5) => {
                         renewed = self.renew(lease, renewed, lasts).await?;

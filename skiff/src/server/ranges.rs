@@ -28,7 +28,9 @@ pub async fn check(api: &dyn Api, config: &ServerConfig) -> anyhow::Result<()> {
         &services,
         "Service default/kubernetes has",
     )
-    .or_else(|| outside("--cluster-cidr", &config.cluster_cidr, &pods, "pods of this node have"));
+    .or_else(|| {
+        outside("--cluster-cidr", &config.cluster_cidr, &pods, "this node has the pod CIDR")
+    });
     ensure!(why.is_none(), why.unwrap_or_default());
     Ok(())
 }
@@ -46,8 +48,8 @@ fn outside(flag: &str, ranges: &Ranges, taken: &[String], whose: &str) -> Option
     };
     let address = taken.iter().find(is_strange)?;
     Some(format!(
-        "this cluster was made with another {flag} than {ranges}, and keeps it: {whose} {address}. Start the server with \
-         the range of before"
+        "cannot change {flag} to {ranges} in an existing cluster: {whose} {address}. Start the server with the \
+         original value"
     ))
 }
 
@@ -72,8 +74,8 @@ mod tests {
         assert_eq!(
             check("10.44.0.0/16", "10.43.0.1").as_deref(),
             Some(
-                "this cluster was made with another --service-cidr than 10.44.0.0/16, and keeps it: Service \
-                 default/kubernetes has 10.43.0.1. Start the server with the range of before"
+                "cannot change --service-cidr to 10.44.0.0/16 in an existing cluster: Service default/kubernetes has \
+                 10.43.0.1. Start the server with the original value"
             )
         );
     }

@@ -52,10 +52,12 @@ async fn give_up(members: &Arc<Members>, name: &str, running: impl Fn() -> Vec<S
                 Ok(()) => {
                     return tracing::info!(
                         server = name,
-                        "its node was deleted: no member of the store any more"
+                        "removed the store member because its Node was deleted"
                     );
                 }
-                Err(error) => tracing::warn!(server = name, "still a member of the store: {error}"),
+                Err(error) => {
+                    tracing::warn!(server = name, "cannot remove the store member: {error}")
+                }
             }
         }
     }

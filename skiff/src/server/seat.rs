@@ -51,27 +51,27 @@ fn read(path: &Path) -> anyhow::Result<Option<Kept>> {
         text => text.with_context(|| format!("read {}", path.display()))?,
     };
     let kept = serde_json::from_str(&text);
-    kept.map(Some).with_context(|| format!("{} does not read", path.display()))
+    kept.map(Some).with_context(|| format!("parse {}", path.display()))
 }
 
 async fn join(args: &ServerArgs, config: &ServerConfig, store: &Path) -> anyhow::Result<Kept> {
     if let Some(datastore) = &config.datastore {
         bail!(
-            "--server is for servers with a store of their own: with --datastore-endpoint {} give this one the files of \
-             the first one's <data-dir>/tls instead",
+            "--server requires the embedded store: with --datastore-endpoint {}, copy the first server's \
+             <data-dir>/tls to this server instead",
             datastore.endpoints.join(",")
         );
     }
     ensure!(
         !store.join("member").exists(),
-        "this machine has a cluster of its own in {}: to join another one, clean it up first (skiff cleanup --data)",
+        "{} already contains a cluster: run `skiff cleanup --data` before joining another one",
         config.data_dir.display()
     );
     let token: Token = args
         .join
         .token()?
         .context(
-            "a server joins with a token: run `skiff token create --role server` on the first one",
+            "a server token is required to join: run `skiff token create --role server` on an existing server",
         )?
         .parse()?;
     let servers = args.server.join(",");

@@ -47,7 +47,9 @@ async fn by_the_clock(config: &ServerConfig, snapshots: &Snapshots) {
         match save(config, snapshots, &file).await {
             Ok(()) => tracing::info!(file = %file.display(), "snapshot saved"),
             Err(error) => {
-                tracing::error!("no snapshot was saved, the next one is due as planned: {error:#}")
+                tracing::error!(
+                    "scheduled snapshot failed; the next one runs on schedule: {error:#}"
+                )
             }
         }
     }
@@ -55,7 +57,7 @@ async fn by_the_clock(config: &ServerConfig, snapshots: &Snapshots) {
 
 async fn save(config: &ServerConfig, snapshots: &Snapshots, file: &Path) -> anyhow::Result<()> {
     let dir = &snapshots.dir;
-    std::fs::create_dir_all(dir).with_context(|| format!("make the folder {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
     let (store, passphrase) =
         (format!("https://{}", config.store_client), snapshots.passphrase_file.clone());
     snapshot::save_server(&config.data_dir, store, file, passphrase).await?;

@@ -70,8 +70,8 @@ pub(super) fn add_store(graph: &mut Graph, wiring: Wiring, shows: Identities, se
         let served = tokio::select! {
             served = serving => served.map_err(anyhow::Error::from),
             () = store.removed() => Err(anyhow::anyhow!(
-                "this server has been removed from the cluster: to join again, clean it up (skiff cleanup --data) and \
-                 start it with --server and a token"
+                "this server has been removed from the cluster: to rejoin, run `skiff cleanup --data` and start it \
+                 with --server and a token"
             )),
             led = led => led,
         };
@@ -110,7 +110,7 @@ pub fn add_datastore(graph: &mut Graph, wiring: Wiring, datastore: Datastore) {
         if config.data_dir.join("store").exists() {
             tracing::warn!(
                 endpoints,
-                "--datastore-endpoint is used; the objects of the embedded store stay unused"
+                "--datastore-endpoint is set; ignoring the existing data of the embedded store"
             );
         }
         shared.store.set(Remote::connect(datastore.options()?).await?).ok();

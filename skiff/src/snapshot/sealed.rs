@@ -43,8 +43,8 @@ impl Hidden {
     fn new(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(format!(".snapshot-{}", skiff_kit::tls::random_text(12)?));
         let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
-        let file = file.with_context(|| format!("write in {}", dir.display()))?;
-        std::fs::remove_file(&path).with_context(|| format!("hide {}", path.display()))?;
+        let file = file.with_context(|| format!("create a temporary file in {}", dir.display()))?;
+        std::fs::remove_file(&path).with_context(|| format!("unlink {}", path.display()))?;
         Ok(Self(file))
     }
 
@@ -70,7 +70,7 @@ pub fn open(file: &Path, passphrase_file: Option<&Path>, dir: &Path) -> anyhow::
         return Ok(Readable { path: file.to_owned(), _held: None });
     }
     let Some(passphrase_file) = passphrase_file else {
-        bail!("{} is encrypted: give --passphrase-file", file.display());
+        bail!("{} is encrypted: set --passphrase-file", file.display());
     };
     let passphrase = passphrase(passphrase_file)?;
     let decrypt = |passphrase: &str| -> anyhow::Result<Readable> {
@@ -105,7 +105,7 @@ pub fn close(plain: &Path, file: &Path, passphrase: &str) -> anyhow::Result<()> 
 
 fn key(passphrase: &str, salt: &[u8], rounds: u32) -> anyhow::Result<LessSafeKey> {
     let rounds = NonZeroU32::new(rounds).filter(|rounds| rounds.get() <= MAX_ROUNDS);
-    let rounds = rounds.context("its header is damaged")?;
+    let rounds = rounds.context("the file header is corrupt")?;
     let mut key = [0; 32];
     derive(PBKDF2_HMAC_SHA256, rounds, salt, passphrase.as_bytes(), &mut key);
     let key = UnboundKey::new(&CHACHA20_POLY1305, &key);
@@ -128,7 +128,7 @@ fn fill(input: &mut impl Read, piece: &mut Vec<u8>, bytes: usize) -> io::Result<
 fn seal(mut plain: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::Result<()> {
     let mut salt = [0; 16];
     let random = SystemRandom::new().fill(&mut salt);
-    random.map_err(|_| anyhow::anyhow!("the system has no random numbers"))?;
+    random.map_err(|_| anyhow::anyhow!("cannot generate a random salt"))?;
     let key = key(passphrase, &salt, ROUNDS)?;
     out.write_all(MAGIC)?;
     out.write_all(&ROUNDS.to_le_bytes())?;
@@ -138,7 +138,7 @@ fn seal(mut plain: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::
         fill(&mut plain, &mut piece, PIECE_BYTES)?;
         let last = piece.len() < PIECE_BYTES;
         let sealed = key.seal_in_place_append_tag(nonce(number, last), Aad::empty(), &mut piece);
-        sealed.map_err(|_| anyhow::anyhow!("a piece cannot be sealed"))?;
+        sealed.map_err(|_| anyhow::anyhow!("cannot encrypt the snapshot"))?;
         out.write_all(&piece)?;
         if last {
             break;
@@ -151,7 +151,7 @@ fn unseal(mut sealed: impl Read, mut out: impl Write, passphrase: &str) -> anyho
     let mut head = [0; 20];
     let read = sealed.read_exact(&mut head);
     read.map_err(|error| match error.kind() {
-        ErrorKind::UnexpectedEof => anyhow::anyhow!("it ends early"),
+        ErrorKind::UnexpectedEof => anyhow::anyhow!("the file is truncated"),
         _ => error.into(),
     })?;
     let (rounds, salt) = head.split_at(4);
@@ -163,8 +163,8 @@ fn unseal(mut sealed: impl Read, mut out: impl Write, passphrase: &str) -> anyho
         let last = piece.len() < PIECE_BYTES + SEAL_BYTES;
         let Ok(plain) = key.open_in_place(nonce(number, last), Aad::empty(), &mut piece) else {
             match number {
-                0 => bail!("the passphrase is another one, or the file is damaged"),
-                _ => bail!("the file is damaged after {} KiB", (number * PIECE_BYTES as u64) >> 10),
+                0 => bail!("wrong passphrase, or the file is corrupt"),
+                _ => bail!("the file is corrupt after {} KiB", (number * PIECE_BYTES as u64) >> 10),
             }
         };
         out.write_all(plain)?;
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(opened(&whole, "correct horse").as_ref(), Ok(&plain));
         assert!(!whole.windows(16).any(|bytes| bytes == &plain[..16]));
         let why = opened(&whole, "battery staple").expect_err("another passphrase");
-        assert!(why.contains("passphrase is another one"), "{why}");
+        assert!(why.contains("wrong passphrase"), "{why}");
         // Cut between two pieces, and two pieces exchanged.
         let (head, piece) = (28, PIECE_BYTES + SEAL_BYTES);
         assert!(opened(&whole[..head + piece], "correct horse").is_err());

@@ -14,7 +14,7 @@ use super::{foreign, values};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ClusterState {
-    /// Start a new cluster of the members of --initial-cluster
+    /// Start a new cluster with the members in --initial-cluster
     New,
     /// Join a cluster to which this member has been added
     Existing,
@@ -22,9 +22,9 @@ pub enum ClusterState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CompactionMode {
-    /// Keep so much time
+    /// Keep the history of a period of time
     Periodic,
-    /// Keep so many revisions
+    /// Keep a number of revisions
     Revision,
 }
 
@@ -41,117 +41,135 @@ pub enum LogLevel {
 
 #[derive(Debug, Clone, Args)]
 pub struct StoreArgs {
-    /// This member's name
+    /// Name of this member
     #[arg(long, default_value = "default")]
     pub name: String,
-    #[arg(long, default_value = "default.etcd")]
+    /// Directory for this member's data
+    #[arg(long, default_value = "default.etcd", value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Vote and keep a log, but no keys: the third of a cluster whose data are on two machines. Clients find only health
-    /// and metrics here
+    /// Run as a witness, which votes and keeps the Raft log but stores no keys. Use it as the third
+    /// member beside two that hold data. It serves only health checks and metrics to clients
     #[arg(long)]
     pub witness: bool,
-    /// For a witness of the servers there: https://HOST:6443; several with commas between
+    /// With --witness, join the skiff servers at these comma-separated URLs, such as
+    /// `https://HOST:6443`
     #[arg(long, value_name = "URL", requires = "witness", value_delimiter = ',')]
     pub server: Vec<String>,
-    /// What `skiff token create --role witness` printed; needed to join, not afterwards
+    /// Join token from `skiff token create --role witness`, needed only for the first start
     #[arg(long, requires = "server")]
     pub token: Option<String>,
-    /// Where clients connect; plain http only on loopback
-    #[arg(long, default_value = "http://127.0.0.1:2379", value_delimiter = ',')]
+    /// URLs to listen on for clients. Plain HTTP is allowed only on loopback
+    #[arg(
+        long,
+        default_value = "http://127.0.0.1:2379",
+        value_delimiter = ',',
+        value_name = "URL"
+    )]
     pub listen_client_urls: Vec<String>,
-    /// Where clients of other hosts reach this member; the listen URLs if it is not given
-    #[arg(long, value_delimiter = ',')]
+    /// URLs at which clients on other hosts reach this member [default: --listen-client-urls]
+    #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub advertise_client_urls: Vec<String>,
-    /// Where other members connect; plain http only on loopback
-    #[arg(long, default_value = "http://127.0.0.1:2380", value_delimiter = ',')]
+    /// URLs to listen on for other members. Plain HTTP is allowed only on loopback
+    #[arg(
+        long,
+        default_value = "http://127.0.0.1:2380",
+        value_delimiter = ',',
+        value_name = "URL"
+    )]
     pub listen_peer_urls: Vec<String>,
-    /// Where other members reach this one; the listen URLs if it is not given
-    #[arg(long, value_delimiter = ',')]
+    /// URLs at which other members reach this one [default: --listen-peer-urls]
+    #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub initial_advertise_peer_urls: Vec<String>,
-    /// All voters of a new cluster, this one included: NAME=URL,NAME=URL
-    #[arg(long, value_delimiter = ',')]
+    /// Comma-separated voting members of a new cluster, including this one
+    #[arg(long, value_delimiter = ',', value_name = "NAME=URL")]
     pub initial_cluster: Vec<String>,
-    #[arg(long, value_enum, default_value = "new")]
+    /// Whether to start a new cluster or join an existing one
+    #[arg(long, value_enum, default_value = "new", value_name = "STATE")]
     pub initial_cluster_state: ClusterState,
-    /// Go on without the other members, when too few are left for a majority and the others are gone for good. Acts once:
-    /// again only after a start without it
+    /// Recover from quorum loss by making this the only member. Use it only if the other members
+    /// are permanently lost. It takes effect once, and again only after a start without it
     #[arg(
         long, default_missing_value = "true", num_args = 0..=1, require_equals = true,
-        value_parser = values::boolean
+        value_parser = values::boolean, value_name = "BOOL"
     )]
     pub force_new_cluster: Option<bool>,
-    /// Tells clusters of the same members apart
-    #[arg(long, default_value = "etcd-cluster")]
+    /// Token that distinguishes clusters that have the same members
+    #[arg(long, default_value = "etcd-cluster", value_name = "TOKEN")]
     pub initial_cluster_token: String,
-    /// What keeps the records on disk: segments or sled. Another than before rebuilds them at the start
-    #[arg(long, default_value = "segments")]
+    /// Storage engine: segments or sled. After a change, the data is rebuilt at startup
+    #[arg(long, default_value = "segments", value_name = "ENGINE")]
     pub store_engine: EngineKind,
-    /// Milliseconds between a leader's signs of life
-    #[arg(long, default_value_t = 100)]
+    /// Interval between the leader's heartbeats
+    #[arg(long, default_value_t = 100, value_name = "MILLISECONDS")]
     pub heartbeat_interval: u64,
-    /// Milliseconds after which a leader that is not heard is replaced
-    #[arg(long, default_value_t = 1000)]
+    /// Time without a heartbeat after which a new leader is elected
+    #[arg(long, default_value_t = 1000, value_name = "MILLISECONDS")]
     pub election_timeout: u64,
-    /// Server certificate for https
-    #[arg(long)]
+    /// Server certificate for HTTPS client URLs
+    #[arg(long, value_name = "FILE")]
     pub cert_file: Option<PathBuf>,
-    #[arg(long)]
+    /// Private key of --cert-file
+    #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// CA of client certificates
-    #[arg(long)]
+    /// CA certificate for verifying clients
+    #[arg(long, value_name = "FILE")]
     pub trusted_ca_file: Option<PathBuf>,
-    /// Clients must show a certificate. They always must over https; this says it as etcd does
+    /// Require client certificates. Accepted for compatibility with etcd: HTTPS always requires
+    /// them
     #[arg(
         long, default_missing_value = "true", num_args = 0..=1, require_equals = true,
-        value_parser = values::boolean
+        value_parser = values::boolean, value_name = "BOOL"
     )]
     pub client_cert_auth: Option<bool>,
-    /// Certificate for members, as server and as client
-    #[arg(long)]
+    /// Certificate for connections between members, used as both server and client certificate
+    #[arg(long, value_name = "FILE")]
     pub peer_cert_file: Option<PathBuf>,
-    #[arg(long)]
+    /// Private key of --peer-cert-file
+    #[arg(long, value_name = "FILE")]
     pub peer_key_file: Option<PathBuf>,
-    /// CA of members' certificates
-    #[arg(long)]
+    /// CA certificate for verifying other members
+    #[arg(long, value_name = "FILE")]
     pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Members must show a certificate. They always must over https; this says it as etcd does
+    /// Require certificates from members. Accepted for compatibility with etcd: HTTPS always
+    /// requires them
     #[arg(
         long, default_missing_value = "true", num_args = 0..=1, require_equals = true,
-        value_parser = values::boolean
+        value_parser = values::boolean, value_name = "BOOL"
     )]
     pub peer_client_cert_auth: Option<bool>,
-    /// Where monitors find /metrics, /health, /livez and /readyz and nothing else. The client
-    /// URLs have them too
-    #[arg(long, value_delimiter = ',')]
+    /// Additional URLs that serve only /metrics, /health, /livez and /readyz. The client URLs serve
+    /// these paths too
+    #[arg(long, value_delimiter = ',', value_name = "URL")]
     pub listen_metrics_urls: Vec<String>,
-    /// Write a snapshot after so many entries of the log, if not its bytes ask for one before
-    #[arg(long)]
+    /// Write a Raft snapshot after this many log entries, unless the log's size triggers one
+    /// earlier
+    #[arg(long, value_name = "NUMBER")]
     pub snapshot_count: Option<u64>,
-    /// Refuse writes while keys and values, with their history, take more bytes. Without it, or
-    /// with 0, the disk alone bounds them
-    #[arg(long, allow_hyphen_values = true)]
+    /// Reject writes while keys and values, including their history, exceed this size. If unset or
+    /// 0, only disk space limits them
+    #[arg(long, allow_hyphen_values = true, value_name = "BYTES")]
     pub quota_backend_bytes: Option<i64>,
-    /// How --auto-compaction-retention is meant
-    #[arg(long, value_enum, default_value = "periodic")]
+    /// How to interpret --auto-compaction-retention
+    #[arg(long, value_enum, default_value = "periodic", value_name = "MODE")]
     pub auto_compaction_mode: CompactionMode,
-    /// History that is kept when the store compacts by itself: a duration or hours, or
-    /// revisions. 0: it does not
-    #[arg(long, default_value = "0")]
+    /// History that automatic compaction keeps: a duration or a number of hours, or a number of
+    /// revisions. 0 disables automatic compaction
+    #[arg(long, default_value = "0", value_name = "AMOUNT")]
     pub auto_compaction_retention: String,
-    /// The largest request
-    #[arg(long, default_value_t = 3 << 19)]
+    /// Maximum size of a request
+    #[arg(long, default_value_t = 3 << 19, value_name = "BYTES")]
     pub max_request_bytes: usize,
-    /// Operations in a transaction
-    #[arg(long, default_value_t = 128)]
+    /// Maximum number of operations in a transaction
+    #[arg(long, default_value_t = 128, value_name = "NUMBER")]
     pub max_txn_ops: usize,
-    /// How long a watch that wants to hear of progress is quiet before it does
+    /// Interval between progress notifications on idle watches that request them
     #[arg(
         long, alias = "watch-progress-notify-interval", default_value = "10m",
-        value_parser = values::duration
+        value_parser = values::duration, value_name = "DURATION"
     )]
     pub experimental_watch_progress_notify_interval: Duration,
-    /// What is logged; SKIFF_LOG says it in more detail
-    #[arg(long, value_enum, default_value = "info")]
+    /// Log level. The SKIFF_LOG environment variable overrides it and can set a level per module
+    #[arg(long, value_enum, default_value = "info", value_name = "LEVEL")]
     pub log_level: LogLevel,
     #[command(flatten)]
     pub foreign: foreign::Given,
@@ -208,7 +226,7 @@ impl StoreArgs {
             ),
         ] {
             if given == Some(false) {
-                faults.push(format!("{flag}=false: over https every {whose} must show a certificate of {ca}; leave the flag out"));
+                faults.push(format!("{flag}=false: over https every {whose} must present a certificate signed by {ca}; remove the flag"));
             }
         }
         let clients = listen("--listen-client-urls", &self.listen_client_urls, &mut faults);
@@ -267,7 +285,8 @@ impl StoreArgs {
         if self.initial_cluster_state == ClusterState::Existing {
             config.initial_state = InitialState::Existing;
             if self.initial_cluster.is_empty() {
-                faults.push("--initial-cluster-state=existing: --initial-cluster must name this member and at least one that runs, as `etcdctl member add` printed it".into());
+                faults.push("--initial-cluster-state=existing: --initial-cluster must name this member and at least one \
+                     running member, as printed by `etcdctl member add`".into());
             }
         }
         let https = |url: &String| url.starts_with("https://");
@@ -279,8 +298,12 @@ impl StoreArgs {
             let identity =
                 Identity { cert_pem: tls.cert_pem.clone(), key_pem: tls.key_pem.clone() };
             let read = PeerTls::new(&tls.ca_pem, &identity);
-            read.map_err(|error| faults.push(format!("--peer-cert-file and its like: {error}")))
-                .ok()
+            read.map_err(|error| {
+                faults.push(format!(
+                    "--peer-cert-file, --peer-key-file or --peer-trusted-ca-file: {error}"
+                ))
+            })
+            .ok()
         });
         config
     }
@@ -355,7 +378,9 @@ fn tls(flags: [&str; 3], files: [&Option<PathBuf>; 3], faults: &mut Vec<String>)
                 let path = file.as_deref().unwrap_or_else(|| "".as_ref()).display();
                 faults.push(format!("{flag} {path}: {error}"));
             }
-            None => faults.push(format!("{flag} is missing: {} go together", flags.join(", "))),
+            None => {
+                faults.push(format!("{flag} is missing: {} must be set together", flags.join(", ")))
+            }
         }
     }
     let [cert_pem, key_pem, ca_pem] = <[String; 3]>::try_from(texts).ok()?;
@@ -424,7 +449,7 @@ fn listen_anywhere<'a>(
         let host = host.replace("localhost", "127.0.0.1");
         match format!("{host}:{port}").parse() {
             Ok(address) => listens.push(Listen { address, secure }),
-            Err(_) => faults.push(format!("{flag} {url}: {host} is no IP address of this host")),
+            Err(_) => faults.push(format!("{flag} {url}: {host} is not an IP address")),
         }
     }
     listens
@@ -442,7 +467,7 @@ fn advertised(
             check(flag, url, faults);
         }
     } else if listen.iter().any(|url| url.contains("://0.0.0.0:") || url.contains("://[::]:")) {
-        faults.push(format!("{flag} is missing: nobody can connect to an unspecified address"));
+        faults.push(format!("{flag} is required when listening on 0.0.0.0 or [::]"));
     }
     given.iter().map(|url| url.trim_end_matches('/').to_owned()).collect()
 }
@@ -505,7 +530,7 @@ mod tests {
         let faults = faults.err().expect("refused");
         for expected in [
             "--cert-file /nowhere/cert: No such file or directory",
-            "--key-file is missing: --cert-file, --key-file, --trusted-ca-file go together",
+            "--key-file is missing: --cert-file, --key-file, --trusted-ca-file must be set together",
             "--listen-client-urls http://10.0.0.1:2379: plain http is for loopback only",
             "--listen-peer-urls: https needs --peer-cert-file",
             "--initial-cluster a: must be NAME=URL",
@@ -576,7 +601,7 @@ mod tests {
             "--auto-compaction-retention: \"soon\" must be a duration such as 10m",
             "largest request: must be 32 MiB at most",
             "--listen-metrics-urls 2381 must begin with http:// or https://",
-            "--peer-client-cert-auth=false: over https every member must show a certificate",
+            "--peer-client-cert-auth=false: over https every member must present a certificate",
             "transaction operations: at least one must be allowed",
             "watch progress: must be at least 100ms apart",
         ] {

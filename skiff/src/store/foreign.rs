@@ -33,26 +33,31 @@ const fn foreign(
     Foreign { name, kind, same, why }
 }
 
-const CHECKED: &str = "every start checks all records of this member against their checksums and \
-                       their sum, and stops on damage";
-const NO_V2: &str = "the v2 API is not offered";
-const ENGINE: &str = "the engine is no bbolt file and has no such setting";
-const KEEPALIVE: &str = "clients are asked for a sign of life after 60s and given up after 20s";
+const CHECKED: &str =
+    "the member always verifies its checksums at startup, and exits if data is corrupt";
+const NO_V2: &str = "the v2 API is not supported";
+const ENGINE: &str = "the storage engine is not bbolt and has no such setting";
+const KEEPALIVE: &str = "the keepalive interval is fixed at 60s and the timeout at 20s";
 const REUSE: &str = "listeners do not share their ports";
-const CORRUPT: &str = "members are not compared by the clock: ask `etcdctl endpoint hashkv`";
-const LEASES: &str = "a new leader gives all leases their full time";
-const LOGS: &str = "logs go to stderr, one line an event";
-const USERS: &str = "there are no users: a client is known by its certificate";
-const BROWSERS: &str = "there is no gateway for browsers";
+const CORRUPT: &str = "members are not compared periodically; use `etcdctl endpoint hashkv`";
+const LEASES: &str = "a new leader resets all leases to their full TTL";
+const LOGS: &str = "logs go to stderr, one line per event";
+const USERS: &str = "clients authenticate with certificates only";
+const BROWSERS: &str = "there is no HTTP gateway";
 const FILES: &str = "files are removed as soon as they are not needed";
 
 const TRUE: &[&str] = &["true"];
 const FALSE: &[&str] = &["false"];
 
 const FOREIGN: &[Foreign] = &[
-    foreign("strict-reconfig-check", Kind::Flag, TRUE, "it is always checked"),
-    foreign("pre-vote", Kind::Flag, TRUE, "there always is one"),
-    foreign("initial-election-tick-advance", Kind::Flag, TRUE, "a start waits for no ticks"),
+    foreign("strict-reconfig-check", Kind::Flag, TRUE, "the check is always enabled"),
+    foreign("pre-vote", Kind::Flag, TRUE, "pre-vote is always enabled"),
+    foreign(
+        "initial-election-tick-advance",
+        Kind::Flag,
+        TRUE,
+        "startup does not wait for election ticks",
+    ),
     foreign("experimental-initial-corrupt-check", Kind::Flag, TRUE, CHECKED),
     foreign("feature-gates", Kind::Text, &["InitialCorruptCheck=true"], CHECKED),
     foreign("experimental-corrupt-check-time", Kind::Duration, &["0", "0s"], CORRUPT),
@@ -74,22 +79,22 @@ const FOREIGN: &[Foreign] = &[
         "experimental-warning-apply-duration",
         Kind::Duration,
         &[],
-        "slow ones are not told of",
+        "slow requests are not logged",
     ),
     foreign("experimental-enable-lease-checkpoint", Kind::Flag, FALSE, LEASES),
     foreign("experimental-enable-lease-checkpoint-persist", Kind::Flag, FALSE, LEASES),
-    foreign(
-        "grpc-keepalive-min-time",
-        Kind::Duration,
-        &[],
-        "clients may ask as often as they like",
-    ),
+    foreign("grpc-keepalive-min-time", Kind::Duration, &[], "client pings are not rate-limited"),
     foreign("grpc-keepalive-interval", Kind::Duration, &["60s", "1m"], KEEPALIVE),
     foreign("grpc-keepalive-timeout", Kind::Duration, &["20s"], KEEPALIVE),
     foreign("socket-reuse-port", Kind::Flag, FALSE, REUSE),
     foreign("socket-reuse-address", Kind::Flag, FALSE, REUSE),
-    foreign("enable-pprof", Kind::Flag, FALSE, "there are no profiles to fetch"),
-    foreign("metrics", Kind::OneOf(&["basic", "extensive"]), &["basic"], "they are the basic ones"),
+    foreign("enable-pprof", Kind::Flag, FALSE, "pprof is not supported"),
+    foreign(
+        "metrics",
+        Kind::OneOf(&["basic", "extensive"]),
+        &["basic"],
+        "only basic metrics are exported",
+    ),
     foreign("logger", Kind::OneOf(&["zap", "capnslog"]), &["zap"], LOGS),
     foreign("log-outputs", Kind::Text, &["default", "stderr"], LOGS),
     foreign("log-format", Kind::OneOf(&["json", "console"]), &[], LOGS),
@@ -133,7 +138,7 @@ impl Given {
         let of = |(name, value): &(&str, String)| {
             let flag = FOREIGN.iter().find(|flag| flag.name == *name)?;
             let told = !flag.is_done_anyway(value);
-            told.then(|| format!("--{name}={value} has no effect here: {}", flag.why))
+            told.then(|| format!("--{name}={value} is ignored: {}", flag.why))
         };
         self.0.iter().filter_map(of).collect()
     }
@@ -210,9 +215,9 @@ mod tests {
         assert_eq!(
             told,
             [
-                "--strict-reconfig-check=0 has no effect here: it is always checked",
-                "--enable-v2=true has no effect here: the v2 API is not offered",
-                "--max-wals=3 has no effect here: files are removed as soon as they are not needed",
+                "--strict-reconfig-check=0 is ignored: the check is always enabled",
+                "--enable-v2=true is ignored: the v2 API is not supported",
+                "--max-wals=3 is ignored: files are removed as soon as they are not needed",
             ]
         );
     }

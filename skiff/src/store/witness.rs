@@ -54,7 +54,8 @@ pub async fn run(args: &StoreArgs) -> anyhow::Result<()> {
     let dir = args.data_dir.join("tls");
     let key = Key::load_or_create(&dir.join("witness.key"))?;
     let seat = match std::fs::read(dir.join(SEAT)) {
-        Ok(text) => serde_json::from_slice(&text).context("the witness's place does not read")?,
+        Ok(text) => serde_json::from_slice(&text)
+            .context("parse the witness's membership file tls/seat.json")?,
         Err(_) => join(args, &dir, &key).await?,
     };
     let shown = Shown::new(&seat, &key)?;
@@ -69,15 +70,17 @@ pub async fn run(args: &StoreArgs) -> anyhow::Result<()> {
         ..Config::new(&seat.name, args.data_dir.join("store"))
     };
     let peers = bind(address, "--initial-advertise-peer-urls").await?;
-    let clients = args.listen_client_urls.first().context("--listen-client-urls names none")?;
+    let clients = args.listen_client_urls.first().context("--listen-client-urls is empty")?;
     let clients: SocketAddr = clients.trim_start_matches("http://").parse().with_context(|| {
-        format!("--listen-client-urls {clients}: health is served at http://ADDRESS:PORT")
+        format!(
+            "--listen-client-urls {clients}: a witness needs a URL of the form http://ADDRESS:PORT"
+        )
     })?;
     let clients = bind(clients, "--listen-client-urls").await?;
     let store = Store::open(config).await?;
     let shutdown = CancellationToken::new();
     skiff_kit::spawn(crate::server::stop_on_signal(shutdown.clone(), "stopping"));
-    tracing::info!(witness = seat.name, peers = seat.peer_url, "votes among the servers");
+    tracing::info!(witness = seat.name, peers = seat.peer_url, "witness started");
     crate::server::started();
     skiff_kit::spawn(crate::systemd::keep_telling(answers(&store)));
     let health = skiff_store::etcd::serve(store.clone(), clients, None, shutdown.clone());
@@ -100,13 +103,13 @@ async fn join(args: &StoreArgs, dir: &Path, key: &Key) -> anyhow::Result<Seat> {
     let token: Token = args
         .token
         .as_deref()
-        .context("a witness joins with a token: `skiff token create --role witness` on a server")?
+        .context("a witness token is required to join: run `skiff token create --role witness` on a server")?
         .parse()?;
     let advertised = args.initial_advertise_peer_urls.first().cloned();
     let peer_url = match advertised {
         Some(url) => url,
         None => {
-            let address = towards(&args.server).context("no way leads to --server")?;
+            let address = towards(&args.server).context("no route to the host in --server")?;
             format!("https://{}", SocketAddr::new(address, PEER_PORT))
         }
     };
@@ -122,7 +125,8 @@ async fn join(args: &StoreArgs, dir: &Path, key: &Key) -> anyhow::Result<Seat> {
         let answer = JoinClient::new(channel(dialer)).server(request.clone()).await;
         let answer = answer.map_err(|status| refused(status.into()))?.into_inner();
         if answer.files.keys().any(|file| file.ends_with(".key")) {
-            let why = "the token is for servers, and a witness gets no keys: `skiff token create --role witness`";
+            let why = "this is a server token, but a witness must not receive the cluster's keys: run `skiff token create \
+                 --role witness`";
             return Err(Failure::Final(anyhow::anyhow!(why)));
         }
         Ok(answer)
@@ -146,7 +150,10 @@ impl Seat {
     }
 
     fn file(&self, name: &str) -> anyhow::Result<&str> {
-        self.files.get(name).map(String::as_str).with_context(|| format!("there is no {name}"))
+        self.files
+            .get(name)
+            .map(String::as_str)
+            .with_context(|| format!("the witness's membership file has no {name}"))
     }
 
     fn identity(&self, name: &str, key: &Key) -> anyhow::Result<Identity> {
@@ -195,12 +202,12 @@ async fn keep_fresh(
                 shown.replace(&seat, key)?;
                 seat.keep(dir)?;
                 let authority = key_hash(seat.file("ca.crt")?)?;
-                tracing::info!(authority, "this witness's certificates are renewed");
+                tracing::info!(ca = authority, "renewed this witness's certificates");
                 backoff.reset();
             }
             Err(error) => {
                 let wait = backoff.next();
-                tracing::warn!(?wait, "certificates not renewed, trying again: {error:#}");
+                tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                 tokio::time::sleep(wait).await;
             }
         }

@@ -115,7 +115,7 @@ impl Shelf {
         }
         let found = fs::read(self.dir.join(name)).ok().and_then(read);
         if found.is_some() {
-            tracing::debug!(name, "no server answers: as it was kept");
+            tracing::debug!(name, "no server is reachable, reading from the offline cache");
         }
         found
     }
@@ -126,7 +126,7 @@ impl Shelf {
             return;
         }
         if let Err(error) = write(&path, text) {
-            tracing::debug!(name, %error, "not kept");
+            tracing::debug!(name, %error, "cannot write the offline cache");
         }
     }
 
@@ -151,8 +151,10 @@ impl Shelf {
                 skiff_kit::memory::give_back();
                 drop(skiff_kit::memory::release_code());
             }
-            Ok(Err(error)) => tracing::debug!(%error, "after a reboot pods wait for a server"),
-            Err(error) => tracing::debug!(%error, "not kept"),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot write the offline cache; after a reboot, pods will wait for a server")
+            }
+            Err(error) => tracing::debug!(%error, "cannot write the offline cache"),
         }
     }
 

@@ -66,7 +66,7 @@ pub(super) fn add(graph: &mut Graph, wiring: Wiring, follower: Follower) {
             let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
             loop {
                 if let Err(error) = follower.follow(&config, &*kv, &mut backoff).await {
-                    tracing::debug!("the authorities are not followed, trying again: {error:#}");
+                    tracing::debug!("cannot watch for CA rotations, retrying: {error:#}");
                 }
                 tokio::time::sleep(backoff.next()).await;
             }
@@ -117,13 +117,17 @@ impl Follower {
                 Step::Nothing => {}
                 Step::Write { cert_pem, key_pem } => {
                     pki::exchange(&dir, name, &cert_pem, &key_pem)?;
-                    tracing::info!(authority = name, both = exchange.both, "exchanged");
+                    tracing::info!(
+                        ca = name,
+                        previous_trusted = exchange.both,
+                        "updated the CA files"
+                    );
                 }
                 Step::Missed => {
                     tracing::error!(
-                        authority = name,
-                        "this server was away while the authorities were exchanged, or has those of another cluster: clean \
-                         it up (skiff cleanup --data) and let it join again"
+                        ca = name,
+                        "this server missed a CA rotation or has another cluster's CA: run `skiff cleanup --data` \
+                         and join it again"
                     );
                     return Ok(());
                 }
@@ -181,16 +185,16 @@ impl Authorities for Exchanger {
             (Asked::Unspecified, _) | (Asked::Begin, Some(_)) => None,
             (Asked::Begin, None) => {
                 let behind = self.behind(&*kv, exchange.as_ref()).await?;
-                refuse_for(&behind, "the last exchange has not reached")?;
+                refuse_for(&behind, "the previous CA rotation has not reached")?;
                 Some(self.begin(exchange.as_ref()).map_err(Status::internal)?)
             }
             (Asked::Finish, None) => {
-                let why = "no exchange is under way: `skiff cert rotate-ca` begins one";
+                let why = "no CA rotation is in progress: start one with `skiff cert rotate-ca`";
                 return Err(Status::bad_request(why));
             }
             (Asked::Finish, Some(exchange)) => {
                 let behind = self.behind(&*kv, Some(exchange)).await?;
-                refuse_for(&behind, "this would lock out")?;
+                refuse_for(&behind, "finishing the CA rotation would lock out")?;
                 Some(exchange.clone().finished())
             }
         };
@@ -219,7 +223,7 @@ impl Authorities for Exchanger {
             tokio::select! {
                 () = told.notified() => {}
                 message = servers.messages.recv() => if message.is_none() {
-                    return Err(Status::unavailable("the store stops"));
+                    return Err(Status::unavailable("the store is shutting down"));
                 }
             }
         }
@@ -256,7 +260,7 @@ impl Exchanger {
             Ok(((*name).to_owned(), Authority::new(ca.cert_pem, next)))
         });
         let authorities = authorities.collect::<anyhow::Result<_>>()?;
-        tracing::info!("new authorities for the cluster; those before are trusted beside them");
+        tracing::info!("started a CA rotation; the previous CAs are still trusted");
         Ok(Exchange { since, both: true, authorities, past })
     }
 
@@ -271,7 +275,9 @@ impl Exchanger {
         let write = TxnRequest { compare: vec![unchanged], success: vec![put], failure: vec![] };
         match kv.txn(write).await {
             Ok(written) if written.succeeded => Ok(()),
-            Ok(_) => Err(Status::unavailable("somebody else exchanges them right now")),
+            Ok(_) => Err(Status::unavailable(
+                "another request changed the CA rotation at the same time; try again",
+            )),
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
     }
@@ -335,8 +341,8 @@ impl Exchanger {
 
 fn late(what: &str, removal: &str, name: &str) -> String {
     format!(
-        "{what} {name}, which has no certificate of the new authority yet: start that machine, or run `skiff {removal} \
-         {name}` if it is gone for good"
+        "{what} {name}, which has no certificate from the new CA yet: start it, or run `skiff {removal} {name}` if \
+         it is permanently lost"
     )
 }
 
@@ -344,6 +350,6 @@ fn late(what: &str, removal: &str, name: &str) -> String {
 fn signs(exchange: &Exchange) -> Result<String, Status> {
     let cluster = exchange.authorities.get(CLUSTER);
     let cluster =
-        cluster.ok_or_else(|| Status::internal(format!("{RECORD} names no {CLUSTER}")))?;
+        cluster.ok_or_else(|| Status::internal(format!("{RECORD} has no entry for {CLUSTER}")))?;
     key_hash(&cluster.cert_pem).map_err(Status::internal)
 }
