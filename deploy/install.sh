@@ -151,8 +151,8 @@ uninstall() {
         word=${words[0]}
         words=("${words[@]:1}")
         case $word in
-            --*-dir=* | --containerd-address=* | --disable=* | --write-kubeconfig=* | --disable-agent) flags+=("$word") ;;
-            --*-dir | --containerd-address | --disable | --write-kubeconfig)
+            --*-dir=* | --config=* | --containerd-address=* | --disable=* | --write-kubeconfig=* | --disable-agent) flags+=("$word") ;;
+            --*-dir | --config | --containerd-address | --disable | --write-kubeconfig)
                 flags+=("$word" "${words[0]:-}")
                 words=("${words[@]:1}")
                 ;;

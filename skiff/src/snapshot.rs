@@ -12,6 +12,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
+use skiff_cli::out::print;
 use skiff_proto::Timestamp;
 use skiff_store::remote::{Flags, Options, Saved, Tls, save};
 use skiff_store::snapshot::{Kept, backup::is_bare};
@@ -140,8 +141,8 @@ async fn run_save(args: SaveArgs) -> anyhow::Result<()> {
     if may_be_stale {
         eprintln!("Warning: {STALE}");
     }
-    println!("Snapshot saved at {}", file.display());
-    println!("{}", summary(&status));
+    print(format_args!("Snapshot saved at {}\n", file.display()));
+    print(format_args!("{}\n", summary(&status)));
     Ok(())
 }
 
@@ -297,13 +298,13 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     if !args.store_only {
         write_kept(&tls, &status.files)?;
     }
-    println!(
-        "Restored revision {} to {} as member {:x} of cluster {:x}",
+    print(format_args!(
+        "Restored revision {} to {} as member {:x} of cluster {:x}\n",
         status.revision,
         args.data_dir.display(),
         identity.member_id,
         identity.cluster_id
-    );
+    ));
     Ok(())
 }
 
@@ -349,7 +350,7 @@ fn status(args: &StatusArgs) -> anyhow::Result<()> {
     let file = sealed::open(&args.file, args.passphrase_file.as_deref(), &room)?;
     let status = Store::snapshot_status(&file.path)?;
     match args.output.as_deref() {
-        None => println!("{}", summary(&status)),
+        None => print(format_args!("{}\n", summary(&status))),
         Some("json") => {
             let files: Vec<_> = status.files.iter().map(|file| &file.name).collect();
             let json = serde_json::json!({
@@ -362,7 +363,7 @@ fn status(args: &StatusArgs) -> anyhow::Result<()> {
                 "version": status.manifest.as_ref().map(|manifest| &manifest.version),
                 "files": files,
             });
-            println!("{json:#}");
+            print(format_args!("{json:#}\n"));
         }
         Some(other) => bail!("unsupported --output {other}: the only format is json"),
     }

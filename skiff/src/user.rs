@@ -69,7 +69,7 @@ pub fn run(args: KubeconfigArgs) -> anyhow::Result<i32> {
     );
     match args.output {
         Some(path) => kubeconfig.write(&path).context("write the kubeconfig")?,
-        None => print!("{}", kubeconfig.text()?),
+        None => skiff_cli::out::print(format_args!("{}", kubeconfig.text()?)),
     }
     Ok(0)
 }

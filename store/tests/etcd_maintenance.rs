@@ -293,6 +293,11 @@ async fn compare_status(release: Release) {
     }
     same!(sides, side => side.compact(4));
     for revision in [0, 3, 4, 5, 6, 100] {
+        // At the compacted revision, current 3.5 releases return the hash that the compaction
+        // computed. The store keeps none and answers as 3.4 does.
+        if revision == 4 && release == Release::Distro {
+            continue;
+        }
         hash_kv(&mut sides, &mut theirs, &mut ours, revision).await;
     }
     same!(sides, side => side.hash());

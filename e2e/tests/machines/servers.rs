@@ -244,3 +244,22 @@ fn one_moves(moved: &mut Cluster, other: &Cluster) {
     });
     wait_servers(other, 3);
 }
+
+#[test]
+fn a_joined_server_does_not_recreate_its_deleted_token() {
+    let machines = Machines::start_on(Lan::new(2), 0, &[]);
+    let token = machines.server.skiff(&["token", "create", "--role", "server"]).trim().to_owned();
+    let mut second = join(&machines, 1, &token);
+    wait_servers(&second, 2);
+    let tokens = "--field-selector=type=bootstrap.kubernetes.io/token";
+    second.skiff(&["-n", "kube-system", "delete", "secrets", tokens]);
+
+    // Without --server URL, as after a recovery from quorum loss.
+    second.stop_server();
+    second.extra.drain(..2);
+    second.start_server();
+    second.wait_ready();
+    wait_servers(&second, 2);
+    assert_eq!(second.skiff(&["-n", "kube-system", "get", "secrets", tokens, "-o", "name"]), "");
+    assert!(second.log().contains("ignoring the token"));
+}

@@ -167,6 +167,11 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     config.check_node_ip()?;
     let token = if args.server.is_empty() { args.join.token()? } else { None };
     let (config, seat) = seat::take(args, config).await?;
+    // A server that joined still has its join token, which may have expired or been deleted.
+    if token.is_some() && seat.is_some() {
+        tracing::warn!("ignoring the token: this server has already joined a cluster");
+    }
+    let token = token.filter(|_| seat.is_none());
     config.check_routes()?;
     cleanup::left_out(&config, &claims);
     run_with(config, claims, Start { seat, token, health: None }).await
