@@ -18,7 +18,7 @@ pub struct Draft {
 // How texts are given to the editor.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Editing {
-    /// Lines of the edited file end as on Windows
+    /// Use CRLF line endings in the file to edit
     #[arg(long)]
     windows_line_endings: bool,
 }

@@ -23,64 +23,64 @@ pub fn program() -> &'static str {
 /// needed stays out of the verbs' own help.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
-    /// Kubeconfig file (default: $KUBECONFIG, then /etc/skiff/skiff.yaml)
+    /// Kubeconfig file to use [default: $KUBECONFIG, else /etc/skiff/skiff.yaml or ~/.kube/config]
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Context of the kubeconfig
-    #[arg(long, global = true)]
+    /// Kubeconfig context to use [default: the current context]
+    #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// Namespace
+    /// Namespace to use [default: the context's namespace]
     #[arg(short, long, global = true)]
     pub namespace: Option<String>,
-    /// Cluster of the kubeconfig, in place of the context's
+    /// Kubeconfig cluster to use instead of the context's cluster
     #[arg(long, global = true, hide = true)]
     pub cluster: Option<String>,
-    /// User of the kubeconfig, in place of the context's
+    /// Kubeconfig user to use instead of the context's user
     #[arg(long, global = true, hide = true)]
     pub user: Option<String>,
-    /// Address of the API server
+    /// URL of the API server
     #[arg(short, long, global = true, hide = true, value_name = "URL")]
     pub server: Option<String>,
-    /// Bearer token
+    /// Bearer token to authenticate with
     #[arg(long, global = true, hide = true)]
     pub token: Option<String>,
-    /// Act as this user: NAME, or system:serviceaccount:NAMESPACE:NAME
+    /// Impersonate this user: NAME, or system:serviceaccount:NAMESPACE:NAME
     #[arg(long = "as", global = true, hide = true, value_name = "USER")]
     pub as_user: Option<String>,
-    /// Act as a member of this group; may be repeated
+    /// Impersonate a member of this group. Repeatable
     #[arg(long, global = true, hide = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
-    /// Act as this UID
+    /// Impersonate this UID
     #[arg(long, global = true, hide = true, value_name = "UID")]
     pub as_uid: Option<String>,
-    /// File with the certificate of the cluster's authority
+    /// CA certificate file for verifying the API server
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub certificate_authority: Option<String>,
-    /// File with the certificate that proves who speaks
+    /// Client certificate file to authenticate with
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub client_certificate: Option<String>,
-    /// File with the key of the certificate
+    /// Private key file of the client certificate
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub client_key: Option<String>,
-    /// Name in the server's certificate, if it is not the address's
+    /// Name to expect in the server's certificate, if it differs from the host in the URL
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
-    /// Not served: every connection is verified
+    /// Not supported: the server's certificate is always verified
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::flags::truth)]
     pub insecure_skip_tls_verify: Option<bool>,
-    /// User name of basic authentication
+    /// User name for basic authentication
     #[arg(long, global = true, hide = true)]
     pub username: Option<String>,
-    /// Password of basic authentication
+    /// Password for basic authentication
     #[arg(long, global = true, hide = true)]
     pub password: Option<String>,
-    /// How long the verb may take: 5s, 1m, or seconds; 0: without end
+    /// Time limit for the command, such as 5s, 1m or a number of seconds. 0 means no limit
     #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = seconds)]
     pub request_timeout: Option<GoDuration>,
-    /// Fail if the server has warned of anything
+    /// Exit with an error if the server returns a warning
     #[arg(long, global = true, hide = true)]
     pub warnings_as_errors: bool,
-    /// What has a meaning for other clients only, and is taken so that scripts go on to work
+    /// kubectl flags that are accepted and ignored, so that existing scripts keep working
     #[command(flatten)]
     pub ignored: Ignored,
 }

@@ -17,6 +17,7 @@ mod global;
 use skiff_kinds::gojson;
 pub mod gotemplate;
 pub mod goyaml;
+pub mod help;
 pub mod kubeconfig;
 mod kustomize;
 pub mod machines;
@@ -47,118 +48,114 @@ pub use verbs::run;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub enum Verb {
-    /// Show objects
+    /// List objects, or print them as YAML or JSON
     Get(verbs::get::Get),
-    /// Show one object in detail, with its events
+    /// Show objects in detail, with their events
     Describe(verbs::describe::Describe),
-    /// Create or change objects to match manifests
+    /// Create or update objects from manifests
     Apply(verbs::apply::Apply),
-    /// Show what apply would change
+    /// Show what `apply` would change
     Diff(verbs::diff::Diff),
-    /// Change objects in your editor
+    /// Edit objects in a text editor
     Edit(Box<verbs::edit::Edit>),
-    /// Replace objects by those of manifests
+    /// Replace objects with the contents of manifests
     Replace(verbs::replace::Replace),
-    /// Start a pod of one image
+    /// Start a pod from an image
     Run(Box<verbs::run::Run>),
-    /// Make a service for a deployment, a pod or another service
+    /// Create a Service for a workload, a pod or another Service
     Expose(Box<verbs::expose::Expose>),
-    /// Print the objects that a kustomization makes
+    /// Build a kustomization and print its objects
     Kustomize(verbs::kustomize::Kustomize),
-    /// Show and change the kubeconfig
+    /// View and edit kubeconfig files
     #[command(subcommand)]
     Config(verbs::config::Config),
-    /// Create objects from manifests
+    /// Create objects from manifests or from flags
     Create(verbs::create::Create),
-    /// What you may do, and who you are
+    /// Check your identity and permissions, and reconcile RBAC objects
     #[command(subcommand)]
     Auth(verbs::auth::Auth),
-    /// Approve or deny certificates that somebody asks for
+    /// Approve or deny CertificateSigningRequests
     #[command(subcommand)]
     Certificate(verbs::certificate::Certificate),
-    /// Look around with a container of another image: in a pod, in a copy of it, or on a node
+    /// Start a debug container in a pod, in a copy of a pod, or on a node
     Debug(Box<verbs::debug::Debug>),
-    /// Delete objects
+    /// Delete objects by name, label or manifest
     Delete(verbs::delete::Delete),
-    /// Print a container's log
+    /// Print container logs
     Logs(verbs::logs::Logs),
     /// Run a command in a container
     Exec(verbs::exec::Exec),
-    /// Connect to what a container runs
+    /// Connect to the main process of a running container
     Attach(verbs::attach::Attach),
-    /// Lead local ports to those of a pod
+    /// Forward local ports to a pod
     #[command(name = "port-forward")]
     PortForward(verbs::port_forward::PortForward),
-    /// Serve the API on a local port, without the need to prove who asks: `kubectl proxy`
+    /// Run an authenticating proxy to the API server on localhost
     // `proxy` is the part that writes the rules of services.
     #[command(name = "api-proxy")]
     Proxy(verbs::proxy::Proxy),
-    /// Copy files to and from containers
+    /// Copy files between this machine and a container
     Cp(verbs::cp::Cp),
-    /// Set the number of replicas
+    /// Set the number of replicas of a workload
     Scale(verbs::scale::Scale),
-    /// Let the load set the number of replicas
+    /// Create a HorizontalPodAutoscaler for a workload
     Autoscale(verbs::autoscale::Autoscale),
-    /// What pods and nodes use now
+    /// Show the CPU and memory usage of pods or nodes
     #[command(subcommand)]
     Top(verbs::top::Top),
-    /// Follow and steer the rollout of a deployment
+    /// Watch, pause, restart or undo the rollout of a workload
     #[command(subcommand)]
     Rollout(verbs::rollout::Rollout),
-    /// Set an image: set image deployment/web web=web:2
+    /// Change images, environment variables and other common fields
     #[command(subcommand)]
     Set(verbs::set::Set),
-    /// Change fields with a patch
+    /// Change fields of an object with a patch
     Patch(verbs::patch::PatchArgs),
-    /// Set or remove labels
+    /// Add, change or remove labels
     Label(verbs::label::Label),
-    /// Set or remove annotations
+    /// Add, change or remove annotations
     Annotate(verbs::label::Annotate),
-    /// Wait for a condition
+    /// Wait until objects meet a condition
     Wait(verbs::wait::Wait),
-    /// Let no more pods onto a node
+    /// Stop scheduling new pods on a node
     Cordon(verbs::nodes::Cordon),
-    /// Let pods onto a node again
+    /// Allow new pods on a node again
     Uncordon(verbs::nodes::Cordon),
-    /// Empty a node, for example before it is repaired
+    /// Cordon a node and evict its pods
     Drain(verbs::nodes::drain::Drain),
-    /// Set or remove taints of nodes
+    /// Add, change or remove node taints
     Taint(verbs::nodes::taint::Taint),
-    /// Follow a request: svc/web:80, https://shop.example/cart, dns web
+    /// Show the path of a request to a Service, pod, URL or DNS name
     Trace(verbs::trace::Trace),
-    /// What the fields of a kind mean: explain pods.spec.containers
+    /// Describe the fields of a resource type
     Explain(verbs::explain::Explain),
-    /// What happened
+    /// List recent events
     Events(verbs::events::Events),
-    /// Where the cluster's own services are
+    /// Show the addresses of the API server and of cluster services
     #[command(name = "cluster-info")]
     ClusterInfo(verbs::cluster_info::ClusterInfo),
-    /// A script that lets the shell complete verbs, flags and names
+    /// Print a shell completion script
     Completion(verbs::completion::Completion),
     #[command(name = "__complete", hide = true)]
     Complete(verbs::completion::Complete),
-    /// List the flags of every verb
+    /// List the flags that all client commands accept
     Options(verbs::options::Options),
-    /// Verbs that other programs add
+    /// Manage kubectl plugins
     #[command(subcommand)]
     Plugin(plugin::Plugin),
-    /// List the kinds served
+    /// List the resource types that the server supports
     #[command(name = "api-resources")]
     ApiResources(verbs::discover::ApiResources),
-    /// List the versions of the API served
+    /// List the API groups and versions that the server supports
     #[command(name = "api-versions")]
     ApiVersions(verbs::discover::ApiVersions),
-    /// Versions of client and server
+    /// Print the client and server versions
     Version(verbs::discover::Version),
 }
 
 /// The client under kubectl's own name: its verbs alone.
 #[derive(Debug, Parser)]
-#[command(
-    name = "kubectl",
-    about = "kubectl controls the Kubernetes cluster manager",
-    max_term_width = 100
-)]
+#[command(name = "kubectl", about = "The kubectl-compatible client of skiff", max_term_width = 100)]
 pub struct Kubectl {
     #[command(flatten)]
     pub global: Global,
@@ -171,7 +168,7 @@ pub struct Kubectl {
 pub enum KubectlVerb {
     #[command(flatten)]
     Same(Box<Verb>),
-    /// Serve the API on a local port, without the need to prove who asks
+    /// Run an authenticating proxy to the API server on localhost
     Proxy(Box<verbs::proxy::Proxy>),
 }
 

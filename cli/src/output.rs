@@ -35,16 +35,17 @@ pub enum Format {
 // The flags that say how objects are printed.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Printing {
-    /// json, yaml, name, wide, custom-columns=NAME:PATH,..., jsonpath=..., go-template=..., each of these also from a FILE: jsonpath-file=FILE
+    /// Output format: json, yaml, name, wide, custom-columns=NAME:PATH,..., jsonpath=TEMPLATE or
+    /// go-template=TEMPLATE. The last three can read a file, as in jsonpath-file=FILE
     #[arg(short = 'o', long, value_name = "FORMAT")]
     pub output: Option<String>,
-    /// The template of -o go-template, go-template-file, jsonpath or jsonpath-file
+    /// Template for -o go-template, go-template-file, jsonpath or jsonpath-file
     #[arg(long, value_name = "TEMPLATE")]
     template: Option<String>,
-    /// Who manages which fields, too
+    /// Include metadata.managedFields in the output
     #[arg(long)]
     show_managed_fields: bool,
-    /// false: a key that a template names and no object has is an error
+    /// If false, fail when a template refers to a missing key
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", hide = true)]
     allow_missing_template_keys: bool,
 }

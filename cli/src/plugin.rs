@@ -9,6 +9,7 @@ use std::process::Command;
 use clap::Subcommand;
 use clap::error::{ContextKind, ErrorKind};
 
+use crate::help::Layout;
 use crate::out::{errln, outln};
 use crate::verbs::completion;
 use crate::{flags, program};
@@ -17,9 +18,9 @@ const PREFIX: &str = "kubectl-";
 
 #[derive(Debug, Subcommand)]
 pub enum Plugin {
-    /// List the programs on the PATH that are verbs
+    /// List the kubectl-* programs on the PATH
     List {
-        /// Only their names
+        /// Print file names instead of full paths
         #[arg(long)]
         name_only: bool,
     },
@@ -72,10 +73,11 @@ fn within(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// The command line. What is no verb goes to the plugin of that name, if there is one.
-pub fn parse<C: clap::Parser>() -> C {
+pub fn parse<C: clap::Parser>(layout: &Layout) -> C {
     completion::remember(C::command);
     let words: Vec<OsString> = std::env::args_os().collect();
     flags::read(&words).unwrap_or_else(|error| {
+        let error = layout.format_help(error, C::command, &words);
         if error.kind() == ErrorKind::InvalidSubcommand {
             let words = words.get(1..).unwrap_or_default();
             if let Some((path, rest)) = find(words, &folders()) {

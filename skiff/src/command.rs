@@ -4,7 +4,7 @@ use clap::{Parser, Subcommand};
 
 use crate::config::ServerArgs;
 
-/// A Kubernetes-style cluster in one binary.
+/// A Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
 #[command(name = "skiff", version, disable_version_flag = true, about, max_term_width = 100)]
 pub struct Cli {
@@ -18,31 +18,31 @@ pub struct Cli {
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run the cluster: control plane and node, all in one
+    /// Run a server: the control plane and a node in one process
     Server(Box<ServerArgs>),
-    /// Join a cluster as a node
+    /// Run a worker node that joins an existing cluster
     Agent(Box<crate::agent::AgentArgs>),
-    /// Tokens with which machines join
+    /// Manage the tokens that machines use to join the cluster
     Token(crate::token::TokenArgs),
-    /// Run the store alone; etcd's clients can talk to it
+    /// Run only the etcd-compatible store, or a witness
     Store(crate::store::StoreArgs),
     #[command(flatten)]
     Role(crate::roles::Role),
-    /// Back the cluster up to one file, and make a new cluster from it
+    /// Back up the cluster to a file, or restore it from one
     Snapshot(crate::snapshot::SnapshotArgs),
-    /// How the cluster is, also when it has lost too many of its servers, and what to do then
+    /// Show the health of servers and nodes, even without quorum
     Status(crate::status::StatusArgs),
-    /// The servers of the cluster: show them, remove one that is gone for good
+    /// List the cluster's servers, or remove one permanently
     Member(crate::member::MemberArgs),
-    /// Certificates: show this machine's, have new ones now, end the use of a stolen one
+    /// List, rotate and revoke certificates, and rotate the CA
     Cert(crate::cert::CertArgs),
-    /// Images on this node: import, list, pull
+    /// Import, pull, list and remove images on this node
     Image(crate::image::ImageArgs),
-    /// What this host lacks, and how to mend it
+    /// Check that this host meets the requirements, and suggest fixes
     Check(crate::check::CheckArgs),
-    /// Remove from this host what a stopped server has left: containers, rules, links, mounts
+    /// Remove the containers, network setup and mounts of a stopped node
     Cleanup(crate::cleanup::CleanupArgs),
-    /// A kubeconfig for another user, with a certificate of their own
+    /// Create a kubeconfig with a new client certificate for a user
     Kubeconfig(crate::user::KubeconfigArgs),
     #[command(flatten)]
     Verb(skiff_cli::Verb),

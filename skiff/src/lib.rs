@@ -9,6 +9,7 @@ mod clock;
 mod command;
 mod config;
 mod health;
+mod help;
 mod image;
 mod kubeconfig;
 mod member;
@@ -38,10 +39,10 @@ pub fn main() -> ExitCode {
     }
     let cli = match skiff_cli::program() {
         "kubectl" => {
-            let skiff_cli::Kubectl { global, verb } = skiff_cli::parse();
+            let skiff_cli::Kubectl { global, verb } = skiff_cli::parse(&Default::default());
             Cli { global, command: Command::Verb(verb.into()) }
         }
-        _ => skiff_cli::parse(),
+        _ => skiff_cli::parse(&help::LAYOUT),
     };
     match run(cli) {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),

@@ -16,17 +16,18 @@ use crate::verbs::{pods, streams};
 
 #[derive(Debug, Args)]
 pub struct Attach {
-    /// POD or TYPE/NAME
+    /// Pod name, or TYPE/NAME of a workload
     pod: String,
-    #[arg(short = 'c', long)]
+    /// Container to use [default: the pod's default container, or its first]
+    #[arg(short = 'c', long, value_name = "NAME")]
     container: Option<String>,
-    /// Pass stdin
+    /// Send standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Stdin is a terminal
+    /// Allocate a terminal for the container
     #[arg(short = 't', long)]
     tty: bool,
-    /// Only what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]

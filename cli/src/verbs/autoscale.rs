@@ -15,24 +15,25 @@ use crate::out::errln;
 
 #[derive(Debug, Args)]
 pub struct Autoscale {
-    /// TYPE NAME, or TYPE/NAME
+    /// Workload to scale, as TYPE NAME or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// The fewest pods
-    #[arg(long)]
+    /// Minimum number of replicas
+    #[arg(long, value_name = "NUMBER")]
     min: Option<i32>,
-    /// The most pods
-    #[arg(long)]
+    /// Maximum number of replicas
+    #[arg(long, value_name = "NUMBER")]
     max: i32,
-    /// What each pod is to use of processors: a share of what it requests, or an amount: 70%, 500m
-    #[arg(long, conflicts_with = "cpu_percent")]
+    /// Target CPU usage per pod, as a percentage of its request (70%) or a quantity (500m)
+    #[arg(long, conflicts_with = "cpu_percent", value_name = "TARGET")]
     cpu: Option<String>,
-    /// The same of memory: 60%, 200Mi
-    #[arg(long)]
+    /// Target memory usage per pod, as a percentage of its request (60%) or a quantity (200Mi)
+    #[arg(long, value_name = "TARGET")]
     memory: Option<String>,
-    /// As --cpu 70%
+    /// Target CPU usage as a percentage. Prefer --cpu
     #[arg(long, hide = true)]
     cpu_percent: Option<i32>,
-    /// Of the autoscaler; else that of the thing that it scales
+    /// Name of the autoscaler [default: the workload's name]
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]

@@ -19,19 +19,20 @@ const MAX_ATTEMPTS: usize = 10;
 
 #[derive(Debug, Subcommand)]
 pub enum Certificate {
-    /// Have a certificate issued for who asks for it
+    /// Approve requests, so that their certificates are issued
     Approve(Decide),
-    /// Refuse a certificate
+    /// Deny requests
     Deny(Decide),
 }
 
 #[derive(Debug, Args)]
 pub struct Decide {
-    /// NAME of a CertificateSigningRequest ...
+    /// Names of CertificateSigningRequests
+    #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
     files: Files,
-    /// Write the decision again, too
+    /// Update the request even if it already has this decision
     #[arg(long)]
     force: bool,
     #[command(flatten)]

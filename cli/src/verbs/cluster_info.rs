@@ -21,7 +21,7 @@ pub struct ClusterInfo {
 
 #[derive(Debug, Subcommand)]
 enum All {
-    /// Print objects, events and logs, for whoever looks for a fault
+    /// Print objects, events and logs for troubleshooting
     Dump(dump::Dump),
 }
 

@@ -64,7 +64,7 @@ enum Shell {
 
 #[derive(Debug, Args)]
 pub struct Completion {
-    /// For bash: source <(skiff completion bash)
+    /// Shell to print the script for
     shell: Shell,
 }
 

@@ -21,14 +21,15 @@ const LEASES_OF_NODES: &str = "kube-node-lease";
 
 #[derive(Debug, Args)]
 pub struct Describe {
-    /// TYPE [NAME...], or TYPE/NAME ...; a NAME may be the beginning of several
+    /// Objects to describe: TYPE [NAME...] or TYPE/NAME. A NAME may be a prefix
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     selection: Selection,
     #[command(flatten)]
     files: Files,
-    /// Leave out events
-    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// Include the events of each object
+    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     show_events: bool,
     #[arg(long, hide = true)]
     chunk_size: Option<i64>,

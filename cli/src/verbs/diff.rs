@@ -25,23 +25,24 @@ use crate::{colour, output, terminal};
 pub struct Diff {
     #[command(flatten)]
     files: Files,
-    /// As apply --server-side would have it
+    /// Show what `apply --server-side` would change
     #[arg(long)]
     server_side: bool,
-    /// Take the fields that others manage
+    /// With --server-side, take over fields that another manager owns
     #[arg(long)]
     force_conflicts: bool,
+    /// Manager name to record in metadata.managedFields
     #[arg(long, value_name = "NAME")]
     field_manager: Option<String>,
-    /// Who manages which fields, too
+    /// Include metadata.managedFields in the output
     #[arg(long)]
     show_managed_fields: bool,
-    /// Only objects of the manifests with these labels
-    #[arg(short = 'l', long)]
+    /// Compare only the objects that match this label selector
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
     #[command(flatten)]
     prune: Prune,
-    /// They are looked at one after the other
+    /// Ignored: objects are compared one at a time
     #[arg(long, hide = true)]
     concurrency: Option<u32>,
 }

@@ -14,24 +14,25 @@ use crate::{goyaml, machines, output, program, table};
 
 #[derive(Debug, Args)]
 pub struct ApiResources {
-    /// Verbs and categories, too; or names alone
-    #[arg(short = 'o', long, value_parser = ["wide", "name"])]
+    /// Output format. `wide` adds verbs and categories
+    #[arg(short = 'o', long, value_parser = ["wide", "name"], value_name = "FORMAT")]
     output: Option<String>,
-    /// Only namespaced, or only others
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// List only namespaced types, or only cluster-scoped types if false
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     namespaced: Option<bool>,
-    /// Only of this group: apps
+    /// List only the types in this API group, such as apps
     #[arg(long, value_name = "GROUP")]
     api_group: Option<String>,
-    /// Only what has all of these: list,watch
+    /// List only the types that support all of these verbs, such as list,watch
     #[arg(long, value_delimiter = ',')]
     verbs: Vec<String>,
-    /// Only what belongs to all of these: all
+    /// List only the types that are in all of these categories, such as all
     #[arg(long, value_delimiter = ',')]
     categories: Vec<String>,
-    /// name or kind; else by group
-    #[arg(long, value_parser = ["name", "kind"])]
+    /// Column to sort by, instead of the API group
+    #[arg(long, value_parser = ["name", "kind"], value_name = "COLUMN")]
     sort_by: Option<String>,
+    /// Do not print the header line
     #[arg(long)]
     no_headers: bool,
     #[arg(long, hide = true)]
@@ -108,10 +109,11 @@ impl ApiVersions {
 
 #[derive(Debug, Args)]
 pub struct Version {
-    /// Only the client's own
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// Print only the client version, without contacting the server
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     client: bool,
-    #[arg(short = 'o', long, value_parser = ["json", "yaml"])]
+    /// Output format
+    #[arg(short = 'o', long, value_parser = ["json", "yaml"], value_name = "FORMAT")]
     output: Option<String>,
 }
 

@@ -18,19 +18,19 @@ use crate::table::Remembered;
 
 #[derive(Debug, Args)]
 pub struct Events {
-    /// Only those about TYPE/NAME
+    /// List only the events of this object
     #[arg(long = "for", value_name = "TYPE/NAME")]
     about: Option<String>,
-    /// Only of these types: Normal, Warning
+    /// List only events of these types: Normal, Warning
     #[arg(long, value_delimiter = ',')]
     types: Vec<String>,
-    /// All namespaces
+    /// Use all namespaces instead of the current one
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Go on as they come
+    /// Keep running and print new events
     #[arg(short = 'w', long)]
     watch: bool,
-    /// Leave out the header line
+    /// Do not print the header line
     #[arg(long)]
     no_headers: bool,
     #[arg(long, hide = true)]

@@ -15,26 +15,27 @@ use crate::verbs::{pods, streams};
 
 #[derive(Debug, Args)]
 pub struct Exec {
-    /// POD or TYPE/NAME
+    /// Pod name, or TYPE/NAME of a workload
     #[arg(required_unless_present = "filename")]
     pod: Option<String>,
-    /// Of the pod, or of what has pods, in this manifest
-    #[arg(short = 'f', long)]
+    /// Manifest of the pod or workload
+    #[arg(short = 'f', long, value_name = "FILE")]
     filename: Option<String>,
-    #[arg(short = 'c', long)]
+    /// Container to use [default: the pod's default container, or its first]
+    #[arg(short = 'c', long, value_name = "NAME")]
     container: Option<String>,
-    /// Pass stdin
+    /// Send standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Stdin is a terminal
+    /// Allocate a terminal for the container
     #[arg(short = 't', long)]
     tty: bool,
-    /// Only what the command says
+    /// Print only the command's output
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]
     patience: pods::Patience,
-    /// The command, after --
+    /// Command and arguments to run, after `--`
     #[arg(last = true, required = true)]
     command: Vec<String>,
 }

@@ -15,19 +15,19 @@ const OPENAPI_V2: &str = "plaintext-openapiv2";
 
 #[derive(Debug, Args)]
 pub struct Explain {
-    /// TYPE, or a field of it: pods.spec.containers
+    /// Resource type, or the path of a field such as pods.spec.containers
     resource: Vec<String>,
-    /// The fields of fields, too
-    #[arg(short = 'R', long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// List nested fields as well
+    #[arg(short = 'R', long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     recursive: bool,
-    /// How deep, with --recursive; 0: all
-    #[arg(long, default_value_t = 0)]
+    /// With --recursive, how many levels to list. 0 means all
+    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
     max_depth: usize,
-    /// Another version of the kind: apps/v1
+    /// API version to describe, such as apps/v1
     #[arg(long, value_name = "GROUP/VERSION", default_value = "", hide_default_value = true)]
     api_version: String,
-    /// The second is the text of kubectl before 1.27, made of the OpenAPI v2 document
-    #[arg(short = 'o', long, default_value = "plaintext", value_parser = ["plaintext", OPENAPI_V2])]
+    /// Output format. `plaintext-openapiv2` is the format of kubectl before 1.27
+    #[arg(short = 'o', long, default_value = "plaintext", value_parser = ["plaintext", OPENAPI_V2], value_name = "FORMAT")]
     output: String,
 }
 

@@ -19,39 +19,43 @@ const MAX_NAME_CHARS: usize = 63;
 
 #[derive(Debug, Args)]
 pub struct Expose {
-    /// TYPE NAME, or TYPE/NAME: pod, service, deployment, replicaset, replicationcontroller
+    /// Pod, Service, Deployment, ReplicaSet or ReplicationController, as TYPE NAME or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     files: Files,
-    /// Labels of the pods that the service leads to: app=web [default: those of what it is for]
-    #[arg(long)]
+    /// Labels of the pods behind the Service, such as `app=web` [default: taken from the exposed
+    /// object]
+    #[arg(long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// What the service is called [default: as what it leads to]
+    /// Name of the Service [default: the exposed object's name]
     #[arg(long)]
     name: Option<String>,
-    /// The service's port [default: the ports of what it leads to]
+    /// Port of the Service. If empty, the exposed object's ports are used
     #[arg(long, default_value = "")]
     port: String,
-    /// The pods' port, by number or name [default: the same]
-    #[arg(long)]
+    /// Number or name of the pods' port [default: the Service's port]
+    #[arg(long, value_name = "PORT")]
     target_port: Option<String>,
-    /// TCP, UDP or SCTP
+    /// Protocol of the port: TCP, UDP or SCTP
     #[arg(long)]
     protocol: Option<String>,
-    /// ClusterIP, NodePort, LoadBalancer or ExternalName
-    #[arg(long = "type")]
+    /// Type of the Service: ClusterIP, NodePort, LoadBalancer or ExternalName
+    #[arg(long = "type", value_name = "TYPE")]
     kind: Option<String>,
-    /// An address, or None
-    #[arg(long)]
+    /// Cluster IP to use, or None for a headless Service
+    #[arg(long, value_name = "IP")]
     cluster_ip: Option<String>,
-    #[arg(long)]
+    /// Additional external address on which the Service accepts traffic
+    #[arg(long, value_name = "IP")]
     external_ip: Option<String>,
-    #[arg(long)]
+    /// Address to request for a LoadBalancer Service
+    #[arg(long, value_name = "IP")]
     load_balancer_ip: Option<String>,
-    /// None or ClientIP
-    #[arg(long)]
+    /// ClientIP sends each client to the same pod every time. None does not
+    #[arg(long, value_name = "MODE")]
     session_affinity: Option<String>,
-    /// Labels of the service: app=web
+    /// Labels for the Service, such as `app=web`
     #[arg(short = 'l', long, default_value = "")]
     labels: String,
     #[command(flatten)]

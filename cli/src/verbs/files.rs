@@ -9,14 +9,14 @@ use crate::manifest::{self, Document, Parsed};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Files {
-    /// File, folder, URL, or - for stdin
-    #[arg(short = 'f', long = "filename", value_delimiter = ',')]
+    /// Manifest file, directory or URL, or `-` for standard input. Repeatable
+    #[arg(short = 'f', long = "filename", value_delimiter = ',', value_name = "PATH")]
     pub filename: Vec<String>,
-    /// Folders within folders, too
+    /// Also read the subdirectories of the directories given with -f
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// Folder with a kustomization.yaml
-    #[arg(short = 'k', long, value_name = "FOLDER", conflicts_with = "filename")]
+    /// Build the kustomization in this directory and use its objects
+    #[arg(short = 'k', long, value_name = "DIR", conflicts_with = "filename")]
     pub kustomize: Option<String>,
 }
 

@@ -10,14 +10,14 @@ use crate::{goyaml, kustomize};
 
 #[derive(Debug, Args)]
 pub struct Kustomize {
-    /// Folder with a kustomization.yaml
-    #[arg(default_value = ".")]
+    /// Directory that contains kustomization.yaml
+    #[arg(default_value = ".", value_name = "DIR")]
     folder: PathBuf,
-    /// Write there instead
+    /// Write to this file instead of standard output
     #[arg(short = 'o', long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// LoadRestrictionsNone: files may lie outside of their kustomization's folder
-    #[arg(long, default_value = "LoadRestrictionsRootOnly", hide_default_value = true, value_parser = ["LoadRestrictionsRootOnly", "LoadRestrictionsNone"], hide_possible_values = true)]
+    /// Set to LoadRestrictionsNone to allow files outside the kustomization's directory
+    #[arg(long, default_value = "LoadRestrictionsRootOnly", hide_default_value = true, value_parser = ["LoadRestrictionsRootOnly", "LoadRestrictionsNone"], hide_possible_values = true, value_name = "MODE")]
     load_restrictor: String,
     #[command(flatten)]
     plugins: Plugins,
@@ -30,7 +30,7 @@ struct Plugins {
     enable_alpha_plugins: bool,
     #[arg(long, hide = true)]
     enable_helm: bool,
-    /// The rest only steers those two.
+    /// This flag and the following ones only configure plugins and Helm.
     #[arg(long, hide = true)]
     as_current_user: bool,
     #[arg(short = 'e', long, hide = true)]

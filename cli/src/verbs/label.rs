@@ -28,16 +28,17 @@ pub struct Annotate {
 
 #[derive(Debug, Args)]
 struct Change {
-    /// TYPE NAME..., or TYPE/NAME ..., then KEY=VALUE or KEY-
+    /// Objects as TYPE NAME... or TYPE/NAME..., then KEY=VALUE to set a key or KEY- to remove it
+    #[arg(value_name = "ARG")]
     words: Vec<String>,
-    /// Allow to change what is set already
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// Allow changing the value of an existing key
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     overwrite: bool,
-    /// Show what is set
+    /// Print the keys and values of the objects
     #[arg(long)]
     list: bool,
-    /// Only if the object is at this version
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Make the change only if the object has this resourceVersion
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION")]
     resource_version: String,
     #[command(flatten)]
     chosen: Chosen,

@@ -21,54 +21,59 @@ use lines::Lines;
 
 #[derive(Debug, Args)]
 pub struct Logs {
-    /// POD, pod/NAME, or TYPE/NAME of what owns pods
+    /// Pod name, or TYPE/NAME of a pod or workload
     pod: Option<String>,
-    /// Container
+    /// Container to use. Same as -c
+    #[arg(value_name = "CONTAINER")]
     container_name: Option<String>,
-    #[arg(short = 'c', long)]
+    /// Container to use [default: the pod's default container, or its first]
+    #[arg(short = 'c', long, value_name = "NAME")]
     container: Option<String>,
-    /// Every container of the pods
+    /// Print the logs of all containers in the pods
     #[arg(long)]
     all_containers: bool,
-    /// Every pod of a workload, with their names in front
+    /// Print the logs of all pods of a workload, prefixed with the pod name
     #[arg(long)]
     all_pods: bool,
-    /// A log that cannot be read hides no other
+    /// Continue with the other logs if one cannot be read
     #[arg(long)]
     ignore_errors: bool,
-    /// Go on as lines come
+    /// Keep running and print new lines
     #[arg(short = 'f', long)]
     follow: bool,
-    /// Of the container's previous run
+    /// Print the log of the container's previous run
     #[arg(short = 'p', long)]
     previous: bool,
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// Only the last lines; -1: all. Without it all of a pod's, 10 of each that a selector finds
-    #[arg(long, allow_negative_numbers = true)]
+    /// Print only this many lines from the end, or all with -1 [default: all, or 10 per pod with
+    /// -l]
+    #[arg(long, allow_negative_numbers = true, value_name = "LINES")]
     tail: Option<i64>,
-    /// Only newer than 5s, 2m, 3h
-    #[arg(long)]
+    /// Print only lines newer than this, such as 5s, 2m or 3h
+    #[arg(long, value_name = "DURATION")]
     since: Option<GoDuration>,
-    /// Only after this RFC 3339 time
-    #[arg(long)]
+    /// Print only lines written after this RFC 3339 time
+    #[arg(long, value_name = "TIME")]
     since_time: Option<String>,
-    #[arg(long)]
+    /// Stop after this many bytes of each log
+    #[arg(long, value_name = "BYTES")]
     limit_bytes: Option<i64>,
-    /// Of all pods with these labels
-    #[arg(short = 'l', long)]
+    /// Print the logs of all pods that match this label selector
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Begin each line with pod and container
+    /// Prefix each line with the pod and container name
     #[arg(long)]
     prefix: bool,
-    /// How long to wait until what owns pods has one: 5s, 2m
-    #[arg(long, default_value = "20s")]
+    /// How long to wait for the workload to have a pod, such as 5s or 2m
+    #[arg(long, default_value = "20s", value_name = "DURATION")]
     pod_running_timeout: GoDuration,
-    /// Kubelets are verified by the server, which answers for them
+    /// Ignored: the API server always verifies kubelets
     #[arg(long, hide = true)]
     insecure_skip_tls_verify_backend: bool,
-    /// How many logs are followed at once
-    #[arg(long, default_value_t = 5)]
+    /// Maximum number of logs to follow at the same time
+    #[arg(long, default_value_t = 5, value_name = "NUMBER")]
     max_log_requests: usize,
 }
 

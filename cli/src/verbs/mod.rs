@@ -194,13 +194,13 @@ async fn alone(global: Global, verb: Verb) -> anyhow::Result<i32> {
 // Which objects of a kind are meant.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Selection {
-    /// Label selector: app=web,tier!=cache,env in (a,b)
-    #[arg(short = 'l', long)]
+    /// Label selector, such as `app=web,tier!=cache` or `env in (a,b)`
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<String>,
-    /// Field selector: metadata.name=web
-    #[arg(long)]
+    /// Field selector, such as `metadata.name=web`
+    #[arg(long, value_name = "SELECTOR")]
     pub field_selector: Option<String>,
-    /// All namespaces
+    /// Use all namespaces instead of the current one
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
 }

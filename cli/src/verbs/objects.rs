@@ -16,12 +16,12 @@ use crate::out::errln;
 pub struct Chosen {
     #[command(flatten)]
     pub files: Files,
-    /// All objects of the type
+    /// Select all objects of the type
     #[arg(long)]
     pub all: bool,
     #[command(flatten)]
     pub selection: Selection,
-    /// Change what the manifests hold, and ask no server
+    /// Change the objects in the manifests without contacting the server
     #[arg(long, hide = true)]
     pub local: bool,
 }

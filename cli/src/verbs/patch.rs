@@ -15,19 +15,20 @@ const MAX_PATCH_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Args)]
 pub struct PatchArgs {
-    /// TYPE NAME, or TYPE/NAME
+    /// Object to patch, as TYPE NAME or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// The patch, as JSON or YAML
+    /// Patch to apply, as JSON or YAML
     #[arg(short = 'p', long, default_value = "", hide_default_value = true)]
     patch: String,
-    /// A file with the patch
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Read the patch from this file
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "FILE")]
     patch_file: String,
-    /// strategic, merge or json
-    #[arg(long = "type", default_value = "strategic")]
+    /// Patch format: strategic, merge or json
+    #[arg(long = "type", default_value = "strategic", value_name = "TYPE")]
     kind: String,
-    /// status or scale
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Act on a subresource: status or scale
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     subresource: String,
     #[command(flatten)]
     chosen: Chosen,

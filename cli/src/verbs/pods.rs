@@ -20,8 +20,8 @@ const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 // How long a verb waits for the first pod of something that has none yet.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Patience {
-    /// How long to wait until there is a pod: 5s, 2m
-    #[arg(long, default_value = "1m")]
+    /// How long to wait for a running pod, such as 5s or 2m
+    #[arg(long, default_value = "1m", value_name = "DURATION")]
     pod_running_timeout: GoDuration,
 }
 

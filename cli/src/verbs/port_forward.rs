@@ -23,12 +23,13 @@ const PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Args)]
 pub struct PortForward {
-    /// POD or TYPE/NAME: web-0, service/web, deployment/web
+    /// Pod name or TYPE/NAME, such as web-0, service/web or deployment/web
     pod: String,
-    /// [LOCAL:]REMOTE, each a number; REMOTE may be a name. An empty LOCAL is any free port
+    /// Ports to forward, as [LOCAL:]REMOTE. REMOTE may be a port name. An empty LOCAL picks a free
+    /// port
     #[arg(required = true)]
     ports: Vec<String>,
-    /// Where to listen: addresses, or localhost for both families
+    /// Comma-separated addresses to listen on. `localhost` means 127.0.0.1 and ::1
     #[arg(long, value_delimiter = ',', default_value = "localhost")]
     address: Vec<String>,
     #[command(flatten)]

@@ -39,28 +39,28 @@ type Body = BoxBody<Bytes, hyper::Error>;
 
 #[derive(Debug, Args)]
 pub struct Proxy {
-    /// 0: any free port
+    /// Port to listen on. 0 picks a free port
     #[arg(short = 'p', long, default_value_t = 8001)]
     port: u16,
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1")]
     address: String,
-    /// Socket to listen on, in place of a port
+    /// Listen on this Unix socket instead of a port
     #[arg(short = 'u', long, value_name = "PATH")]
     unix_socket: Option<PathBuf>,
-    /// What the API's paths begin with
-    #[arg(long, default_value = "/")]
+    /// URL prefix under which the API is served
+    #[arg(long, default_value = "/", value_name = "PATH")]
     api_prefix: String,
-    /// Folder with files to serve, too
-    #[arg(short = 'w', long, value_name = "FOLDER")]
+    /// Also serve static files from this directory
+    #[arg(short = 'w', long, value_name = "DIR")]
     www: Option<PathBuf>,
-    /// What the paths of these files begin with
-    #[arg(short = 'P', long, default_value = "/static/")]
+    /// URL prefix under which the static files are served
+    #[arg(short = 'P', long, default_value = "/static/", value_name = "PATH")]
     www_prefix: String,
-    /// Put what the server's URL has behind its host before each path
+    /// Prefix each request's path with the path in the server's URL
     #[arg(long)]
     append_server_path: bool,
-    /// How often a silent connection to the server shows that it lives; 0: never
+    /// Keep-alive interval for connections to the API server. 0 disables it
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     keepalive: GoDuration,
     #[command(flatten)]

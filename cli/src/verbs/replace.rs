@@ -19,23 +19,23 @@ use crate::resources::singular_name;
 pub struct Replace {
     #[command(flatten)]
     files: Files,
-    /// Delete what is there, and make it anew
+    /// Delete the objects and create them again
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     leaving: Leaving,
-    /// What is made anew has to be gone before in any case
+    /// Ignored: --force always waits for the deletion
     #[arg(long, hide = true)]
     wait: bool,
     #[command(flatten)]
     recording: Recording,
     #[command(flatten)]
     validation: Validation,
-    /// Put the file to this path: /api/v1/namespaces/a/configmaps/b
+    /// PUT the file to this API path, such as /api/v1/namespaces/a/configmaps/b
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
-    /// status or scale
-    #[arg(long, default_value = "")]
+    /// Act on a subresource: status or scale
+    #[arg(long, default_value = "", value_name = "NAME")]
     subresource: String,
     #[command(flatten)]
     writing: Writing,

@@ -22,51 +22,54 @@ const MANAGER: &str = "kubectl-run";
 
 #[derive(Debug, Args)]
 pub struct Run {
+    /// Name of the pod
     name: String,
+    /// Container image to run
     #[arg(long)]
     image: String,
-    /// NAME=VALUE; may be repeated
-    #[arg(long)]
+    /// Environment variable for the container. Repeatable
+    #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// app=web,tier=front [default: run=NAME]
+    /// Labels for the pod, such as `app=web,tier=front`. If empty, the pod gets `run=NAME`
     #[arg(short = 'l', long, default_value = "")]
     labels: String,
-    /// NAME=VALUE; may be repeated
-    #[arg(long)]
+    /// Annotation for the pod. Repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
     annotations: Vec<String>,
-    /// The port that the container opens
+    /// Port that the container listens on
     #[arg(long)]
     port: Option<u16>,
-    /// Make a service for the port, too
+    /// Also create a Service for --port
     #[arg(long)]
     expose: bool,
-    /// Always, OnFailure or Never
-    #[arg(long, default_value = "", value_parser = ["", "Always", "OnFailure", "Never"], hide_possible_values = true)]
+    /// Restart policy of the pod: Always, OnFailure or Never
+    #[arg(long, default_value = "", value_parser = ["", "Always", "OnFailure", "Never"], hide_possible_values = true, value_name = "POLICY")]
     restart: String,
-    /// Always, IfNotPresent or Never
-    #[arg(long, default_value = "", value_parser = ["", "Always", "IfNotPresent", "Never"], hide_possible_values = true)]
+    /// When to pull the image: Always, IfNotPresent or Never
+    #[arg(long, default_value = "", value_parser = ["", "Always", "IfNotPresent", "Never"], hide_possible_values = true, value_name = "POLICY")]
     image_pull_policy: String,
+    /// Run a privileged container
     #[arg(long)]
     privileged: bool,
-    /// Pass stdin
+    /// Send standard input to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// Stdin is a terminal
+    /// Allocate a terminal for the container
     #[arg(short = 't', long)]
     tty: bool,
-    /// Wait for the pod and connect to it
+    /// Wait for the pod to start, then attach to it
     #[arg(long)]
     attach: bool,
-    /// Stdin stays open when the first who attached has gone
+    /// Keep the container's standard input open after the first client detaches
     #[arg(long)]
     leave_stdin_open: bool,
-    /// Delete the pod when it has ended
+    /// Delete the pod when the attached session ends
     #[arg(long)]
     rm: bool,
-    /// Say nothing but what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// What follows -- is the command, not its arguments
+    /// Treat what follows `--` as the command instead of as arguments to the image's entrypoint
     #[arg(long)]
     command: bool,
     #[command(flatten)]
@@ -75,23 +78,24 @@ pub struct Run {
     recording: Recording,
     #[command(flatten)]
     ignored: Ignored,
-    /// How long to wait for the pod
-    #[arg(long, default_value = "1m")]
+    /// How long to wait for the pod to start
+    #[arg(long, default_value = "1m", value_name = "DURATION")]
     pod_running_timeout: GoDuration,
     #[command(flatten)]
     writing: Writing,
-    /// What the container runs; after -- if it has flags of its own
+    /// Arguments for the container. Put them after `--` if any starts with a dash
+    #[arg(value_name = "ARG")]
     arguments: Vec<String>,
 }
 
 // What is put over an object that flags have made.
 #[derive(Debug, Clone, Args)]
 pub struct Overrides {
-    /// JSON that is put over the object: {"spec": {"nodeName": "n1"}}
-    #[arg(long)]
+    /// Patch to apply to the generated object, such as `{"spec": {"nodeName": "n1"}}`
+    #[arg(long, value_name = "JSON")]
     overrides: Option<String>,
-    /// How: merge, strategic, or json for a list of operations
-    #[arg(long, default_value = "merge", value_parser = ["merge", "strategic", "json"], hide_possible_values = true)]
+    /// Patch format of --overrides: merge, strategic or json
+    #[arg(long, default_value = "merge", value_parser = ["merge", "strategic", "json"], hide_possible_values = true, value_name = "TYPE")]
     override_type: String,
 }
 

@@ -20,15 +20,16 @@ const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct Scale {
-    /// TYPE NAME..., or TYPE/NAME ...
+    /// Workloads to scale, as TYPE NAME... or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// How many
-    #[arg(long, allow_negative_numbers = true)]
+    /// New number of replicas
+    #[arg(long, allow_negative_numbers = true, value_name = "NUMBER")]
     replicas: i32,
     #[command(flatten)]
     precondition: Precondition,
-    /// How long to wait until there are as many; 0: not at all
-    #[arg(long, default_value = "0s")]
+    /// How long to wait for the workload to reach that number. 0 does not wait
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
     timeout: GoDuration,
     #[command(flatten)]
     chosen: Chosen,
@@ -39,11 +40,11 @@ pub struct Scale {
 // What must hold for the number to be changed.
 #[derive(Debug, Default, Args)]
 struct Precondition {
-    /// Only if there are this many now
-    #[arg(long, allow_negative_numbers = true)]
+    /// Scale only if the workload has this many replicas now
+    #[arg(long, allow_negative_numbers = true, value_name = "NUMBER")]
     current_replicas: Option<i32>,
-    /// Only if the object is at this version
-    #[arg(long)]
+    /// Make the change only if the object has this resourceVersion
+    #[arg(long, value_name = "VERSION")]
     resource_version: Option<String>,
 }
 

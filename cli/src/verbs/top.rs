@@ -19,47 +19,50 @@ const PADDING: usize = 3;
 
 #[derive(Debug, Subcommand)]
 pub enum Top {
-    /// What pods use
+    /// Show the CPU and memory usage of pods
     #[command(visible_alias = "pod", alias = "po")]
     Pods(Pods),
-    /// What nodes use, and of how much
+    /// Show the CPU and memory usage of nodes
     #[command(visible_alias = "node", alias = "no")]
     Nodes(Nodes),
 }
 
 #[derive(Debug, Args)]
 pub struct Pods {
+    /// Pod to show [default: all]
     name: Option<String>,
     #[command(flatten)]
     selection: Selection,
     #[command(flatten)]
     layout: Layout,
-    /// Each container by itself
+    /// Print a line for each container
     #[arg(long)]
     containers: bool,
-    /// All together, too
+    /// Add a line with the total
     #[arg(long)]
     sum: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Nodes {
+    /// Node to show [default: all]
     name: Option<String>,
-    /// Label selector: disk=fast
-    #[arg(short = 'l', long)]
+    /// Label selector, such as `app=web,tier!=cache` or `env in (a,b)`
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
     #[command(flatten)]
     layout: Layout,
-    /// Shares of all that a node has, not of what pods may have
+    /// Compute percentages from the node's capacity instead of its allocatable resources
     #[arg(long)]
     show_capacity: bool,
 }
 
 #[derive(Debug, Clone, Default, Args)]
 struct Layout {
-    /// The largest first
-    #[arg(long)]
+    /// Sort by usage, highest first
+    #[arg(long, value_name = "RESOURCE")]
     sort_by: Option<Measure>,
+    /// Do not print the header line
     #[arg(long)]
     no_headers: bool,
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]

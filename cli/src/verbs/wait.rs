@@ -25,19 +25,22 @@ use crate::resources::Asked;
 
 #[derive(Debug, Args)]
 pub struct Wait {
-    /// TYPE NAME..., TYPE/NAME ..., or TYPE with -l or --all
+    /// Objects to wait for: TYPE NAME..., TYPE/NAME..., or TYPE with -l or --all
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     files: Files,
-    /// create, delete, condition=NAME[=VALUE] or jsonpath='{PATH}'[=VALUE]; repeat it to wait for each in turn
+    /// What to wait for: create, delete, condition=NAME[=VALUE] or jsonpath='{PATH}'[=VALUE].
+    /// Repeat the flag to wait for several in order
     #[arg(long = "for", value_name = "CONDITION", required = true)]
     goals: Vec<String>,
-    /// How long at most; 0: look once; negative: a week
-    #[arg(long, default_value = "30s", allow_hyphen_values = true)]
+    /// How long to wait. 0 checks once, and a negative value means one week
+    #[arg(long, default_value = "30s", allow_hyphen_values = true, value_name = "DURATION")]
     timeout: GoDuration,
+    /// Select all objects of the type
     #[arg(long)]
     all: bool,
-    /// Manifests are never looked up before they are followed
+    /// Ignored: objects in manifests are not fetched before the wait starts
     #[arg(long, hide = true)]
     local: bool,
     #[command(flatten)]

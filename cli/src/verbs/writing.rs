@@ -19,14 +19,15 @@ pub struct Writing {
     dry_run: DryRun,
     #[command(flatten)]
     printing: Printing,
-    /// Who writes, as the object's managedFields name it
+    /// Manager name to record in metadata.managedFields
     #[arg(long, value_name = "NAME", hide = true)]
     field_manager: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct DryRun {
-    /// Only say what would be done: by this program alone, or with the server's checks
+    /// Show what would happen without changing anything. With `server`, the API server also
+    /// validates the request
     #[arg(long = "dry-run", value_name = "client|server", num_args = 0..=1, require_equals = true, default_missing_value = "client", value_parser = ["none", "client", "server"])]
     mode: Option<String>,
 }
@@ -83,7 +84,7 @@ impl Writing {
 
 #[derive(Debug, Clone, Args)]
 pub struct Validation {
-    /// Whether keys that stand twice or that nobody knows are refused: strict, warn or ignore
+    /// How to treat unknown or duplicate fields: strict, warn or ignore
     #[arg(long = "validate", value_name = "LEVEL", default_value = "strict", num_args = 0..=1, require_equals = true, default_missing_value = "strict", hide = true)]
     level: String,
 }

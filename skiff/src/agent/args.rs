@@ -12,8 +12,14 @@ use crate::config::{ServerArgs, ServerConfig};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct AgentArgs {
-    /// Where the cluster's API is: https://HOST:6443; several servers with commas between
-    #[arg(long, value_name = "URL", required = true, value_delimiter = ',')]
+    /// URL of a server, such as `https://HOST:6443`. Separate several URLs with commas
+    #[arg(
+        long,
+        value_name = "URL",
+        required = true,
+        value_delimiter = ',',
+        help_heading = "Joining"
+    )]
     pub server: Vec<String>,
     #[command(flatten)]
     pub join: JoinArgs,
@@ -29,8 +35,8 @@ pub struct AgentArgs {
     pub rules: RuleArgs,
     #[command(flatten)]
     pub edge: EdgeArgs,
-    /// Leave parts out: kubelet, proxy, network-policy, ingress
-    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    /// Comma-separated components not to run: `kubelet`, `proxy`, `network-policy`, `ingress`
+    #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
 }
 

@@ -46,42 +46,47 @@ macro_rules! over {
 }
 pub(super) use over;
 
-/// By which a machine is known to others.
+// By which a machine is known to others.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Node")]
 pub struct MachineArgs {
-    /// [default: the host's name]
-    #[arg(long)]
+    /// Name of this node [default: the host name]
+    #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Where others reach this machine: an address, or one of each family [default: the address by which it reaches the
-    /// servers that it joins, or else that of the default route]
+    /// IP address at which other machines reach this node, or one address per IP family [default:
+    /// the address used to reach `--server`, otherwise that of the default route]
     #[arg(long, value_name = "ADDRESSES")]
     pub node_ip: Vec<String>,
-    /// Or the one that it has in this network, the same flag on all machines: 192.168.56.0/24; or one of each family
+    /// Use this host's address in the given network as the node IP, such as `192.168.56.0/24`, or
+    /// one network per IP family. Unlike `--node-ip`, the value can be the same on all machines
     #[arg(long, value_name = "RANGES", conflicts_with = "node_ip")]
     pub node_ip_cidr: Vec<String>,
 }
 over!(MachineArgs: node_name node_ip node_ip_cidr);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Directories")]
 pub struct FolderArgs {
-    /// Where state is kept [default: /var/lib/skiff]
-    #[arg(long)]
+    /// Directory for persistent state. Must be an absolute path [default: /var/lib/skiff]
+    #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Where sockets and mounts are, gone after a reboot [default: /run/skiff]
-    #[arg(long)]
+    /// Directory for sockets and mounts, which do not survive a reboot [default: /run/skiff]
+    #[arg(long, value_name = "DIR")]
     pub run_dir: Option<PathBuf>,
-    /// Container logs [default: /var/log/pods]
-    #[arg(long)]
+    /// Directory for container logs [default: /var/log/pods]
+    #[arg(long, value_name = "DIR")]
     pub log_dir: Option<PathBuf>,
 }
 over!(FolderArgs: data_dir run_dir log_dir);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Joining")]
 pub struct JoinArgs {
-    /// What `skiff token create` printed; needed to join, not afterwards. Of a first server: one that machines may join with
+    /// Join token from `skiff token create`, needed only for the first start. On the first server,
+    /// it sets a token that other machines can join with
     #[arg(long)]
     pub token: Option<String>,
-    /// The same in a file, which no list of processes shows
+    /// Read the join token from this file, which keeps it out of the process list
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     pub token_file: Option<PathBuf>,
 }
@@ -97,35 +102,39 @@ impl JoinArgs {
 }
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Node")]
 pub struct ListenArgs {
-    /// [default: all addresses]
-    #[arg(long)]
+    /// IP address to listen on [default: all addresses]
+    #[arg(long, value_name = "IP")]
     pub bind_address: Option<String>,
 }
 over!(ListenArgs: bind_address);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "API server")]
 pub struct ApiArgs {
-    /// gRPC and HTTPS API [default: 6443]
-    #[arg(long)]
+    /// Port of the API server, for both HTTPS and gRPC [default: 6443]
+    #[arg(long, value_name = "PORT")]
     pub https_listen_port: Option<u16>,
-    /// More names and addresses for the API's certificate
-    #[arg(long)]
+    /// Additional host name or IP address for the API server's certificate. Repeatable
+    #[arg(long, value_name = "NAME")]
     pub tls_san: Vec<String>,
-    /// [default: 30000-32767]
-    #[arg(long)]
+    /// Port range for NodePort Services [default: 30000-32767]
+    #[arg(long, value_name = "FIRST-LAST")]
     pub service_node_port_range: Option<String>,
-    /// How long certificates are valid; they are renewed after two thirds of it [default: 8760h]
+    /// Lifetime of issued certificates. skiff renews its own after two thirds of it [default:
+    /// 8760h]
     #[arg(long, value_name = "DURATION")]
     pub cluster_signing_duration: Option<String>,
-    /// Refuse clients without credentials also at /healthz, /livez, /readyz and /version
+    /// Require credentials for `/healthz`, `/livez`, `/readyz` and `/version` as well
     #[arg(long)]
     pub disable_anonymous_auth: bool,
-    /// Users whose gRPC programs were built against release 936b530, or * for all users. Their Create, Update and Patch
-    /// calls return an Object instead of a WriteResponse. The skiff client is detected and does not need this flag
+    /// Users whose gRPC programs were built against release 936b530, or `*` for all users. Their
+    /// Create, Update and Patch calls return an Object instead of a WriteResponse. The skiff client
+    /// is detected and does not need this flag
     #[arg(long, value_name = "USER", value_delimiter = ',')]
     pub legacy_grpc_users: Vec<String>,
-    /// For the administrator [default: /etc/skiff/skiff.yaml]
+    /// Where to write the administrator's kubeconfig [default: /etc/skiff/skiff.yaml]
     #[arg(long, value_name = "FILE")]
     pub write_kubeconfig: Option<PathBuf>,
 }
@@ -133,159 +142,185 @@ over!(ApiArgs: https_listen_port tls_san service_node_port_range cluster_signing
     write_kubeconfig);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "External etcd")]
 pub struct DatastoreArgs {
-    /// Keep objects in this etcd cluster instead of a store of the server's own: https://HOST:2379,...
+    /// Use an external etcd cluster instead of the embedded store. Comma-separated URLs, such as
+    /// `https://HOST:2379`
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     pub datastore_endpoint: Vec<String>,
-    /// CA of that cluster's certificates
+    /// CA certificate for verifying the external etcd
     #[arg(long, value_name = "FILE")]
     pub datastore_cafile: Option<PathBuf>,
-    /// Client certificate for that cluster
+    /// Client certificate for the external etcd
     #[arg(long, value_name = "FILE")]
     pub datastore_certfile: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key of `--datastore-certfile`
     #[arg(long, value_name = "FILE")]
     pub datastore_keyfile: Option<PathBuf>,
 }
 over!(DatastoreArgs: datastore_endpoint datastore_cafile datastore_certfile datastore_keyfile);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Networking")]
 pub struct PodRangeArgs {
-    /// Addresses of pods: a range, or one of each family, the preferred one first: 10.42.0.0/16,fd00:42::/56 [default: 10.42.0.0/16]
+    /// CIDR for pod IPs. For dual-stack, give one per IP family with the primary first, such as
+    /// `10.42.0.0/16,fd00:42::/56` [default: 10.42.0.0/16 for IPv4, fd00:42::/56 for IPv6]
     #[arg(long, value_name = "RANGES")]
     pub cluster_cidr: Vec<String>,
 }
 over!(PodRangeArgs: cluster_cidr);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Networking")]
 pub struct ShareArgs {
-    /// Of one range, each node's share for its pods [default: 24, of IPv6 64]
+    /// Prefix length of each node's pod CIDR in a single-stack cluster [default: 24 for IPv4, 64
+    /// for IPv6]
     #[arg(long, value_name = "BITS")]
     pub node_cidr_mask_size: Option<u8>,
-    /// Each node's share of the IPv4 range [default: 24]
+    /// Prefix length of each node's IPv4 pod CIDR [default: 24]
     #[arg(long, value_name = "BITS")]
     pub node_cidr_mask_size_ipv4: Option<u8>,
-    /// Each node's share of the IPv6 range [default: 64]
+    /// Prefix length of each node's IPv6 pod CIDR [default: 64]
     #[arg(long, value_name = "BITS")]
     pub node_cidr_mask_size_ipv6: Option<u8>,
 }
 over!(ShareArgs: node_cidr_mask_size node_cidr_mask_size_ipv4 node_cidr_mask_size_ipv6);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Networking")]
 pub struct BackendArgs {
-    /// How pods reach those of other nodes, the same on all: vxlan; host-gw, where all nodes share a link; auto: host-gw between those that do, else vxlan [default: vxlan]
+    /// How pod traffic travels between nodes: `vxlan`, `host-gw` (all nodes must share a layer 2
+    /// network), or `auto` (host-gw between nodes that share one, otherwise vxlan). Must be the
+    /// same on all nodes [default: vxlan]
     #[arg(long, value_name = "BACKEND")]
     pub network_backend: Option<String>,
 }
 over!(BackendArgs: network_backend);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Networking")]
 pub struct ServiceArgs {
-    /// Addresses of services, of the same families [default: 10.43.0.0/16 and fd00:43::/112]
+    /// CIDR for Service IPs, with the same IP families in the same order as `--cluster-cidr`. If
+    /// only one of the two flags is set, the other gets a default for each of its families
+    /// [default: 10.43.0.0/16 for IPv4, fd00:43::/112 for IPv6]
     #[arg(long, value_name = "RANGES")]
     pub service_cidr: Vec<String>,
-    /// [default: cluster.local]
-    #[arg(long)]
+    /// DNS domain of the cluster [default: cluster.local]
+    #[arg(long, value_name = "DOMAIN")]
     pub cluster_domain: Option<String>,
-    /// Where pods find the cluster DNS [default: the tenth address of each range of services]
+    /// IP addresses of the cluster DNS server that pods use. Must be in the Service CIDR [default:
+    /// the tenth address of each Service CIDR]
     #[arg(long, value_name = "ADDRESSES")]
     pub cluster_dns: Vec<String>,
 }
 over!(ServiceArgs: service_cidr cluster_domain cluster_dns);
 
-/// Of the kubelet.
+// Of the kubelet.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Kubelet")]
 pub struct PodArgs {
-    /// The node's own API [default: 10250]
-    #[arg(long)]
+    /// Port of the kubelet API [default: 10250]
+    #[arg(long, value_name = "PORT")]
     pub kubelet_port: Option<u16>,
-    /// Use this containerd instead of starting one
+    /// Use the containerd at this socket instead of starting one
     #[arg(long, value_name = "SOCKET")]
     pub containerd_address: Option<PathBuf>,
-    /// Use this folder's CNI configuration instead of skiff's own bridge
+    /// Use the CNI configuration in this directory instead of the built-in pod network
     #[arg(long, value_name = "DIR")]
     pub cni_conf_dir: Option<PathBuf>,
-    /// KEY=VALUE, repeatable
-    #[arg(long)]
+    /// Label for this node. Repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
     pub node_label: Vec<String>,
-    /// KEY=VALUE:EFFECT, repeatable
-    #[arg(long)]
+    /// Taint for this node. Repeatable
+    #[arg(long, value_name = "KEY=VALUE:EFFECT")]
     pub node_taint: Vec<String>,
-    /// So many pods at the most on this node [default: 110]
+    /// Maximum number of pods on this node [default: 110]
     #[arg(long, value_name = "NUMBER")]
     pub max_pods: Option<u32>,
-    /// A node with less than this takes no new pods [default: memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,pid.available<5%]
+    /// Free resources below which the node reports pressure and accepts no new pods [default:
+    /// memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,pid.available<5%]
     #[arg(long, value_name = "THRESHOLDS")]
     pub eviction_hard: Vec<String>,
-    /// When the host goes down, end its pods before, in this time; needs systemd [default: 0s, they end with the host]
+    /// How long to delay a host shutdown so that pods can terminate. Requires systemd. With `0s`,
+    /// pods stop with the host [default: 0s]
     #[arg(long, value_name = "DURATION")]
     pub shutdown_grace_period: Option<String>,
-    /// The last part of that time is for critical pods alone [default: 0s]
+    /// Final part of `--shutdown-grace-period` that is reserved for critical pods [default: 0s]
     #[arg(long, value_name = "DURATION")]
     pub shutdown_grace_period_critical_pods: Option<String>,
-    /// Namespaces besides kube-system in which NetworkPolicies match skiff's ingress as a pod, such as ingress-nginx [default: none; on a joined node, the server's]
+    /// Namespaces besides kube-system in which NetworkPolicies match skiff's ingress as a pod, such
+    /// as `ingress-nginx` [default: none, or the server's value on a joined node]
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     pub ingress_policy_namespace: Vec<String>,
 }
 over!(PodArgs: kubelet_port containerd_address cni_conf_dir node_label node_taint max_pods eviction_hard
     shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 
-/// Of the service proxy.
+// Of the service proxy.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Service proxy")]
 pub struct RuleArgs {
-    /// auto, nftables, iptables, ipvs, userspace
-    #[arg(long)]
+    /// How Service traffic is forwarded: `nftables`, `iptables`, `ipvs`, `userspace`, or `auto`
+    /// (nftables if the host supports it, otherwise iptables) [default: auto]
+    #[arg(long, value_name = "MODE")]
     pub proxy_mode: Option<String>,
-    /// rr, wrr, lc, wlc, sh, mh
-    #[arg(long)]
+    /// Load-balancing algorithm in IPVS mode: `rr`, `wrr`, `lc`, `wlc`, `sh` or `mh` [default: rr]
+    #[arg(long, value_name = "NAME")]
     pub ipvs_scheduler: Option<String>,
 }
 over!(RuleArgs: proxy_mode ipvs_scheduler);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Ingress")]
 pub struct EdgeArgs {
-    /// [default: 80]
-    #[arg(long)]
+    /// HTTP port of the ingress [default: 80]
+    #[arg(long, value_name = "PORT")]
     pub ingress_http_port: Option<u16>,
-    /// [default: 443]
-    #[arg(long)]
+    /// HTTPS port of the ingress [default: 443]
+    #[arg(long, value_name = "PORT")]
     pub ingress_https_port: Option<u16>,
-    /// Metrics and health of the ingress, in plain HTTP; 0: nowhere [default: 10254]
-    #[arg(long)]
+    /// Plain HTTP port for the metrics and health checks of the ingress. 0 disables it [default:
+    /// 10254]
+    #[arg(long, value_name = "PORT")]
     pub ingress_health_port: Option<u16>,
 }
 over!(EdgeArgs: ingress_http_port ingress_https_port ingress_health_port);
 
-/// Of the cluster autoscaler.
+// Of the cluster autoscaler.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Cluster autoscaler")]
 pub struct GroupArgs {
-    /// Nodes that come when pods find no room, and go when they are not needed: MIN:MAX:NAME, repeatable. They have the label skiff.io/node-group=NAME
-    #[arg(long, value_name = "GROUP")]
+    /// Node group that grows when pods cannot be scheduled and shrinks when nodes are unneeded. Its
+    /// nodes have the label `skiff.io/node-group=NAME`. Repeatable
+    #[arg(long, value_name = "MIN:MAX:NAME")]
     pub node_group: Vec<String>,
-    /// Called to have more or fewer of them: PATH grow GROUP SIZE, PATH remove GROUP NODE, PATH template GROUP
+    /// Program that adds and removes the machines of node groups. It is called as `PATH grow GROUP
+    /// SIZE`, `PATH remove GROUP NODE` or `PATH template GROUP`
     #[arg(long, value_name = "PATH")]
     pub node_group_command: Option<PathBuf>,
-    /// A node of a group goes after it was not needed for so long [default: 10m]
+    /// How long a node must be unneeded before it is removed [default: 10m]
     #[arg(long, value_name = "DURATION")]
     pub scale_down_unneeded_time: Option<String>,
-    /// and not sooner than this after one was added [default: 10m]
+    /// How long to wait after adding a node before removing any [default: 10m]
     #[arg(long, value_name = "DURATION")]
     pub scale_down_delay_after_add: Option<String>,
 }
 over!(GroupArgs: node_group node_group_command scale_down_unneeded_time scale_down_delay_after_add);
 
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Snapshots")]
 pub struct SnapshotArgs {
-    /// Save snapshots by the clock, in UTC: '0 */12 * * *', @daily, @every 6h
+    /// Save snapshots on this schedule, in UTC, such as `0 */12 * * *`, `@daily` or `@every 6h`.
+    /// Without it, no snapshots are saved automatically
     #[arg(long, value_name = "CRON")]
     pub snapshot_schedule: Option<String>,
-    /// So many of them stay [default: 5]
+    /// Number of scheduled snapshots to keep [default: 5]
     #[arg(long, value_name = "NUMBER")]
     pub snapshot_retention: Option<usize>,
-    /// [default: <data-dir>/snapshots]
+    /// Directory for scheduled snapshots [default: <data-dir>/snapshots]
     #[arg(long, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
-    /// Encrypt them with the passphrase in this file
+    /// Encrypt scheduled snapshots with the passphrase in this file
     #[arg(long, value_name = "FILE")]
     pub snapshot_passphrase_file: Option<PathBuf>,
 }

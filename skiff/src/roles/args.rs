@@ -16,43 +16,49 @@ use crate::config::groups::{
 // One command is made a process: its size does not matter.
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Subcommand)]
+// The flags are built only for the command that is called, which keeps the client's start short.
+// A doc comment on a struct of flags would replace that command's description.
+#[command(defer = true)]
 pub enum Role {
-    /// Run the API server alone, over `skiff store` or another etcd
+    /// Run only the API server, on top of `skiff store` or etcd
     Apiserver(Apiserver),
-    /// Run the controllers alone; of several processes one works
+    /// Run only the controllers, with leader election
     Controllers(Controllers),
-    /// Run the scheduler alone; of several processes one works
+    /// Run only the scheduler, with leader election
     Scheduler(Scheduler),
-    /// Run a node's pods alone, without the rules of services
+    /// Run only the kubelet, without the Service proxy
     Kubelet(Kubelet),
-    /// Write a node's rules of services alone
+    /// Run only the Service proxy of a node
     Proxy(Proxy),
-    /// Run a node's ingress alone
+    /// Run only the ingress of a node
     Ingress(Ingress),
-    /// Run a node's DNS server alone
+    /// Run only the DNS server of a node
     Dns(Dns),
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Monitoring")]
 pub struct Health {
-    /// Where /livez, /readyz and /metrics are answered, in the clear [default: 127.0.0.1 with the port 10257 of controllers, 10259
-    /// of scheduler, 10248 of kubelet, 10256 of proxy, 10260 of ingress, 8181 of dns; apiserver: its own port alone]
+    /// Address for /livez, /readyz and /metrics over plain HTTP. The API server uses only its own
+    /// port unless this is set [default: 127.0.0.1 with port 10257 for controllers, 10259 for
+    /// scheduler, 10248 for kubelet, 10256 for proxy, 10260 for ingress, 8181 for dns]
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub health_address: Option<SocketAddr>,
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Leader election")]
 pub struct Elect {
-    /// Work only while this process has the part's Lease in kube-system
-    #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    /// Be active only while this process holds the component's Lease in kube-system
+    #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub leader_elect: bool,
-    /// So long others wait for a leader that is silent
+    /// How long other processes wait before they take over a Lease that is not renewed
     #[arg(long, value_name = "DURATION", default_value = "15s")]
     pub leader_elect_lease_duration: GoDuration,
-    /// A leader that cannot renew the Lease for so long stops working
+    /// How long the leader tries to renew the Lease before it stops leading
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     pub leader_elect_renew_deadline: GoDuration,
-    /// Between two renewals
+    /// Interval between attempts to renew the Lease
     #[arg(long, value_name = "DURATION", default_value = "2s")]
     pub leader_elect_retry_period: GoDuration,
 }
@@ -125,8 +131,8 @@ pub struct Controllers {
     pub shares: ShareArgs,
     #[command(flatten)]
     pub groups: GroupArgs,
-    /// Leave parts out: loadbalancer
-    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    /// Components not to run: loadbalancer
+    #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
 }
 
@@ -169,13 +175,13 @@ pub struct Kubelet {
     #[command(flatten)]
     pub pods: PodArgs,
     /// HTTP port of this node's `skiff ingress`, to which egress policies apply [default: 80]
-    #[arg(long)]
+    #[arg(long, value_name = "PORT")]
     pub ingress_http_port: Option<u16>,
     /// HTTPS port of this node's `skiff ingress`, to which egress policies apply [default: 443]
-    #[arg(long)]
+    #[arg(long, value_name = "PORT")]
     pub ingress_https_port: Option<u16>,
-    /// Leave parts out: network-policy
-    #[arg(long, value_name = "PART", value_delimiter = ',')]
+    /// Components not to run: network-policy
+    #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
 }
 
@@ -231,7 +237,8 @@ pub struct Ingress {
     pub listen: ListenArgs,
     #[command(flatten)]
     pub edge: EdgeArgs,
-    /// What Ingress objects say about where they are reached; for one ingress of the cluster
+    /// Addresses to publish in the status of Ingress objects. Set it on only one ingress process in
+    /// the cluster
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
     pub publish_status_address: Vec<IpAddr>,
 }

@@ -17,20 +17,23 @@ use crate::{gojson, output};
 
 #[derive(Debug, Subcommand)]
 pub enum OfLast {
-    /// Show the manifest that was applied last
+    /// Print the last-applied-configuration annotation of objects
     #[command(name = "view-last-applied")]
     View {
-        /// TYPE NAME, or TYPE/NAME
+        /// Objects, as TYPE NAME or TYPE/NAME
+        #[arg(value_name = "RESOURCE")]
         words: Vec<String>,
         #[command(flatten)]
         chosen: Box<Chosen>,
-        #[arg(short = 'o', long, default_value = "yaml", value_parser = ["yaml", "json"])]
+        /// Output format
+        #[arg(short = 'o', long, default_value = "yaml", value_parser = ["yaml", "json"], value_name = "FORMAT")]
         output: String,
     },
-    /// Change the manifest that was applied last in your editor, and nothing else
+    /// Edit the last-applied-configuration annotation without changing the rest of the object
     #[command(name = "edit-last-applied")]
     Edit {
-        /// TYPE NAME, or TYPE/NAME
+        /// Objects, as TYPE NAME or TYPE/NAME
+        #[arg(value_name = "RESOURCE")]
         words: Vec<String>,
         #[command(flatten)]
         chosen: Box<Chosen>,
@@ -41,12 +44,12 @@ pub enum OfLast {
         #[command(flatten)]
         validation: Validation,
     },
-    /// Take a manifest for the one that was applied last, and change nothing else
+    /// Set the last-applied-configuration annotation from a manifest
     #[command(name = "set-last-applied")]
     Set {
         #[command(flatten)]
         files: Box<Files>,
-        /// Also where none was applied yet
+        /// Add the annotation if the object does not have it
         #[arg(long)]
         create_annotation: bool,
         #[command(flatten)]

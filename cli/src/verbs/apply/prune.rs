@@ -32,10 +32,10 @@ const KINDS: [&str; 16] = [
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Prune {
-    /// What was applied before and is in no manifest now goes
+    /// Delete previously applied objects that are no longer in the manifests
     #[arg(long)]
     prune: bool,
-    /// Look through these kinds: core/v1/ConfigMap, apps/v1/Deployment
+    /// Resource type to prune, such as core/v1/ConfigMap. Repeatable
     #[arg(long = "prune-allowlist", alias = "prune-whitelist", value_name = "GROUP/VERSION/KIND")]
     kinds: Vec<String>,
 }

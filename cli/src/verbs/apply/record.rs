@@ -11,7 +11,7 @@ use crate::verbs::writing::Writer;
 // Of verbs that make objects in another way than `apply`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Recording {
-    /// Note the manifest in the object, for a later apply
+    /// Record the manifest in the last-applied-configuration annotation, for a later `apply`
     #[arg(long)]
     pub save_config: bool,
 }

@@ -15,12 +15,12 @@ use crate::{rules, table};
 
 #[derive(Debug, Subcommand)]
 pub enum Auth {
-    /// Whether you may do something: can-i list pods, can-i get /metrics
+    /// Check whether you are allowed to perform an action
     #[command(name = "can-i")]
     CanI(CanI),
-    /// Give roles and bindings at least what manifests say
+    /// Create RBAC objects from manifests, or add their missing rules and subjects
     Reconcile(reconcile::Reconcile),
-    /// Who you are
+    /// Show the user and groups that you are authenticated as
     Whoami {
         #[command(flatten)]
         printing: Printing,
@@ -29,21 +29,22 @@ pub enum Auth {
 
 #[derive(Debug, Args)]
 pub struct CanI {
-    /// VERB and TYPE, TYPE/NAME or a path
+    /// A verb followed by TYPE, TYPE/NAME or a URL path, such as `list pods` or `get /metrics`
+    #[arg(value_name = "ACTION")]
     words: Vec<String>,
-    /// Of a part of it: log, scale, exec
-    #[arg(long, default_value = "")]
+    /// Subresource to check, such as log, scale or exec
+    #[arg(long, default_value = "", value_name = "NAME")]
     subresource: String,
-    /// Everything that you may do in the namespace
+    /// List everything that you are allowed to do in the namespace
     #[arg(long, conflicts_with = "words")]
     list: bool,
-    /// In all namespaces
+    /// Check the action across all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Only the exit code
+    /// Print nothing, and report the result in the exit code
     #[arg(short, long)]
     quiet: bool,
-    /// Leave out the header of --list
+    /// With --list, do not print the header line
     #[arg(long)]
     no_headers: bool,
 }

@@ -28,10 +28,10 @@ const MAX_ATTEMPTS: usize = 4;
 pub struct Reconcile {
     #[command(flatten)]
     files: Files,
-    /// Take from roles what the manifests do not say
+    /// Remove rules that are not in the manifests from roles
     #[arg(long)]
     remove_extra_permissions: bool,
-    /// Take from bindings whom the manifests do not name
+    /// Remove subjects that are not in the manifests from bindings
     #[arg(long)]
     remove_extra_subjects: bool,
     #[command(flatten)]

@@ -35,18 +35,19 @@ const KINDS: [(&Resource, &str); 7] = [
 
 #[derive(Debug, Args)]
 pub struct Dump {
-    /// Write files below this folder, and not to the terminal
-    #[arg(long, value_name = "FOLDER", default_value = "", hide_default_value = true)]
+    /// Write files to this directory instead of standard output
+    #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true)]
     output_directory: String,
-    /// Of these [default: kube-system and the current one]
+    /// Comma-separated namespaces to dump [default: kube-system and the current namespace]
     #[arg(long, value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// All namespaces
+    /// Dump all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    #[arg(short = 'o', long, default_value = "json", value_parser = ["json", "yaml"])]
+    /// Output format
+    #[arg(short = 'o', long, default_value = "json", value_parser = ["json", "yaml"], value_name = "FORMAT")]
     output: String,
-    /// Logs are those of pods that are there: nothing is waited for
+    /// Ignored: the command does not wait for pods
     #[arg(long, hide = true)]
     pod_running_timeout: Option<GoDuration>,
 }

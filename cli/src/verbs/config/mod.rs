@@ -17,14 +17,17 @@ use crate::table;
 
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Show it, without secrets
+    /// Print the merged kubeconfig, with secrets redacted
     View(View),
     /// List contexts
     GetContexts {
+        /// Contexts to list [default: all]
+        #[arg(value_name = "NAME")]
         names: Vec<String>,
-        /// Names alone
-        #[arg(short = 'o', long, value_parser = ["name"])]
+        /// Output format
+        #[arg(short = 'o', long, value_parser = ["name"], value_name = "FORMAT")]
         output: Option<String>,
+        /// Do not print the header line
         #[arg(long)]
         no_headers: bool,
     },
@@ -32,68 +35,84 @@ pub enum Config {
     GetClusters,
     /// List users
     GetUsers,
-    /// Say which context is in force
+    /// Print the name of the current context
     CurrentContext,
-    /// Choose the context that is in force
+    /// Switch to another context
     #[command(alias = "use")]
     UseContext {
+        /// Name of the context
         name: String,
     },
-    /// Make or change a context: --cluster, --user, --namespace
+    /// Create or update a context from --cluster, --user and --namespace
     SetContext {
+        /// Name of the context
         name: Option<String>,
-        /// The one that is in force
+        /// Update the current context
         #[arg(long)]
         current: bool,
     },
-    /// Make or change a cluster: --server, --certificate-authority, --tls-server-name
+    /// Create or update a cluster from --server, --certificate-authority and --tls-server-name
     SetCluster {
+        /// Name of the cluster
         name: String,
         #[command(flatten)]
         cluster: set::Cluster,
     },
-    /// Make or change a user: --token, --client-certificate, --client-key
+    /// Create or update a user from --token, --client-certificate and --client-key
     SetCredentials {
+        /// Name of the user
         name: String,
         #[command(flatten)]
         user: set::User,
     },
+    /// Rename a context
     RenameContext {
+        /// Name of the context
         name: String,
+        /// New name of the context
         new: String,
     },
+    /// Remove a context from the kubeconfig
     DeleteContext {
+        /// Name of the context
         name: String,
     },
+    /// Remove a cluster from the kubeconfig
     DeleteCluster {
+        /// Name of the cluster
         name: String,
     },
+    /// Remove a user from the kubeconfig
     DeleteUser {
+        /// Name of the user
         name: String,
     },
-    /// Set one field: contexts.dev.namespace web
+    /// Set a single field
     Set {
+        /// Dotted path of the field, such as contexts.dev.namespace
         property: String,
+        /// New value
         value: String,
-        /// Take the value of a `-data` field as it is, instead of as base64
+        /// Treat the value of a `-data` field as raw bytes instead of base64
         #[arg(long)]
         set_raw_bytes: bool,
     },
-    /// Remove one field or entry: users.jane
+    /// Remove a field or an entry
     Unset {
+        /// Dotted path of the field or entry, such as users.jane
         property: String,
     },
 }
 
 #[derive(Debug, Args)]
 pub struct View {
-    /// Only the context that is in force
+    /// Print only the current context, with its cluster and user
     #[arg(long)]
     minify: bool,
-    /// With certificates in place of the files that hold them
+    /// Embed the certificate files that the kubeconfig refers to
     #[arg(long)]
     flatten: bool,
-    /// With secrets
+    /// Do not redact secrets
     #[arg(long)]
     raw: bool,
     #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, hide = true)]

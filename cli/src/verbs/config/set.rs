@@ -17,35 +17,38 @@ const FILES: [&str; 3] = ["certificate-authority", "client-certificate", "client
 
 #[derive(Debug, Args)]
 pub struct Cluster {
-    /// Keep the certificate in the kubeconfig, not the file's name
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Store the CA certificate in the kubeconfig instead of its path
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     embed_certs: Option<bool>,
-    #[arg(long)]
+    /// Value of the cluster's proxy-url field
+    #[arg(long, value_name = "URL")]
     proxy_url: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct User {
-    /// Keep certificate and key in the kubeconfig, not the files' names
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Store the certificate and key in the kubeconfig instead of their paths
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     embed_certs: Option<bool>,
-    /// A program that tells who speaks
-    #[arg(long)]
+    /// Credential plugin to run
+    #[arg(long, value_name = "COMMAND")]
     exec_command: Option<String>,
-    #[arg(long)]
+    /// API version of the credential plugin
+    #[arg(long, value_name = "VERSION")]
     exec_api_version: Option<String>,
-    #[arg(long, value_delimiter = ',')]
+    /// Argument for the credential plugin. Repeatable
+    #[arg(long, value_delimiter = ',', value_name = "ARG")]
     exec_arg: Vec<String>,
-    /// NAME=VALUE, or NAME- to remove a variable
-    #[arg(long)]
+    /// Environment variable for the credential plugin. NAME- removes one. Repeatable
+    #[arg(long, value_name = "NAME=VALUE")]
     exec_env: Vec<String>,
-    /// Whether the program may ask the user: Never, IfAvailable, Always
-    #[arg(long, value_parser = ["Never", "IfAvailable", "Always"])]
+    /// Whether the credential plugin may prompt for input
+    #[arg(long, value_parser = ["Never", "IfAvailable", "Always"], value_name = "MODE")]
     exec_interactive_mode: Option<String>,
-    /// Tell the program which cluster it is for
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = truth)]
+    /// Pass the cluster's details to the credential plugin
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = truth, value_name = "BOOL")]
     exec_provide_cluster_info: Option<bool>,
-    /// Providers are programs today
+    /// Not supported: use a credential plugin
     #[arg(long, hide = true)]
     auth_provider: Option<String>,
     #[arg(long, hide = true)]

@@ -26,17 +26,19 @@ const PIECE_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Args)]
 pub struct Cp {
-    /// What to copy: a path, or [NAMESPACE/]POD:PATH
+    /// File or directory to copy: a local path, or [NAMESPACE/]POD:PATH
     source: String,
-    /// Where to: the other of the two
+    /// Where to copy it. Exactly one of source and destination must be in a pod
     destination: String,
-    #[arg(short = 'c', long)]
+    /// Container to use [default: the pod's default container, or its first]
+    #[arg(short = 'c', long, value_name = "NAME")]
     container: Option<String>,
-    /// Leave owner and permissions to the container
+    /// Do not preserve ownership and permissions in the container
     #[arg(long)]
     no_preserve: bool,
-    /// How often a copy out of a container goes on after its connection broke; negative: always
-    #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+    /// How many times to resume an interrupted copy from a container. A negative value means no
+    /// limit
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     retries: i64,
 }
 

@@ -14,37 +14,39 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 // What a role allows.
 #[derive(Debug, Clone, Args)]
 pub struct Allowed {
-    /// get,list,watch
+    /// Verbs to allow, such as get,list,watch
     #[arg(long, value_delimiter = ',')]
     verb: Vec<String>,
-    /// pods,pods/log,deployments.apps
+    /// Resources that the rule covers, such as pods,pods/log,deployments.apps
     #[arg(long, value_delimiter = ',')]
     resource: Vec<String>,
-    /// Only objects of these names
-    #[arg(long)]
+    /// Limit the rule to objects with this name. Repeatable
+    #[arg(long, value_name = "NAME")]
     resource_name: Vec<String>,
 }
 
 // What a cluster role may say beside.
 #[derive(Debug, Clone, Args)]
 pub struct Wider {
-    /// Paths of the API server: /healthz,/logs/*
-    #[arg(long = "non-resource-url", value_delimiter = ',')]
+    /// Non-resource paths that the rule covers, such as `/healthz,/logs/*`
+    #[arg(long = "non-resource-url", value_delimiter = ',', value_name = "PATH")]
     urls: Vec<String>,
-    /// Gather the rules of the cluster roles with these labels: KEY=VALUE,...
-    #[arg(long, value_delimiter = ',')]
+    /// Aggregate the rules of the ClusterRoles that have these labels
+    #[arg(long, value_delimiter = ',', value_name = "KEY=VALUE")]
     aggregation_rule: Vec<String>,
 }
 
 // Whom a role is given to.
 #[derive(Debug, Clone, Args)]
 pub struct Whom {
-    #[arg(long)]
+    /// User to bind. Repeatable
+    #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    #[arg(long)]
+    /// Group to bind. Repeatable
+    #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// NAMESPACE:NAME
-    #[arg(long, value_delimiter = ',')]
+    /// Service account to bind. Repeatable
+    #[arg(long, value_delimiter = ',', value_name = "NAMESPACE:NAME")]
     serviceaccount: Vec<String>,
 }
 

@@ -42,15 +42,15 @@ pub struct Create {
     files: Files,
     #[command(flatten)]
     common: Common,
-    /// Change the manifest in an editor before
+    /// Open the manifest in an editor before creating the objects
     #[arg(long)]
     edit: bool,
     #[command(flatten)]
     editing: Editing,
-    /// Only objects of the manifests with these labels
-    #[arg(short = 'l', long)]
+    /// Create only the objects that match this label selector
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Post the file to this path: /api/v1/namespaces/a/configmaps
+    /// POST the file to this API path, such as /api/v1/namespaces/a/configmaps
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
 }
@@ -67,68 +67,73 @@ struct Common {
 
 #[derive(Debug, Subcommand)]
 enum Short {
-    /// A namespace
+    /// Create a Namespace
     #[command(alias = "ns")]
     Namespace {
+        /// Name of the new object
         name: String,
         #[command(flatten)]
         common: Common,
     },
-    /// A config map from literals and files
+    /// Create a ConfigMap from literal values or files
     #[command(alias = "cm")]
     Configmap {
+        /// Name of the new object
         name: String,
         #[command(flatten)]
         sources: Sources,
-        /// Name it after its content, too
+        /// Append a hash of the content to the name
         #[arg(long)]
         append_hash: bool,
         #[command(flatten)]
         common: Common,
     },
-    /// A secret
+    /// Create a Secret
     #[command(subcommand)]
     Secret(secrets::Secret),
-    /// A service account
+    /// Create a ServiceAccount
     #[command(alias = "sa")]
     Serviceaccount {
+        /// Name of the new object
         name: String,
         #[command(flatten)]
         common: Common,
     },
-    /// A service
+    /// Create a Service
     #[command(subcommand, alias = "svc")]
     Service(services::Service),
-    /// An ingress with rules such as shop.example/cart=web:80
+    /// Create an Ingress from rules such as shop.example/cart=web:80
     #[command(alias = "ing")]
     Ingress(services::Ingress),
-    /// A deployment of one image
+    /// Create a Deployment from an image
     #[command(alias = "deploy")]
     Deployment(workloads::Deployment),
-    /// A job of one image, or what a cron job does, now
+    /// Create a Job from an image or from a CronJob
     Job(workloads::Job),
-    /// A job that runs on time
+    /// Create a CronJob from an image and a schedule
     #[command(alias = "cj")]
     Cronjob(workloads::CronJob),
-    /// A limit on pods that are away at once
+    /// Create a PodDisruptionBudget
     #[command(alias = "pdb")]
     Poddisruptionbudget(workloads::Budget),
-    /// What the namespace may use
+    /// Create a ResourceQuota
     #[command(alias = "resourcequota")]
     Quota(quotas::Quota),
-    /// How important pods are
+    /// Create a PriorityClass
     #[command(alias = "pc")]
     Priorityclass(quotas::PriorityClass),
-    /// What may be done in the namespace
+    /// Create a Role
     Role {
+        /// Name of the new object
         name: String,
         #[command(flatten)]
         allowed: Allowed,
         #[command(flatten)]
         common: Common,
     },
-    /// What may be done, for all namespaces to give
+    /// Create a ClusterRole
     Clusterrole {
+        /// Name of the new object
         name: String,
         #[command(flatten)]
         allowed: Allowed,
@@ -137,30 +142,35 @@ enum Short {
         #[command(flatten)]
         common: Common,
     },
-    /// Give a role to somebody in the namespace
+    /// Grant a Role or ClusterRole in one namespace
     #[command(group = clap::ArgGroup::new("of").required(true))]
     Rolebinding {
+        /// Name of the new object
         name: String,
-        #[arg(long, group = "of")]
+        /// Role to grant
+        #[arg(long, group = "of", value_name = "NAME")]
         role: Option<String>,
-        #[arg(long, group = "of")]
+        /// ClusterRole to grant
+        #[arg(long, group = "of", value_name = "NAME")]
         clusterrole: Option<String>,
         #[command(flatten)]
         whom: Whom,
         #[command(flatten)]
         common: Common,
     },
-    /// Give a cluster role to somebody everywhere
+    /// Grant a ClusterRole in the whole cluster
     Clusterrolebinding {
+        /// Name of the new object
         name: String,
-        #[arg(long)]
+        /// ClusterRole to grant
+        #[arg(long, value_name = "NAME")]
         clusterrole: String,
         #[command(flatten)]
         whom: Whom,
         #[command(flatten)]
         common: Common,
     },
-    /// A token of a service account
+    /// Issue a token for a ServiceAccount
     Token(Token),
 }
 

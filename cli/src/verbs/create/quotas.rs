@@ -8,11 +8,12 @@ use crate::gojson::quantity;
 
 #[derive(Debug, Args)]
 pub struct Quota {
+    /// Name of the new object
     name: String,
-    /// The most of each thing: pods=5,requests.cpu=2
-    #[arg(long, value_delimiter = ',')]
+    /// Limit for each resource, such as pods=5,requests.cpu=2
+    #[arg(long, value_delimiter = ',', value_name = "LIMITS")]
     hard: Vec<String>,
-    /// Count only what is in all of these: BestEffort,NotTerminating
+    /// Count only objects that match all of these scopes, such as BestEffort,NotTerminating
     #[arg(long, value_delimiter = ',')]
     scopes: Vec<String>,
     #[command(flatten)]
@@ -21,18 +22,19 @@ pub struct Quota {
 
 #[derive(Debug, Args)]
 pub struct PriorityClass {
+    /// Name of the new object
     name: String,
-    /// The larger, the more important
-    #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
+    /// Priority of the pods in this class. Higher values are scheduled first
+    #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     value: i32,
-    /// For pods that name no class
-    #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// Use this class for pods that do not name one
+    #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     global_default: bool,
-    /// When it should be used
-    #[arg(long, default_value = "")]
+    /// Note on when to use this class
+    #[arg(long, default_value = "", value_name = "TEXT")]
     description: String,
-    /// PreemptLowerPriority or Never
-    #[arg(long, default_value = "PreemptLowerPriority")]
+    /// Whether pods in this class may preempt others: PreemptLowerPriority or Never
+    #[arg(long, default_value = "PreemptLowerPriority", value_name = "POLICY")]
     preemption_policy: String,
     #[command(flatten)]
     common: Common,

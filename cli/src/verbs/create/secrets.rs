@@ -19,47 +19,57 @@ const DOCKER_KEY: &str = ".dockerconfigjson";
 
 #[derive(Debug, Subcommand)]
 pub enum Secret {
-    /// From literals and files
+    /// Create a Secret from literal values or files
     Generic {
+        /// Name of the new Secret
         name: String,
         #[command(flatten)]
         sources: Sources,
-        /// Opaque, if nothing is said
-        #[arg(long = "type", default_value = "")]
+        /// Type of the Secret. Empty means Opaque
+        #[arg(long = "type", default_value = "", value_name = "TYPE")]
         kind: String,
-        /// Name it after its content, too
+        /// Append a hash of the content to the name
         #[arg(long)]
         append_hash: bool,
         #[command(flatten)]
         common: Common,
     },
-    /// With which images are pulled
+    /// Create a Secret for pulling images from a registry
     DockerRegistry {
+        /// Name of the new Secret
         name: String,
-        #[arg(long, default_value = "https://index.docker.io/v1/")]
+        /// Address of the registry
+        #[arg(long, default_value = "https://index.docker.io/v1/", value_name = "URL")]
         docker_server: String,
-        #[arg(long, default_value = "")]
+        /// User name for the registry
+        #[arg(long, default_value = "", value_name = "NAME")]
         docker_username: String,
-        #[arg(long, default_value = "")]
+        /// Password for the registry
+        #[arg(long, default_value = "", value_name = "PASSWORD")]
         docker_password: String,
-        #[arg(long, default_value = "")]
+        /// Email address of the registry account
+        #[arg(long, default_value = "", value_name = "ADDRESS")]
         docker_email: String,
-        /// A config.json that docker login has written
-        #[arg(long)]
+        /// Read the credentials from a config.json written by `docker login`
+        #[arg(long, value_name = "FILE")]
         from_file: Option<String>,
+        /// Append a hash of the content to the name
         #[arg(long)]
         append_hash: bool,
         #[command(flatten)]
         common: Common,
     },
-    /// A certificate and its key
+    /// Create a Secret from a TLS certificate and its key
     Tls {
+        /// Name of the new Secret
         name: String,
-        /// File with the certificate, and those above it
-        #[arg(long)]
+        /// PEM file with the certificate, followed by any intermediate certificates
+        #[arg(long, value_name = "FILE")]
         cert: String,
-        #[arg(long)]
+        /// PEM file with the private key
+        #[arg(long, value_name = "FILE")]
         key: String,
+        /// Append a hash of the content to the name
         #[arg(long)]
         append_hash: bool,
         #[command(flatten)]

@@ -8,41 +8,43 @@ use super::Common;
 
 #[derive(Debug, Subcommand)]
 pub enum Service {
-    /// Within the cluster
+    /// Create a Service that is reachable inside the cluster
     Clusterip {
         #[command(flatten)]
         ports: Ports,
-        /// An address, or None for a headless service
-        #[arg(long)]
+        /// Cluster IP to use, or None for a headless Service
+        #[arg(long, value_name = "IP")]
         clusterip: Option<String>,
     },
-    /// At a port of every node
+    /// Create a Service that is reachable on a port of every node
     Nodeport {
         #[command(flatten)]
         ports: Ports,
-        /// The nodes' port; else any free one
-        #[arg(long)]
+        /// Port to open on the nodes [default: any free port]
+        #[arg(long, value_name = "PORT")]
         node_port: Option<u16>,
     },
-    /// At an address of its own
+    /// Create a Service with an external address
     Loadbalancer {
         #[command(flatten)]
         ports: Ports,
     },
-    /// Another name for a host outside
+    /// Create a Service that is a DNS alias for another host
     Externalname {
         #[command(flatten)]
         ports: Ports,
-        #[arg(long)]
+        /// DNS name that the Service points to
+        #[arg(long, value_name = "HOST")]
         external_name: String,
     },
 }
 
 #[derive(Debug, Args)]
 pub struct Ports {
+    /// Name of the new object
     name: String,
-    /// PORT or PORT:TARGETPORT; may be repeated
-    #[arg(long, value_delimiter = ',')]
+    /// Service port, optionally with the pods' port. Repeatable
+    #[arg(long, value_delimiter = ',', value_name = "PORT[:TARGET]")]
     tcp: Vec<String>,
     #[command(flatten)]
     common: Common,
@@ -103,17 +105,20 @@ fn port(text: &str, node_port: Option<u16>) -> anyhow::Result<Value> {
 
 #[derive(Debug, Args)]
 pub struct Ingress {
+    /// Name of the new object
     name: String,
-    /// HOST/PATH=SERVICE:PORT[,tls[=SECRET]]; a path with * at its end means all below it
+    /// Routing rule, as HOST/PATH=SERVICE:PORT[,tls[=SECRET]]. A path that ends in `*` matches as a
+    /// prefix. Repeatable
     #[arg(long)]
     rule: Vec<String>,
-    #[arg(long)]
+    /// IngressClass to use
+    #[arg(long, value_name = "NAME")]
     class: Option<String>,
-    /// SERVICE:PORT of what no rule is about
-    #[arg(long)]
+    /// Backend for requests that match no rule
+    #[arg(long, value_name = "SERVICE:PORT")]
     default_backend: Option<String>,
-    /// KEY=VALUE
-    #[arg(long)]
+    /// Annotation for the Ingress. Repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
     annotation: Vec<String>,
     #[command(flatten)]
     common: Common,

@@ -16,14 +16,14 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct Sources {
-    /// KEY=VALUE
-    #[arg(long)]
+    /// Add a key with this value. Repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
     from_literal: Vec<String>,
-    /// FILE, KEY=FILE, or a folder, of which every file is taken
-    #[arg(long)]
+    /// Add a file, or every file in a directory. The key defaults to the file name. Repeatable
+    #[arg(long, value_name = "[KEY=]PATH")]
     from_file: Vec<String>,
-    /// A file of lines KEY=VALUE
-    #[arg(long)]
+    /// Add a key for each KEY=VALUE line in this file. Repeatable
+    #[arg(long, value_name = "FILE")]
     from_env_file: Vec<String>,
 }
 

@@ -14,19 +14,21 @@ use crate::output::Printing;
 
 #[derive(Debug, Clone, Args)]
 pub struct Token {
-    /// The service account
+    /// Name of the ServiceAccount
     name: String,
-    /// Whom it is for [default: the API server]
+    /// Audience of the token. Repeatable [default: the API server]
     #[arg(long)]
     audience: Vec<String>,
-    /// How long it is good: 10m, 1h30m [default: an hour]
+    /// Lifetime of the token, such as 10m or 1h30m [default: 1h]
     #[arg(long)]
     duration: Option<GoDuration>,
-    /// It ends with this object: Pod, Secret or Node
+    /// Invalidate the token when an object of this kind is deleted: Pod, Secret or Node
     #[arg(long, value_name = "KIND", requires = "bound_object_name")]
     bound_object_kind: Option<String>,
+    /// Name of the object that the token is bound to
     #[arg(long, value_name = "NAME", requires = "bound_object_kind")]
     bound_object_name: Option<String>,
+    /// UID of the object that the token is bound to
     #[arg(long, value_name = "UID", requires = "bound_object_kind")]
     bound_object_uid: Option<String>,
     #[command(flatten)]

@@ -11,66 +11,73 @@ use crate::connect::{Session, explain};
 
 #[derive(Debug, Args)]
 pub struct Deployment {
+    /// Name of the new object
     name: String,
-    /// One container each
+    /// Container image to run. Repeat the flag for more containers
     #[arg(long, required = true)]
     image: Vec<String>,
-    #[arg(short = 'r', long, default_value_t = 1)]
+    /// Number of replicas
+    #[arg(short = 'r', long, default_value_t = 1, value_name = "NUMBER")]
     replicas: i32,
-    /// The port that the container opens
+    /// Port that the container listens on
     #[arg(long)]
     port: Option<u16>,
     #[command(flatten)]
     common: Common,
-    /// What the container runs: -- COMMAND ARGS...
+    /// Command and arguments for the container, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct Job {
+    /// Name of the new object
     name: String,
+    /// Container image to run
     #[arg(long)]
     image: Option<String>,
-    /// Run a CronJob now: cronjob/NAME
-    #[arg(long)]
+    /// Copy the job template of this CronJob
+    #[arg(long, value_name = "cronjob/NAME")]
     from: Option<String>,
     #[command(flatten)]
     common: Common,
-    /// What the container runs: -- COMMAND ARGS...
+    /// Command and arguments for the container, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct CronJob {
+    /// Name of the new object
     name: String,
+    /// Container image to run
     #[arg(long)]
     image: String,
-    /// When: five fields such as "*/5 * * * *", or a word such as @daily
-    #[arg(long)]
+    /// Schedule in cron format, such as `*/5 * * * *` or `@daily`
+    #[arg(long, value_name = "CRON")]
     schedule: String,
-    /// OnFailure or Never
-    #[arg(long, default_value = "OnFailure")]
+    /// Restart policy of the pods: OnFailure or Never
+    #[arg(long, default_value = "OnFailure", value_name = "POLICY")]
     restart: String,
     #[command(flatten)]
     common: Common,
-    /// What the container runs: -- COMMAND ARGS...
+    /// Command and arguments for the container, after `--`
     #[arg(last = true)]
     command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub struct Budget {
+    /// Name of the new object
     name: String,
-    /// The pods that it is about: app=web
-    #[arg(long)]
+    /// Label selector for the pods that the budget covers, such as `app=web`
+    #[arg(long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// How many have to stay, as a number or a share: 2, 50%
-    #[arg(long)]
+    /// Number or percentage of pods that must stay available, such as 2 or 50%
+    #[arg(long, value_name = "AMOUNT")]
     min_available: Option<String>,
-    /// How many may be away, as a number or a share
-    #[arg(long)]
+    /// Number or percentage of pods that may be unavailable
+    #[arg(long, value_name = "AMOUNT")]
     max_unavailable: Option<String>,
     #[command(flatten)]
     common: Common,

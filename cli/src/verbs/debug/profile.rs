@@ -5,17 +5,17 @@ use serde_json::{Value, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Profile {
-    /// What kubectl did before there were profiles
+    /// Behave as kubectl did before it had profiles
     Legacy,
-    /// See the processes of others; on a node, be in its namespaces
+    /// Allow tracing other processes. On a node, use the host's namespaces
     General,
-    /// What the pod security standard "baseline" allows
+    /// Comply with the baseline Pod Security Standard
     Baseline,
-    /// What the pod security standard "restricted" allows
+    /// Comply with the restricted Pod Security Standard
     Restricted,
-    /// Change networks
+    /// Allow network administration
     Netadmin,
-    /// Do everything
+    /// Run a privileged container
     Sysadmin,
 }
 

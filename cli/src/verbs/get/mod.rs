@@ -24,7 +24,8 @@ use sort::Order;
 
 #[derive(Debug, Args)]
 pub struct Get {
-    /// TYPE [NAME...], TYPE/NAME ..., or TYPE,TYPE
+    /// Objects to show: TYPE [NAME...], TYPE/NAME..., or TYPE,TYPE
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     selection: Selection,
@@ -34,28 +35,28 @@ pub struct Get {
     printing: Printing,
     #[command(flatten)]
     layout: Layout,
-    /// After listing, show changes as they happen
+    /// List the objects, then keep running and print changes
     #[arg(short = 'w', long)]
     watch: bool,
-    /// Show changes only
+    /// Print changes without listing the objects first
     #[arg(long)]
     watch_only: bool,
-    /// Say of each change what it is: ADDED, MODIFIED or DELETED
+    /// Print the type of each change: ADDED, MODIFIED or DELETED
     #[arg(long)]
     output_watch_events: bool,
-    /// Say nothing when a named object does not exist
+    /// Print nothing and succeed if a named object does not exist
     #[arg(long)]
     ignore_not_found: bool,
-    /// Sort by a JSONPath
+    /// Sort by a JSONPath expression, such as .metadata.creationTimestamp
     #[arg(long, value_name = "PATH", default_value = "", hide_default_value = true)]
     sort_by: String,
-    /// status or scale
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Show a subresource: status or scale
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
     subresource: String,
-    /// What the server answers at this path: /api/v1/nodes
+    /// Print the response to a GET request for this API path, such as /api/v1/nodes
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
-    /// How many objects are asked for at once; lists come whole here
+    /// Ignored: the page size of lists is not configurable
     #[arg(long, hide = true)]
     chunk_size: Option<i64>,
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -65,16 +66,16 @@ pub struct Get {
 // What surrounds the table.
 #[derive(Debug, Clone, Default, Args)]
 struct Layout {
-    /// Show labels as the last column
+    /// Add a column with all labels
     #[arg(long)]
     show_labels: bool,
-    /// Show these labels as columns
+    /// Add a column for each of these labels
     #[arg(short = 'L', long, value_name = "KEYS", value_delimiter = ',')]
     label_columns: Vec<String>,
-    /// Show names as pod/web
+    /// Prefix each name with its type, as in pod/web
     #[arg(long)]
     show_kind: bool,
-    /// Leave out the header line
+    /// Do not print the header line
     #[arg(long)]
     no_headers: bool,
 }

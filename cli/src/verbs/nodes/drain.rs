@@ -25,32 +25,32 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct Drain {
     #[command(flatten)]
     nodes: Nodes,
-    /// Leave pods of DaemonSets where they are
+    /// Continue if the node has DaemonSet pods, and leave them running
     #[arg(long)]
     ignore_daemonsets: bool,
-    /// Remove pods that keep data in an emptyDir, with the data
+    /// Also evict pods that use emptyDir volumes. Their data is lost
     #[arg(long, alias = "delete-local-data")]
     delete_emptydir_data: bool,
-    /// Remove pods that nothing will make again
+    /// Also evict pods that have no controller. They are not recreated
     #[arg(long)]
     force: bool,
-    /// Delete instead of evicting: budgets do not count
+    /// Delete pods instead of evicting them, which bypasses PodDisruptionBudgets
     #[arg(long)]
     disable_eviction: bool,
-    /// Only pods with these labels
-    #[arg(long)]
+    /// Evict only the pods that match this label selector
+    #[arg(long, value_name = "SELECTOR")]
     pod_selector: Option<String>,
-    /// Seconds to let a pod end by itself; negative: what the pod says
-    #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
+    /// Time that a pod gets to terminate. A negative value uses the pod's own grace period
+    #[arg(long, default_value_t = -1, allow_negative_numbers = true, value_name = "SECONDS")]
     grace_period: i64,
-    /// How long at most; 0: without end
-    #[arg(long, default_value = "0s")]
+    /// How long to wait for the drain. 0 means no limit
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
     timeout: GoDuration,
-    /// Only say what would be done
+    /// Show what would happen without changing anything
     #[arg(long, value_name = "client|server", num_args = 0..=1, require_equals = true, default_missing_value = "client", value_parser = ["none", "client", "server"])]
     dry_run: Option<String>,
-    /// Do not wait for pods that have been ending for more than so many seconds; 0: wait
-    #[arg(long, default_value_t = 0)]
+    /// Do not wait for pods that have been terminating for longer than this. 0 waits for all pods
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     skip_wait_for_delete_timeout: u64,
     #[arg(long, hide = true)]
     chunk_size: Option<i64>,

@@ -20,7 +20,7 @@ use crate::resources::check_name;
 pub struct Cordon {
     #[command(flatten)]
     nodes: Nodes,
-    /// Only say what would be done
+    /// Show what would happen without changing anything
     #[arg(long, value_name = "client|server", num_args = 0..=1, require_equals = true, default_missing_value = "client", value_parser = ["none", "client", "server"])]
     dry_run: Option<String>,
 }
@@ -28,10 +28,11 @@ pub struct Cordon {
 // Which nodes are meant.
 #[derive(Debug, Args)]
 pub struct Nodes {
-    /// NODE ...
+    /// Names of the nodes
+    #[arg(value_name = "NODE")]
     names: Vec<String>,
-    /// Label selector instead of names
-    #[arg(short = 'l', long)]
+    /// Select nodes by label instead of by name
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
 }
 

@@ -19,15 +19,16 @@ const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 #[derive(Debug, Args)]
 pub struct Taint {
-    /// nodes NODE ... KEY=VALUE:EFFECT ... KEY:EFFECT- ...
+    /// `nodes NAME...`, then KEY=VALUE:EFFECT to add a taint or KEY:EFFECT- to remove it
+    #[arg(value_name = "ARG")]
     words: Vec<String>,
-    /// Label selector instead of names
-    #[arg(short = 'l', long)]
+    /// Select nodes by label instead of by name
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// All nodes
+    /// Select all nodes
     #[arg(long)]
     all: bool,
-    /// Allow to change the value of a taint that is there
+    /// Allow changing the value of an existing taint
     #[arg(long)]
     overwrite: bool,
     #[command(flatten)]

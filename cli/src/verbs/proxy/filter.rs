@@ -8,23 +8,29 @@ use regex::Regex;
 // Regular expressions, with commas between them.
 #[derive(Debug, Args)]
 pub struct Flags {
-    /// Hosts that requests may be for
+    /// Comma-separated regular expressions for the hosts to accept [default: localhost, 127.0.0.1
+    /// and ::1]
     #[arg(
         long,
         default_value = r"^localhost$,^127\.0\.0\.1$,^\[::1\]$",
-        hide_default_value = true
+        hide_default_value = true,
+        value_name = "PATTERNS"
     )]
     accept_hosts: String,
-    /// Paths that are passed on
-    #[arg(long, default_value = "^.*")]
+    /// Comma-separated regular expressions for the paths to accept
+    #[arg(long, default_value = "^.*", value_name = "PATTERNS")]
     accept_paths: String,
-    /// Paths that are not, whatever else is said
-    #[arg(long, default_value = "^/api/.*/pods/.*/exec,^/api/.*/pods/.*/attach")]
+    /// Comma-separated regular expressions for the paths to reject, even if --accept-paths matches
+    #[arg(
+        long,
+        default_value = "^/api/.*/pods/.*/exec,^/api/.*/pods/.*/attach",
+        value_name = "PATTERNS"
+    )]
     reject_paths: String,
-    /// Methods that are not passed on: POST,PUT,PATCH
-    #[arg(long, default_value = "^$")]
+    /// Comma-separated regular expressions for the HTTP methods to reject, such as POST,PUT,PATCH
+    #[arg(long, default_value = "^$", value_name = "PATTERNS")]
     reject_methods: String,
-    /// Pass on everything, from whomever it comes
+    /// Forward every request. Anyone who can reach the proxy can then use your credentials
     #[arg(long)]
     disable_filter: bool,
 }

@@ -35,54 +35,55 @@ const LAST_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Subcommand)]
 pub enum Rollout {
-    /// Wait until the rollout is done
+    /// Show the progress of a rollout and wait until it finishes
     Status {
         #[command(flatten)]
         what: What,
-        /// How long at most; 0 or negative: for ever
-        #[arg(long, default_value = "0s", allow_hyphen_values = true)]
+        /// How long to wait. 0 or a negative value means no limit
+        #[arg(long, default_value = "0s", allow_hyphen_values = true, value_name = "DURATION")]
         timeout: GoDuration,
-        #[arg(short = 'w', long, default_value_t = true, action = clap::ArgAction::Set)]
+        /// Wait until the rollout finishes. If false, print the status once
+        #[arg(short = 'w', long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
         watch: bool,
-        /// Stop with this revision; 0: the latest
+        /// Revision to wait for. 0 follows the latest revision
         #[arg(long, default_value_t = 0)]
         revision: i64,
     },
-    /// Show earlier revisions
+    /// List the revisions of a workload
     History {
         #[command(flatten)]
         what: What,
-        /// Show the pod template of this one
+        /// Show the pod template of this revision
         #[arg(long, default_value_t = 0)]
         revision: i64,
         #[command(flatten)]
         printing: Printing,
     },
-    /// Go back to an earlier revision
+    /// Roll back to an earlier revision
     Undo {
         #[command(flatten)]
         what: What,
-        /// 0: the last one
-        #[arg(long, default_value_t = 0)]
+        /// Revision to roll back to. 0 means the previous one
+        #[arg(long, default_value_t = 0, value_name = "REVISION")]
         to_revision: i64,
         #[command(flatten)]
         writing: Writing,
     },
-    /// Replace all pods, one after the other
+    /// Replace all pods of a workload with a new rollout
     Restart {
         #[command(flatten)]
         what: What,
         #[command(flatten)]
         writing: Writing,
     },
-    /// Hold back changes
+    /// Stop rolling out changes to a Deployment
     Pause {
         #[command(flatten)]
         what: What,
         #[command(flatten)]
         writing: Writing,
     },
-    /// Let changes go on
+    /// Continue rolling out changes to a paused Deployment
     Resume {
         #[command(flatten)]
         what: What,
@@ -93,10 +94,11 @@ pub enum Rollout {
 
 #[derive(Debug, Args)]
 pub struct What {
-    /// TYPE NAME..., or TYPE/NAME ...: deployments, statefulsets, daemonsets
+    /// Deployments, StatefulSets or DaemonSets, as TYPE NAME... or TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// Label selector: app=web,tier!=cache,env in (a,b)
-    #[arg(short = 'l', long)]
+    /// Label selector, such as `app=web,tier!=cache` or `env in (a,b)`
+    #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
     #[command(flatten)]
     files: Files,

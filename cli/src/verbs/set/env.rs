@@ -17,32 +17,33 @@ const MAX_STDIN_BYTES: u64 = 4 << 20;
 
 #[derive(Debug, Args)]
 pub struct Env {
-    /// TYPE/NAME, then NAME=VALUE or NAME-; `-` reads more from stdin
-    #[arg(allow_hyphen_values = false)]
+    /// TYPE/NAME, then NAME=VALUE to set a variable or NAME- to remove it. `-` reads variables from
+    /// standard input
+    #[arg(allow_hyphen_values = false, value_name = "ARG")]
     words: Vec<String>,
-    /// NAME=VALUE; may be repeated
-    #[arg(short = 'e', long)]
+    /// Variable to set. Repeatable
+    #[arg(short = 'e', long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Take the keys of configmap/NAME or secret/NAME
-    #[arg(long)]
+    /// Add a variable for each key of configmap/NAME or secret/NAME
+    #[arg(long, value_name = "TYPE/NAME")]
     from: Option<String>,
-    /// Only these keys of it
+    /// With --from, use only these comma-separated keys
     #[arg(long, value_delimiter = ',')]
     keys: Vec<String>,
-    /// In front of every name
+    /// Prefix for the variable names
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Only these containers; * stands for anything
-    #[arg(short = 'c', long, default_value = "*")]
+    /// Containers to change, by name. `*` is a wildcard
+    #[arg(short = 'c', long, default_value = "*", value_name = "PATTERN")]
     containers: String,
-    /// Show them, and change nothing
+    /// Print the variables instead of changing them
     #[arg(long)]
     list: bool,
-    /// With --list: the values of those that come from elsewhere
+    /// With --list, look up values that come from references
     #[arg(long)]
     resolve: bool,
-    /// false: refuse to change a variable that is there
-    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    /// Allow changing the value of an existing variable
+    #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     overwrite: bool,
     #[command(flatten)]
     change: Change,

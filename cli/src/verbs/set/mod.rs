@@ -20,36 +20,39 @@ const MANAGER: &str = "kubectl-set";
 
 #[derive(Debug, Subcommand)]
 pub enum Set {
-    /// Change images: set image deployment/web web=web:2 sidecar=proxy:3
+    /// Change container images
     Image {
-        /// TYPE/NAME, then CONTAINER=IMAGE; `*` means every container
+        /// TYPE/NAME, then CONTAINER=IMAGE for each container. `*=IMAGE` changes all containers
+        #[arg(value_name = "ARG")]
         words: Vec<String>,
         #[command(flatten)]
         change: Box<Change>,
     },
-    /// Change variables: set env deployment/web LEVEL=debug OLD-
+    /// Set, remove or list environment variables
     Env(Box<env::Env>),
-    /// Change what containers ask for and may have: set resources deployment/web --limits=cpu=1
+    /// Change the resource requests and limits of containers
     Resources(Box<resources::Resources>),
-    /// Change which pods a service leads to: set selector service/web app=web
+    /// Change the selector of a Service
     Selector {
-        /// TYPE/NAME, then the labels: app=web,tier=front
+        /// TYPE/NAME, then the labels, such as `app=web,tier=front`
+        #[arg(value_name = "ARG")]
         words: Vec<String>,
-        /// Only if this is the object's present version
-        #[arg(long, default_value = "", hide_default_value = true)]
+        /// Make the change only if the object has this resourceVersion
+        #[arg(long, default_value = "", hide_default_value = true, value_name = "VERSION")]
         resource_version: String,
         #[command(flatten)]
         change: Box<Change>,
     },
-    /// Change as whom pods speak to the API: set serviceaccount deployment/web reader
+    /// Change the ServiceAccount of a workload
     #[command(alias = "sa")]
     Serviceaccount {
-        /// TYPE/NAME, then the account
+        /// TYPE/NAME, then the name of the ServiceAccount
+        #[arg(value_name = "ARG")]
         words: Vec<String>,
         #[command(flatten)]
         change: Box<Change>,
     },
-    /// Add somebody to a binding: set subject rolebinding/admins --user=jane
+    /// Add users, groups or service accounts to a role binding
     Subject(Box<subjects::Subject>),
 }
 

@@ -10,16 +10,17 @@ use crate::gojson::quantity;
 
 #[derive(Debug, Args)]
 pub struct Resources {
-    /// TYPE/NAME ...
+    /// Workloads to change, as TYPE/NAME
+    #[arg(value_name = "RESOURCE")]
     words: Vec<String>,
-    /// The most that containers may have: cpu=1,memory=512Mi
+    /// Resource limits, such as cpu=1,memory=512Mi
     #[arg(long, default_value = "")]
     limits: String,
-    /// What containers are sure to have: cpu=100m,memory=256Mi
+    /// Resource requests, such as cpu=100m,memory=256Mi
     #[arg(long, default_value = "")]
     requests: String,
-    /// Only these containers; * stands for anything
-    #[arg(short = 'c', long, default_value = "*")]
+    /// Containers to change, by name. `*` is a wildcard
+    #[arg(short = 'c', long, default_value = "*", value_name = "PATTERN")]
     containers: String,
     #[command(flatten)]
     change: Change,

@@ -12,14 +12,17 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 
 #[derive(Debug, Args)]
 pub struct Subject {
-    /// rolebinding/NAME or clusterrolebinding/NAME
+    /// Bindings to change, as rolebinding/NAME or clusterrolebinding/NAME
+    #[arg(value_name = "RESOURCE")]
     words: Vec<String>,
-    #[arg(long)]
+    /// User to bind. Repeatable
+    #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    #[arg(long)]
+    /// Group to bind. Repeatable
+    #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// NAMESPACE:NAME
-    #[arg(long, value_delimiter = ',')]
+    /// Service account to bind. Repeatable
+    #[arg(long, value_delimiter = ',', value_name = "NAMESPACE:NAME")]
     serviceaccount: Vec<String>,
     #[command(flatten)]
     change: Change,

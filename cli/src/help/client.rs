@@ -1,0 +1,83 @@
+//! The groups and examples of the client commands.
+
+use super::{Example, Layout};
+
+pub const CLIENT: Layout = Layout { groups: GROUPS, examples: EXAMPLES, without_client_flags: &[] };
+
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Basic commands", &["get", "create", "run", "expose", "set", "edit", "delete", "explain"]),
+    ("Manifests and updates", &["apply", "diff", "patch", "replace", "kustomize", "wait"]),
+    ("Rollouts and scaling", &["rollout", "scale", "autoscale"]),
+    (
+        "Nodes and cluster state",
+        &["cluster-info", "top", "cordon", "uncordon", "drain", "taint", "certificate"],
+    ),
+    (
+        "Troubleshooting",
+        &[
+            "describe",
+            "logs",
+            "events",
+            "trace",
+            "exec",
+            "attach",
+            "debug",
+            "cp",
+            "port-forward",
+            "proxy",
+            "api-proxy",
+            "auth",
+        ],
+    ),
+    ("Metadata and settings", &["label", "annotate", "config", "completion"]),
+    ("Other commands", &["api-resources", "api-versions", "plugin", "options", "version", "help"]),
+];
+
+#[rustfmt::skip]
+const EXAMPLES: &[Example] = &[
+    ("get", "List the pods of all namespaces, with their nodes and IPs", "pods -A -o wide"),
+    ("get", "Print one Deployment as YAML", "deployment/web -o yaml"),
+    ("get", "Watch the pods that have a label", "pods -l app=web --watch"),
+    ("create", "Start two replicas of an image", "deployment web --image registry.example/web:1 --replicas 2"),
+    ("create", "Store a file in a Secret", "secret generic db --from-file password.txt"),
+    ("create", "Print a manifest without creating anything", "namespace shop --dry-run=client -o yaml"),
+    ("run", "Open a shell in a temporary pod", "scratch --image busybox -it --rm -- sh"),
+    ("expose", "Serve the pods' port 8080 as port 80 of a Service", "deployment/web --port 80 --target-port 8080"),
+    ("set", "Roll out a new image for the container named web", "image deployment/web web=registry.example/web:2"),
+    ("set", "Set one environment variable and remove another", "env deployment/web LEVEL=debug OLD-"),
+    ("set", "Limit the memory of all containers", "resources deployment/web --limits memory=512Mi"),
+    ("edit", "Edit a ConfigMap in $KUBE_EDITOR or $EDITOR", "configmap/settings"),
+    ("delete", "Delete the objects of a manifest", "-f web.yaml"),
+    ("delete", "Delete the pods that have a label", "pods -l app=web"),
+    ("explain", "Describe the fields of a container", "pods.spec.containers"),
+    ("apply", "Apply every manifest in a directory", "-f manifests/"),
+    ("apply", "Apply a kustomization", "-k overlays/production"),
+    ("apply", "Let the server validate a manifest without storing it", "-f web.yaml --dry-run=server"),
+    ("diff", "Compare a manifest with the cluster", "-f web.yaml"),
+    ("patch", "Suspend a CronJob", r#"cronjob/backup -p '{"spec":{"suspend":true}}'"#),
+    ("wait", "Wait for a Deployment to become available", "deployment/web --for condition=Available --timeout 2m"),
+    ("rollout", "Wait for a rollout to finish", "status deployment/web"),
+    ("rollout", "Go back to the previous revision", "undo deployment/web"),
+    ("scale", "Run five replicas", "deployment/web --replicas 5"),
+    ("autoscale", "Keep CPU usage near 70% of the request", "deployment/web --min 2 --max 10 --cpu 70%"),
+    ("top", "Find the pods that use the most memory", "pods -A --sort-by memory"),
+    ("drain", "Prepare a node for maintenance", "node-2 --ignore-daemonsets --delete-emptydir-data"),
+    ("taint", "Reserve a node for pods that tolerate the taint", "nodes node-2 dedicated=db:NoSchedule"),
+    ("taint", "Remove that taint", "nodes node-2 dedicated:NoSchedule-"),
+    ("describe", "Find out why a pod does not start", "pod/web-0"),
+    ("logs", "Follow the log of one pod of a Deployment", "deployment/web -f"),
+    ("logs", "Read the log of a container that crashed", "web-0 -c web --previous"),
+    ("events", "List the warnings of all namespaces", "-A --types Warning"),
+    ("trace", "Check whether a pod can reach a Service", "svc/web:80 --from pod/client"),
+    ("trace", "Follow a request through the ingress", "https://shop.example/cart"),
+    ("trace", "Show how a name is resolved", "dns web"),
+    ("exec", "Open a shell in a pod", "-it web-0 -- sh"),
+    ("debug", "Inspect a container whose image has no shell", "web-0 -it --image busybox --target web"),
+    ("debug", "Open a shell in a pod on a node", "node/node-2 -it --image busybox"),
+    ("cp", "Download a file from a pod", "web-0:/tmp/report.csv report.csv"),
+    ("port-forward", "Reach port 80 of a Service at localhost:8080", "service/web 8080:80"),
+    ("auth", "Check a permission of another user", "can-i delete pods --as jane"),
+    ("label", "Set one label and remove another", "node/node-2 disk=ssd spare-"),
+    ("config", "Change the default namespace", "set-context --current --namespace shop"),
+    ("completion", "Enable completion for new bash sessions", "bash >> ~/.bashrc"),
+];

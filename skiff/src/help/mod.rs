@@ -1,0 +1,64 @@
+//! The groups and examples of the commands that run and administer a cluster.
+
+#[cfg(test)]
+mod configuration_page;
+#[cfg(test)]
+mod tests;
+
+use skiff_cli::help::{Example, Layout};
+
+pub const LAYOUT: Layout = Layout {
+    groups: &[
+        ("Running a cluster", &["server", "agent", "check", "cleanup"]),
+        (
+            "Administering a cluster",
+            &["status", "token", "member", "snapshot", "cert", "kubeconfig", "image"],
+        ),
+        (
+            "Running a single component",
+            &[
+                "store",
+                "apiserver",
+                "controllers",
+                "scheduler",
+                "kubelet",
+                "proxy",
+                "ingress",
+                "dns",
+            ],
+        ),
+    ],
+    examples: EXAMPLES,
+    without_client_flags: &[
+        "server",
+        "agent",
+        "check",
+        "cleanup",
+        "member",
+        "snapshot",
+        "kubeconfig",
+        "image",
+        "store",
+    ],
+};
+
+#[rustfmt::skip]
+const EXAMPLES: &[Example] = &[
+    ("server", "Start a single-node cluster", ""),
+    ("server", "Read the flags from a file", "--config /etc/skiff/config.yaml"),
+    ("server", "Add this machine to a cluster as another server", "--server https://192.0.2.10:6443 --token-file server.token"),
+    ("agent", "Join with a token from `skiff token create`", "--server https://192.0.2.10:6443 --token-file agent.token"),
+    ("check", "Check a host before it joins a cluster", "--server https://192.0.2.10:6443"),
+    ("cleanup", "Remove the containers and network setup, but keep the data", ""),
+    ("cleanup", "Remove the data as well", "--data"),
+    ("token", "Print the command that joins an agent", "create --print-join-command"),
+    ("token", "Create a token for another server, valid for one hour", "create --role server --ttl 1h"),
+    ("member", "Remove a server that will not come back", "remove server-3"),
+    ("snapshot", "Save an encrypted backup", "save backup.skiff --passphrase-file passphrase.txt"),
+    ("snapshot", "Restore it before the first start of a new server", "restore backup.skiff --passphrase-file passphrase.txt"),
+    ("cert", "Revoke the certificates of a user", "revoke jane"),
+    ("cert", "Start replacing the CA", "rotate-ca"),
+    ("cert", "Stop trusting the old CA", "rotate-ca --finish"),
+    ("kubeconfig", "Create credentials for a user on another machine", "--user jane --server https://192.0.2.10:6443 -o jane.yaml"),
+    ("image", "Load an image without a registry", "import web.tar"),
+];
