@@ -104,6 +104,7 @@ fn a_data_folder_in_use_is_refused() {
         "16443",
     ]);
     second.arg("--data-dir").arg(cluster.path("data"));
+    second.arg("--run-dir").arg(cluster.path("second-run"));
     second.arg("--write-kubeconfig").arg(cluster.path("second-kubeconfig"));
     let done = second.output().expect("starts");
     let text = String::from_utf8_lossy(&done.stderr).into_owned();

@@ -283,7 +283,8 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         }
         if store_dir.exists() || tls.exists() {
             bail!(
-                "{} already contains a cluster: restore into an empty directory",
+                "{} already contains a cluster: stop skiff and move its store and tls directories elsewhere, \
+                 or restore into an empty directory",
                 args.data_dir.display()
             );
         }
