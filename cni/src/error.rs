@@ -33,7 +33,7 @@ pub enum CniError {
     Conflict(String),
     #[error("{command}: {detail}")]
     Firewall { command: String, detail: String },
-    #[error("network {network} is not as it was made for container {container}: {}", faults.join("; "))]
+    #[error("network {network} does not match what was set up for container {container}: {}", faults.join("; "))]
     CheckFailed { network: String, container: String, faults: Vec<String> },
     #[error("{}", .0.iter().map(|e| e.to_string()).collect::<Vec<_>>().join("; "))]
     Several(Vec<CniError>),
@@ -74,8 +74,8 @@ impl CniError {
             CniError::BadConfig(_) => "invalid network config",
             CniError::Exhausted { .. } => "try again later",
             CniError::NotReady(_) => "the plugin is not available",
-            CniError::Kernel { .. } => "a change of the network failed",
-            CniError::Conflict(_) => "something else is in the way",
+            CniError::Kernel { .. } => "a network change failed",
+            CniError::Conflict(_) => "conflict with existing network state",
             CniError::Firewall { .. } => "a firewall rule failed",
             CniError::CheckFailed { .. } => "the network is not as expected",
             CniError::Several(errors) => {

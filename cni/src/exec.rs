@@ -37,7 +37,7 @@ fn vlan_failure(what: &'static str, object: &str, error: io::Error) -> CniError 
         return kernel(operation, object)(error);
     }
     CniError::Conflict(format!(
-        "VLANs of {object}: this kernel has none for bridges (CONFIG_BRIDGE_VLAN_FILTERING); leave out vlan and vlanTrunk"
+        "VLANs of {object}: this kernel has no bridge VLAN filtering (CONFIG_BRIDGE_VLAN_FILTERING); remove vlan and vlanTrunk"
     ))
 }
 
@@ -47,7 +47,7 @@ impl World {
         let name = netns_path.display().to_string();
         let container = netns::within(&netns, Netlink::open).map_err(|error| {
             if error.raw_os_error() == Some(libc::EINVAL) {
-                let fault = format!("CNI_NETNS {name} is no network namespace");
+                let fault = format!("CNI_NETNS {name} is not a network namespace");
                 return CniError::BadEnvironment(vec![fault]);
             }
             kernel("enter the namespace", &name)(error)

@@ -330,7 +330,7 @@ impl<'a> Fields<'a> {
         let text = self.text(key, faults).filter(|text| !text.is_empty())?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
-            faults.push(format!("{}: {:?} is no {what}", self.path_of(key), cut(text)));
+            faults.push(format!("{}: {:?} is not a valid {what}", self.path_of(key), cut(text)));
         }
         parsed
     }
@@ -414,7 +414,7 @@ mod tests {
         });
         let Err(CniError::Decode(text)) = faults.into_result() else { panic!("accepted") };
         let expect = "a must be a string, not an array; b.c must be a whole number, not 1.5; \
-            d[0][1] must be an object, not a number; d[0][0].e: \"x\" is no IP address; \
+            d[0][1] must be an object, not a number; d[0][0].e: \"x\" is not a valid IP address; \
             f must be a boolean, not a string; g[1] must be a string, not a number";
         assert_eq!(text, expect);
     }

@@ -144,7 +144,7 @@ pub struct HostPorts {
 impl HostPorts {
     pub fn open(data_dir: &Path, network: &str) -> Result<HostPorts, CniError> {
         let dir = data_dir.join(network).join(FOLDER);
-        fs::create_dir_all(&dir).map_err(failed("create the folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(failed("create the directory", &dir))?;
         let path = data_dir.join(network).join(LOCK_FILE);
         let file = File::options().create(true).truncate(false).write(true).open(&path);
         let file = file.map_err(failed("open the lock", &path))?;

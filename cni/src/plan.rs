@@ -154,7 +154,7 @@ pub fn conflicts(conf: &BridgeConf, who: &Attachment, links: &Links) -> Result<(
         && bridge.kind != LinkKind::Bridge
     {
         let found = format!(
-            "link {} exists and is no bridge; rename it or set another \"bridge\"",
+            "link {} exists and is not a bridge; rename it or set another \"bridge\"",
             conf.bridge
         );
         return Err(CniError::Conflict(found));

@@ -122,10 +122,12 @@ fn read_name(document: &Node) -> Result<String, CniError> {
     let name = root.text("name", &mut faults).unwrap_or_default().to_owned();
     faults.into_result()?;
     let fault = match name.as_str() {
-        "" => "name is missing; the network's name keeps its leases apart".to_owned(),
+        "" => {
+            "name is missing; it is required because leases are stored per network name".to_owned()
+        }
         name if is_identifier(name) => return Ok(name.to_owned()),
         name => format!(
-            "name: {:?} must start with a letter or digit and hold only these, '.', '_', '-'",
+            "name: {:?} must start with a letter or digit and contain only letters, digits, '.', '_' and '-'",
             cut(name)
         ),
     };
@@ -170,7 +172,7 @@ pub fn valid_attachments(document: &Node) -> Result<Vec<ValidAttachment>, CniErr
     let root = Fields::of(document, "", &mut faults);
     if !KEYS.iter().any(|key| root.has(key)) {
         faults.push(format!(
-            "{} is missing; without it GC cannot tell which containers live, and takes nothing",
+            "{} is missing; GC needs it to know which containers still exist, so nothing was removed",
             KEYS[0]
         ));
     }
@@ -209,7 +211,7 @@ fn read_container(
     let container = env("CNI_CONTAINERID").unwrap_or_default();
     if names_a_container(command) && !is_identifier(&container) {
         faults.push(format!(
-            "CNI_CONTAINERID is {:?}; it must start with a letter or digit and hold only these, '.', '_', '-'",
+            "CNI_CONTAINERID is {:?}; it must start with a letter or digit and contain only letters, digits, '.', '_' and '-'",
             cut(&container)
         ));
     }
@@ -260,7 +262,8 @@ fn parse_args(text: &str, faults: &mut Vec<String>) -> Vec<(String, String)> {
     for pair in text.split(';').map(str::trim).filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
             Some((key, value)) => args.push((key.trim().to_owned(), value.trim().to_owned())),
-            None => faults.push(format!("CNI_ARGS has {:?}, which is no KEY=VALUE", cut(pair))),
+            None => faults
+                .push(format!("CNI_ARGS has {:?}, which is not of the form KEY=VALUE", cut(pair))),
         }
     }
     let lenient = args.iter().rfind(|(key, _)| key == KNOWN[0]).map(|(_, value)| value);
@@ -271,7 +274,7 @@ fn parse_args(text: &str, faults: &mut Vec<String>) -> Vec<(String, String)> {
     if ["0", "false"].contains(&lenient.as_str()) {
         let unknown = args.iter().filter(|(key, _)| !KNOWN.contains(&key.as_str()));
         faults.extend(unknown.map(|(key, _)| {
-            format!("CNI_ARGS has the unknown key {:?}; IgnoreUnknown=1 passes it over", cut(key))
+            format!("CNI_ARGS has the unknown key {:?}; set IgnoreUnknown=1 to ignore it", cut(key))
         }));
     }
     args
@@ -328,7 +331,7 @@ mod tests {
         check("K8S_POD_NAME=web", Err("unknown key \"K8S_POD_NAME\""));
         check("IgnoreUnknown=0;IP6=::1", Err("unknown key \"IP6\""));
         check("IgnoreUnknown=yes", Err("IgnoreUnknown is \"yes\""));
-        check("IgnoreUnknown=1;foo", Err("no KEY=VALUE"));
+        check("IgnoreUnknown=1;foo", Err("not of the form KEY=VALUE"));
         // What a call asks for is nothing to DEL.
         let mut env = add("c1", "eth0");
         (env[0].1, env[4].1) = ("DEL", "foo");

@@ -166,7 +166,7 @@ fn what_is_in_the_way_is_named() {
     lab.host.run("ip", &["link", "add", "nobridge", "type", "veth", "peer", "name", "nb2"]);
     other["bridge"] = json!("nobridge");
     let kind = lab.call("ADD", &two.name, &two.path(), &other).unwrap_err();
-    assert!(kind["details"].as_str().unwrap().contains("no bridge"), "{kind}");
+    assert!(kind["details"].as_str().unwrap().contains("not a bridge"), "{kind}");
     let own = lab.call("ADD", "c3", &lab.host.path(), &conf).unwrap_err();
     assert_eq!(own["code"], json!(4), "{own}");
 }
@@ -212,7 +212,7 @@ fn check_sees_every_damage() {
             &["ip", "route", "del", "default"],
             "the route to 0.0.0.0/0 through 10.99.0.1 is missing",
         ),
-        ("host", &["ip", "link", "set", "VETH", "nomaster"], "is no port of bridge cni0"),
+        ("host", &["ip", "link", "set", "VETH", "nomaster"], "is not a port of bridge cni0"),
         ("host", &["ip", "link", "set", "VETH", "down"], "is down"),
         ("host", &["ip", "addr", "flush", "dev", "cni0"], "lacks the gateway address 10.99.0.1/24"),
         ("host", &["iptables", "-t", "nat", "-F", "POSTROUTING"], "masquerade rules are missing"),

@@ -54,7 +54,7 @@ fn a_port_of_the_node_leads_to_the_container() {
     lab.call("CHECK", &one.name, &one.path(), &check).unwrap();
     lab.host.run("iptables", &["-t", "nat", "-F"]);
     let error = lab.call("CHECK", &one.name, &one.path(), &check).unwrap_err();
-    assert!(error["details"].as_str().unwrap().contains("host ports"), "{error}");
+    assert!(error["details"].as_str().unwrap().contains("host port rules"), "{error}");
     assert!(outside.ask("192.0.2.1:8081").is_err());
     let repaired = lab.host.within(|| Ok(skiff_cni::repair_rules(&conf).unwrap())).unwrap();
     assert!(repaired);

@@ -33,7 +33,7 @@ fn frames_with_a_borrowed_source_are_dropped() {
     let tables = || lab.host.run("nft", &["list", "tables", "bridge"]);
     lab.host.run("nft", &["flush", "ruleset"]);
     let error = lab.call("CHECK", &two.name, &two.path(), &check).unwrap_err();
-    assert!(error["details"].as_str().unwrap().contains("check of source addresses"), "{error}");
+    assert!(error["details"].as_str().unwrap().contains("MAC spoof check"), "{error}");
     lab.del(&one, &conf);
     lab.del(&two, &conf);
     assert_eq!(tables(), "");

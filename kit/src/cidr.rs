@@ -106,7 +106,7 @@ impl FromStr for Cidr {
         let behind = 1u128.checked_shl((width - prefix).into()).map_or(u128::MAX, |bit| bit - 1);
         if bits(base) & behind != 0 {
             let meant = of_bits(bits(base) & !behind, is_ipv4);
-            return Err(format!("bits are set behind the prefix; did you mean {meant}/{prefix}"));
+            return Err(format!("host bits are set; did you mean {meant}/{prefix}"));
         }
         Ok(Self { base, prefix })
     }
@@ -178,7 +178,7 @@ impl FromStr for Ranges {
             [first, second] if first.is_ipv4() != second.is_ipv4() => {
                 Ok(Self { first: *first, second: Some(*second) })
             }
-            _ => Err("expected one range, or one of IPv4 and one of IPv6".to_owned()),
+            _ => Err("expected one CIDR, or one IPv4 and one IPv6 CIDR".to_owned()),
         }
     }
 }
@@ -211,8 +211,8 @@ mod tests {
         assert_eq!(cidr("fd43::/112").address(10).to_string(), "fd43::a");
         assert_eq!(services.number("10.43.1.0".parse().expect("an address")), Some(256));
         for (text, why) in [
-            ("10.43.1.0/16", "bits are set behind the prefix; did you mean 10.43.0.0/16"),
-            ("fd42::1/56", "bits are set behind the prefix; did you mean fd42::/56"),
+            ("10.43.1.0/16", "host bits are set; did you mean 10.43.0.0/16"),
+            ("fd42::1/56", "host bits are set; did you mean fd42::/56"),
             ("10.43.0.0", "expected a form such as 10.42.0.0/16 or fd42::/56"),
             ("10.43.0.0/33", "the prefix must be at most 32"),
         ] {

@@ -63,7 +63,7 @@ pub struct Graph {
 pub enum GraphError {
     #[error("{part} needs {missing}, which this process does not run")]
     Missing { part: &'static str, missing: &'static str },
-    #[error("these parts need each other in a circle: {0}")]
+    #[error("dependency cycle between components: {0}")]
     Circle(String),
 }
 
@@ -187,7 +187,7 @@ impl Running {
     fn fault(&mut self, name: &'static str, result: anyhow::Result<()>) -> anyhow::Error {
         self.ended.insert(name);
         match result {
-            Ok(()) => anyhow::anyhow!("{name} ended by itself"),
+            Ok(()) => anyhow::anyhow!("{name} exited unexpectedly"),
             Err(error) => error.context(name),
         }
     }
@@ -205,7 +205,7 @@ impl Running {
             if tokio::time::timeout(STOP_LIMIT, &mut task).await.is_err() {
                 tracing::warn!(
                     component = name,
-                    "did not stop in {STOP_LIMIT:?}, leaving it behind"
+                    "component did not stop within {STOP_LIMIT:?}; continuing shutdown without it"
                 );
                 task.abort();
                 continue;

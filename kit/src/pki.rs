@@ -36,22 +36,28 @@ pub enum PkiError {
 
 /// When a certificate is to be renewed: after two thirds of its life.
 pub fn renew_at(cert_pem: &str) -> Result<SystemTime, PkiError> {
-    Facts::read(cert_pem).map(|facts| facts.renew_at()).map_err(|why| fault("to renew", why))
+    Facts::read(cert_pem)
+        .map(|facts| facts.renew_at())
+        .map_err(|why| fault("being checked for renewal", why))
 }
 
 /// From when a certificate is valid until it is to be renewed.
 pub fn fresh_during(cert_pem: &str) -> Result<Range<SystemTime>, PkiError> {
-    Facts::read(cert_pem).map(|facts| facts.fresh_during()).map_err(|why| fault("to renew", why))
+    Facts::read(cert_pem)
+        .map(|facts| facts.fresh_during())
+        .map_err(|why| fault("being checked for renewal", why))
 }
 
 /// When a certificate ends.
 pub fn expires_at(cert_pem: &str) -> Result<SystemTime, PkiError> {
-    Facts::read(cert_pem).map(|facts| facts.not_after).map_err(|why| fault("to renew", why))
+    Facts::read(cert_pem)
+        .map(|facts| facts.not_after)
+        .map_err(|why| fault("being checked for renewal", why))
 }
 
 /// The hosts and addresses that a certificate is for; who it is of is not told.
 pub fn names(cert_pem: &str) -> Result<Request, PkiError> {
-    let facts = Facts::read(cert_pem).map_err(|why| fault("to read", why))?;
+    let facts = Facts::read(cert_pem).map_err(|why| fault("being parsed", why))?;
     Ok(Request { dns_names: facts.dns_names, ips: facts.ips, ..Request::default() })
 }
 
@@ -144,10 +150,10 @@ impl Ca {
         let key = KeyPair::from_pem(key_pem).map_err(|e| fault(name, e))?;
         let of_key = |pem: &str| Facts::read(pem).map(|facts| facts.public_key);
         let mut all = certificates(&cert_pem);
-        let own = all.next().ok_or_else(|| fault(name, "there is none"))?;
+        let own = all.next().ok_or_else(|| fault(name, "no certificate found in the PEM data"))?;
         let public_key = of_key(&own).map_err(|e| fault(name, e))?;
         if public_key != key.subject_public_key_info() {
-            return Err(fault(name, "the key beside it is another's"));
+            return Err(fault(name, "the private key does not match the certificate"));
         }
         let issuer = Issuer::from_ca_cert_pem(&own, key).map_err(|e| fault(name, e))?;
         let (mut trusted, mut chain_pem) = (own, String::new());
@@ -220,7 +226,10 @@ impl Ca {
             .and_then(|()| write_private(&cert_path, identity.cert_pem.as_bytes()));
         if let Err(error) = written {
             // The authority is there, so this one serves as well; a full disk keeps no one out.
-            tracing::warn!(certificate = file, "not kept, the next start issues another: {error}");
+            tracing::warn!(
+                certificate = file,
+                "failed to save the certificate; a new one will be issued at the next start: {error}"
+            );
         }
         Ok(identity)
     }
@@ -256,7 +265,9 @@ fn finish_exchange(dir: &Path, name: &str) -> Result<(), PkiError> {
         return Ok(());
     }
     let text = read(&next)?;
-    let at = text.find(CERTIFICATE).ok_or_else(|| fault(name, "the next one does not read"))?;
+    let at = text
+        .find(CERTIFICATE)
+        .ok_or_else(|| fault(name, "the pending replacement file contains no certificate"))?;
     let (key_pem, cert_pem) = text.split_at(at);
     write_private(&dir.join(format!("{name}.key")), key_pem.as_bytes())?;
     write_private(&dir.join(format!("{name}.crt")), cert_pem.as_bytes())?;

@@ -97,7 +97,7 @@ pub fn random_text(chars: usize) -> Result<String, TlsError> {
     let random = rustls::crypto::ring::default_provider().secure_random;
     let (mut text, mut bytes) = (String::with_capacity(chars), [0u8; 64]);
     while text.len() < chars {
-        random.fill(&mut bytes).map_err(|_| config("the system has no random numbers"))?;
+        random.fill(&mut bytes).map_err(|_| config("the system random number generator failed"))?;
         // The rest of a byte's values would make some characters more frequent.
         let fair = bytes.iter().map(|byte| usize::from(*byte)).filter(|byte| *byte < 36 * 7);
         text.extend(fair.map(|byte| char::from(ALPHABET[byte % 36])).take(chars - text.len()));
@@ -135,7 +135,7 @@ pub(crate) fn believes(
     let (chain, _) = chain_and_key(shown).map_err(|e| e.to_string())?;
     let now = now.duration_since(SystemTime::UNIX_EPOCH).map_err(|e| e.to_string())?;
     let now = rustls_pki_types::UnixTime::since_unix_epoch(now);
-    let name = name.try_into().map_err(|_| "no name")?;
+    let name = name.try_into().map_err(|_| "invalid server name")?;
     let trust = Trust::new(ca_pem).map_err(|e| e.to_string())?;
     let verified = trust.verify_server_cert(&chain[0], &chain[1..], &name, &[], now);
     verified.map(drop).map_err(|e| e.to_string())
@@ -147,7 +147,7 @@ fn roots(ca_pem: &str) -> Result<RootCertStore, TlsError> {
         store.add(cert.map_err(config)?).map_err(config)?;
     }
     if store.is_empty() {
-        return Err(TlsError::Config("the CA file holds no certificate".into()));
+        return Err(TlsError::Config("the CA file contains no certificate".into()));
     }
     Ok(store)
 }

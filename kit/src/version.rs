@@ -74,8 +74,7 @@ pub fn refusal(own: &str, whose: &str, version: &str) -> Option<String> {
     let version = told(version);
     (!go_together(own, version)).then(|| {
         format!(
-            "{whose} runs skiff {version}, and this machine {own}: in one cluster versions may be one minor version \
-             apart. Install one in between here, or exchange the older ones first, one minor version at a time"
+            "{whose} runs skiff {version}, and this machine runs {own}: versions in a cluster may differ by at most one minor version. Install an intermediate version here, or first upgrade the older machines, one minor version at a time"
         )
     })
 }
@@ -104,7 +103,10 @@ mod tests {
         }
         assert_eq!(refusal("0.2.0", "the server", "0.1.0"), None);
         let why = refusal("0.1.0", "the server", "7.0.0").expect("too far");
-        assert!(why.starts_with("the server runs skiff 7.0.0, and this machine 0.1.0"), "{why}");
+        assert!(
+            why.starts_with("the server runs skiff 7.0.0, and this machine runs 0.1.0"),
+            "{why}"
+        );
         assert!(is_newer("0.10.0", "0.9.9") && !is_newer("0.9.9", "0.9.0"));
     }
 }

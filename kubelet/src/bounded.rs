@@ -20,7 +20,7 @@ pub fn read(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open(path)?.take(max_bytes as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > max_bytes {
-        let why = format!("{} has more than {max_bytes} bytes", path.display());
+        let why = format!("{} is larger than {max_bytes} bytes", path.display());
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
     }
     Ok(bytes)
@@ -66,7 +66,7 @@ pub fn read_in(root: &Path, path: &str, max_bytes: usize) -> Result<String, Errn
 fn open(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     if !file.metadata()?.is_file() {
-        let why = format!("{} is no regular file", path.display());
+        let why = format!("{} is not a regular file", path.display());
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }
     Ok(file)
@@ -113,7 +113,7 @@ mod tests {
         std::fs::write(&path, "12345").expect("writes");
         assert_eq!(read(&path, 5).expect("fits"), b"12345");
         let why = read(&path, 4).expect_err("too long").to_string();
-        assert!(why.ends_with("f has more than 4 bytes"), "{why}");
+        assert!(why.ends_with("f is larger than 4 bytes"), "{why}");
         assert_eq!(read_end(&path, 3).expect("reads"), b"345");
         assert_eq!(read_end(&path, 9).expect("reads"), b"12345");
     }
@@ -123,7 +123,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("pipe");
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-        assert!(read(&path, 5).expect_err("refused").to_string().contains("no regular file"));
+        assert!(read(&path, 5).expect_err("refused").to_string().contains("not a regular file"));
         assert!(read_end(&path, 5).is_err());
         assert!(read_end(Path::new("/dev/zero"), 5).is_err());
     }

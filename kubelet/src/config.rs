@@ -113,7 +113,7 @@ impl Config {
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.')
         {
             faults.push(format!(
-                "node name {:?} is no DNS subdomain: use lower case letters, digits, - and .",
+                "node name {:?} is not a valid DNS subdomain: use lower case letters, digits, - and .",
                 self.node_name
             ));
         }

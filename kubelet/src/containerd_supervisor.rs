@@ -65,9 +65,9 @@ pub enum SupervisorError {
     Io { operation: &'static str, path: String, source: std::io::Error },
     #[error("start {binary}: {why}; on Debian: apt-get install containerd runc")]
     Start { binary: String, why: String },
-    #[error("containerd ended before it answered ({status}); its log {log} says: {words}")]
+    #[error("containerd exited during startup ({status}); its log {log} says: {words}")]
     Ended { status: String, log: String, words: String },
-    #[error("containerd does not answer on {socket} after {seconds} s; see its log {log}")]
+    #[error("containerd did not respond on {socket} within {seconds} s; see its log {log}")]
     Silent { socket: String, seconds: u64, log: String },
 }
 
@@ -86,7 +86,7 @@ impl Supervisor {
         Box::pin(async move {
             for dir in [&config.root, &config.state] {
                 std::fs::create_dir_all(dir)
-                    .map_err(|source| io_error("make the folder", dir, source))?;
+                    .map_err(|source| io_error("create the directory", dir, source))?;
             }
             let running = match take_over(&config).await {
                 Some(running) => running,
@@ -138,7 +138,7 @@ async fn take_over(config: &Config) -> Option<Running> {
         tracing::info!(pid, "took over the running containerd");
         return Some(running);
     }
-    tracing::warn!(pid, "the running containerd does not answer; starting another");
+    tracing::warn!(pid, "the running containerd is not responding; starting a new one");
     if let Err(why) = process::stop(pid).await {
         tracing::warn!(pid, %why, "the old containerd did not stop");
     }
@@ -193,13 +193,13 @@ async fn keep_running(
         if since.elapsed() > WELL_AFTER {
             backoff = BACKOFF_FIRST;
         }
-        tracing::warn!(pid = running.pid(), "containerd ended; starting it again");
+        tracing::warn!(pid = running.pid(), "containerd exited; restarting it");
         running = loop {
             tokio::time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_LAST);
             match launch(&config).await {
                 Ok(running) => break running,
-                Err(why) => tracing::error!(%why, "containerd does not come back yet"),
+                Err(why) => tracing::error!(%why, "failed to restart containerd; retrying"),
             }
         };
         pid.send_replace(running.pid());

@@ -50,15 +50,15 @@ pub enum EnvError {
     #[error(transparent)]
     Field(FieldError),
     #[error(
-        "environment variable {0:?} makes the environment longer than {MAX_BYTES} bytes, the most that the kernel gives a program"
+        "environment variable {0:?} makes the environment longer than {MAX_BYTES} bytes, the kernel's limit for a process"
     )]
     TooLong(String),
     #[error(
-        "environment variable {0:?} is one too many: with those that override each other there are more than {SET_MAX_BYTES} bytes"
+        "environment variable {0:?} exceeds the limit: all variables, including overridden ones, total more than {SET_MAX_BYTES} bytes"
     )]
     TooOften(String),
     #[error(
-        "environment variable file {0:?} is one too many: each variable reads its file, and together they read more than {READ_MAX_BYTES} bytes"
+        "environment variable file {0:?} exceeds the limit: the file is read once per variable, and the reads total more than {READ_MAX_BYTES} bytes"
     )]
     TooMuchRead(String),
 }

@@ -38,7 +38,7 @@ pub struct Reference {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{} \"{namespace}/{}\": the API server did not answer within {SYNC_TIMEOUT:?}", .reference.kind.resource(), .reference.name)]
+#[error("{} \"{namespace}/{}\": the API server did not respond within {SYNC_TIMEOUT:?}", .reference.kind.resource(), .reference.name)]
 pub struct NotSynced {
     namespace: String,
     reference: Reference,

@@ -240,7 +240,7 @@ pub enum RuntimeError {
     Pull { reference: String, why: String },
     #[error("{operation}: {why}")]
     Failed { operation: String, why: String },
-    #[error("containerd at {address} does not answer: {why}")]
+    #[error("containerd at {address} is not responding: {why}")]
     Unavailable { address: String, why: String },
 }
 

@@ -97,7 +97,8 @@ impl Reclaimer<'_> {
         if is_left(volume) {
             // A pod that was deleted by force is gone from the API while its containers still run.
             while let Some(free) = ctx.volumes_in_use.when_free(&volume.metadata.name) {
-                let why = format!("waiting for a pod on node {} to end", ctx.config.node_name);
+                let why =
+                    format!("waiting for a pod on node {} to terminate", ctx.config.node_name);
                 ctx.recorder.normal(&reference(&entry.object), "VolumeInUse", why);
                 free.notified().await;
             }
@@ -114,7 +115,10 @@ impl Reclaimer<'_> {
     /// The reasons are upstream's.
     fn warn(&self, entry: &Entry<PersistentVolume>, why: &ReclaimError) {
         let (volume, recorder) = (&*entry.value, &self.ctx.recorder);
-        tracing::warn!(volume = volume.metadata.name, "tried again later: {why}");
+        tracing::warn!(
+            volume = volume.metadata.name,
+            "failed to reclaim the volume; will retry: {why}"
+        );
         let own = reference(&entry.object);
         let (about, reason) = match why {
             // An Event would not get through either.

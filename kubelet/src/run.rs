@@ -46,7 +46,7 @@ pub enum KubeletError {
     Folder { path: String, why: std::io::Error },
     #[error("read the runtime's state: {0}")]
     Runtime(RuntimeError),
-    #[error("left behind: {}; run it again once the cause is mended", .0.join(", "))]
+    #[error("failed to remove: {}; fix the cause and run the command again", .0.join(", "))]
     LeftBehind(Vec<String>),
 }
 
@@ -90,7 +90,7 @@ pub fn run(
         let (last, all) = (ctx.clone(), pods.clone());
         tasks.spawn(async move {
             let end = || shutdown::end_pods(last.clone(), all.clone());
-            edge::forever("kubelet", "the node's end", end).await;
+            edge::forever("kubelet", "node shutdown", end).await;
         });
         if let Some(server) = node_server {
             tasks.spawn(server::serve(ctx.clone(), server, shutdown.clone()));

@@ -100,7 +100,7 @@ impl Tokens {
                         }
                         tracing::warn!(
                             pod = pod.metadata.name,
-                            "a token is not renewed yet: {why}"
+                            "failed to renew a service account token: {why}"
                         );
                         old
                     }
@@ -141,7 +141,7 @@ impl Tokens {
         let end = answer["status"]["expirationTimestamp"].as_str().and_then(Timestamp::parse);
         let expires_at = end.map(|end| end.system_time());
         let expires_at = expires_at.filter(|_| !token.is_empty()).ok_or_else(|| {
-            Status::internal(format!("the API answered without a token for {account}"))
+            Status::internal(format!("the API server returned no token for {account}"))
         })?;
         let now = SystemTime::now();
         // An agent without a server may get the ended token that it has kept: asking again at once would spin.

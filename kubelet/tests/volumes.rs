@@ -57,7 +57,7 @@ async fn a_folder_stays_until_a_pod_deleted_by_force_has_ended() {
     node.runtime.keeps_sandboxes(true);
     node.api.remove(&PODS, "default", "db");
     delete_volume(&node, "data").await;
-    node.until_event("VolumeInUse waiting for a pod on node node-1 to end").await;
+    node.until_event("VolumeInUse waiting for a pod on node node-1 to terminate").await;
     assert!(folder.exists());
     // The next kubelet finds the pod as an orphan that it cannot remove, beside one that it can.
     node.stop_kubelet().await;
@@ -91,7 +91,7 @@ async fn a_host_that_has_lost_everything_makes_no_empty_folder() {
         fs::remove_dir_all(lost).expect("removes");
     }
     node.start_kubelet().await;
-    node.until_event("VolumeLost the volume's folder").await;
+    node.until_event("VolumeLost the volume's directory").await;
     assert!(!folder.exists() && node.runtime.running().is_empty());
 }
 

@@ -76,7 +76,7 @@ fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
         }
         Ok(state)
     };
-    look().map_err(kernel("look at", "the way to other nodes"))
+    look().map_err(kernel("inspect", "the routes to other nodes"))
 }
 
 fn carry_out(netlink: &mut Netlink, change: &Change) -> io::Result<()> {
@@ -124,11 +124,10 @@ fn explain(change: &Change, peers: &[Peer], error: io::Error) -> CniError {
         {
             let name = peers.iter().find(|peer| peer.pods.contains(pods)).map_or("?", |peer| &peer.name);
             CniError::Conflict(format!(
-                "node {name} at {} is on no link of this node, so its pods cannot be reached by host-gw: start \
-                 the server with --network-backend vxlan",
+                "node {name} at {} is not on a directly connected network, so host-gw cannot reach its pods: start the server with --network-backend vxlan",
                 hop.gateway
             ))
         }
-        _ => kernel("change the way to other nodes:", &format!("{change:?}"))(error),
+        _ => kernel("update the routes to other nodes:", &format!("{change:?}"))(error),
     }
 }

@@ -71,7 +71,8 @@ pub fn read(
     let old = before_0_3(root.text("cniVersion", faults).unwrap_or_default());
     let of_family = |ipv4: bool| sets.iter().filter(|set| set.is_ipv4() == Some(ipv4)).count();
     if old && (of_family(true) > 1 || of_family(false) > 1) {
-        let fault = "ipam.ranges: before CNI 0.3.0 a container has one address a family";
+        let fault =
+            "ipam.ranges: before CNI 0.3.0 a container can have only one address per IP family";
         faults.push(fault.to_owned());
     }
     let requested = requested_addresses(runtime, call, args, faults);
@@ -114,7 +115,7 @@ fn read_route(route: &Fields<'_>, faults: &mut Faults) -> Option<RouteConf> {
     let scope = route.bounded("scope", 0..=255, faults);
     let (dst, gw) = (dst?, gw.map(|gw| gw.to_canonical()));
     if gw.is_some_and(|gw| gw.is_ipv4() != dst.is_ipv4()) {
-        faults.push(format!("{}: of another family than {dst}", route.place("gw")));
+        faults.push(format!("{}: not in the same IP family as {dst}", route.place("gw")));
     }
     Some(RouteConf { dst, gw, mtu, advmss, priority, table, scope })
 }
@@ -168,7 +169,10 @@ fn read_set(place: &str, group: &[Fields<'_>], faults: &mut Faults) -> RangeSet 
             Ok(range)
                 if set.ranges.iter().any(|other| other.subnet.is_ipv4() != subnet.is_ipv4()) =>
             {
-                faults.push(format!("{place}: {} is of another family than its set", range.subnet));
+                faults.push(format!(
+                    "{place}: {} is not in the same IP family as the rest of its set",
+                    range.subnet
+                ));
             }
             Ok(range) if set.ranges.iter().any(|other| other.overlaps(&range)) => {
                 faults.push(format!("{place} overlaps another range of its set"));
@@ -217,7 +221,7 @@ fn requested_addresses(
             // The same wish by two ways is one wish.
             Some(address) if addresses.contains(&address) => {}
             Some(address) => addresses.push(address),
-            None => faults.push(format!("requested address {:?} is no IP address", cut(&text))),
+            None => faults.push(format!("requested address {:?} is not an IP address", cut(&text))),
         }
     }
     addresses
@@ -238,7 +242,7 @@ fn check_requested(requested: &[IpAddr], sets: &[RangeSet], faults: &mut Faults)
         }
         if let Some((_, other)) = met.iter().find(|(theirs, _)| *theirs == index) {
             faults.push(format!(
-                "requested addresses {other} and {address} are of one range set, {}, which gives one address",
+                "requested addresses {other} and {address} are in the same range set, {}, which allocates only one address",
                 sets[index]
             ));
         }
@@ -271,15 +275,15 @@ mod tests {
         let ask = |ips: &[&str]| faults(two.clone(), json!({"runtimeConfig": {"ips": ips}}));
         assert!(
             ask(&["10.1.0.7", "10.2.0.8/24"])[0]
-                .contains("10.1.0.7 and 10.2.0.8 are of one range set")
+                .contains("10.1.0.7 and 10.2.0.8 are in the same range set")
         );
         assert_eq!(
             ask(&["10.1.0.1"])[0],
             "requested address 10.1.0.1 is the gateway of 10.1.0.0/24"
         );
         assert!(ask(&["10.3.0.1"])[0].contains("in none of the ranges"));
-        assert!(ask(&[""])[0].contains("is no IP address"));
-        assert!(ask(&["10.1.0.7/33"])[0].contains("is no IP address"));
+        assert!(ask(&[""])[0].contains("is not an IP address"));
+        assert!(ask(&["10.1.0.7/33"])[0].contains("is not an IP address"));
     }
 
     #[test]

@@ -93,15 +93,15 @@ impl BridgeConf {
     fn check(&self, faults: &mut Faults) {
         if !is_link_name(&self.bridge) {
             let shown = cut(&self.bridge);
-            faults.push(format!("bridge: {shown:?} is no link name (1 to 15 characters)"));
+            faults.push(format!("bridge: {shown:?} is not a valid link name (1 to 15 characters)"));
         }
         if self.hairpin && self.promiscuous {
             faults
                 .push("hairpinMode and promiscMode exclude each other; set one of them".to_owned());
         }
         if self.leave_interface_down && self.ipam.is_some() {
-            let hint = "an interface that stays down takes no address; leave ipam out";
-            faults.push(format!("disableContainerInterface is set beside ipam: {hint}"));
+            let hint = "an interface that stays down cannot have an address; remove ipam";
+            faults.push(format!("disableContainerInterface is set together with ipam: {hint}"));
         }
     }
 
@@ -182,12 +182,12 @@ fn requested_mac(
     let argument_of_call = call.text("mac", faults).filter(given);
     let text = capability.or(argument_of_call).or_else(|| argument(args, "MAC"))?;
     let Some(mac) = parse_mac(text) else {
-        faults.push(format!("MAC: {:?} is no hardware address", cut(text)));
+        faults.push(format!("MAC: {:?} is not a hardware address", cut(text)));
         return None;
     };
     // The kernel gives no link one of these, and says only "cannot assign requested address".
     if mac[0] & 1 == 1 || mac == [0; 6] {
-        faults.push(format!("MAC: {text} is no address of a single interface"));
+        faults.push(format!("MAC: {text} is not a unicast address"));
     }
     Some(mac)
 }
@@ -342,6 +342,6 @@ mod tests {
     fn an_interface_that_stays_down_has_no_address() {
         let mut value = base(json!({"type": "host-local", "subnet": "10.1.0.0/24"}));
         value["disableContainerInterface"] = json!(true);
-        assert!(faults(value)[0].contains("leave ipam out"));
+        assert!(faults(value)[0].contains("remove ipam"));
     }
 }

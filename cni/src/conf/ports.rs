@@ -17,7 +17,7 @@ fn read_one(fields: &Fields<'_>, faults: &mut Faults) -> Option<PortMapping> {
     // Read as no address, it would open the port on every address of the node.
     let address = parse_ip(host_ip);
     if address.is_none() && !host_ip.is_empty() {
-        faults.push(format!("{}: {:?} is no IP address", fields.place("hostIP"), cut(host_ip)));
+        faults.push(format!("{}: {:?} is not an IP address", fields.place("hostIP"), cut(host_ip)));
     }
     Some(PortMapping {
         host_port: host_port?,
@@ -43,7 +43,7 @@ fn read_protocol(fields: &Fields<'_>, faults: &mut Faults) -> Option<Protocol> {
         "sctp" => Some(Protocol::Sctp),
         _ => {
             let place = fields.place("protocol");
-            faults.push(format!("{place}: {:?} is none of tcp, udp, sctp", cut(name)));
+            faults.push(format!("{place}: {:?} is not one of tcp, udp, sctp", cut(name)));
             None
         }
     }
@@ -83,8 +83,8 @@ mod tests {
         );
         check(r#"{"hostPort":80,"containerPort":65536}"#, Err("65536 is not between"));
         check(r#"{"hostPort":80}"#, Err("portMappings[0].containerPort is missing"));
-        check(r#"{"hostPort":80,"containerPort":1,"protocol":"icmp"}"#, Err("none of tcp, udp"));
-        check(r#"{"hostPort":80,"containerPort":1,"hostIP":"node"}"#, Err("is no IP address"));
+        check(r#"{"hostPort":80,"containerPort":1,"protocol":"icmp"}"#, Err("not one of tcp, udp"));
+        check(r#"{"hostPort":80,"containerPort":1,"hostIP":"node"}"#, Err("is not an IP address"));
         check(
             r#"{"hostPort":"80","containerPort":1}"#,
             Err("must be a whole number, not a string"),

@@ -12,14 +12,18 @@ enum Harmless {
 }
 
 const PORTMAP: &str =
-    "it is portmap's: leave the capability portMappings to a portmap plugin in the chain";
+    "this is a portmap option: move the portMappings capability to a portmap plugin in the chain";
 
 const OPTIONS: [(&str, Harmless, &str); 9] = [
-    ("enabledad", Harmless::Flag(false), "addresses are leased, so none is looked for twice"),
+    (
+        "enabledad",
+        Harmless::Flag(false),
+        "addresses are leased, so there is no duplicate address detection",
+    ),
     (
         "ipMasqBackend",
         Harmless::Text("iptables"),
-        "rules are iptables', also where nftables is below",
+        "rules are always written with iptables, which may use its nftables backend",
     ),
     ("snat", Harmless::Flag(true), PORTMAP),
     ("masqAll", Harmless::Flag(false), PORTMAP),
@@ -31,11 +35,11 @@ const OPTIONS: [(&str, Harmless, &str); 9] = [
 ];
 
 const CAPABILITIES: [(&str, &str); 5] = [
-    ("bandwidth", "put a bandwidth plugin into the chain and the capability there"),
-    ("dns", "take the capability away; \"dns\" of the configuration is handed on"),
-    ("aliases", "take the capability away"),
-    ("infinibandGUID", "take the capability away"),
-    ("deviceID", "take the capability away"),
+    ("bandwidth", "add a bandwidth plugin to the chain and move the capability to it"),
+    ("dns", "remove the capability; the \"dns\" field of the configuration is passed through"),
+    ("aliases", "remove the capability"),
+    ("infinibandGUID", "remove the capability"),
+    ("deviceID", "remove the capability"),
 ];
 
 pub fn look(root: &Fields<'_>, runtime: &Fields<'_>) -> Result<(), CniError> {

@@ -68,7 +68,7 @@ fn read_trunk(item: &Fields<'_>, trunk: &mut BTreeSet<u16>, faults: &mut Faults)
             _ => {}
         },
         (false, false) => {}
-        (_, _) => faults.push(format!("{}: minID and maxID go together", item.path())),
+        (_, _) => faults.push(format!("{}: minID and maxID must be set together", item.path())),
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
         for (text, expect) in [
             (r#"{"vlan":4095}"#, "vlan: 4095 is not between 0 and 4094"),
             (r#"{"vlanTrunk":[{"id":0}]}"#, "vlanTrunk[0].id: 0 is not between 1 and 4094"),
-            (r#"{"vlanTrunk":[{"minID":2}]}"#, "minID and maxID go together"),
+            (r#"{"vlanTrunk":[{"minID":2}]}"#, "minID and maxID must be set together"),
             (r#"{"vlanTrunk":[{"minID":2,"maxID":1}]}"#, "minID is greater than maxID"),
         ] {
             assert!(parse(text).unwrap_err().contains(expect), "{text}");

@@ -57,7 +57,7 @@ impl LeaseStore {
     /// Opens and locks, creating the folder when it is missing.
     pub fn open(data_dir: &Path, network: &str) -> Result<LeaseStore, CniError> {
         let dir = data_dir.join(network);
-        fs::create_dir_all(&dir).map_err(failed("create the lease folder", &dir))?;
+        fs::create_dir_all(&dir).map_err(failed("create the lease directory", &dir))?;
         LeaseStore::lock(dir, network)
     }
 
@@ -128,7 +128,7 @@ impl LeaseStore {
         let held = self.leases()?;
         if let Some((address, _)) = held.iter().find(|(_, theirs)| theirs == holder) {
             return Err(CniError::Conflict(format!(
-                "{address} is already allocated to interface {} of container {} in network {}; DEL comes first",
+                "{address} is already allocated to interface {} of container {} in network {}; run DEL first",
                 holder.ifname, holder.container, self.network
             )));
         }
@@ -175,11 +175,11 @@ impl LeaseStore {
     fn taken(&self, address: IpAddr, theirs: &Holder) -> CniError {
         let network = &self.network;
         let owner = match theirs.container.as_str() {
-            "" => format!("a lease that cannot be read, {}", self.path(address).display()),
+            "" => format!("an unreadable lease, {}", self.path(address).display()),
             container => format!("interface {} of container {container}", theirs.ifname),
         };
         CniError::Conflict(format!(
-            "requested address {address} of network {network} is taken by {owner}; ask for another one"
+            "requested address {address} of network {network} is taken by {owner}; request a different address"
         ))
     }
 
@@ -354,7 +354,7 @@ mod tests {
         assert_eq!(store.release(&holder("c1")).unwrap().len(), 1);
         assert_eq!(store.release(&Holder::unknown()).unwrap_err().code(), 5, "a folder stays");
         let wish = store.allocate(&conf("10.0.0.0/29", &["10.0.0.2"]), &holder("c1"));
-        assert!(wish.unwrap_err().to_string().contains("cannot be read"));
+        assert!(wish.unwrap_err().to_string().contains("an unreadable lease"));
     }
 
     #[test]

@@ -52,7 +52,10 @@ impl Range {
             return Err(format!("rangeStart {} is after rangeEnd {}", range.first, range.last));
         }
         if range.gateway.is_ipv4() != subnet.is_ipv4() {
-            return Err(format!("gateway {} is of another family than {subnet}", range.gateway));
+            return Err(format!(
+                "gateway {} is not in the same IP family as {subnet}",
+                range.gateway
+            ));
         }
         Ok(range)
     }

@@ -130,7 +130,7 @@ fn result(
     let mut interfaces = Vec::new();
     for (space, name, sandbox) in wanted {
         let link = world.find(space, name)?.ok_or_else(|| {
-            CniError::Conflict(format!("link {name} was removed by someone else during ADD"))
+            CniError::Conflict(format!("link {name} was removed by another process during ADD"))
         })?;
         interfaces.push((link.name, link.mac.try_into().ok(), sandbox.to_owned()));
     }

@@ -102,14 +102,14 @@ fn check_bridge(
         return faults.push(format!("bridge {} is missing", conf.bridge));
     };
     if bridge.kind != LinkKind::Bridge || !bridge.up {
-        faults.push(format!("link {} is no bridge that is up", bridge.name));
+        faults.push(format!("link {} is not a bridge or is down", bridge.name));
     }
     if bridge.promiscuous != conf.promiscuous {
         let wanted = conf.promiscuous;
         faults.push(format!("bridge {} should have promiscuous mode {wanted}", bridge.name));
     }
     if conf.vlans.are_used() && !bridge.vlan_filtering {
-        faults.push(format!("bridge {} does not look at VLANs", bridge.name));
+        faults.push(format!("bridge {} has VLAN filtering disabled", bridge.name));
     }
     check_gateway(conf, previous, bridge, links, faults);
     check_port(conf, who, bridge, links, faults);
@@ -158,7 +158,7 @@ fn check_port(
         return faults.push(format!("host link {name} is missing"));
     };
     if port.controller != Some(bridge.index) {
-        faults.push(format!("host link {} is no port of bridge {}", port.name, bridge.name));
+        faults.push(format!("host link {} is not a port of bridge {}", port.name, bridge.name));
     } else if port.hairpin != Some(conf.hairpin) {
         faults.push(format!("port {} should have hairpin mode {}", port.name, conf.hairpin));
     } else if port.isolated.unwrap_or_default() != conf.port_isolation {
@@ -166,7 +166,7 @@ fn check_port(
         faults.push(format!("port {} should have isolation {wanted}", port.name));
     }
     if conf.mac_spoof_check && !source_check::is_present(&port.name) {
-        faults.push(format!("the check of source addresses at port {} is missing", port.name));
+        faults.push(format!("the MAC spoof check on port {} is missing", port.name));
     }
     if !port.up {
         faults.push(format!("host link {} is down", port.name));
@@ -256,7 +256,7 @@ fn check_host_ports(conf: &BridgeConf, faults: &mut Vec<String>) -> Result<(), C
     }
     let ports = HostPorts::open(&conf.data_dir(), &conf.name)?;
     if !ports.are_present(&conf.subnets())? {
-        faults.push("the rules of host ports are missing".to_owned());
+        faults.push("the host port rules are missing".to_owned());
     }
     Ok(())
 }

@@ -274,7 +274,7 @@ fn a_driver_that_was_away_takes_its_volumes_back(
     cluster.skiff(&["delete", "pod/left", "pvc/data", "--wait=false"]);
     eventually("the kubelet tells what is left", SOON, || {
         let log = cluster.log();
-        if log.contains("orphan not removed yet") { Ok(()) } else { Err(log) }
+        if log.contains("failed to remove an orphan") { Ok(()) } else { Err(log) }
     });
     let driver = Driver::start(NAME, registry, &cluster.path("disks"));
     nothing_is_left(cluster, &driver);

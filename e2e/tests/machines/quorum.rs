@@ -53,7 +53,7 @@ fn one_of_three_servers_goes_on_when_the_others_are_gone_for_good() {
     // A write that had begun before the loss was noticed only times out.
     let refused = eventually("the loss to be told", SOON, || {
         let refused = left.fails(&["create", "configmap", "refused"]);
-        let is_told = refused.contains("no majority of the servers answers");
+        let is_told = refused.contains("the cluster has no quorum");
         if is_told { Ok(refused) } else { Err(refused) }
     });
     assert!(refused.contains(COMMAND), "{refused}");
@@ -143,7 +143,7 @@ fn versions_next_to_each_other_go_together_and_others_hear_why_not() {
     agent.env = drill(&version(2));
     agent.start();
     let said = agent.last_words();
-    let why = format!("runs skiff {own}, and this machine {}", version(2));
+    let why = format!("runs skiff {own}, and this machine runs {}", version(2));
     assert!(said.contains(&why), "{said}");
     agent.env = drill(&version(1));
     agent.start();
@@ -170,7 +170,7 @@ fn versions_next_to_each_other_go_together_and_others_hear_why_not() {
     second.start_server();
     eventually("the server to give up", SOON, || {
         let log = second.log();
-        let why = format!("server node-1 runs skiff {own}, and this machine {}", version(2));
+        let why = format!("server node-1 runs skiff {own}, and this machine runs {}", version(2));
         if log.contains(&why) { Ok(()) } else { Err(log) }
     });
 }

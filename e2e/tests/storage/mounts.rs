@@ -89,7 +89,10 @@ parameters: {{mode: "0750", owner: "999:999"}}
         let line = table.lines().find(|line| line.contains(path)).expect("it is mounted");
         assert!(line.contains(&format!(" {access},nosuid,nodev,noexec,noatime")), "{line}");
     }
-    cluster.wait_described(&["pod", "odd"], r#"mount option "discard" is not for a folder"#);
+    cluster.wait_described(
+        &["pod", "odd"],
+        r#"mount option "discard" is not supported for a directory"#,
+    );
     cluster.skiff(&["delete", "pod,pvc,sc", "flags", "odd"]);
 }
 
@@ -99,7 +102,7 @@ pub fn a_full_disk_is_told(cluster: &Cluster) {
     let disk = Tmpfs::new(cluster.path("data/volumes"), "nr_inodes=1");
     cluster.apply(&(claim("full", "ReadWriteOnce", "") + &pod("full", MOUNTED, &uses("full"))));
     for kind in ["pod", "pvc"] {
-        cluster.wait_described(&[kind, "full"], "no space left on device: make room");
+        cluster.wait_described(&[kind, "full"], "no space left on device: free up space");
     }
     disk.mount(&["-o", "remount,nr_inodes=100"]);
     running(cluster, "full");

@@ -183,7 +183,7 @@ pub fn a_disk_has_a_file_system(cluster: &Cluster) {
     let script = "echo kept > /data/kept; grep ' /data ' /proc/mounts";
     let mounted = cluster.skiff(&["exec", "blank", "--", "sh", "-c", script]);
     assert!(mounted.starts_with(&format!("{} /data ext4 ", blank.0)), "{mounted}");
-    cluster.wait_described(&["pod", "used"], "is not blank, so no file system is made on it");
+    cluster.wait_described(&["pod", "used"], "is not blank, so it was not formatted");
     cluster.skiff(&["delete", "pod", "blank", "used"]);
     cluster.apply(&pod("blank", MOUNTED, &uses("blank")));
     running(cluster, "blank");

@@ -102,7 +102,8 @@ parameters: {{pathPattern: "${{pvc.name}}"}}
 
     let second = begin("deletes");
     for kind in ["pod", "pvc"] {
-        cluster.wait_described(&[kind, "again"], &format!("is not of the volume {second}: move"));
+        cluster
+            .wait_described(&[kind, "again"], &format!("does not belong to volume {second}: move"));
     }
     end(&second);
     assert!(file.exists(), "the second volume has removed what the first retained");
@@ -126,8 +127,8 @@ pub fn a_volume_that_is_gone_is_not_made_anew(cluster: &Cluster) {
     cluster.skiff(&["delete", "pod", "lost"]);
     std::fs::rename(&folder, &away).expect("moves");
     cluster.apply(&pod("lost", MOUNTED, &uses("lost")));
-    cluster.wait_described(&["pod", "lost"], "is gone from this node: bring it back");
-    cluster.wait_described(&["pvc", "lost"], "is gone from this node: bring it back");
+    cluster.wait_described(&["pod", "lost"], "is missing on this node: restore it");
+    cluster.wait_described(&["pvc", "lost"], "is missing on this node: restore it");
     std::fs::rename(&away, &folder).expect("moves back");
     running(cluster, "lost");
     assert_eq!(read(cluster, "lost"), "mine");

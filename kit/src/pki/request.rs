@@ -72,7 +72,9 @@ impl SigningRequest {
                 SanType::Rfc822Name(name) => read.emails.push(name.as_str().to_owned()),
                 SanType::URI(name) => read.uris.push(name.as_str().to_owned()),
                 SanType::IpAddress(ip) => read.ips.push(*ip),
-                other => return Err(broken(format!("{other:?} is no name that is signed"))),
+                other => {
+                    return Err(broken(format!("unsupported subject alternative name {other:?}")));
+                }
             }
         }
         Ok(read)
@@ -108,7 +110,7 @@ impl Ca {
         let signed = params.signed_by(&asked.params.public_key, &self.issuer);
         let signed = signed.map_err(|e| fault(name, e))?;
         let whole = with_subject(signed.der(), &asked.subject, self.issuer.key());
-        let whole = whole.ok_or_else(|| fault(name, "its subject cannot be put in"))?;
+        let whole = whole.ok_or_else(|| fault(name, "cannot encode the requested subject"))?;
         Ok(self.with_chain(&pem(&whole)))
     }
 }

@@ -90,7 +90,7 @@ impl Asked {
                 other => {
                     return Err(fault(
                         "signing request",
-                        format!("{other:?} is no host or address"),
+                        format!("{other:?} is not a host name or IP address"),
                     ));
                 }
             }

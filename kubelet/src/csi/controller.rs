@@ -39,7 +39,7 @@ async fn ask(root: &Path, driver: &Driver, asked: Call) -> Result<DriverAnswer, 
         Call::Create(request) => {
             // Others would make an empty volume and say nothing.
             if request.volume_content_source.is_some() && !copies(&mut client).await? {
-                let message = "the driver does not copy volumes".to_owned();
+                let message = "the driver does not support volume cloning".to_owned();
                 return Ok(DriverAnswer::Failed { code: Code::InvalidArgument.into(), message });
             }
             DriverAnswer::Create(call(client.create_volume(request)).await?)

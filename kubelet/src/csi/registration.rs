@@ -43,15 +43,15 @@ enum RegistrationError {
     Driver(#[from] DriverError),
     #[error("no handler registered for plugin type: {0}")]
     Type(String),
-    #[error("{0:?} is no name of a CSI driver")]
+    #[error("{0:?} is not a valid CSI driver name")]
     Name(String),
-    #[error("the driver speaks none of the versions of CSI that are known here (1.x): {0:?}")]
+    #[error("the driver supports no CSI 1.x version, only {0:?}")]
     Version(Vec<String>),
     #[error("the driver is not ready yet")]
     NotReady,
-    #[error("keep what it says of itself: {0}")]
+    #[error("save the driver's registration: {0}")]
     Keep(std::io::Error),
-    #[error("tell the API server: {0}")]
+    #[error("report the driver to the API server: {0}")]
     Tell(skiff_proto::Status),
 }
 
@@ -77,7 +77,7 @@ pub async fn follow_forever(ctx: Arc<Context>) {
         Ok(watch) => watch,
         Err(why) => {
             let folder = folder.display();
-            return tracing::error!("CSI drivers are not found, {folder} cannot be watched: {why}");
+            return tracing::error!("CSI driver discovery failed: cannot watch {folder}: {why}");
         }
     };
     let mut sockets = BTreeMap::new();
@@ -97,7 +97,7 @@ pub async fn follow_forever(ctx: Arc<Context>) {
         };
         tokio::select! {
             changed = watch.changed() => if let Err(why) = changed {
-                return tracing::error!("CSI drivers are no longer found: {why}");
+                return tracing::error!("CSI driver discovery stopped: {why}");
             },
             () = sleep_until(next) => {}
             () = deleted => tell(&ctx).await,
@@ -135,7 +135,7 @@ async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Sock
     let root = &ctx.config.root_dir;
     let mut changed = false;
     for name in gone {
-        tracing::info!(driver = name, "a CSI driver has gone");
+        tracing::info!(driver = name, "CSI driver unregistered");
         changed |= Driver::forget(root, &name).is_ok();
     }
     let now = Instant::now();
@@ -149,7 +149,7 @@ async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Sock
         let Some((_, pause)) = socket.retry.filter(|(at, _)| *at <= now) else { continue };
         match register(ctx, &path).await {
             Ok(name) => {
-                tracing::info!(driver = name, "a CSI driver is registered");
+                tracing::info!(driver = name, "CSI driver registered");
                 (socket.driver, socket.retry) = (Some(name), None);
                 ctx.awaited_drivers.wake();
             }
@@ -162,9 +162,13 @@ async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Sock
                 let path = path.display();
                 match is_over {
                     true => {
-                        tracing::warn!("{path} is no plugin's socket, or its plugin fails: {why}")
+                        tracing::warn!(
+                            "{path} is not a plugin socket, or the plugin failed to register: {why}"
+                        )
                     }
-                    false => tracing::debug!("{path}, trying again: {why}"),
+                    false => {
+                        tracing::debug!("failed to register the plugin at {path}; retrying: {why}")
+                    }
                 }
             }
         }
@@ -185,7 +189,7 @@ async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Sock
 
 async fn tell(ctx: &Context) {
     if let Err(why) = node_object::write(ctx).await {
-        tracing::warn!("the CSI drivers of this node are not told to the API server: {why}");
+        tracing::warn!("failed to report this node's CSI drivers to the API server: {why}");
     }
 }
 

@@ -79,7 +79,9 @@ impl Worker {
         };
         match edge::blocking("kubelet-eviction", self.pod_ref.to_string(), look).await {
             Ok(found) => (usage.volumes, usage.containers) = found,
-            Err(why) => tracing::warn!(pod = %self.pod_ref, "its files are not counted: {why}"),
+            Err(why) => {
+                tracing::warn!(pod = %self.pod_ref, "failed to measure the pod's disk usage: {why}")
+            }
         }
         let state = self.ctx.runtime.pod_state(&self.pod_ref.uid).await;
         let running = |container: &ContainerState| container.phase == Phase::Running;
@@ -88,7 +90,10 @@ impl Worker {
             let Some(used) = usage.containers.get_mut(&container.name) else { continue };
             match self.ctx.runtime.writable_layer_bytes(&container.id).await {
                 Ok(bytes) => *used = used.saturating_add(bytes),
-                Err(why) => tracing::debug!(container = container.id, "not measured: {why}"),
+                Err(why) => tracing::debug!(
+                    container = container.id,
+                    "failed to measure the container's writable layer: {why}"
+                ),
             }
         }
         usage
@@ -117,7 +122,7 @@ fn disk_usage(root: &Path) -> u64 {
         Ok(())
     });
     if let Err(why) = walked {
-        tracing::debug!(folder = %root.display(), "not all files are counted: {why}");
+        tracing::debug!(folder = %root.display(), "disk usage of the directory is incomplete: {why}");
     }
     bytes
 }

@@ -35,11 +35,11 @@ pub(super) enum ConfError {
     NoName,
     #[error("cniVersion {0} is not one of {versions}", versions = VERSIONS.join(", "))]
     Version(String),
-    #[error("field plugins is no list")]
+    #[error("field plugins is not a list")]
     NoList,
     #[error("field plugins is empty")]
     NoPlugins,
-    #[error("plugins[{at}].type {kind:?} is no name of a program")]
+    #[error("plugins[{at}].type {kind:?} is not a valid plugin name")]
     Type { at: usize, kind: String },
     #[error("no network config found in {0}")]
     NoFile(String),
@@ -152,7 +152,7 @@ mod tests {
         check(r#"{"plugins":[{"type":"bridge"}]}"#, "field name is missing");
         check(
             r#"{"name":"n","type":"../sh"}"#,
-            "plugins[0].type \"../sh\" is no name of a program",
+            "plugins[0].type \"../sh\" is not a valid plugin name",
         );
         check(
             r#"{"cniVersion":"9.0.0","name":"n","type":"x"}"#,

@@ -13,14 +13,14 @@ pub(super) enum AttachError {
     Conf(#[from] ConfError),
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("no plugin of the chain gave a result")]
+    #[error("no plugin in the chain returned a result")]
     NoResult,
     #[error(transparent)]
     Addresses(#[from] AddressError),
     /// All plugins are asked to remove what they made, also after one has failed.
     #[error("{}", joined(.0))]
     Several(Vec<CallError>),
-    #[error("{noted}; with the configuration of today: {today}")]
+    #[error("{noted}; with the current configuration: {today}")]
     Both { noted: Box<AttachError>, today: Box<AttachError> },
     #[error("{operation}: {why}")]
     Io { operation: String, why: io::Error },

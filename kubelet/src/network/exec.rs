@@ -59,7 +59,7 @@ pub(super) enum PluginFailure {
     Start { program: String, why: io::Error },
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("no answer in {} s", TIMEOUT.as_secs())]
+    #[error("timed out after {} s", TIMEOUT.as_secs())]
     Timeout,
     #[error("its result has more than {RESULT_MAX_BYTES} bytes")]
     TooLong,

@@ -188,13 +188,17 @@ impl Cni {
         let cache = self.cache();
         for (sandbox, entry) in cache.left() {
             let detached = self.detach(&entry.pod, &sandbox, &entry).await;
-            let forget = || cache.forget_left(&sandbox).map_err(AttachError::io("forget it"));
+            let forget = || {
+                cache.forget_left(&sandbox).map_err(AttachError::io("remove the cached attachment"))
+            };
             let removed = detached.and_then(|()| forget());
             match removed {
                 Ok(()) => {
-                    tracing::info!(sandbox, pod = %entry.pod, "removed what was left of a network")
+                    tracing::info!(sandbox, pod = %entry.pod, "cleaned up a leftover pod network")
                 }
-                Err(why) => tracing::warn!(sandbox, pod = %entry.pod, "stays set aside: {why}"),
+                Err(why) => {
+                    tracing::warn!(sandbox, pod = %entry.pod, "failed to clean up a leftover pod network: {why}")
+                }
             }
         }
     }
@@ -238,30 +242,32 @@ impl Network for Cni {
         }
         // Its own removal will be that of what is made now.
         let forgotten = cache.forget_left(sandbox);
-        forgotten.map_err(AttachError::io("forget what was left")).map_err(failed)?;
+        forgotten
+            .map_err(AttachError::io("remove the leftover cached attachment"))
+            .map_err(failed)?;
         self.remove_left(&conf).await;
         if !netns::is_pinned(&path) {
-            let operation = format!("make the network namespace {}", path.display());
+            let operation = format!("create the network namespace {}", path.display());
             netns::make(&path).await.map_err(AttachError::io(operation)).map_err(failed)?;
         }
         // Noted before the plugins are called: a kill in between must not leave their traces behind.
         let entry = cache::Entry::new(&conf, &attachment);
         let written = cache.write(sandbox, &entry);
-        let result = match written.map_err(AttachError::io("note the attachment")) {
+        let result = match written.map_err(AttachError::io("cache the attachment")) {
             Ok(()) => self.add(&conf, &attachment).await,
             Err(error) => Err(error),
         };
         let added = result.and_then(|result| {
             let ips = result::addresses(&result, self.config.prefers_ipv6)?;
             let written = cache.write(sandbox, &entry.with_result(result));
-            written.map_err(AttachError::io("note the result"))?;
+            written.map_err(AttachError::io("cache the result"))?;
             Ok(ips)
         });
         match added {
             Ok(ips) => Ok(PodNetwork { namespace_path: path, ips }),
             Err(error) => {
                 if let Err(why) = self.tear_down(pod, sandbox).await {
-                    tracing::warn!(sandbox, %why, "half-made network stays for now");
+                    tracing::warn!(sandbox, %why, "failed to clean up a partially created pod network");
                 }
                 Err(failed(error))
             }
@@ -276,12 +282,12 @@ impl Network for Cni {
                 Ok(()) => cache.remove(sandbox),
                 // It never came up, so it serves nobody, and the pod need not wait for its end.
                 Err(why) if entry.result.is_null() => {
-                    tracing::warn!(sandbox, %pod, "set aside until the configuration changes: {why}");
+                    tracing::warn!(sandbox, %pod, "pod network teardown failed; retrying when the CNI configuration changes: {why}");
                     cache.set_aside(sandbox)
                 }
                 Err(why) => return Err(failed(why)),
             }
-            .map_err(AttachError::io("forget the result"))
+            .map_err(AttachError::io("remove the cached result"))
             .map_err(failed)?;
         }
         let removed = netns::remove(&self.namespace_path(sandbox));

@@ -28,7 +28,7 @@ impl ConfWatch {
             match begin(dir) {
                 Ok(begun) => *watch = Some(begun),
                 Err(why) => {
-                    tracing::warn!(dir = %dir.display(), "not watched for changes: {why}");
+                    tracing::warn!(dir = %dir.display(), "failed to watch the CNI configuration directory: {why}");
                     tokio::time::sleep(RETRY).await;
                 }
             }

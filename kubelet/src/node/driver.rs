@@ -72,7 +72,7 @@ impl Driver {
         while let Err(status) = self.try_to_register().await {
             let (node, wait) = (&self.ctx.config.node_name, backoff.next());
             if !status.is_unavailable() {
-                tracing::warn!(node, ?wait, "node not registered, trying again: {status}");
+                tracing::warn!(node, ?wait, "failed to register the node; retrying: {status}");
             }
             tokio::time::sleep(wait).await;
         }
@@ -132,8 +132,7 @@ impl Driver {
         let name = &self.ctx.config.node_name;
         match &self.ctx.config.key {
             Some(key) if node.metadata.annotations.get(MACHINE_KEY) != Some(key) => {
-                let why = "another machine has this name: give one of them its own with --node-name, or remove the \
-                           old node (skiff delete node NAME)";
+                let why = "another machine has this name: set a unique name with --node-name, or remove the old node (skiff delete node NAME)";
                 Err(Status::conflict(&resource::NODES, name, why))
             }
             _ => Ok(()),
@@ -262,10 +261,10 @@ impl Driver {
             match (on(&self.written, type_), on(new, type_)) {
                 (false, true) => tracing::warn!(
                     node,
-                    "{type_}, no new pods until there is room again: {}. Free some, or lower --eviction-hard",
+                    "{type_}, rejecting new pods until the pressure ends: {}. Free up resources, or lower --eviction-hard",
                     why.unwrap_or_default()
                 ),
-                (true, false) => tracing::info!(node, "{type_} is over"),
+                (true, false) => tracing::info!(node, "{type_} cleared"),
                 _ => {}
             }
         }
@@ -333,7 +332,7 @@ impl Driver {
                 Err(status) if status.is_not_found() => self.register().await,
                 Err(status) => {
                     if !status.is_unavailable() {
-                        tracing::warn!("node status not written, trying again: {status}");
+                        tracing::warn!("failed to update the node status; retrying: {status}");
                     }
                     retry = Some(backoff.next());
                 }

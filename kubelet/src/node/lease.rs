@@ -33,7 +33,7 @@ pub async fn renew_forever(ctx: Arc<Context>) {
             // Its namespace may just be on its way out, and comes back.
             Err(status) => {
                 if !status.is_unavailable() {
-                    tracing::warn!("node lease not renewed, trying again: {status}");
+                    tracing::warn!("failed to renew the node lease; retrying: {status}");
                 }
                 backoff.next()
             }

@@ -61,16 +61,16 @@ fn threshold(text: &str) -> Result<(Signal, Amount), ThresholdError> {
         "nodefs.available" | "imagefs.available" => Signal::Disk,
         "nodefs.inodesFree" | "imagefs.inodesFree" => Signal::Inodes,
         "pid.available" => Signal::Pids,
-        _ => return Err(wrong("names no known signal")),
+        _ => return Err(wrong("names an unknown signal")),
     };
     let amount = match amount.strip_suffix('%') {
         Some(number) => {
             let percent = number.parse().ok().filter(|p| (0.0..=100.0).contains(p));
-            Amount::Percent(percent.ok_or_else(|| wrong("has no percentage of 0 to 100"))?)
+            Amount::Percent(percent.ok_or_else(|| wrong("needs a percentage from 0 to 100"))?)
         }
         None => {
             let quantity = Quantity::parse(amount).filter(|q| !q.is_negative());
-            Amount::Absolute(quantity.ok_or_else(|| wrong("has no quantity"))?.value())
+            Amount::Absolute(quantity.ok_or_else(|| wrong("has an invalid quantity"))?.value())
         }
     };
     Ok((signal, amount))
@@ -102,7 +102,7 @@ impl Thresholds {
             if all == 0 || left >= least {
                 continue;
             }
-            let said = format!("{left} of {all} {what} are free, {self} asks for {least}");
+            let said = format!("{left} of {all} {what} are free, {self} requires {least}");
             match signal {
                 Signal::Memory => pressure.memory = Some(said),
                 Signal::Disk | Signal::Inodes => pressure.disk = Some(said),
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(read("").as_deref(), Ok(""));
         for (text, why) in [
             ("memory.available", "no '<'"),
-            ("cpu.available<5%", "no known signal"),
+            ("cpu.available<5%", "an unknown signal"),
             ("nodefs.available<101%", "percentage"),
             ("nodefs.available<much", "quantity"),
         ] {

@@ -81,7 +81,7 @@ impl Worker {
         if observed.live_sandbox().is_some() {
             let (group, limits) = (self.cgroup_parent(pod), resources::pod(&pod.spec));
             if let Err(why) = self.ctx.cgroups.create(&group, &limits) {
-                tracing::warn!(pod = %self.pod_ref, "the pod's own limits stay as they were: {why}");
+                tracing::warn!(pod = %self.pod_ref, "failed to update the pod's cgroup limits: {why}");
             }
         }
         let text = resize::summary("completed", pod, None);

@@ -23,9 +23,7 @@ pub enum ContainerConfigError {
     Root(#[from] RootForbidden),
     #[error(transparent)]
     Hostname(#[from] LongHostname),
-    #[error(
-        "command and args are longer than {MAX_BYTES} bytes, the most that the kernel gives a program"
-    )]
+    #[error("command and args are longer than {MAX_BYTES} bytes, the kernel's limit for a process")]
     LongCommand,
     #[error("unknown seccomp profile type {0:?}")]
     SeccompType(String),
@@ -36,7 +34,7 @@ pub enum ContainerConfigError {
     #[error("volume {volume} has volumeMode {mode}, but is specified in {field}")]
     VolumeMode { volume: String, mode: &'static str, field: &'static str },
     #[error(
-        "the subPathExpr of volumeMount {0:?} is longer than {MAX_PATH_BYTES} bytes, the most that a path may have"
+        "the subPathExpr of volumeMount {0:?} is longer than {MAX_PATH_BYTES} bytes, the maximum path length"
     )]
     LongSubPath(String),
     #[error("missing value for subPathExpr {0:?}")]

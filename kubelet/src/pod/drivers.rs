@@ -30,7 +30,7 @@ use crate::volume::{MountError, VolumeError};
 const ATTACH_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Attachments are made for claims.
-const IN_POD: &str = "a disk that a pod names itself is attached to no node: make a PersistentVolume and a claim of it";
+const IN_POD: &str = "inline disk volumes cannot be attached to a node: use a PersistentVolume and a PersistentVolumeClaim";
 
 /// A volume as its driver knows it.
 struct Source<'a> {

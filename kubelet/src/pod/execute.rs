@@ -50,13 +50,13 @@ pub enum SyncError {
     Volume(VolumeError),
     #[error(transparent)]
     Objects(NotSynced),
-    #[error("a token of the service account {account}: {why}")]
+    #[error("get a token for service account {account}: {why}")]
     Token { account: String, why: String },
     #[error("{0}: {1}")]
     Cgroup(CgroupError, std::io::Error),
     #[error("{operation} {what}: {why}")]
     Files { operation: &'static str, what: String, why: std::io::Error },
-    #[error("end container {name}: {why}")]
+    #[error("stop container {name}: {why}")]
     Stop { name: String, why: RuntimeError },
     #[error("remove {what}: {why}")]
     Remove { what: String, why: RuntimeError },
@@ -97,9 +97,9 @@ impl Worker {
         // No image is looked for, and told of, while a volume is missing.
         let prepared = Box::pin(async {
             self.prepare(pod, !names.is_empty() || sandbox_attempt.is_some()).await?;
-            self.trace("volumes are there");
+            self.trace("volumes are ready");
             let images = self.prefetch(pod, &names).await;
-            self.trace("images are there");
+            self.trace("images are ready");
             Ok(images)
         });
         let sandbox = self.ensure_sandbox(pod, observed, sandbox_attempt);
@@ -179,13 +179,13 @@ impl Worker {
         handler: String,
         hostname: String,
     ) -> Result<String, SyncError> {
-        self.trace("sandbox is being made");
+        self.trace("creating the sandbox");
         let cgroup_parent = self.cgroup_parent(pod);
         self.ctx
             .cgroups
             .create(&cgroup_parent, &resources::pod(&pod.spec))
             .map_err(SyncError::cgroup)?;
-        self.trace("cgroups are there");
+        self.trace("cgroups are ready");
         let mut network_namespace = None;
         if !pod.spec.host_network {
             let key = network_key(&self.pod_ref, attempt);
@@ -197,7 +197,7 @@ impl Worker {
             memory.pod_ips = network.ips;
             memory.network_of = Some(attempt);
         }
-        self.trace("network is there");
+        self.trace("network is ready");
         let sysctls = pod.spec.security_context.iter().flat_map(|s| &s.sysctls);
         let config = SandboxConfig {
             pod: self.pod_ref.clone(),
@@ -212,7 +212,7 @@ impl Worker {
             sysctls: sysctls.map(|s| (s.name.clone(), s.value.clone())).collect(),
         };
         let id = self.ctx.runtime.run_sandbox(&config).await.map_err(SyncError::Sandbox)?;
-        self.trace("sandbox is there");
+        self.trace("sandbox is ready");
         Ok(id)
     }
 
@@ -223,7 +223,9 @@ impl Worker {
         if !as_before.ips.is_empty() {
             match self.ctx.network.set_up(&self.pod_ref, key, &as_before).await {
                 Ok(network) => return Ok(network),
-                Err(why) => tracing::debug!(pod = %self.pod_ref, "gets other addresses: {why}"),
+                Err(why) => {
+                    tracing::debug!(pod = %self.pod_ref, "cannot reuse the pod's IP addresses; allocating new ones: {why}")
+                }
             }
         }
         self.ctx.network.set_up(&self.pod_ref, key, &wanted).await
@@ -270,7 +272,7 @@ impl Worker {
                 recorder.normal(&about_pod(pod), "SandboxChanged", text);
             }
             KillPod::OutOfRange => {
-                let text = "The node has another podCIDR now: the pod is stopped, and gets a new address if it restarts.";
+                let text = "The node's podCIDR changed: the pod is stopped, and gets a new IP address if it restarts.";
                 recorder.warning(&about_pod(pod), "PodCIDRChanged", text);
             }
             KillPod::DeadlineExceeded => {
@@ -344,7 +346,10 @@ impl Worker {
         if state.is_some_and(|s| s.phase != Phase::Exited) {
             let stopped = self.ctx.runtime.stop_container(id, Duration::ZERO).await;
             if let Err(why) = stopped {
-                tracing::debug!(container = id, "not stopped before its removal: {why}");
+                tracing::debug!(
+                    container = id,
+                    "failed to stop the container before removing it: {why}"
+                );
             }
         }
         match self.ctx.runtime.remove_container(id).await {

@@ -86,8 +86,8 @@ pub fn of_sandbox(pod: &Pod) -> Result<(), Unsupported> {
     let spec = &pod.spec;
     first(&[
         (spec.host_users == Some(false), "hostUsers: false", "user namespaces"),
-        (!spec.resource_claims.is_empty(), "resourceClaims", "claims of devices"),
-        (spec.resources.is_some(), "resources of the pod as a whole", "pod-level resources"),
+        (!spec.resource_claims.is_empty(), "resourceClaims", "resource claims"),
+        (spec.resources.is_some(), "resources", "pod-level resources"),
     ])
 }
 
@@ -97,7 +97,7 @@ pub fn of_container(pod: &Pod, container: &Container, se_linux: bool) -> Result<
     let own = container.security_context.as_ref();
     let labelled = own.and_then(|s| s.se_linux_options.as_ref()).or(of_pod).is_some();
     first(&[
-        (!container.resources.claims.is_empty(), "resources.claims", "claims of devices"),
+        (!container.resources.claims.is_empty(), "resources.claims", "resource claims"),
         (
             own.is_some_and(|s| s.proc_mount == "Unmasked"),
             "procMount: Unmasked",
@@ -187,7 +187,7 @@ mod tests {
         );
         check(
             json!({"resourceClaims": [{"name": "gpu"}]}),
-            Err("resourceClaims: claims of devices are not supported by this node"),
+            Err("resourceClaims: resource claims are not supported by this node"),
         );
     }
 
@@ -204,7 +204,7 @@ mod tests {
         check(
             json!({"name": "c", "resources": {"claims": [{"name": "gpu"}]}}),
             false,
-            "resources.claims: claims of devices are not supported by this node",
+            "resources.claims: resource claims are not supported by this node",
         );
         check(
             json!({"name": "c", "securityContext": {"procMount": "Unmasked"}}),

@@ -35,7 +35,10 @@ impl Worker {
         let grace = bounded_grace(pod.spec.termination_grace_period_seconds.unwrap_or(30));
         let killed = self.ctx.runtime.stop_container(id, grace);
         if let Some(Err(why)) = self.ending.run_until_cancelled(killed).await {
-            tracing::warn!(container = id, "not ended after its failed hook: {why}");
+            tracing::warn!(
+                container = id,
+                "failed to stop the container after its postStart hook failed: {why}"
+            );
         }
     }
 

@@ -64,7 +64,7 @@ pub async fn sweep(ctx: &Context, known: &(dyn Fn(&str) -> bool + Send + Sync)) 
     let (sandboxes, containers) = match ctx.runtime.state().await {
         Ok(state) => state,
         Err(why) => {
-            tracing::warn!("orphans not looked for: {why}");
+            tracing::warn!("failed to list orphaned pods and containers: {why}");
             return false;
         }
     };
@@ -98,7 +98,10 @@ pub async fn sweep(ctx: &Context, known: &(dyn Fn(&str) -> bool + Send + Sync)) 
                 "removing an orphaned pod"
             );
             if let Err(why) = remove_sandbox(&*ctx.runtime, &*ctx.network, &sandbox).await {
-                tracing::warn!(sandbox = sandbox.id, "orphan not removed yet: {why}");
+                tracing::warn!(
+                    sandbox = sandbox.id,
+                    "failed to remove an orphan; will retry: {why}"
+                );
                 left.insert(sandbox.pod.uid);
             }
         }
@@ -180,7 +183,7 @@ async fn sweep_folders(ctx: &Context, known: &(dyn Fn(&str) -> bool + Send + Syn
                 ctx.attached_volumes.notify();
             }
             Err(why) => {
-                tracing::warn!(folder = %path.display(), "orphan not removed yet: {why}");
+                tracing::warn!(folder = %path.display(), "failed to remove an orphan; will retry: {why}");
                 clean = false;
             }
         }
@@ -210,7 +213,7 @@ async fn sweep_folder(
         if !group.is_empty()
             && let Err(why) = cgroups.remove(&group)
         {
-            tracing::warn!(group, "cgroup left behind: {why}");
+            tracing::warn!(group, "failed to remove the pod's cgroup: {why}");
         }
         remove_files(&logs, &dir)
     });

@@ -41,7 +41,7 @@ impl Worker {
             Err(SyncError::Volume(why)) if why.is_of_host() => Err(SyncError::Volume(why)),
             // A container starts again with what is mounted, also when the source or the server is gone.
             Err(why) if were_made => {
-                tracing::debug!(pod = %self.pod_ref, "volumes stay as they are: {why}");
+                tracing::debug!(pod = %self.pod_ref, "failed to refresh volumes; using the existing mounts: {why}");
                 Ok(())
             }
             made => made,

@@ -103,7 +103,7 @@ impl Worker {
         if let Err(error) = self.ctx.runtime.remove_container(id).await {
             tracing::warn!(
                 container = id,
-                "a container that did not start is left behind: {error}"
+                "failed to remove a container that did not start: {error}"
             );
         }
         let mut memory = self.memory();
@@ -154,7 +154,7 @@ impl Worker {
             .join(format!("{attempt}.log"));
         if let Some(dir) = log_path.parent() {
             let made = tokio::fs::create_dir_all(dir).await;
-            made.map_err(ContainerConfigError::io("create log folder", dir))?;
+            made.map_err(ContainerConfigError::io("create log directory", dir))?;
         }
         for folder in [&log_path, &message_file].into_iter().filter_map(|file| file.parent()) {
             // `logs --previous` shows the attempt before this one.
@@ -379,7 +379,7 @@ impl MountBuilder {
     fn device(&self, wanted: &VolumeDevice) -> Result<Device, ContainerConfigError> {
         let volume = self.of_mode(&wanted.name, "volumeDevices")?;
         let found = std::fs::metadata(&volume.path);
-        let found = found.map_err(ContainerConfigError::io("look at device", &volume.path))?;
+        let found = found.map_err(ContainerConfigError::io("inspect device", &volume.path))?;
         Ok(Device {
             container_path: wanted.device_path.clone(),
             major: u64::from(libc::major(found.rdev())),

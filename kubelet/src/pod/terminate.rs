@@ -69,7 +69,7 @@ impl Worker {
                 Ok(()) => return,
                 Err(why) => {
                     let wait = backoff.next();
-                    tracing::warn!(pod = %self.pod_ref.name, ?wait, "not ended yet, trying again: {why}");
+                    tracing::warn!(pod = %self.pod_ref.name, ?wait, "failed to terminate the pod; retrying: {why}");
                     if matches!(why, SyncError::Files { .. }) {
                         disk_failures += 1;
                         if disk_failures == DISK_TRIES {
@@ -130,7 +130,7 @@ impl Worker {
                 Err(status) if status.is_not_found() || status.is_conflict() => return,
                 Err(status) => {
                     let wait = backoff.next();
-                    tracing::warn!(pod = %self.pod_ref.name, ?wait, "not deleted from the API, trying again: {status}");
+                    tracing::warn!(pod = %self.pod_ref.name, ?wait, "failed to delete the pod from the API server; retrying: {status}");
                     tokio::time::sleep(wait).await;
                 }
             }
@@ -224,7 +224,7 @@ impl Worker {
         let has_drivers = volume::csi::is_used(&dirs.0);
         let clean = move || {
             if let Err(why) = cgroups.remove(&group) {
-                tracing::warn!(group, "cgroup left behind: {why}");
+                tracing::warn!(group, "failed to remove the pod's cgroup: {why}");
             }
             remove_files(&dirs.1, &dirs.0)
         };

@@ -25,7 +25,7 @@ pub async fn release_images(runtime: &dyn Runtime, pod_dir: &Path, uid: &str) {
     if volume::has_images(pod_dir)
         && let Err(why) = runtime.release_images(uid).await
     {
-        tracing::warn!(pod = uid, "images are held for a pod that has ended: {why}");
+        tracing::warn!(pod = uid, "failed to release the image volumes of a terminated pod: {why}");
     }
 }
 
@@ -49,7 +49,9 @@ impl Worker {
         // A running pod keeps its volumes as they are when a source is gone.
         match self.make_volumes(pod).await {
             Ok(()) => self.trace("volumes are up to date"),
-            Err(why) => tracing::warn!(pod = %self.pod_ref.name, "volumes not refreshed: {why}"),
+            Err(why) => {
+                tracing::warn!(pod = %self.pod_ref.name, "failed to refresh volumes: {why}")
+            }
         }
         Ok(())
     }
@@ -113,7 +115,7 @@ impl Worker {
         };
         let made = edge::blocking("kubelet-volume", self.pod_ref.to_string(), set_up).await;
         let made = made.map_err(|why| SyncError::Files {
-            operation: "make volumes of",
+            operation: "set up volumes of",
             what: self.pod_ref.name.clone(),
             why,
         })?;
@@ -209,7 +211,7 @@ impl Worker {
                 self.memory().volumes_gone = true;
             }
             Err(why) => {
-                tracing::warn!(pod = %self.pod_ref, "volumes of an ended pod are left: {why}");
+                tracing::warn!(pod = %self.pod_ref, "failed to clean up the volumes of a terminated pod: {why}");
             }
         }
     }

@@ -214,10 +214,10 @@ impl Worker {
                 let wait = earliest(wait, observed.live_sandbox().and_then(renew));
                 return Ok(earliest(wait, self.soften_failures()));
             }
-            self.trace("a plan is carried out");
+            self.trace("executing a sync plan");
             self.execute_watching(pod, &observed, actions, updates).await?;
         }
-        tracing::error!(pod = %self.pod_ref.name, "the plan does not settle; looking again later");
+        tracing::error!(pod = %self.pod_ref.name, "pod sync did not converge; retrying later");
         Ok(Some(SystemTime::now() + LAST_RETRY))
     }
 
@@ -356,7 +356,9 @@ impl Worker {
                 memory.pod_ips = network.ips;
                 memory.network_of = Some(sandbox.attempt);
             }
-            Err(why) => tracing::warn!(pod = %self.pod_ref.name, "addresses not learnt: {why}"),
+            Err(why) => {
+                tracing::warn!(pod = %self.pod_ref.name, "failed to read the pod's IP addresses: {why}")
+            }
         }
     }
 
@@ -372,7 +374,10 @@ impl Worker {
                 let settled = self.ctx.runtime.settle(&state.id);
                 let settled = tokio::time::timeout(LOGGER_PATIENCE, settled).await;
                 if let Ok(Err(why)) = settled {
-                    tracing::debug!(container = state.id, "its log may lack its end: {why}");
+                    tracing::debug!(
+                        container = state.id,
+                        "the container's log may be incomplete: {why}"
+                    );
                 }
             };
             let message = termination_message(state, policy, logged).await;

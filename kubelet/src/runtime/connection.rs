@@ -32,7 +32,7 @@ impl Connection {
             channel: endpoint.connect_lazy(),
             namespace: namespace
                 .parse()
-                .map_err(|_| unusable(format!("{namespace:?} is no namespace name")))?,
+                .map_err(|_| unusable(format!("{namespace:?} is not a valid namespace name")))?,
             address: address.to_path_buf(),
         })
     }

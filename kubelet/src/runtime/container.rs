@@ -105,7 +105,7 @@ impl Inner {
     /// What the container gets from its sandbox, and the pod's cgroup.
     async fn shared(&self, sandbox_id: &str) -> Result<(spec::Shared, String), RuntimeError> {
         let failed = |status: Status| {
-            self.connection.failed(format!("look at sandbox {sandbox_id}"), &status)
+            self.connection.failed(format!("inspect sandbox {sandbox_id}"), &status)
         };
         let gone = || RuntimeError::NotFound { kind: "sandbox", id: sandbox_id.to_owned() };
         let dir = self.container_dir(sandbox_id);
@@ -133,8 +133,8 @@ impl Inner {
             None if namespaces::are_pinned(&dir) => NamespaceSource::Pinned(dir),
             None => {
                 return Err(Inner::failed(
-                    format!("look at sandbox {sandbox_id}"),
-                    "it does not run",
+                    format!("inspect sandbox {sandbox_id}"),
+                    "it is not running",
                 ));
             }
         };
@@ -208,7 +208,7 @@ impl Inner {
         };
         if let Some(dir) = prepared.log_path.parent() {
             std::fs::create_dir_all(dir).map_err(|why| {
-                Inner::failed(format!("make the log folder {}", dir.display()), why)
+                Inner::failed(format!("create the log directory {}", dir.display()), why)
             })?;
         }
         let (max_bytes, max_files) = (self.config.log_max_bytes, self.config.log_max_files);
@@ -237,7 +237,7 @@ impl Inner {
             tracing::warn!(
                 container = id,
                 why = status.message(),
-                "the failed start was not recorded"
+                "failed to record the container's start failure"
             );
         }
         Err(failed(&status))
@@ -286,15 +286,18 @@ impl Inner {
     /// With its task an ended container's logger goes, and not before it has written everything.
     pub(super) async fn settle(&self, id: &str) -> Result<(), RuntimeError> {
         let result = self.reap(id).await;
-        result.map_err(|status| self.connection.failed(format!("end container {id}"), &status))
+        result.map_err(|status| {
+            self.connection.failed(format!("clean up exited container {id}"), &status)
+        })
     }
 
     pub(super) async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
         let request =
             snap::UsageRequest { snapshotter: self.snapshotter.clone(), key: id.to_owned() };
         let usage = self.connection.snapshots().usage(self.connection.request(request)).await;
-        let failed =
-            |status| self.connection.failed(format!("measure what container {id} wrote"), &status);
+        let failed = |status| {
+            self.connection.failed(format!("measure the writable layer of container {id}"), &status)
+        };
         Ok(u64::try_from(usage.map_err(failed)?.into_inner().size).unwrap_or(0))
     }
 

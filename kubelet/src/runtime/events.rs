@@ -75,13 +75,13 @@ async fn follow(inner: Arc<Inner>) {
                 let ended = read(&inner, stream).await;
                 tracing::warn!(
                     why = ended.message(),
-                    "containerd's event stream ended; connecting again"
+                    "containerd's event stream ended; reconnecting"
                 );
             }
             Err(status) => {
                 tracing::debug!(
                     why = status.message(),
-                    "containerd's event stream cannot be opened yet"
+                    "failed to open containerd's event stream; retrying"
                 );
             }
         }
@@ -157,7 +157,11 @@ fn meaning(envelope: &Envelope) -> Option<(String, bool)> {
 pub(super) async fn reap(inner: &Weak<Inner>, id: &str) {
     let Some(inner) = inner.upgrade() else { return };
     if let Err(status) = inner.reap(id).await {
-        tracing::warn!(container = id, why = status.message(), "the end was not recorded yet");
+        tracing::warn!(
+            container = id,
+            why = status.message(),
+            "failed to record the container's exit"
+        );
     }
 }
 

@@ -50,7 +50,7 @@ impl Inner {
             .join("exec")
             .join(format!("{}-{exec_id}", &id[..id.len().min(12)]));
         let pipes = Pipes::make(&dir, &io).map_err(|why| {
-            Inner::failed(format!("make the pipes of an exec in {}", dir.display()), why)
+            Inner::failed(format!("create the exec pipes in {}", dir.display()), why)
         })?;
         let (inner, id) = (self.clone(), id.to_owned());
         let ended = CancellationToken::new();
@@ -283,7 +283,11 @@ pub(super) async fn resize(
             height: height.into(),
         };
         if let Err(status) = connection.tasks().resize_pty(connection.request(request)).await {
-            tracing::debug!(container = id, why = status.message(), "terminal was not resized");
+            tracing::debug!(
+                container = id,
+                why = status.message(),
+                "failed to resize the terminal"
+            );
         }
     }
 }

@@ -313,14 +313,14 @@ impl Images {
             document = self.document(&digest).await?;
         }
         let (Some(config), Some(layers)) = (document.config, document.layers) else {
-            return Err(Status::data_loss(format!("{digest} is no image manifest")));
+            return Err(Status::data_loss(format!("{digest} is not an image manifest")));
         };
         let bytes = content::read(&self.connection, &config.digest).await?;
         let file = ConfigFile::parse(&bytes);
         let file = file.map_err(|why| Status::data_loss(why.to_string()))?;
         if file.rootfs.diff_ids.len() != layers.len() {
             return Err(Status::data_loss(format!(
-                "{digest} has {} layers, its configuration another number",
+                "{digest} has {} layers, which does not match its image configuration",
                 layers.len()
             )));
         }

@@ -19,7 +19,7 @@ impl Inner {
             return;
         }
         if let Err(why) = end_shims_of(id).await {
-            tracing::warn!(container = id, %why, "a shim without a task may be in the way");
+            tracing::warn!(container = id, %why, "failed to stop a leftover shim that has no task");
         }
     }
 }
@@ -28,7 +28,7 @@ async fn end_shims_of(id: &str) -> io::Result<()> {
     let wanted = id.to_owned();
     let found = edge::blocking("kubelet-shim", id.to_owned(), move || shims_of(&wanted)).await??;
     for pid in found {
-        tracing::info!(container = id, pid, "ending a shim that has no task");
+        tracing::info!(container = id, pid, "stopping a shim that has no task");
         end_process(pid, |pid| is_shim_of(pid, id)).await?;
     }
     Ok(())

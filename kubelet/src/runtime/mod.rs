@@ -164,16 +164,16 @@ impl Containerd {
                 move |e: std::io::Error| RuntimeError::Failed { operation, why: e.to_string() }
             };
             let programs = embedded::Programs::write(&config.data_dir.join("runtime"))
-                .map_err(io("write the embedded programs to the data folder"))?;
+                .map_err(io("write the embedded programs to the data directory"))?;
             let containers_dir = config.state_dir.join("containers");
-            std::fs::create_dir_all(&containers_dir).map_err(io("make the state folder"))?;
+            std::fs::create_dir_all(&containers_dir).map_err(io("create the state directory"))?;
             let boot_id = host::boot_id().map_err(io("read the boot id in /proc"))?;
             let up_since = host::up_since(&config.state_dir, &boot_id);
             let inner = Arc::new(Inner {
                 images: Arc::new(images::Images::new(connection.clone(), &snapshotter)),
                 host: host::look().map_err(io("read this process's limits in /proc"))?,
                 boot_id,
-                up_since: up_since.map_err(io("note this boot in the state folder"))?,
+                up_since: up_since.map_err(io("record the boot id in the state directory"))?,
                 starts: crate::start_limit::StartLimit::new(config.starts_at_once),
                 locks: keyed_mutex::KeyedMutex::default(),
                 records: Arc::default(),
@@ -227,7 +227,7 @@ impl Runtime for Containerd {
         let connection = &self.inner.connection;
         let answer = connection.version().version(connection.request(())).await;
         let version = answer
-            .map_err(|s| connection.failed("ask containerd's version", &s))?
+            .map_err(|s| connection.failed("get containerd's version", &s))?
             .into_inner()
             .version;
         // Debian says `1.6.20~ds1`.

@@ -168,7 +168,7 @@ impl Inner {
             return Ok(None);
         };
         let kept = Arc::new(Kept::of(&container).ok_or_else(|| {
-            Status::failed_precondition(format!("container {id} was not made by skiff"))
+            Status::failed_precondition(format!("container {id} was not created by skiff"))
         })?);
         self.records.learn(asked_at, |all| drop(all.by_id.insert(id.to_owned(), kept.clone())));
         Ok(Some(kept))

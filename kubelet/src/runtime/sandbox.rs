@@ -60,11 +60,11 @@ impl Inner {
             return self.run_task(self.task_request(id, Vec::new()), Priority::Low).await;
         }
         task::make_private_dir(&dir)
-            .map_err(|why| Status::internal(format!("make {}: {why}", dir.display())))?;
+            .map_err(|why| Status::internal(format!("create {}: {why}", dir.display())))?;
         let sysctls = config.sysctls.clone().into_iter().collect();
         let network = config.network_namespace.clone().unwrap_or_default();
         let pinned = namespaces::pin(dir, config.hostname.clone(), sysctls, network).await;
-        pinned.map_err(|why| Status::internal(format!("make the pod's namespaces: {why}")))?;
+        pinned.map_err(|why| Status::internal(format!("create the pod's namespaces: {why}")))?;
         self.records.note(id, |kept| kept.is_taskless = true);
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Inner {
     /// After a failure: best effort, the next attempt removes what stays.
     async fn undo(&self, id: &str) {
         if let Err(why) = self.remove_sandbox(id).await {
-            tracing::warn!(sandbox = id, %why, "half-made sandbox stays for now");
+            tracing::warn!(sandbox = id, %why, "failed to clean up a partially created sandbox");
         }
     }
 
@@ -118,7 +118,8 @@ impl Inner {
         let kept = self.record(id).await.map_err(failed)?;
         let dir = self.container_dir(id);
         let unmounted = unmount_shm(&dir).and_then(|()| namespaces::unpin(&dir));
-        unmounted.map_err(|why| Inner::failed(format!("unmount what sandbox {id} holds"), why))?;
+        unmounted
+            .map_err(|why| Inner::failed(format!("unmount the mounts of sandbox {id}"), why))?;
         self.remove_all(id).await.map_err(failed)?;
         let kind = kept.as_ref().map(|kept| &kept.record.kind);
         if let Some(record::Kind::Sandbox { cgroup_parent, .. }) = kind {

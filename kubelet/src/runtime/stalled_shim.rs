@@ -17,8 +17,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(10);
 const LOOKS_MAX: u32 = 12;
 /// For a shim to pass on a signal.
 pub(super) const SIGNAL_PATIENCE: Duration = Duration::from_secs(5);
-const STUCK: &str = "the runtime hung before the program began, and was killed: /etc/passwd or /etc/group of the \
-                     container may be no regular file";
+const STUCK: &str = "the runtime hung before the process started, and was killed: check that /etc/passwd and /etc/group in the container are regular files";
 
 impl Inner {
     /// The answer to a call about this container. What is in its way is killed; the container's programs go on.
@@ -63,7 +62,7 @@ impl Inner {
             before = starting;
         }
         let waited = LOOK_PAUSE * LOOKS_MAX;
-        let why = format!("its shim did not answer within {waited:?}");
+        let why = format!("its shim did not respond within {waited:?}");
         (Err(Status::deadline_exceeded(why)), was_stuck)
     }
 
@@ -72,7 +71,11 @@ impl Inner {
         let processes = self.processes(id).await;
         if !processes.is_empty() {
             let count = processes.len();
-            tracing::warn!(container = id, count, "killing processes that their shim does not end");
+            tracing::warn!(
+                container = id,
+                count,
+                "killing container processes that the shim did not stop"
+            );
         }
         processes.into_iter().for_each(cgroup::kill);
     }

@@ -24,7 +24,10 @@ pub(super) async fn run(inner: Weak<Inner>) {
     }
     let Some(inner) = inner.upgrade() else { return };
     if let Err(status) = inner.remove_orphans().await {
-        tracing::debug!(why = status.message(), "orphaned snapshots stay until the next time");
+        tracing::debug!(
+            why = status.message(),
+            "failed to remove orphaned snapshots; retrying at the next cleanup"
+        );
     }
 }
 

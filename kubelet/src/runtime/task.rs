@@ -173,7 +173,7 @@ impl Inner {
         let written =
             make_private_dir(&dir).and_then(|()| std::fs::write(dir.join("started"), time));
         if let Err(why) = written {
-            tracing::warn!(container = id, %why, "start time was not noted");
+            tracing::warn!(container = id, %why, "failed to record the container's start time");
         }
     }
 
@@ -224,7 +224,7 @@ impl Inner {
         match self.wait_for(id, KILL_PATIENCE).await? {
             true => Ok(()),
             false => Err(Status::deadline_exceeded(
-                "killed, and still there after 20 s: it hangs in the kernel",
+                "still running 20 s after SIGKILL: the process is stuck in the kernel",
             )),
         }
     }

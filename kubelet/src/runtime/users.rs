@@ -27,7 +27,7 @@ struct Account<'a> {
 pub(super) enum UserError {
     #[error("container has runAsNonRoot and image will run as root")]
     Root,
-    #[error("{field} {value} is no id")]
+    #[error("{field} {value} is not a valid ID")]
     Id { field: &'static str, value: i64 },
     #[error("no users found: the image has no user {0:?} in its /etc/passwd")]
     NoUser(String),
@@ -185,7 +185,7 @@ mod tests {
         check("", |s| s.supplemental_groups = vec![4, 9], "0:0 [0, 4, 9]");
         let strict = |s: &mut Security| (s.supplemental_groups, s.strict_groups) = (vec![9], true);
         check("web", strict, "33:34 [34, 9]");
-        check("", |s| s.run_as_user = Some(-1), "runAsUser -1 is no id");
+        check("", |s| s.run_as_user = Some(-1), "runAsUser -1 is not a valid ID");
     }
 
     #[test]

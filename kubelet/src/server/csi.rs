@@ -12,7 +12,7 @@ use crate::csi;
 impl Service {
     pub(super) async fn serve_csi(&self, asked: NodeCsiRequest) -> Result<NodeCsiResponse, Status> {
         let asked: DriverCall = serde_json::from_slice(&asked.json)
-            .map_err(|why| bad(format!("a call of a CSI driver: {why}")))?;
+            .map_err(|why| bad(format!("invalid CSI driver request: {why}")))?;
         let answer = csi::answer(&self.ctx.config.root_dir, asked).await;
         let json = serde_json::to_vec(&answer).map_err(internal)?;
         Ok(NodeCsiResponse { json: Bytes::from(json) })

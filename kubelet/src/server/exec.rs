@@ -67,7 +67,7 @@ impl node_server::Node for Service {
     ) -> Result<Response<ExecStream>, Status> {
         let (start, input) = begin(request).await?;
         if !start.command.is_empty() {
-            return Err(bad("an attach runs no command"));
+            return Err(bad("an attach request must not specify a command"));
         }
         let container = self.find(&start).await?;
         Ok(Response::new(self.run(start, container, input)))
@@ -105,7 +105,7 @@ async fn begin(
     let mut input = request.into_inner();
     match input.message().await?.and_then(|message| message.input) {
         Some(Input::Start(start)) => Ok((start, input)),
-        _ => Err(bad("the first message must be the start")),
+        _ => Err(bad("the first message must be a start message")),
     }
 }
 

@@ -30,7 +30,7 @@ const LOGGER_PATIENCE: Duration = Duration::from_secs(5);
 async fn settle(runtime: &dyn Runtime, container: &str) {
     let settled = tokio::time::timeout(LOGGER_PATIENCE, runtime.settle(container)).await;
     if !matches!(settled, Ok(Ok(()))) {
-        tracing::debug!(container, "its log may lack its end");
+        tracing::debug!(container, "the container's log may be incomplete");
     }
 }
 

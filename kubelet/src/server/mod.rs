@@ -69,7 +69,7 @@ pub async fn serve(ctx: Arc<Context>, server: NodeServer, shutdown: Cancellation
         .serve_with_incoming_shutdown(route, ReceiverStream::new(connections), shutdown.cancelled())
         .await;
     if let Err(why) = served {
-        tracing::error!("the node server ended, logs and exec are off: {why}");
+        tracing::error!("the node server stopped; logs and exec are unavailable: {why}");
     }
 }
 
@@ -89,7 +89,7 @@ async fn accept(server: NodeServer, connections: mpsc::Sender<Incoming>) {
                     let _ = connections.send(Ok(stream)).await;
                 }
                 Ok(Err(why)) => tracing::debug!("node server: handshake: {why}"),
-                Err(_) => tracing::debug!("node server: handshake took too long"),
+                Err(_) => tracing::debug!("node server: handshake timed out"),
             }
         });
     }
@@ -122,7 +122,7 @@ pub fn check_client(request: Request<()>, allowed: &[String]) -> Result<Request<
     let info = request.extensions().get::<TlsConnectInfo<()>>();
     let certs = info.and_then(|info| info.peer_certs());
     let Some(cert) = certs.as_ref().and_then(|certs| certs.first()) else {
-        return Err(Status::unauthenticated("the node server wants a client certificate"));
+        return Err(Status::unauthenticated("the node server requires a client certificate"));
     };
     let peer = skiff_kit::tls::peer(cert)
         .map_err(|why| Status::unauthenticated(format!("client certificate: {why}")))?;

@@ -33,7 +33,7 @@ impl Pages {
             return failure(StatusCode::UNAUTHORIZED, refused.message());
         }
         if head.method != Method::GET {
-            return failure(StatusCode::METHOD_NOT_ALLOWED, "only GET is served here");
+            return failure(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
         }
         let made = edge::caught("kubelet-stats", head.uri.path(), self.made(&head.uri)).await;
         made.unwrap_or_else(|panicked| failure(StatusCode::INTERNAL_SERVER_ERROR, panicked))

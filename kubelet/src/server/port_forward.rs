@@ -38,7 +38,7 @@ impl Service {
         mut input: Streaming<NodePortForwardInput>,
     ) -> Result<PortStream, Status> {
         let Some(Input::Start(start)) = input.message().await?.and_then(|m| m.input) else {
-            return Err(bad("the first message must be the start"));
+            return Err(bad("the first message must be a start message"));
         };
         let object = format!("{}/{}", start.namespace, start.pod);
         let connected = edge::caught("kubelet-port-forward", &object, self.connect(&start)).await;
@@ -60,14 +60,14 @@ impl Service {
     }
 
     async fn connect(&self, start: &NodePortForwardStart) -> Result<TcpStream, Status> {
-        let port = u16::try_from(start.port).map_err(|_| bad("a port ends at 65535"))?;
+        let port = u16::try_from(start.port).map_err(|_| bad("the port must be at most 65535"))?;
         let state = self.ctx.runtime.pod_state(&start.uid).await;
         let (sandboxes, _) = state.map_err(internal)?;
         let sandbox = sandboxes.into_iter().find(|sandbox| sandbox.phase == Phase::Running);
         let sandbox =
-            sandbox.ok_or_else(|| bad(format!("pod {} does not run on this node", start.pod)))?;
+            sandbox.ok_or_else(|| bad(format!("pod {} is not running on this node", start.pod)))?;
         let addresses: Result<_, _> = start.addresses.iter().map(|text| text.parse()).collect();
-        let addresses = addresses.map_err(|_| bad("an address is no IP address"))?;
+        let addresses = addresses.map_err(|_| bad("invalid IP address"))?;
         connect(sandbox.network_namespace, addresses, port).await.map_err(internal)
     }
 }

@@ -32,10 +32,10 @@ impl Service {
         request: NodeTraceRequest,
     ) -> Result<NodeTraceResponse, Status> {
         let Some(tracer) = self.tracer.clone() else {
-            return Err(Status::unimplemented("this node traces nothing"));
+            return Err(Status::unimplemented("tracing is not available on this node"));
         };
-        let mut trace: NodeTrace =
-            serde_json::from_slice(&request.json).map_err(|why| bad(format!("a trace: {why}")))?;
+        let mut trace: NodeTrace = serde_json::from_slice(&request.json)
+            .map_err(|why| bad(format!("invalid trace request: {why}")))?;
         let location = match trace.spec.pod.is_empty() {
             true => None,
             false => Some(self.location(&trace.spec.pod).await?),
@@ -54,7 +54,7 @@ impl Service {
         let state = self.ctx.runtime.pod_state(uid).await;
         let (sandboxes, containers) = state.map_err(internal)?;
         let sandbox = sandboxes.into_iter().find(|sandbox| sandbox.phase == Phase::Running);
-        let sandbox = sandbox.ok_or_else(|| bad("the pod does not run on this node"))?;
+        let sandbox = sandbox.ok_or_else(|| bad("the pod is not running on this node"))?;
         let running = containers.iter().find(|container| container.phase == Phase::Running);
         let pid = running.and_then(|container| container.pid);
         Ok(PodLocation { network: sandbox.network_namespace, pid })

@@ -29,14 +29,14 @@ pub async fn end_pods(ctx: Arc<Context>, pods: Arc<Pods>) {
         if group.pods.is_empty() {
             continue;
         }
-        tracing::info!(pods = group.pods.len(), grace = ?group.grace, "the host goes down, pods end");
+        tracing::info!(pods = group.pods.len(), grace = ?group.grace, "the host is shutting down; terminating pods");
         for pod in &group.pods {
             pod.farewell.begin(group.grace);
             pod.wake.notify_one();
         }
         let all = join_all(group.pods.iter().map(|pod| pod.farewell.ended()));
         if tokio::time::timeout(group.grace + LAST_WORDS, all).await.is_err() {
-            tracing::warn!(grace = ?group.grace, "some pods have not ended in their time");
+            tracing::warn!(grace = ?group.grace, "some pods did not terminate within the shutdown grace period");
         }
     }
     shutdown.done.cancel();

@@ -15,7 +15,7 @@ pub struct Grace {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GraceError {
-    #[error("and --shutdown-grace-period must each be 0, or a second or more")]
+    #[error("and --shutdown-grace-period must each be 0, or at least one second")]
     TooShort,
     #[error("is longer than --shutdown-grace-period, which includes it")]
     Longer,

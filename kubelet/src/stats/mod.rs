@@ -35,7 +35,7 @@ const FRESH: Duration = Duration::from_secs(1);
 pub enum StatsError {
     #[error("list the containers to measure: {0}")]
     Runtime(#[from] RuntimeError),
-    #[error("read what the kernel has counted: {0}")]
+    #[error("read kernel statistics: {0}")]
     Kernel(#[from] std::io::Error),
 }
 

@@ -227,21 +227,25 @@ impl Task {
                     tracing::debug!(
                         pod = self.target.name,
                         phase = wanted.phase,
-                        "status is written"
+                        "pod status updated"
                     );
                     return self.settle(wanted);
                 }
                 Err(status) if status.is_not_found() || status.is_conflict() => {
                     tracing::debug!(
                         pod = self.target.name,
-                        "status not written, pod is gone or has changed: {status}"
+                        "pod status not updated, the pod was deleted or has changed: {status}"
                     );
                     return self.settle(wanted);
                 }
                 Err(status) => {
                     let (pod, wait) = (&self.target.name, backoff.next());
                     if !status.is_unavailable() {
-                        tracing::warn!(pod, ?wait, "status not written, trying again: {status}");
+                        tracing::warn!(
+                            pod,
+                            ?wait,
+                            "failed to update the pod status; retrying: {status}"
+                        );
                     }
                     if is_refusal(&status) {
                         // The pod's end does not wait for it, and the next one may be taken.

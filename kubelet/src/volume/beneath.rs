@@ -44,7 +44,7 @@ pub fn walk(
                 Err(Errno::ENOENT | Errno::ELOOP | Errno::ENOTDIR) => continue,
                 Err(Errno::EXDEV) if at_mount == AtMount::Skip => continue,
                 Err(Errno::EXDEV) => {
-                    let why = format!("something is mounted on {} in it", name.display());
+                    let why = format!("it contains the mount point {}", name.display());
                     return Err(io::Error::other(why));
                 }
                 next => next?,
@@ -61,7 +61,7 @@ pub fn walk(
                 None => openat(&folder, "..", FOLDER, Mode::empty())?,
             };
             if identity(&folder)? != level.identity {
-                return Err(io::Error::other("its folders are being moved"));
+                return Err(io::Error::other("its directories were moved during traversal"));
             }
             inside = level.others;
             passed_over(visit(&folder, &level.name, &level.metadata))?;
@@ -182,7 +182,7 @@ mod tests {
         let why = empty(&dir.path().join("pod")).expect_err("it is mounted").to_string();
         let itself = remove(&place).expect_err("it is mounted").to_string();
         mounts::unmount_below(dir.path()).expect("unmounts");
-        assert_eq!(why, "something is mounted on volume in it");
+        assert_eq!(why, "it contains the mount point volume");
         assert_eq!(itself, "something is mounted on it");
         assert!(data.join("kept").exists());
     }

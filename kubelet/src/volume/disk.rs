@@ -47,7 +47,7 @@ pub fn mount(
         _ => &[],
     });
     run(make.arg(device))?;
-    tracing::info!("made a file system of type {fs_type} on {}", device.display());
+    tracing::info!("created a file system of type {fs_type} on {}", device.display());
     mounted()
 }
 

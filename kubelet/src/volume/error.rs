@@ -21,7 +21,7 @@ pub struct VolumeError {
 
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    #[error("no volume plugin matched: this kind of volume is not served by this node")]
+    #[error("no volume plugin matched: this volume type is not supported by this node")]
     NoPlugin,
     #[error("configmap {0:?} not found")]
     NoConfigMap(String),
@@ -33,17 +33,17 @@ pub enum MountError {
     NoSecretKey(String),
     #[error("failed to fetch token: the service account has none")]
     NoToken,
-    #[error("cluster trust bundles are not served by this cluster")]
+    #[error("cluster trust bundles are not supported by this cluster")]
     TrustBundle,
     #[error(transparent)]
     Field(#[from] FieldError),
     #[error("invalid path {0:?}: must be relative and must not contain ..")]
     FilePath(String),
     #[error(
-        "the configMap, secret, downwardAPI and projected volumes of a pod may have {} MiB together, and with this one they have more", POD_MAX_BYTES >> 20
+        "the configMap, secret, downwardAPI and projected volumes of a pod are limited to {} MiB in total, and this volume exceeds the limit", POD_MAX_BYTES >> 20
     )]
     TooLarge,
-    #[error("emptyDir of medium {0} is not served by this node")]
+    #[error("emptyDir medium {0} is not supported by this node")]
     Medium(String),
     #[error("path {0} must not contain ..")]
     HostPath(String),
@@ -53,7 +53,7 @@ pub enum MountError {
     HostPathCheck { path: String, expected: &'static str },
     #[error("path {0:?} does not exist")]
     LocalPath(String),
-    #[error("path {0:?} is not a block device, which a volume of mode Block has to be")]
+    #[error("path {0:?} is not a block device, which volumeMode Block requires")]
     NoDevice(String),
     #[error("error processing PVC {namespace}/{name}: {why}")]
     Claim { namespace: String, name: String, why: ClaimError },
@@ -84,11 +84,11 @@ pub enum MountError {
     Runtime(#[from] RuntimeError),
     #[error("mount failed: {device}: {why}")]
     Nfs { device: String, why: io::Error },
-    #[error("mount failed: {0}: this kernel has no NFS client; the module nfs has it")]
+    #[error("mount failed: {0}: this kernel has no NFS client; load the nfs module")]
     NoNfs(String),
-    #[error("mount failed: the server {0} does not answer")]
+    #[error("mount failed: the server {0} is not responding")]
     Silent(String),
-    #[error("volumes of mode Block are not served by this node")]
+    #[error("volumeMode Block is not supported by this node")]
     Block,
     #[error("{operation} {path}: {why}")]
     Io { operation: &'static str, path: String, why: io::Error },
@@ -125,21 +125,21 @@ pub enum ClaimError {
         "PV {volume} is bound to another claim: its claimRef.uid ({kept}) is not equal to the claim's ({claim})"
     )]
     OtherClaim { volume: String, kept: String, claim: String },
-    #[error("the API server's answer cannot be read: {0}")]
+    #[error("cannot decode the API server's response: {0}")]
     Unreadable(#[from] serde_json::Error),
 }
 
 /// Why a block device cannot be had as a folder.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    #[error("{program} does not start: {why}")]
+    #[error("failed to run {program}: {why}")]
     Start { program: String, why: io::Error },
     #[error("{program}: {said}")]
     Program { program: String, said: String },
     #[error("read {}: {why}", .device.display())]
     Read { device: PathBuf, why: io::Error },
     #[error(
-        "{why}; {0} is not blank, so no file system is made on it: if nobody needs what it has, clear it with blkdiscard -z {0}", .device.display()
+        "{why}; {0} is not blank, so it was not formatted: if its data is not needed, erase it with blkdiscard -z {0}", .device.display()
     )]
     NotBlank { device: PathBuf, why: Box<DiskError> },
 }
@@ -147,26 +147,26 @@ pub enum DiskError {
 /// Why a volume that is a folder of the node cannot be had here.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FolderError {
-    #[error("the volume is a folder of node {0:?}, not of this one")]
+    #[error("the volume is a directory on node {0:?}, not on this node")]
     OtherNode(String),
     #[error(
-        "the volume's folder {} is gone from this node: bring it back, with its disk if it has one, or delete the claim", .folder.display()
+        "the volume's directory {} is missing on this node: restore it (mount its disk, if it has one), or delete the claim", .folder.display()
     )]
     Gone { folder: PathBuf, claim: Box<ObjectReference> },
     #[error(
-        "the folder {} holds data that is not of the volume {volume}: move or remove the folder on this node to begin empty, or run `skiff annotate pv {volume} {ADOPT}=yes` to use the data, which the volume's reclaim policy ({policy}) then applies to", .folder.display()
+        "the directory {} contains data that does not belong to volume {volume}: move or remove the directory on this node to start empty, or run `skiff annotate pv {volume} {ADOPT}=yes` to use the data, which the volume's reclaim policy ({policy}) then applies to", .folder.display()
     )]
     Occupied { folder: PathBuf, volume: String, policy: String, claim: Box<ObjectReference> },
     #[error(
-        "mount option {0:?} is not for a folder, which can have ro, noexec, nosuid, nodev, noatime, nodiratime, relatime and strictatime: remove it from mountOptions of the PersistentVolume and of its class"
+        "mount option {0:?} is not supported for a directory volume (supported: ro, noexec, nosuid, nodev, noatime, nodiratime, relatime, strictatime): remove it from mountOptions of the PersistentVolume and of its StorageClass"
     )]
     MountOption(String),
-    #[error("create {path}: no space left on device: make room on this node's disk")]
+    #[error("create {path}: no space left on device: free up space on this node's disk")]
     Full { path: String, claim: Box<ObjectReference> },
-    #[error("volumeHandle {0:?} is not the name of a folder")]
+    #[error("volumeHandle {0:?} is not a valid directory name")]
     Handle(String),
-    #[error("the class's mode {0:?} must be octal, such as 0770")]
+    #[error("the StorageClass's mode {0:?} must be octal, such as 0770")]
     Mode(String),
-    #[error("the class's owner {0:?} must be numbers, such as 1000:1000")]
+    #[error("the StorageClass's owner {0:?} must be numeric, such as 1000:1000")]
     Owner(String),
 }

@@ -154,7 +154,7 @@ pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
                 Some(plugin) => plugin.tear_down(&volume, &mounts)?,
                 None => tracing::warn!(
                     volume = %volume.display(),
-                    "no plugin knows this volume; it is unmounted and removed"
+                    "no plugin recognizes this volume; unmounting and removing it"
                 ),
             }
         }

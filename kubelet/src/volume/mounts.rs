@@ -227,7 +227,10 @@ fn open_beneath(volume: &Path, sub: &Path) -> io::Result<OwnedFd> {
                 let folder = nix::fcntl::openat(&parent, part, flags, Mode::empty())?;
                 // A file server may refuse root another owner. The mode has to do then.
                 if let Err(why) = fchown(&folder, Some(user), Some(group)) {
-                    tracing::debug!("subPath {} keeps its owner: {why}", sub.display());
+                    tracing::debug!(
+                        "failed to change the owner of subPath {}: {why}",
+                        sub.display()
+                    );
                 }
                 fchmod(&folder, mode)?;
             }

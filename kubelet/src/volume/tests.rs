@@ -136,7 +136,7 @@ fn what_a_claim_has_outlives_the_pod() {
 
     fs::remove_dir_all(&paths["made"]).expect("by hand");
     let lost = set_up_in(dir.path(), &pod, &lookups).expect_err("it is gone").to_string();
-    assert!(lost.contains("pvc-1 is gone from this node: bring it back"), "{lost}");
+    assert!(lost.contains("pvc-1 is missing on this node: restore it"), "{lost}");
 }
 
 /// The names of claims may have dots, and any ending.
@@ -183,7 +183,7 @@ fn what_is_missing_is_named() {
     );
     assert!(
         fails(json!({"name": "v", "emptyDir": {"medium": "HugePages"}}))
-            .ends_with("emptyDir of medium HugePages is not served by this node")
+            .ends_with("emptyDir medium HugePages is not supported by this node")
     );
     assert!(fails(json!({"name": "v", "iscsi": {}})).contains("no volume plugin matched"));
     let escape = json!([{"key": "b", "path": "../x"}]);
@@ -220,6 +220,9 @@ fn a_small_pod_does_not_ask_for_endless_files() {
         json!([of("fits", 5), of("v", 60)]),
     ] {
         let why = set_up_in(dir.path(), &pod(volumes), &lookups).expect_err("too much");
-        assert!(why.volume == "v" && why.to_string().contains("may have 64 MiB together"), "{why}");
+        assert!(
+            why.volume == "v" && why.to_string().contains("limited to 64 MiB in total"),
+            "{why}"
+        );
     }
 }

@@ -126,7 +126,7 @@ async fn what_this_node_does_not_do_is_told() {
             let waiting = &container(p, 0)["state"]["waiting"];
             waiting["reason"] == "CreateContainerConfigError"
                 && waiting["message"]
-                    == "resources.claims: claims of devices are not supported by this node"
+                    == "resources.claims: resource claims are not supported by this node"
         })
     })
     .await;

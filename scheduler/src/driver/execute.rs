@@ -49,7 +49,7 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
             let message = panicked.to_string();
             // With its backtrace once; it is tried again every few seconds.
             if says(&pod, "SchedulerError", &message) {
-                tracing::warn!(pod = %pod.key, "still not placed: {message}");
+                tracing::warn!(pod = %pod.key, "pod still cannot be scheduled: {message}");
             } else {
                 panicked.tell("scheduler", &pod.key);
             }
@@ -72,7 +72,7 @@ async fn tell_why(
         && let Err(status) = patch_status(api, pod, patch).await
         && !status.is_not_found()
     {
-        tracing::warn!(pod = %pod.key, "cannot write why the pod waits: {status}");
+        tracing::warn!(pod = %pod.key, "failed to update the pod's PodScheduled condition: {status}");
     }
 }
 
@@ -152,7 +152,7 @@ async fn mark(api: &dyn Api, pod: &PodInfo, victim: &PodInfo) {
     if let Err(status) = patch_status(api, victim, patch).await
         && !status.is_not_found()
     {
-        tracing::warn!(victim = %victim.key, "cannot write why the pod is preempted: {status}");
+        tracing::warn!(victim = %victim.key, "failed to set the preempted pod's DisruptionTarget condition: {status}");
     }
 }
 

@@ -113,7 +113,7 @@ pub fn run(
         if shutdown.run_until_cancelled(synced).await.is_none() {
             return Ok(());
         }
-        tracing::info!(nodes = nodes.len(), pods = pods.len(), "scheduler has its first lists");
+        tracing::info!(nodes = nodes.len(), pods = pods.len(), "scheduler caches are synced");
         ready();
         let recorder = Recorder::new(api.clone(), &config.scheduler_name, "");
         let mut tasks = JoinSet::new();
@@ -122,7 +122,7 @@ pub fn run(
         let drained = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!(
-                "bindings still under way at shutdown; the next start sees their outcome"
+                "bindings still in progress at shutdown; their results are picked up at the next start"
             );
         }
         Ok(())

@@ -22,7 +22,7 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(600);
 pub async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
     let bound = tokio::time::timeout(BIND_TIMEOUT, bound(api, shared, pod, node)).await;
     bound.unwrap_or_else(|_| {
-        let why = format!("binding volumes: no volume within {BIND_TIMEOUT:?}");
+        let why = format!("binding volumes: timed out after {BIND_TIMEOUT:?}");
         Err(Status::internal(why))
     })
 }
@@ -54,7 +54,7 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
 }
 
 fn lost(claim: &str) -> Status {
-    let why = "its volume is not to be had on the chosen node";
+    let why = "its volume cannot be provisioned on the selected node";
     Status::conflict(&resource::PERSISTENT_VOLUME_CLAIMS, claim, why)
 }
 

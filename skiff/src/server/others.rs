@@ -114,7 +114,10 @@ mod tests {
         }
         for (own, others) in [("0.3.0", &["0.1.0", "0.1.0"][..]), ("0.3.0", &["0.1.0"])] {
             let why = told(own, others).expect("too far");
-            assert!(why.starts_with("server s2 runs skiff 0.1.0, and this machine 0.3.0"), "{why}");
+            assert!(
+                why.starts_with("server s2 runs skiff 0.1.0, and this machine runs 0.3.0"),
+                "{why}"
+            );
         }
     }
 

@@ -38,11 +38,11 @@ pub(in crate::runtime) enum ArchiveError {
     Open(io::Error),
     #[error("read: {0}")]
     Read(#[from] io::Error),
-    #[error("not a tar archive, or cut off: {0}")]
+    #[error("not a tar archive, or truncated: {0}")]
     Tar(io::Error),
-    #[error("the archive is cut off")]
+    #[error("the archive is truncated")]
     CutOff,
-    #[error("its documents and names have more than {DOCUMENTS_MAX_BYTES} bytes")]
+    #[error("its metadata and file names exceed {DOCUMENTS_MAX_BYTES} bytes")]
     Documents,
     #[error(transparent)]
     Layout(#[from] LayoutError),
@@ -76,7 +76,7 @@ pub(super) async fn read(
             Step::Write { document, bytes } => {
                 let written =
                     content::write_document(connection, lease, bytes, document.gc_labels()).await;
-                written.map_err(ArchiveError::store("write a document"))?;
+                written.map_err(ArchiveError::store("write image metadata"))?;
             }
             Step::Label { digest, labels } => {
                 let labelled = content::set_labels(connection, &digest, labels).await;

@@ -35,7 +35,7 @@ pub(super) fn unique(prefix: &str) -> String {
 
 pub(super) async fn create_lease(connection: &Connection) -> Result<Lease, Status> {
     let id = unique("lease");
-    let lease = Lease::new(&id).ok_or_else(|| Status::internal("lease name"))?;
+    let lease = Lease::new(&id).ok_or_else(|| Status::internal("invalid lease name"))?;
     let until = prost_types::Timestamp::from(SystemTime::now() + LEASE_LIFE).to_string();
     let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), until)]);
     connection.leases().create(connection.request(api::CreateRequest { id, labels })).await?;
@@ -48,7 +48,7 @@ pub(super) async fn delete_lease(connection: &Connection, lease: &Lease) {
         tracing::debug!(
             lease = lease.id(),
             why = status.message(),
-            "lease was not deleted; it ends in an hour"
+            "failed to delete the containerd lease; it expires in an hour"
         );
     }
 }
@@ -64,7 +64,7 @@ pub(super) async fn read(connection: &Connection, digest: &str) -> Result<Vec<u8
     }
     if bytes.len() as i64 > DOCUMENT_MAX_BYTES {
         return Err(Status::data_loss(format!(
-            "{digest} has more than {DOCUMENT_MAX_BYTES} bytes, too many for a document"
+            "{digest} exceeds {DOCUMENT_MAX_BYTES} bytes, the limit for image metadata"
         )));
     }
     Ok(bytes)
@@ -176,7 +176,7 @@ impl Writer {
             if self.total > 0 && self.offset + data.len() as i64 > self.total {
                 let (name, total) = (&self.expected, self.total);
                 return Err(Status::data_loss(format!(
-                    "{name} has more than the {total} bytes told"
+                    "{name} is larger than its declared size of {total} bytes"
                 )));
             }
             if let Some(digest) = &mut self.digest {

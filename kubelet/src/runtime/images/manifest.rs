@@ -66,7 +66,7 @@ pub(in crate::runtime) enum DocumentError {
     SchemaVersion(u32),
     #[error("{digest} has a size of {size} bytes")]
     Size { digest: String, size: i64 },
-    #[error("more than {LAYERS_MAX} layers, which no file system stacks")]
+    #[error("the image has more than the maximum of {LAYERS_MAX} layers")]
     Layers,
     #[error("neither an index nor a manifest")]
     Neither,
@@ -271,7 +271,7 @@ mod tests {
         };
         assert_eq!(layers(500, i64::MAX), "");
         assert_eq!(layers(1, -1), "l has a size of -1 bytes");
-        assert!(layers(501, 1).starts_with("more than 500 layers"));
+        assert!(layers(501, 1).starts_with("the image has more than the maximum of 500 layers"));
     }
 
     #[test]

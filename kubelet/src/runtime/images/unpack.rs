@@ -122,7 +122,7 @@ impl Unpacker {
             tracing::warn!(
                 snapshot = key,
                 why = status.message(),
-                "half-made snapshot stays until collected"
+                "failed to remove a partial snapshot; it is left for garbage collection"
             );
         }
     }

@@ -308,7 +308,7 @@ pub fn usage(dir: &Path, silent: &mut BTreeSet<String>) -> Option<Vec<VolumeUsag
         told.unwrap_or(Err(DriverError::Timeout(USAGE_PATIENCE)))
     });
     let told = told.map(|told| told.usage).unwrap_or_else(|why| {
-        tracing::debug!(driver = driver.name, volume = %dir.display(), "how full it is: {why}");
+        tracing::debug!(driver = driver.name, volume = %dir.display(), "failed to get volume usage: {why}");
         if matches!(why, DriverError::Timeout(_)) {
             silent.insert(driver.name);
         }

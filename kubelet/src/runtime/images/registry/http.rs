@@ -34,17 +34,17 @@ const USER_AGENT: &str = concat!("skiff/", env!("CARGO_PKG_VERSION"));
 pub enum HttpError {
     #[error("{url}: {fault}")]
     Url { url: String, fault: String },
-    #[error("read the host's certificate authorities (the package ca-certificates has them): {0}")]
+    #[error("read the host's CA certificates (from the ca-certificates package): {0}")]
     Authorities(std::io::Error),
     #[error("failed to do request: Get \"{url}\": {fault}")]
     Send { url: String, fault: String },
-    #[error("Get \"{url}\": no byte within {} s", READ_TIMEOUT.as_secs())]
+    #[error("Get \"{url}\": no data received for {} s", READ_TIMEOUT.as_secs())]
     Silent { url: String },
     #[error("Get \"{url}\": stopped after {REDIRECTS_MAX} redirects")]
     Redirects { url: String },
     #[error("unexpected status from GET request to {url}: {status}{}", said(message))]
     Status { url: String, status: StatusCode, message: String },
-    #[error("read the answer of {url}: {fault}")]
+    #[error("read the response from {url}: {fault}")]
     Body { url: String, fault: String },
     #[error("failed to fetch anonymous token or to log in at {url}: {fault}")]
     Token { url: String, fault: String },
@@ -186,9 +186,10 @@ impl Client {
             serde_json::from_slice(&bytes).map_err(|error| fault(error.to_string()))?;
         let text = if token.token.is_empty() { token.access_token } else { token.token };
         if text.is_empty() {
-            return Err(fault("the answer holds no token".to_owned()));
+            return Err(fault("the response contains no token".to_owned()));
         }
-        secret(&format!("Bearer {text}")).ok_or_else(|| fault("the token is no text".to_owned()))
+        secret(&format!("Bearer {text}"))
+            .ok_or_else(|| fault("the token is not a valid header value".to_owned()))
     }
 
     /// Follows redirects; who is not the registry does not see the login.
@@ -260,7 +261,7 @@ fn parse(url: &str) -> Result<Uri, HttpError> {
     let uri: Uri = url.parse().map_err(|error: http::uri::InvalidUri| fault(&error.to_string()))?;
     match uri.scheme_str() {
         Some("http" | "https") => Ok(uri),
-        _ => Err(fault("is no http or https address")),
+        _ => Err(fault("is not an http or https URL")),
     }
 }
 

@@ -37,7 +37,9 @@ pub(in crate::runtime) enum RegistryError {
     Platform,
     #[error(transparent)]
     Document(#[from] DocumentError),
-    #[error("the registry names the manifest {named}, but it is {written}")]
+    #[error(
+        "the registry reports the manifest digest {named}, but the content has digest {written}"
+    )]
     OtherDigest { named: String, written: String },
     #[error("write {digest}: {}", .why.message())]
     Write { digest: String, why: Status },
