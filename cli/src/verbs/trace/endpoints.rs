@@ -249,8 +249,8 @@ mod tests {
             {"name": "c", "state": {"waiting": {"reason": "ImagePullBackOff"}}}]});
         check(
             &[pod("a", unready), pod("b", pulling)],
-            "Service web has no ready endpoint: 1 pod is not running: ImagePullBackOff; 1 pod fails its readiness \
-             probe: HTTP 503 from :8080/healthz",
+            "Service web has no ready endpoint: 1 pod fails its readiness probe: HTTP 503 from :8080/healthz; \
+             1 pod is not running: ImagePullBackOff",
         );
         let ready =
             json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
