@@ -60,7 +60,7 @@ pub async fn adopt_with(
 ) -> Result<()> {
     let live = writer.get(&Target::of(owners, owner)).await?;
     if live.uid() != owner.uid() || live.is_terminating() {
-        return Err(Failure::Waiting(format!("{owners} {} to go", owner.key())));
+        return Err(Failure::Waiting(format!("{owners} {} to be deleted", owner.key())));
     }
     let edit = |value: &mut Value| {
         ownership::adopt(value, owner);

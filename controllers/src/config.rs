@@ -59,7 +59,7 @@ impl Default for Config {
 
 /// Every fault found, not just the first.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the controllers' configuration cannot work: {}", faults.join("; "))]
+#[error("invalid controller configuration: {}", faults.join("; "))]
 pub struct ConfigError {
     pub faults: Vec<String>,
 }
@@ -72,7 +72,7 @@ impl Config {
         }
         if self.node_monitor_grace < Duration::from_secs(1) {
             faults.push(format!(
-                "node_monitor_grace is {:?}, nodes renew their Lease every few seconds: give it at least 1s",
+                "node_monitor_grace is {:?}, it must be at least 1s because nodes renew their Lease every few seconds",
                 self.node_monitor_grace
             ));
         }
@@ -80,7 +80,7 @@ impl Config {
             let longest = longest_share(range);
             if !(range.prefix()..=longest).contains(&bits) {
                 faults.push(format!(
-                    "the prefix of a node's share is {bits}, it must be {} to {longest} to fit into cluster_cidr {range}",
+                    "the prefix length of a node's pod CIDR is {bits}, it must be {} to {longest} to fit into cluster_cidr {range}",
                     range.prefix()
                 ));
             }

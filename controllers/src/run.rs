@@ -47,7 +47,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 pub enum ControllersError {
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("a controller's task ended: {0}; restart the controllers")]
+    #[error("a controller task exited: {0}; restart the controllers")]
     Died(String),
 }
 
@@ -93,7 +93,7 @@ pub fn run(
         };
         stop.cancel();
         if tokio::time::timeout(DRAIN, drain(&mut tasks)).await.is_err() {
-            tracing::warn!(?DRAIN, "reconciles under way did not end in time, leaving them");
+            tracing::warn!(?DRAIN, "timed out waiting for running reconciles, abandoning them");
         }
         match ended {
             Some(Err(error)) => Err(ControllersError::Died(error.to_string())),

@@ -69,7 +69,7 @@ impl Display for Activation {
             many => write!(f, "{many} actions")?,
         }
         match self.recheck {
-            Some(after) => write!(f, ", looking again in {after:.1?}"),
+            Some(after) => write!(f, ", requeued after {after:.1?}"),
             None => Ok(()),
         }
     }
@@ -125,10 +125,30 @@ impl<R: Reconcile> Controller for R {
 /// Under the names of client-go's work queues.
 fn write_metrics(page: &mut Page, name: &str, counts: Counts, took: &Histogram) {
     let labels = &[("name", name)];
-    page.gauge("workqueue_depth", "Keys that wait for a controller.", labels, counts.depth);
-    page.counter("workqueue_adds_total", "Keys added to its queue.", labels, counts.adds);
-    page.counter("workqueue_retries_total", "Keys added after a failure.", labels, counts.retries);
-    page.histogram("workqueue_work_duration_seconds", "Time of one reconcile.", labels, took);
+    page.gauge(
+        "workqueue_depth",
+        "Current depth of the controller's work queue.",
+        labels,
+        counts.depth,
+    );
+    page.counter(
+        "workqueue_adds_total",
+        "Keys added to the controller's work queue.",
+        labels,
+        counts.adds,
+    );
+    page.counter(
+        "workqueue_retries_total",
+        "Keys requeued after a failed reconcile.",
+        labels,
+        counts.retries,
+    );
+    page.histogram(
+        "workqueue_work_duration_seconds",
+        "Duration of a reconcile in seconds.",
+        labels,
+        took,
+    );
 }
 
 async fn work<R: Reconcile>(controller: &R, rechecks: &Timers<R::Key>, key: R::Key) {
@@ -172,15 +192,15 @@ fn judge(
             Next::Done { recheck: activation.recheck }
         }
         Err(failure) if failure.is_namespace_terminating() => {
-            tracing::debug!(controller, %key, "left alone: {}", Chain(&failure));
+            tracing::debug!(controller, %key, "skipped, the namespace is terminating: {}", Chain(&failure));
             Next::Never
         }
         Err(failure) => {
             let why = Chain(&failure);
             if failure.is_race() {
-                tracing::debug!(controller, %key, "trying again: {why}");
+                tracing::debug!(controller, %key, "reconcile failed, retrying: {why}");
             } else {
-                tracing::warn!(controller, %key, "trying again: {why}");
+                tracing::warn!(controller, %key, "reconcile failed, retrying: {why}");
             }
             Next::Again
         }
@@ -277,6 +297,6 @@ mod tests {
         };
         assert_eq!(shown(0, None), "nothing to do");
         assert_eq!(shown(1, None), "1 action");
-        assert_eq!(shown(3, Some(5)), "3 actions, looking again in 5.0s");
+        assert_eq!(shown(3, Some(5)), "3 actions, requeued after 5.0s");
     }
 }

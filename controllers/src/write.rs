@@ -216,7 +216,7 @@ impl Writer {
         let target = account.clone().subresource("token");
         let body = Bytes::from(request.to_string());
         let answer = self.api.create(&target, body, &WriteOptions::default()).await;
-        let answer = answer.map_err(|status| failed("ask for a token of", &target, status))?;
+        let answer = answer.map_err(|status| failed("request a token for", &target, status))?;
         let answer: Value = self.parse(&account.resource, &answer.object)?;
         Ok(answer["status"]["token"].as_str().unwrap_or_default().to_owned())
     }

@@ -51,17 +51,20 @@ impl Config {
         let mut faults = Vec::new();
         let domain = Name::from_text(&self.domain).filter(|name| name.labels() > 0);
         if domain.is_none() {
-            faults.push(format!("domain {:?} is no name such as cluster.local", self.domain));
+            faults.push(format!(
+                "domain {:?} is not a domain name such as cluster.local",
+                self.domain
+            ));
         }
         let mut ranges = Vec::new();
         for cidr in &self.cluster_cidrs {
             cidr.parse().map_or_else(|fault| faults.push(fault), |range| ranges.push(range));
         }
         if self.listen.is_empty() {
-            faults.push("no address to answer at".to_owned());
+            faults.push("no listen address is set".to_owned());
         }
         if !(1..=MAX_THREADS).contains(&self.threads) {
-            faults.push(format!("{} threads are not from 1 to {MAX_THREADS}", self.threads));
+            faults.push(format!("threads must be from 1 to {MAX_THREADS}, not {}", self.threads));
         }
         match domain {
             Some(domain) if faults.is_empty() => Ok((domain, ranges)),

@@ -103,7 +103,7 @@ fn apply(resource: &Resource, kind: &dyn Follow, key: &ObjectKey, object: Option
     });
     match applied {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%resource, %key, %error, "object cannot be read"),
+        Ok(Err(error)) => tracing::warn!(%resource, %key, %error, "cannot decode an object"),
         Err(panicked) => panicked.tell("dns", format_args!("{resource} {key}")),
     }
 }
@@ -208,7 +208,7 @@ impl Follow for Settled {
                 self.resolver.cache().clear();
             }
             Err(faults) => {
-                let words = format!("the configuration before stays: {}", faults.join("; "));
+                let words = format!("keeping the previous configuration: {}", faults.join("; "));
                 tracing::warn!("ConfigMap {NAMESPACE}/{CONFIG_MAP} cannot be used: {words}");
                 if let Some(object) = object {
                     self.recorder.warning(&reference(object), "InvalidConfiguration", words);

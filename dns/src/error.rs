@@ -25,8 +25,8 @@ fn mend(at: &SocketAddr, source: &io::Error) -> String {
     let port = at.port();
     match source.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "another program has port {port} there, or at all addresses of this host; find it with \
-             `ss -lntup 'sport = :{port}'` and stop it or bind it to its own address, or do without \
+            "another program is using port {port} on that address or on all addresses; find it with \
+             `ss -lntup 'sport = :{port}'` and stop it or bind it to its own address, or run without \
              cluster DNS (--disable dns)"
         ),
         io::ErrorKind::AddrNotAvailable => format!("this host has no address {}", at.ip()),

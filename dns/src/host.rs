@@ -27,7 +27,9 @@ pub fn prepare(addresses: &[IpAddr]) -> Result<(), DnsError> {
     }
     // Without these rules everything works, but for the race.
     if let Err(error) = nft(&rules(addresses)) {
-        tracing::warn!("questions go through connection tracking, which may lose some: {error}");
+        tracing::warn!(
+            "cannot exempt DNS queries from connection tracking, so some may be dropped: {error}"
+        );
     }
     Ok(())
 }
@@ -119,7 +121,7 @@ fn ip(verb: &str, address: IpAddr) -> Result<(), DnsError> {
         .args(never)
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| failed(format!("ip does not run ({error}): install iproute2")))?;
+        .map_err(|error| failed(format!("cannot run ip ({error}): install iproute2")))?;
     match done.status.success() {
         true => Ok(()),
         false => Err(failed(String::from_utf8_lossy(&done.stderr).trim().to_owned())),
@@ -128,9 +130,9 @@ fn ip(verb: &str, address: IpAddr) -> Result<(), DnsError> {
 
 #[derive(Debug, thiserror::Error)]
 enum Missing {
-    #[error("nft does not run ({0}): install nftables")]
+    #[error("cannot run nft ({0}): install nftables")]
     Program(io::Error),
-    #[error("nft refused: {0}")]
+    #[error("nft rejected the rules: {0}")]
     Refused(String),
 }
 

@@ -74,7 +74,7 @@ pub fn run(
             match Sockets::bind(&config).await {
                 Err(error) if error.is_port_taken() => {
                     let pause = retry.next();
-                    tracing::warn!(%error, retry_s = pause.as_secs(), "no cluster DNS until then");
+                    tracing::warn!(%error, retry_s = pause.as_secs(), "cluster DNS cannot start, retrying");
                     let waited = shutdown.run_until_cancelled(tokio::time::sleep(pause)).await;
                     if waited.is_none() {
                         return Ok(());
@@ -115,12 +115,10 @@ pub async fn serve(
         sockets.tcp.into_iter().map(|at| skiff_kit::spawn(tcp::serve(resolver.clone(), at)));
     let listening: Vec<_> = listening.collect();
     skiff_kit::spawn(server::work(resolver.clone(), waiting));
-    tracing::info!(domain = config.domain, at = ?config.listen, "cluster DNS answers");
+    tracing::info!(domain = config.domain, at = ?config.listen, "cluster DNS started");
     ready();
     if !in_time {
-        tracing::warn!(
-            "not all objects are known yet: names that are missing are told as failures"
-        );
+        tracing::warn!("caches have not synced yet: queries for unknown names get SERVFAIL");
         if shutdown.run_until_cancelled(left.wait_for(|left| *left == 0)).await.is_some() {
             resolver.change().synced = true;
         }

@@ -38,12 +38,14 @@ impl Settings {
             match key.as_str() {
                 "upstreamNameservers" => match serde_json::from_str::<Vec<String>>(value) {
                     Ok(servers) => settings.upstreams = read_servers(key, &servers, &mut faults),
-                    Err(error) => faults.push(format!("{key} is no JSON list of servers: {error}")),
+                    Err(error) => {
+                        faults.push(format!("{key} is not a JSON list of servers: {error}"))
+                    }
                 },
                 "stubDomains" => settings.domains = read_domains(key, value, &mut faults),
                 "hosts" => settings.hosts = read_hosts(value, &mut settings.unnamed, &mut faults),
                 _ => faults
-                    .push(format!("{key} is none of upstreamNameservers, stubDomains and hosts")),
+                    .push(format!("{key} is not one of upstreamNameservers, stubDomains, hosts")),
             }
         }
         if faults.is_empty() { Ok(settings) } else { Err(faults) }
@@ -92,7 +94,8 @@ fn read_domains(key: &str, value: &str, faults: &mut Vec<String>) -> Vec<(Name, 
     let domains: BTreeMap<String, Vec<String>> = match serde_json::from_str(value) {
         Ok(domains) => domains,
         Err(error) => {
-            faults.push(format!("{key} is no JSON object of domains and their servers: {error}"));
+            faults
+                .push(format!("{key} is not a JSON object of domains and their servers: {error}"));
             return Vec::new();
         }
     };
@@ -102,7 +105,7 @@ fn read_domains(key: &str, value: &str, faults: &mut Vec<String>) -> Vec<(Name, 
             Some(name) => {
                 read.push((name, read_servers(&format!("{key} {domain}"), &servers, faults)));
             }
-            None => faults.push(format!("{key}: {domain:?} is no domain")),
+            None => faults.push(format!("{key}: {domain:?} is not a valid domain")),
         }
     }
     read
@@ -114,7 +117,7 @@ fn read_hosts(text: &str, unnamed: &mut Vec<IpAddr>, faults: &mut Vec<String>) -
         let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
         let Some(first) = words.next() else { continue };
         let Ok(address) = first.parse::<IpAddr>() else {
-            faults.push(format!("hosts: {first:?} is no address"));
+            faults.push(format!("hosts: {first:?} is not a valid IP address"));
             continue;
         };
         if words.clone().next().is_none() {
@@ -123,7 +126,7 @@ fn read_hosts(text: &str, unnamed: &mut Vec<IpAddr>, faults: &mut Vec<String>) -
         for word in words {
             match Name::from_text(word) {
                 Some(name) => hosts.entry(name.as_bytes().into()).or_default().push(address),
-                None => faults.push(format!("hosts: {word:?} is no name")),
+                None => faults.push(format!("hosts: {word:?} is not a valid host name")),
             }
         }
     }
@@ -163,7 +166,7 @@ mod tests {
         ])
         .expect_err("has faults");
         assert_eq!(faults.len(), 5, "{faults:#?}");
-        assert!(faults[0].starts_with("cache is none of"), "{faults:#?}");
+        assert!(faults[0].starts_with("cache is not one of"), "{faults:#?}");
         assert!(read(&[("stubDomains", "[]")]).is_err());
     }
 }

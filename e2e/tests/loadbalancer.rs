@@ -116,7 +116,7 @@ fn a_port_has_one_service(cluster: &Cluster) {
     refused(
         cluster,
         "second",
-        &format!("port {PORT}/TCP of the nodes is that of service default/first"),
+        &format!("port {PORT}/TCP on the nodes is in use by service default/first"),
     );
     answers(cluster, "first");
 
@@ -151,12 +151,12 @@ fn a_node_tells_whether_it_has_endpoints(cluster: &Cluster) {
 
 fn the_cluster_keeps_its_ports(cluster: &Cluster) {
     cluster.apply(&service("edge", 80, "loadBalancerClass: skiff.dev/node"));
-    refused(cluster, "edge", "port 80/TCP of the nodes is that of the ingress");
+    refused(cluster, "edge", "port 80/TCP on the nodes is in use by the ingress");
     for flag in ["--ingress-http-port", "--disable ingress", "--load-balancer-pool"] {
         refused(cluster, "edge", flag);
     }
     cluster.apply(&service("etcd", 2380, ""));
-    refused(cluster, "etcd", "port 2380/TCP of the nodes is that of the store");
+    refused(cluster, "etcd", "port 2380/TCP on the nodes is in use by the store");
 }
 
 /// It has no address, and one Event says why.

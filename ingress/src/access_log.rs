@@ -161,13 +161,13 @@ impl AccessLog {
             let (sender, lines) = sync_channel(MAX_WAITING);
             let thread = std::thread::Builder::new().name("ingress-log".into());
             let started = thread.spawn(move || copy(&lines, &mut io::stdout().lock()));
-            let failed = |error| tracing::warn!(%error, "the access log cannot be written");
+            let failed = |error| tracing::warn!(%error, "cannot write the access log");
             started.map_err(failed).ok().map(|_| sender)
         });
         if sender.as_ref().is_none_or(|sender| sender.try_send(line).is_err()) {
             let lost = self.lost.fetch_add(1, Ordering::Relaxed) + 1;
             if lost.is_power_of_two() {
-                tracing::warn!(lost, "lines of the access log are lost: its reader is too slow");
+                tracing::warn!(lost, "dropping access log lines: the log's reader is too slow");
             }
         }
     }

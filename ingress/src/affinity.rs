@@ -64,12 +64,13 @@ impl Affinity {
             "path" if is_plain && value.starts_with('/') => self.path = Some(value.into()),
             "secure" => self.secure = flag(value)?,
             "max-age" | "expires" => {
-                self.max_age_seconds = Some(value.parse().map_err(|_| "is no number of seconds")?);
+                self.max_age_seconds =
+                    Some(value.parse().map_err(|_| "is not a number of seconds")?);
             }
             "domain" if is_plain => self.domain = Some(value.into()),
             "samesite" => {
                 let known = SAME_SITE.into_iter().find(|known| known.eq_ignore_ascii_case(value));
-                self.same_site = Some(known.ok_or("is none of Strict, Lax and None")?);
+                self.same_site = Some(known.ok_or("is not one of Strict, Lax, None")?);
             }
             "name" | "path" | "domain" => return Err("cannot be part of a cookie"),
             _ => return Err("has no effect here"),

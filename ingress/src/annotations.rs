@@ -207,7 +207,7 @@ impl Policy {
                 )?);
             }
             "proxy-body-size" => {
-                let size = bytes(value).ok_or("is no size such as 8m")?;
+                let size = bytes(value).ok_or("is not a size such as 8m")?;
                 self.max_body_bytes = Some(size).filter(|size| *size > 0);
             }
             "proxy-read-timeout" => self.read_timeout = Some(seconds(value)?),
@@ -224,11 +224,11 @@ impl Policy {
                     "HTTPS" => Protocol::Https,
                     "GRPC" => Protocol::H2c,
                     "GRPCS" => Protocol::H2,
-                    _ => return Err("is none of HTTP, HTTPS, GRPC, GRPCS"),
+                    _ => return Err("is not one of HTTP, HTTPS, GRPC, GRPCS"),
                 });
             }
             "affinity" if value == "cookie" => self.affinity = Some(Affinity::default()),
-            "affinity" => return Err("is not cookie"),
+            "affinity" => return Err("must be cookie"),
             // A client stays with its pod, a new version's or not, as long as that is there.
             "affinity-mode" if ["balanced", "persistent"].contains(&value) => {}
             "affinity-canary-behavior" if value == "sticky" => {}
@@ -283,13 +283,13 @@ impl Policy {
                 self.aliases = hosts.map(str::to_ascii_lowercase).collect();
                 if self.aliases.iter().any(|host| !is_host(host)) {
                     self.aliases.retain(|host| is_host(host));
-                    return Err("has what is no name of a host, which is not served");
+                    return Err("contains an invalid host name, which is ignored");
                 }
             }
             "upstream-vhost" => {
                 let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]${}".contains(&byte);
                 if !value.bytes().all(plain) {
-                    return Err("is no name of a host");
+                    return Err("is not a valid host name");
                 }
                 self.upstream_host = Some(Template::parse(value)?);
             }
@@ -348,9 +348,9 @@ impl Policy {
     fn ranges(&mut self, value: &str) -> Result<Vec<Range>, &'static str> {
         let ranges = Range::parse_list(value);
         if ranges.is_none() {
-            self.closed = Some("the Ingress has a source range that cannot be read");
+            self.closed = Some("the Ingress has an invalid source range");
         }
-        ranges.ok_or("has a range that is no CIDR; nobody is served")
+        ranges.ok_or("contains an invalid CIDR; all requests are rejected")
     }
 
     pub fn closed(why: &'static str) -> Self {
@@ -407,7 +407,7 @@ fn seconds(value: &str) -> Result<Duration, &'static str> {
     let seconds = value.parse::<u64>().ok().filter(|seconds| *seconds > 0);
     // A larger value would overflow when it is added to the current time.
     let seconds = seconds.map(|seconds| seconds.min(u32::MAX.into()));
-    seconds.map(Duration::from_secs).ok_or("is no number of seconds above 0")
+    seconds.map(Duration::from_secs).ok_or("is not a positive number of seconds")
 }
 
 /// A DNS name, maybe with a `*.` before it.
@@ -519,17 +519,17 @@ mod tests {
         for (name, value, why, closes) in [
             ("ssl-redirect", "no", "is neither true nor false", false),
             ("rewrite-target", "/$remote_user", "has an unsupported variable", true),
-            ("proxy-body-size", "8 MB", "is no size such as 8m", false),
-            ("proxy-read-timeout", "60s", "is no number of seconds above 0", false),
-            ("backend-protocol", "FCGI", "is none of HTTP, HTTPS, GRPC, GRPCS", false),
-            ("affinity", "ip", "is not cookie", false),
-            ("whitelist-source-range", "10.0.0.0/33", "has a range that is no CIDR", true),
-            ("denylist-source-range", "ten", "has a range that is no CIDR", true),
-            ("permanent-redirect", "new.example", "is no URL", false),
-            ("server-alias", "~^www\\d", "has what is no name of a host", false),
-            ("upstream-vhost", "a b", "is no name of a host", false),
+            ("proxy-body-size", "8 MB", "is not a size such as 8m", false),
+            ("proxy-read-timeout", "60s", "is not a positive number of seconds", false),
+            ("backend-protocol", "FCGI", "is not one of HTTP, HTTPS, GRPC, GRPCS", false),
+            ("affinity", "ip", "must be cookie", false),
+            ("whitelist-source-range", "10.0.0.0/33", "contains an invalid CIDR", true),
+            ("denylist-source-range", "ten", "contains an invalid CIDR", true),
+            ("permanent-redirect", "new.example", "is not a valid URL", false),
+            ("server-alias", "~^www\\d", "contains an invalid host name", false),
+            ("upstream-vhost", "a b", "is not a valid host name", false),
             ("cors-allow-origin", "example", "has no effect without enable-cors", false),
-            ("proxy-send-timeout", "0", "is no number of seconds above 0", false),
+            ("proxy-send-timeout", "0", "is not a positive number of seconds", false),
             ("auth-url", "http://auth/", "is not supported and may restrict", true),
             ("configuration-snippet", "return 200;", "is not supported and may restrict", true),
             ("canary-by-header-pattern", "a.*", "has no effect without canary", false),

@@ -33,10 +33,10 @@ impl Default for Rule {
 impl Rule {
     /// Takes the annotation `canary` or `canary-NAME`.
     pub fn take(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
-        let number = |value: &str| value.parse::<u32>().map_err(|_| "is no number");
+        let number = |value: &str| value.parse::<u32>().map_err(|_| "is not a number");
         match name {
             "by-header" => {
-                self.header = Some(value.parse().map_err(|_| "is no name of a header")?);
+                self.header = Some(value.parse().map_err(|_| "is not a valid header name")?);
             }
             "by-header-value" => self.value = Some(value.into()),
             "by-cookie" => self.cookie = Some(value.into()),
@@ -160,6 +160,6 @@ mod tests {
         }
         let half = rule(&[("weight", "50")]);
         assert!((0..1000).all(|turn| (turn..turn + 4).any(|turn| half.is_turn(turn))));
-        assert_eq!(Rule::default().take("weight", "ten"), Err("is no number"));
+        assert_eq!(Rule::default().take("weight", "ten"), Err("is not a number"));
     }
 }

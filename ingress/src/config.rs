@@ -126,14 +126,16 @@ impl Config {
             self.listen.iter().chain(self.tls.iter().flat_map(|tls| &tls.listen)).collect();
         for (n, addr) in listen.iter().enumerate() {
             if addr.port() != 0 && listen[..n].contains(addr) {
-                faults.push(format!("listen: {addr} is there twice"));
+                faults.push(format!("listen: {addr} is listed twice"));
             }
         }
         if self.workers > MAX_WORKERS {
             faults.push(format!("workers: must be at most {MAX_WORKERS}, not {}", self.workers));
         }
         for address in self.node_addresses.iter().filter(|a| a.is_unspecified()) {
-            faults.push(format!("node_addresses: {address} is no address clients can reach"));
+            faults.push(format!(
+                "node_addresses: {address} is not an address that clients can reach"
+            ));
         }
         // The HTTP library cannot parse with less.
         if self.limits.max_header_bytes < 8192 {
@@ -174,9 +176,9 @@ mod tests {
         assert_eq!(
             faults,
             [
-                "listen: 127.0.0.1:80 is there twice",
+                "listen: 127.0.0.1:80 is listed twice",
                 "workers: must be at most 256, not 1000",
-                "node_addresses: 0.0.0.0 is no address clients can reach",
+                "node_addresses: 0.0.0.0 is not an address that clients can reach",
                 "limits.max_header_bytes: must be at least 8192",
                 "limits.max_connections: must not be 0",
             ]

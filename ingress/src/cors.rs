@@ -63,7 +63,7 @@ impl Cors {
             "max-age" if !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit()) => {
                 self.max_age = words(value)?;
             }
-            "max-age" => return Err("is no number of seconds"),
+            "max-age" => return Err("is not a number of seconds"),
             _ => return Err("has no effect here"),
         }
         Ok(())
@@ -143,7 +143,7 @@ fn words(value: &str) -> Result<HeaderValue, &'static str> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_, *".contains(&byte);
     match HeaderValue::from_str(value) {
         Ok(header) if !value.is_empty() && value.bytes().all(plain) => Ok(header),
-        _ => Err("is no list of names"),
+        _ => Err("is not a list of names"),
     }
 }
 

@@ -23,6 +23,8 @@ pub fn max_clients() -> usize {
 pub fn within_share<S: AsRawFd>(socket: S) -> io::Result<S> {
     match usize::try_from(socket.as_raw_fd()).is_ok_and(|number| number < *LIMIT / 4 * 3) {
         true => Ok(socket),
-        false => Err(io::Error::other("too many open files: the rest is not for the ingress")),
+        false => Err(io::Error::other(
+            "too many open files: the ingress may use at most three quarters of the limit",
+        )),
     }
 }

@@ -55,7 +55,7 @@ pub fn run(
             match Server::bind(&config) {
                 Err(error) if error.is_port_taken() => {
                     let pause = retry.next();
-                    tracing::warn!(%error, retry_s = pause.as_secs(), "no ingress until then");
+                    tracing::warn!(%error, retry_s = pause.as_secs(), "ingress cannot start, retrying");
                     let waited = shutdown.run_until_cancelled(tokio::time::sleep(pause)).await;
                     if waited.is_none() {
                         return Ok(());
@@ -111,7 +111,7 @@ pub fn run_on(
         let routes = follower.routes.clone();
         follower.turn();
         follower.config.inspector.attach(&server, &routes);
-        tracing::info!(addrs = ?server.local_addrs(), tls = ?server.tls_addrs(), "ingress serves");
+        tracing::info!(addrs = ?server.local_addrs(), tls = ?server.tls_addrs(), "ingress started");
         // The server's end ends the rest, whether it was asked to or failed.
         let stop = shutdown.child_token();
         if let Some(addr) = follower.config.health {
@@ -239,7 +239,7 @@ impl Follower {
         told.extend(self.keyring.told());
         let (objects, settings) = (&self.objects, &self.objects.settings);
         for entry in settings.list().iter().filter(|entry| !entry.value.1.is_empty()) {
-            let message = format!("the rest holds: {}", entry.value.1.join("; "));
+            let message = format!("all other settings apply: {}", entry.value.1.join("; "));
             told.insert(Told { ingress: entry.object.key(), reason: SETTINGS, message });
         }
         teller.tell(told, |told| match told.reason {

@@ -13,7 +13,7 @@ pub enum IngressError {
     Tls(#[from] rustls::Error),
     #[error("ingress cannot start a worker thread")]
     Thread(#[source] io::Error),
-    #[error("ingress worker {0} ended unexpectedly; its log lines tell why")]
+    #[error("ingress worker {0} exited unexpectedly; see the log for the cause")]
     Worker(usize),
 }
 
@@ -28,7 +28,7 @@ fn mend(addr: &SocketAddr, source: &io::Error) -> String {
     let port = addr.port();
     match source.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "another program has port {port}; find it with `ss -ltnp 'sport = :{port}'` and stop \
+            "another program is using port {port}; find it with `ss -ltnp 'sport = :{port}'` and stop \
              it, or give the ingress another address"
         ),
         io::ErrorKind::PermissionDenied => {

@@ -29,7 +29,7 @@ pub async fn serve(addr: SocketAddr, metrics: Arc<Metrics>) {
     let listener = match TcpListener::bind(addr).await {
         Ok(listener) => listener,
         Err(error) => {
-            return tracing::warn!(%addr, %error, "the ingress has no /healthz and /metrics");
+            return tracing::warn!(%addr, %error, "the ingress cannot serve /healthz and /metrics");
         }
     };
     let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
@@ -59,7 +59,7 @@ fn answer(
     let (status, text) = match request.uri().path() {
         "/healthz" | "/readyz" | "/livez" => (StatusCode::OK, "ok".to_owned()),
         "/metrics" => (StatusCode::OK, metrics.render()),
-        _ => (StatusCode::NOT_FOUND, "there are /healthz and /metrics\n".to_owned()),
+        _ => (StatusCode::NOT_FOUND, "not found: try /healthz or /metrics\n".to_owned()),
     };
     let mut response = Response::new(Full::from(text));
     *response.status_mut() = status;

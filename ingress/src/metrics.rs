@@ -65,7 +65,7 @@ impl Counts {
             }
         }
         let name = "nginx_ingress_controller_request_duration_seconds";
-        let help = "From a request's head to the end of its answer.";
+        let help = "Time from receiving the request headers to the end of the response.";
         let seconds = |micros: u64| micros as f64 / 1e6;
         let counts = self.durations.each_ref().map(|count| count.load(Relaxed));
         let sum = seconds(self.micros.load(Relaxed));
@@ -75,14 +75,14 @@ impl Counts {
             &counts,
             sum,
         );
-        let help = "Bytes of bodies sent to clients.";
+        let help = "Response body bytes sent to clients.";
         page.counter(
             "skiff_ingress_sent_bytes_total",
             help,
             &labels,
             self.sent_bytes.load(Relaxed),
         );
-        let help = "Endpoints that could not be reached or gave no usable answer.";
+        let help = "Endpoints that could not be reached or sent an invalid response.";
         page.counter("skiff_ingress_upstream_errors_total", help, &labels, self.upstream_errors());
     }
 }
@@ -124,7 +124,7 @@ impl Metrics {
         let all = self.all().clone();
         all.iter().for_each(|(ingress, counts)| counts.write(&mut page, ingress));
         let name = "nginx_ingress_controller_ssl_expire_time_seconds";
-        let help = "When the certificate of a host ends, in seconds since 1970.";
+        let help = "Expiry time of a host's certificate, as a Unix timestamp.";
         let mut expiry = page.family(name, help, MetricType::Gauge);
         let ends = self.certificate_ends.lock().unwrap_or_else(PoisonError::into_inner);
         for (host, end) in ends.iter() {

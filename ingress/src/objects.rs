@@ -216,7 +216,7 @@ impl Services for Objects {
 /// One that cannot be read is left out.
 fn parse<T: Model>(object: &Object) -> Option<T> {
     let told = |error: &serde_json::Error| {
-        tracing::warn!(key = %object.key(), %error, "object cannot be read, leaving it out");
+        tracing::warn!(key = %object.key(), %error, "skipping an object that cannot be decoded");
     };
     object.parse().inspect_err(told).ok()
 }

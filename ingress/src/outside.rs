@@ -71,12 +71,12 @@ impl Outside {
                 found.retain(|at| at.is_ipv6() == prefers_ipv6);
                 match Balancer::new(found.into_iter().map(Endpoint::new).collect(), 0) {
                     Some(balancer) => return Ok(Arc::new(balancer)),
-                    None => "it leads to no address that clients may be led to".to_owned(),
+                    None => "the name does not resolve to an allowed address".to_owned(),
                 }
             }
             Ok(Err(why)) => why.to_string(),
-            Err(_) => "the name servers do not answer".to_owned(),
+            Err(_) => "the DNS lookup timed out".to_owned(),
         };
-        Err(format!("Service {} leads to {}: {why}", self.service, self.host))
+        Err(format!("Service {} points to {}: {why}", self.service, self.host))
     }
 }

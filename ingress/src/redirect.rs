@@ -14,7 +14,7 @@ pub struct Redirect {
 impl Redirect {
     pub fn new(status: StatusCode, url: &str) -> Result<Self, &'static str> {
         if !is_url(url) && !url.starts_with('/') {
-            return Err("is no URL");
+            return Err("is not a valid URL");
         }
         Ok(Self { status, location: Template::parse(url)? })
     }
@@ -48,7 +48,7 @@ mod tests {
     fn invalid_urls_and_codes_are_rejected() {
         let refused = |url| Redirect::new(StatusCode::FOUND, url).expect_err("is refused");
         assert_eq!(refused("https://x/$remote_user"), "contains an unsupported variable");
-        assert_eq!(refused("new.example"), "is no URL");
+        assert_eq!(refused("new.example"), "is not a valid URL");
         assert_eq!(refused("https://x/\r\nSet-Cookie: a=b"), "contains a control character");
         let mut redirect = Redirect::to_host("a.example");
         assert_eq!(redirect.take_code("200"), Err("must be a status code from 300 to 308"));

@@ -70,7 +70,7 @@ impl Secrets {
                 continue;
             }
             if self.named.len() == MAX_NAMED {
-                tracing::warn!(secret = %key, "an agent shows at most {MAX_NAMED} certificates: run `skiff ingress` for more");
+                tracing::warn!(secret = %key, "an agent serves at most {MAX_NAMED} certificates: run `skiff ingress` for more");
                 return;
             }
             let stop = self.shutdown.child_token();

@@ -114,7 +114,9 @@ impl Server {
     ) -> Result<(), IngressError> {
         let most = self.limits.max_connections.min(descriptors::max_clients());
         if most < self.limits.max_connections {
-            tracing::info!("the limit of open files leaves the ingress {most} clients at a time");
+            tracing::info!(
+                "the open file limit restricts the ingress to {most} concurrent clients"
+            );
         }
         let connections = Arc::new(Semaphore::new(most));
         let https_port = self.tls_addrs.first().map(SocketAddr::port);
@@ -229,7 +231,7 @@ impl Worker {
         if tokio::time::timeout(self.limits.drain_timeout, tracker.wait()).await.is_err() {
             tracing::warn!(
                 left = tracker.len(),
-                "connections cut off at the end of the drain time"
+                "closed the remaining connections after the drain timeout"
             );
         }
         Ok(())
@@ -264,7 +266,7 @@ impl Acceptor {
             let Some(Ok(permit)) = self.shutdown.run_until_cancelled(permit).await else { return };
             // Without it small responses wait for the client's acknowledgement.
             if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%error, "client left at once");
+                tracing::debug!(%error, "client disconnected immediately");
                 continue;
             }
             let client = Client::new(peer.ip(), port, is_tls);
@@ -288,7 +290,9 @@ impl Acceptor {
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream));
         let stream = match self.shutdown.run_until_cancelled(handshake).await {
             Some(Ok(Ok(stream))) => stream,
-            Some(Ok(Err(error))) => return tracing::debug!(%error, "no TLS with a client"),
+            Some(Ok(Err(error))) => {
+                return tracing::debug!(%error, "TLS handshake with a client failed");
+            }
             Some(Err(_)) | None => return,
         };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");

@@ -77,14 +77,14 @@ impl Settings {
             "proxy-real-ip-cidr" => {
                 let ranges = Range::parse_list(value);
                 self.trusted = Some(ranges.clone().unwrap_or_default());
-                ranges.ok_or("has a range that is no CIDR; no proxy is trusted")?;
+                ranges.ok_or("contains an invalid CIDR; no proxy is trusted")?;
             }
             "access-log" => {
                 self.access_log = match value {
                     "combined" => Some(Form::Combined),
                     "json" => Some(Form::Json),
                     "off" => None,
-                    _ => return Err("is none of combined, json and off"),
+                    _ => return Err("is not one of combined, json, off"),
                 };
             }
             // The whole chain is always passed on.
@@ -146,14 +146,14 @@ mod tests {
         assert_eq!(
             faults,
             [
-                "access-log is none of combined, json and off",
+                "access-log is not one of combined, json, off",
                 "use-forwarded-headers is neither true nor false",
                 "worker-processes has no effect here",
             ]
         );
         assert!(settings.defaults.to_https == crate::annotations::ToHttps::Never);
         let (settings, faults) = read(&[("proxy-real-ip-cidr", "ten")]);
-        assert_eq!(faults, ["proxy-real-ip-cidr has a range that is no CIDR; no proxy is trusted"]);
+        assert_eq!(faults, ["proxy-real-ip-cidr contains an invalid CIDR; no proxy is trusted"]);
         assert!(!settings.trusts([10, 0, 0, 1].into()));
     }
 }

@@ -65,7 +65,7 @@ async fn patch(api: &dyn Api, ingress: &ObjectKey, addresses: &[LoadBalancerIngr
         Ok(_) => true,
         Err(status) if status.is_not_found() => true,
         Err(status) => {
-            tracing::warn!(%ingress, "cannot write the Ingress' address: {status}");
+            tracing::warn!(%ingress, "cannot update the Ingress status: {status}");
             false
         }
     }

@@ -112,7 +112,7 @@ impl Targets {
         services: &dyn Services,
     ) -> Arc<Target> {
         let Some(IngressServiceBackend { name, port }) = &backend.service else {
-            let why = "the Ingress names a backend that is no Service, which is not served";
+            let why = "the Ingress has a backend that is not a Service, which is not supported";
             return Target::new(String::new(), ServiceBackendPort::default(), Backing::nobody(why));
         };
         let id = (ObjectKey::new(namespace, name), text(port));
@@ -172,7 +172,7 @@ impl Targets {
             let Some(other) = in_cluster(&name, services.cluster_domain()) else {
                 let special = services.leads_to_the_node();
                 let outside = Outside::new(key.to_string(), name, number, special);
-                let why = format!("Service {key} leads out of the cluster");
+                let why = format!("Service {key} points outside the cluster");
                 return Backing { protocol, outside: Some(outside), ..Backing::nobody(why) };
             };
             self.names.entry(other.clone()).or_default().insert(key.clone());
@@ -186,7 +186,7 @@ impl Targets {
                 }
             }
         }
-        Backing::nobody(format!("Service {key} is another name of itself"))
+        Backing::nobody(format!("Service {key} is part of an ExternalName loop"))
     }
 
     /// All Services that rules lead to.

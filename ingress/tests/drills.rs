@@ -39,7 +39,7 @@ fn a_request_that_panics_is_an_internal_error_of_its_connection() {
         let before = skiff_kit::panics::count();
         for _ in 0..3 {
             let answer = ask(ingress.addr, "GET /boom HTTP/1.1\r\nHost: web.example\r\n\r\n").await;
-            let words = "internal error of the ingress; its log tells where";
+            let words = "internal ingress error; see the ingress log";
             assert_eq!(said(&answer), (500, words));
             assert!(answer.head.contains("connection: close"), "{answer:?}");
             assert_eq!(said(&ingress.get("/").await), (200, "ok"));

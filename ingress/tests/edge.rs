@@ -67,18 +67,22 @@ fn refused() -> Vec<(String, u16, &'static str)> {
     let host = |value: &str| format!("GET / HTTP/1.1\r\nHost: {value}\r\n\r\n");
     let long = "x".repeat(70 << 10);
     vec![
-        (get("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n"), 400, "exclude each other"),
-        (get("Transfer-Encoding: chunked\r\nContent-Length: 5\r\n"), 400, "exclude each other"),
+        (get("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n"), 400, "mutually exclusive"),
+        (get("Transfer-Encoding: chunked\r\nContent-Length: 5\r\n"), 400, "mutually exclusive"),
         (get("Content-Length: 5\r\nContent-Length: 6\r\n"), 400, "more than one Content-Length"),
-        (get("Content-Length: five\r\n"), 400, "Content-Length is no number"),
-        (get("Content-Length: -5\r\n"), 400, "Content-Length is no number"),
-        (get("Transfer-Encoding: gzip, chunked\r\n"), 501, "only Transfer-Encoding served"),
+        (get("Content-Length: five\r\n"), 400, "Content-Length is not a number"),
+        (get("Content-Length: -5\r\n"), 400, "Content-Length is not a number"),
+        (get("Transfer-Encoding: gzip, chunked\r\n"), 501, "only supported Transfer-Encoding"),
         (get("Transfer-Encoding: chunked, identity\r\n"), 400, "does not end in one \"chunked\""),
-        ("GET / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n".into(), 400, "HTTP/1.0 has no"),
+        (
+            "GET / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n".into(),
+            400,
+            "HTTP/1.0 does not support",
+        ),
         ("GET / HTTP/1.1\nHost: web.example\n\n".into(), 400, "LF without CR"),
         (get("X: 1\nY: 2\r\n"), 400, "LF without CR"),
-        (get("X: 1\r\n 2\r\n"), 400, "goes on in the next line"),
-        (get("X : 1\r\n"), 400, "no token"),
+        (get("X: 1\r\n 2\r\n"), 400, "obsolete header line folding"),
+        (get("X : 1\r\n"), 400, "not a valid token"),
         (get("X: a\rb\r\n"), 400, "control character"),
         (get("no colon\r\n"), 400, "no colon"),
         (get(&format!("X: {long}\r\n")), 431, "at most 65536 bytes"),
@@ -92,19 +96,19 @@ fn refused() -> Vec<(String, u16, &'static str)> {
         (host("me@web.example"), 400, "one valid Host header"),
         (host("web example"), 400, "one valid Host header"),
         (target("http://me:secret@web.example/"), 400, "one valid Host header"),
-        (target("ftp://web.example/"), 400, "no path and no http URI"),
-        (target("web.example:80"), 400, "no path and no http URI"),
-        (target("*"), 400, "no path and no http URI"),
+        (target("ftp://web.example/"), 400, "neither a path nor an http URI"),
+        (target("web.example:80"), 400, "neither a path nor an http URI"),
+        (target("*"), 400, "neither a path nor an http URI"),
         ("GET http://web.example/ HTTP/1.1\r\n\r\n".into(), 400, "one valid Host header"),
-        (format!("G(T / HTTP/1.1\r\n{HOST}\r\n"), 400, "no token"),
-        (format!(" / HTTP/1.1\r\n{HOST}\r\n"), 400, "no token"),
+        (format!("G(T / HTTP/1.1\r\n{HOST}\r\n"), 400, "not a valid token"),
+        (format!(" / HTTP/1.1\r\n{HOST}\r\n"), 400, "not a valid token"),
         (format!("GET /\r\n{HOST}\r\n"), 400, "one space between"),
         (format!("GET / HTTP/1.1 x\r\n{HOST}\r\n"), 400, "one space between"),
         (format!("GET / HTTP/2.0\r\n{HOST}\r\n"), 505, "HTTP/1.0 and HTTP/1.1"),
         ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".into(), 505, "HTTP/1.0 and HTTP/1.1"),
         (format!("GET / HTTP/eleven\r\n{HOST}\r\n"), 400, "does not end in an HTTP version"),
-        (format!("TRACE / HTTP/1.1\r\n{HOST}\r\n"), 405, "TRACE is not served"),
-        (format!("CONNECT web.example:80 HTTP/1.1\r\n{HOST}\r\n"), 405, "CONNECT is not served"),
+        (format!("TRACE / HTTP/1.1\r\n{HOST}\r\n"), 405, "TRACE is not supported"),
+        (format!("CONNECT web.example:80 HTTP/1.1\r\n{HOST}\r\n"), 405, "CONNECT is not supported"),
         (format!("{chunked}x\r\n"), 400, "cannot be read: "),
         (format!("{chunked}\r\n"), 400, "cannot be read: "),
         (format!("{chunked}3\nabc\r\n0\r\n\r\n"), 400, "cannot be read: "),
@@ -191,7 +195,7 @@ async fn who_is_slow_or_leaves_early_is_let_go() {
     let mut ingress = Ingress::start(limits);
     ingress.route(&[pod]);
     let slow = ask(ingress.addr, "GET / HTTP/1.1\r\nHost: web").await;
-    assert_eq!(said(&slow), (408, "the head of the request was not there within 200ms"));
+    assert_eq!(said(&slow), (408, "the request headers did not arrive within 200ms"));
     assert!(slow.head.contains("connection: close"), "{slow:?}");
     // One byte now and then does not help.
     let mut dripping = TcpStream::connect(ingress.addr).await.expect("listens");
@@ -297,7 +301,7 @@ fn answers() -> Vec<(String, u16, &'static str)> {
         (
             "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n".into(),
             502,
-            "without being asked",
+            "without an upgrade request",
         ),
     ]
 }

@@ -481,7 +481,7 @@ async fn a_port_already_taken_is_one_clear_error() {
     assert_eq!(
         error,
         format!(
-            "ingress cannot listen on {addr}: another program has port {port}; find it with \
+            "ingress cannot listen on {addr}: another program is using port {port}; find it with \
              `ss -ltnp 'sport = :{port}'` and stop it, or give the ingress another address"
         )
     );

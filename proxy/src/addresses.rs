@@ -48,7 +48,7 @@ pub fn has_link(name: &str) -> bool {
 pub fn remove_link(name: &str) -> Result<(), ProxyError> {
     let mut connection = connect()?;
     let removed = connection.command(DELETE_LINK, 0, &[0; 16], &link_name(name));
-    removed.map_err(kernel("remove the link of the services' addresses"))
+    removed.map_err(kernel("remove the interface for Service addresses"))
 }
 
 fn link_name(name: &str) -> Vec<u8> {
@@ -98,7 +98,7 @@ impl ServiceAddresses {
         let connection = connect()?;
         let index = nix::net::if_::if_nametoindex(link);
         let link = index
-            .map_err(|error| kernel("find the link of the services' addresses")(error.into()))?;
+            .map_err(|error| kernel("find the interface for Service addresses")(error.into()))?;
         Ok(ServiceAddresses { connection, link })
     }
 
@@ -111,7 +111,7 @@ impl ServiceAddresses {
             let mut header = vec![0; 8];
             header.extend([IFF_UP.to_ne_bytes(), IFF_UP.to_ne_bytes()].concat());
             let made = connect()?.command(NEW_LINK, NLM_F_CREATE, &header, &attributes);
-            made.map_err(kernel("make a link for the services' addresses (modprobe dummy)"))?;
+            made.map_err(kernel("create the interface for Service addresses (modprobe dummy)"))?;
         }
         ServiceAddresses::open(name)
     }
@@ -123,7 +123,7 @@ impl ServiceAddresses {
                 found.insert(address.ip);
             }
         });
-        listed.map_err(kernel("list the addresses of services"))?;
+        listed.map_err(kernel("list Service addresses"))?;
         Ok(found)
     }
 
@@ -131,7 +131,7 @@ impl ServiceAddresses {
     pub fn add(&mut self, address: IpAddr) -> Result<(), ProxyError> {
         match self.change(NEW_ADDRESS, NLM_F_CREATE, address) {
             Err(error) if error.raw_os_error() == Some(libc::EEXIST) => Ok(()),
-            done => done.map_err(kernel("give the node the address of a service")),
+            done => done.map_err(kernel("add a Service address to the node")),
         }
     }
 
@@ -139,7 +139,7 @@ impl ServiceAddresses {
     pub fn remove(&mut self, address: IpAddr) -> Result<(), ProxyError> {
         match self.change(DELETE_ADDRESS, 0, address) {
             Err(error) if error.raw_os_error() == Some(libc::EADDRNOTAVAIL) => Ok(()),
-            done => done.map_err(kernel("take the address of a service off the node")),
+            done => done.map_err(kernel("remove a Service address from the node")),
         }
     }
 

@@ -100,7 +100,9 @@ pub fn open(
         Mode::Auto => match nftables::suits(&settings) {
             Ok(()) => Mode::Nftables,
             Err(why) => {
-                tracing::info!("proxy mode iptables, since nftables does not do here: {why}");
+                tracing::info!(
+                    "using proxy mode iptables, because nftables is not usable on this host: {why}"
+                );
                 Mode::Iptables
             }
         },

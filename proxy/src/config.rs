@@ -126,11 +126,11 @@ impl Config {
         let mut settings: Vec<Settings> = Vec::new();
         for cidr in self.cluster_cidr.split(',').map(str::trim) {
             let Some(family) = family_of(cidr) else {
-                faults.push(format!("cluster-cidr: {cidr:?} is no prefix such as 10.42.0.0/16"));
+                faults.push(format!("cluster-cidr: {cidr:?} is not a CIDR such as 10.42.0.0/16"));
                 continue;
             };
             if settings.iter().any(|known| known.family == family) {
-                faults.push(format!("cluster-cidr: {cidr} is the second prefix of its family"));
+                faults.push(format!("cluster-cidr: {cidr} is a second CIDR of the same IP family"));
                 continue;
             }
             settings.push(Settings {
@@ -148,7 +148,7 @@ impl Config {
         }
         for cidr in &self.node_port_addresses {
             match family_of(cidr) {
-                None => faults.push(format!("node-port-addresses: {cidr:?} is no prefix")),
+                None => faults.push(format!("node-port-addresses: {cidr:?} is not a CIDR")),
                 Some(family) => {
                     let of_family = settings.iter_mut().filter(|known| known.family == family);
                     of_family.for_each(|known| known.node_port_cidrs.push(cidr.clone()));

@@ -57,7 +57,7 @@ pub fn run(
 ) -> BoxFuture<'static, Result<(), ProxyError>> {
     Box::pin(async move {
         let settings = config.settings()?;
-        tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "service proxy starts");
+        tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "starting the service proxy");
         host::prepare(&settings, config.mode);
         let families = settings.iter().map(|of_family| of_family.family).collect();
         // A mode may ask programs what they know; meanwhile the caches fill.
@@ -222,7 +222,7 @@ async fn follow(
         let info = SliceInfo::read(&object.parse::<EndpointSlice>()?, &own_name);
         if !info.special.is_empty() {
             let (slice, addresses) = (object.key(), &info.special);
-            tracing::warn!(%slice, ?addresses, "nothing is sent to special addresses: loopback, link-local, multicast or unspecified");
+            tracing::warn!(%slice, ?addresses, "ignoring endpoints with loopback, link-local, multicast or unspecified addresses");
         }
         Ok(info)
     })
@@ -279,7 +279,7 @@ impl Pace {
         match (job, done) {
             (_, Err(error)) => {
                 let delay = self.backoff.next();
-                tracing::warn!(%error, retry_in = ?delay, "the rules could not be written");
+                tracing::warn!(%error, retry_in = ?delay, "failed to write the Service rules");
                 self.due = Some(now + delay);
             }
             (Job::Write, Ok(_)) => {
@@ -307,7 +307,7 @@ impl Watchdog {
     pub fn open(concerns: Option<fn(&Announcement) -> bool>) -> Result<Watchdog, ProxyError> {
         let Some(concerns) = concerns else { return Ok(Watchdog::Silent) };
         let failed =
-            |source| ProxyError::Kernel { operation: "subscribe to changes of nftables", source };
+            |source| ProxyError::Kernel { operation: "subscribe to nftables changes", source };
         let monitor = Monitor::open(concerns).map_err(failed)?;
         Ok(Watchdog::Announced(monitor, concerns))
     }
@@ -330,12 +330,12 @@ impl Watchdog {
                 match panics::caught(monitor.disturbed()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
-                        tracing::warn!(%error, "changes of nftables cannot be followed, looking now and then");
+                        tracing::warn!(%error, "cannot watch nftables for changes, checking periodically instead");
                         *self = Watchdog::slow();
                     }
                     // What was announced meanwhile is not known: subscribed anew, and looked at once.
                     Err(panicked) => {
-                        panicked.tell("proxy", "changes of nftables");
+                        panicked.tell("proxy", "nftables changes");
                         *self = Watchdog::open(Some(concerns)).unwrap_or_else(|_| Watchdog::slow());
                     }
                 }

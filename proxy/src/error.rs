@@ -9,14 +9,14 @@ pub enum ProxyError {
     BadConfig(Vec<String>),
     #[error("run {program}: {source}; install the {package} package")]
     CannotRun { program: &'static str, package: &'static str, source: io::Error },
-    #[error("{program} refused the rules: {detail}")]
+    #[error("{program} rejected the rules: {detail}")]
     Refused { program: &'static str, detail: String },
     #[error("{operation}: {source}")]
     Kernel { operation: &'static str, source: io::Error },
     #[error("{0}: the kernel's rules were written by another version")]
     NotUnderstood(String),
-    #[error("the rules could not be made: {0}")]
+    #[error("failed to generate the rules: {0}")]
     Panicked(skiff_kit::panics::Panicked),
-    #[error("the proxy's task that writes rules ended: {0}")]
+    #[error("the proxy's rule writer exited: {0}")]
     Task(#[from] tokio::task::JoinError),
 }

@@ -127,7 +127,7 @@ async fn serve(port: u16, check: Arc<Check>, tell: impl Fn(String)) {
                 failures += 1;
                 // At first it may be the Service before this one, which is letting go.
                 if failures == 2 {
-                    tell(format!("healthCheckNodePort {port} cannot be listened on: {error}"));
+                    tell(format!("cannot listen on healthCheckNodePort {port}: {error}"));
                 }
             }
         }

@@ -63,7 +63,7 @@ fn bridge(key: &str) {
         set(key, "1");
     } else {
         tracing::warn!(
-            "/proc/sys/{key} is missing: a pod may not reach a service served on its own node, and network policies do not hold between pods of one node; run: modprobe br_netfilter"
+            "/proc/sys/{key} is missing: a pod may not reach a service served on its own node, and network policies are not enforced between pods on the same node; run: modprobe br_netfilter"
         );
     }
 }

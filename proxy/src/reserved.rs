@@ -47,8 +47,10 @@ impl Reserved {
         let load_balancer_ips = keep("load balancer address", &service.load_balancer_ips);
         let mut port = port.clone();
         if self.is_taken(port.node_port, port.protocol) {
-            refused
-                .push(format!("nodePort {}: a program of this node listens there", port.node_port));
+            refused.push(format!(
+                "nodePort {}: the port is in use by a program on this node",
+                port.node_port
+            ));
             port.node_port = 0;
         }
         (!refused.is_empty()).then(|| Admitted {
@@ -70,7 +72,7 @@ impl Reserved {
         if (port.protocol, port.port) == (Protocol::Udp, TUNNEL_PORT)
             && self.node_addresses.contains(&address)
         {
-            return Some("the tunnel of the pod network ends there");
+            return Some("the port is in use by the pod network's tunnel");
         }
         let here = |listening: &SocketAddr| {
             let ip = listening.ip();
@@ -79,7 +81,7 @@ impl Reserved {
                     || (ip.is_unspecified() && self.node_addresses.contains(&address)))
         };
         let taken = port.protocol == Protocol::Tcp && self.listening.iter().any(here);
-        taken.then_some("a program of this node listens there")
+        taken.then_some("the port is in use by a program on this node")
     }
 
     /// A node port is on every address of the node, 127.0.0.1 included.
@@ -122,7 +124,7 @@ mod tests {
 
     #[test]
     fn what_the_node_needs_is_not_given_away() {
-        let taken = "a program of this node listens there";
+        let taken = "the port is in use by a program on this node";
         for (address, port) in [("192.0.2.1", 6443), ("198.51.100.7", 6443), ("192.0.2.1", 80)] {
             let words = format!("externalIP {address}, port {port}: {taken}");
             assert_eq!(refused(address, port, 0, Protocol::Tcp), [words]);

@@ -91,7 +91,7 @@ impl Writer {
     pub fn verify(&mut self) -> Result<bool, ProxyError> {
         let intact = self.backend.verify()?;
         if !intact {
-            tracing::warn!("somebody else removed service rules, writing them again");
+            tracing::warn!("another program removed Service rules, restoring them");
         }
         Ok(intact)
     }
@@ -130,7 +130,7 @@ impl Writer {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "what another proxy mode left stays until the next change")
+                tracing::warn!(%error, "failed to remove another proxy mode's rules, retrying at the next change")
             }
         }
     }
@@ -209,9 +209,9 @@ impl Writer {
         for family in &self.families {
             match conntrack::forget_stale(&self.table, &self.retired, *family) {
                 Ok(0) => {}
-                Ok(flows) => tracing::debug!(flows, "stale UDP flows forgotten"),
+                Ok(flows) => tracing::debug!(flows, "deleted stale UDP conntrack entries"),
                 Err(error) => {
-                    tracing::warn!(%error, "stale UDP flows could not be forgotten, trying again with the next change");
+                    tracing::warn!(%error, "failed to delete stale UDP conntrack entries, retrying at the next change");
                     return;
                 }
             }

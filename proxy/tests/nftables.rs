@@ -132,7 +132,7 @@ fn an_address_belongs_to_one_service() {
     let mut plan = planned(&table, &settings());
     table.take_changed();
     let left_out = plan.left_out().refused;
-    let told = "address 203.0.113.5, port 80: Service shop/one has it".to_owned();
+    let told = "address 203.0.113.5, port 80: already used by Service shop/one".to_owned();
     assert_eq!(left_out, [(ObjectKey::new("shop", "two"), told)]);
     let moved = service("one", spec("10.43.0.11", "203.0.113.6"));
     let changed = update(&mut plan, &mut table, &[moved]);

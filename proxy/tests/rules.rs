@@ -347,7 +347,7 @@ fn the_nodes_own_addresses_and_ports_are_not_given_away() {
     let told: Vec<&str> =
         outcome.left_out.refused.iter().map(|(_, words)| words.as_str()).collect();
     let special = "the address is special (loopback, link-local, multicast or unspecified)";
-    let taken = "a program of this node listens there";
+    let taken = "the port is in use by a program on this node";
     assert_eq!(
         told,
         [

@@ -228,7 +228,7 @@ pub fn read_as<T, K>(
         Ok(value) => Some(Entry { object, value: Arc::new(value) }),
         Err(error) => {
             let key = object.key();
-            tracing::warn!(kind = object.index.kind, %key, %error, "object cannot be read, leaving it out");
+            tracing::warn!(kind = object.index.kind, %key, %error, "skipping an object that cannot be decoded");
             None
         }
     }

@@ -63,7 +63,7 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// and replaced without end.
 pub fn view(object: &Arc<Object>) -> Result<PodView, serde_json::Error> {
     let outline: PodOutline = object.parse().or_else(|error| {
-        tracing::warn!(pod = %object.key(), %error, "pod has a field that cannot be read, taking the rest");
+        tracing::warn!(pod = %object.key(), %error, "ignoring a pod field that cannot be decoded");
         readable_parts(object)
     })?;
     let PodOutlineMeta { annotations, deletion_grace_period_seconds } = &outline.metadata;

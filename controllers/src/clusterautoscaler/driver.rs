@@ -150,7 +150,7 @@ impl Autoscaler {
                 Ok(Some(SCAN))
             });
             let again = again.unwrap_or_else(|failure| {
-                tracing::warn!("the cluster autoscaler looks again: {}", Chain(&failure));
+                tracing::warn!("the cluster autoscaler will retry: {}", Chain(&failure));
                 Some(SCAN)
             });
             tokio::select! {
@@ -268,7 +268,7 @@ impl Autoscaler {
             self.tell_once(pod, "NotTriggerScaleUp", format!("pod didn't trigger scale-up: {why}"));
         }
         let Some(Growth { group, from, to, most }) = plan.growth else { return false };
-        tracing::info!(group, from, to, "the cluster autoscaler adds nodes");
+        tracing::info!(group, from, to, "the cluster autoscaler is adding nodes");
         match self.provider.grow(&group, to).await {
             Ok(()) => {
                 let text =
@@ -281,7 +281,7 @@ impl Autoscaler {
                 true
             }
             Err(why) => {
-                tracing::warn!(group, "the group did not grow: {why}");
+                tracing::warn!(group, "failed to scale up the node group: {why}");
                 let text = format!("Scale-up failed for group {group}: {why}");
                 for pod in &plan.helped {
                     self.recorder.warning(&reference(pod), "FailedToScaleUpGroup", &*text);
@@ -320,7 +320,11 @@ impl Autoscaler {
                     judge(&mut *trial, node, &seen.on(name), &seen.budgets, &others)
                 };
                 if let Err(why) = verdict {
-                    self.tell_once(object, "NoScaleDown", format!("the node is needed: {why}"));
+                    self.tell_once(
+                        object,
+                        "NoScaleDown",
+                        format!("cannot scale down the node: {why}"),
+                    );
                     continue;
                 }
                 let since = self.memory.unneeded.get(name).copied().unwrap_or(now);
@@ -363,7 +367,8 @@ impl Autoscaler {
             if now.duration_since(since).is_ok_and(|time| time > DRAIN) {
                 let names: Vec<String> =
                     pods.iter().map(|pod| pod.object.key().to_string()).collect();
-                let why = format!("failed to drain the node: {} did not go", names.join(", "));
+                let why =
+                    format!("failed to drain the node: timed out evicting {}", names.join(", "));
                 self.recorder.warning(&about, "ScaleDownFailed", why);
                 self.stay(object).await?;
                 continue;

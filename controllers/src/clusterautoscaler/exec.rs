@@ -47,7 +47,7 @@ impl Exec {
         let done = async { tokio::join!(read(stdout), read(stderr), child.wait()) };
         let (output, errors, status) = tokio::time::timeout(PATIENCE, done)
             .await
-            .map_err(|_| format!("{what}: it did not end within {PATIENCE:?}"))?;
+            .map_err(|_| format!("{what}: timed out after {PATIENCE:?}"))?;
         let status = status.map_err(|why| format!("{what}: {why}"))?;
         if status.success() {
             return Ok(output);
@@ -80,7 +80,10 @@ impl Provider for Exec {
         Box::pin(async move {
             let printed = self.call(&["template", group]).await?;
             Node::from_json(&printed).map_err(|why| {
-                format!("{} template {group} printed no Node: {why}", self.command.display())
+                format!(
+                    "{} template {group} did not print a valid Node: {why}",
+                    self.command.display()
+                )
             })
         })
     }

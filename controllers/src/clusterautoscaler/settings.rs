@@ -51,11 +51,11 @@ impl FromStr for Group {
             || !ends(bytes.last())
             || bytes.len() > 63
         {
-            return Err(format!("the name {name:?} must be one that a label can have"));
+            return Err(format!("the name {name:?} must be a valid label value"));
         }
         if most == 0 || least > most || most > MOST {
             return Err(format!(
-                "{least} to {most} nodes: give MIN up to MAX, and MAX from 1 to {MOST}"
+                "{least} to {most} nodes: MIN must not exceed MAX, and MAX must be from 1 to {MOST}"
             ));
         }
         Ok(Self { name: name.to_owned(), least, most })
@@ -80,8 +80,8 @@ mod tests {
             ("3:workers", "MIN:MAX:NAME"),
             ("4:3:workers", "4 to 3 nodes"),
             ("0:0:workers", "0 to 0 nodes"),
-            ("1:2:", "a label"),
-            ("1:2:a b", "a label"),
+            ("1:2:", "a valid label value"),
+            ("1:2:a b", "a valid label value"),
             ("-1:2:a", "MIN:MAX:NAME"),
         ] {
             let told = text.parse::<Group>().expect_err(text);

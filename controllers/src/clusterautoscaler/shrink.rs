@@ -62,7 +62,7 @@ impl Resident {
         let budget = self.budget(budgets);
         let has_budget = budgets.iter().any(|budget| self.is_in(budget));
         if meta.namespace == "kube-system" && !has_budget {
-            return Some("is of kube-system and has no disruption budget");
+            return Some("is in kube-system and has no disruption budget");
         }
         budget
     }
@@ -70,7 +70,7 @@ impl Resident {
     fn budget(&self, budgets: &[PodDisruptionBudget]) -> Option<&'static str> {
         let mut its = budgets.iter().filter(|budget| self.is_in(budget));
         let full = its.any(|budget| budget.status.disruptions_allowed < 1);
-        full.then_some("has a disruption budget that lets none go")
+        full.then_some("has a disruption budget that allows no disruptions")
     }
 
     fn is_in(&self, budget: &PodDisruptionBudget) -> bool {
@@ -108,7 +108,7 @@ pub fn judge(
     }
     let used = utilization(node, pods);
     if used >= UNUSED_BELOW {
-        return Err(format!("{:.0} % of it are asked for", used * 100.0));
+        return Err(format!("pods request {:.0}% of its capacity", used * 100.0));
     }
     let movable: Vec<&&Resident> = pods.iter().filter(|pod| !pod.is_daemon()).collect();
     for resident in &movable {
@@ -171,7 +171,7 @@ mod tests {
         check(&[], json!([]), "");
         check(&[plain("a"), plain("b")], json!([]), "");
         check(&[plain("a"), plain("b"), plain("c")], json!([]), "pod shop/c fits on no other node");
-        check(&[resident("big", "5", |_| {})], json!([]), "50 % of it are asked for");
+        check(&[resident("big", "5", |_| {})], json!([]), "pods request 50% of its capacity");
         let daemon = resident("d", "4", |pod| {
             pod["metadata"]["ownerReferences"][0]["kind"] = "DaemonSet".into();
         });
@@ -193,6 +193,6 @@ mod tests {
         check(&safe, json!([]), "");
         let budget = json!([{"metadata": {"name": "b", "namespace": "shop"},
             "spec": {"selector": {"matchLabels": {"app": "a"}}}, "status": {"disruptionsAllowed": 0}}]);
-        check(&safe, budget, "pod shop/a has a disruption budget that lets none go");
+        check(&safe, budget, "pod shop/a has a disruption budget that allows no disruptions");
     }
 }

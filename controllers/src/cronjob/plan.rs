@@ -101,7 +101,7 @@ fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
     };
     let seconds = Timestamp::seconds(now).unix();
     let Some(next) = schedule.after(seconds, zone) else {
-        let words = format!("invalid schedule: {} : it never comes", spec.schedule);
+        let words = format!("invalid schedule: {} : it matches no date", spec.schedule);
         return warn("InvalidSchedule", words);
     };
     let next = Timestamp::from_unix(next).map(|next| next.system_time());
@@ -312,7 +312,7 @@ mod tests {
         let never = look(&cron_job(json!({"schedule": "0 0 31 2 *"})), &[], "2024-05-01T12:00:00Z");
         assert_eq!(
             never.events,
-            [(true, "InvalidSchedule", "invalid schedule: 0 0 31 2 * : it never comes".into())]
+            [(true, "InvalidSchedule", "invalid schedule: 0 0 31 2 * : it matches no date".into())]
         );
         assert_eq!((never.create, never.recheck), (None, None));
         let lost = cron_job(json!({"timeZone": "Mars/Olympus"}));

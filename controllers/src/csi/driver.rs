@@ -211,7 +211,7 @@ impl CsiController {
         });
         let csi = volume.as_ref().and_then(|volume| migration::of_volume(&volume.value));
         let csi = csi.filter(|csi| csi.driver == driver);
-        let why = || format!("{key}, which is to be copied, to be bound to a volume of {driver}");
+        let why = || format!("the clone source {key} to be bound to a volume of {driver}");
         csi.map(|csi| Some(csi.volume_handle.clone())).ok_or_else(|| Failure::Waiting(why()))
     }
 
@@ -245,7 +245,9 @@ impl CsiController {
         let node = match (selected, &here) {
             (Some(selected), Some(_)) => selected.to_owned(),
             (Some(selected), None) => {
-                let why = format!("the driver {driver} is not on the selected node {selected}");
+                let why = format!(
+                    "the driver {driver} is not registered on the selected node {selected}"
+                );
                 self.not_provided(claim, &why);
                 return self.give_node_back(claim).await;
             }
@@ -273,8 +275,9 @@ impl CsiController {
             }
         };
         let Some(made) = made else {
-            let why =
-                format!("the driver {driver} makes no volumes: make a PersistentVolume yourself");
+            let why = format!(
+                "the driver {driver} does not support dynamic provisioning: create a PersistentVolume manually"
+            );
             self.not_provided(claim, &why);
             return Ok(0);
         };

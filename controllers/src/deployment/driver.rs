@@ -197,13 +197,19 @@ impl DeploymentController {
         let ours = controller_of(&taken).is_some_and(|owner| owner.uid == about.uid());
         let wanted = &deployment.value.spec.template;
         if ours && template::equal_but_hash(&value.spec.template, wanted) {
-            return Err(Failure::Waiting(format!("replica set {} to show", taken.key())));
+            return Err(Failure::Waiting(format!(
+                "replica set {} to appear in the cache",
+                taken.key()
+            )));
         }
         let mut status = deployment.value.status.clone();
         status.collision_count = Some(status.collision_count.unwrap_or(0).saturating_add(1));
-        tracing::info!(deployment = %about.key(), name, "template hash taken, trying the next");
+        tracing::info!(deployment = %about.key(), name, "pod template hash collision, retrying with a new hash");
         self.write_status(about, &status).await?;
-        Err(Failure::Waiting(format!("deployment {} to show its collision count", about.key())))
+        Err(Failure::Waiting(format!(
+            "the new collisionCount of deployment {} to appear in the cache",
+            about.key()
+        )))
     }
 
     async fn update_set(&self, deployment: &Object, update: SetUpdate) -> Result<()> {

@@ -94,7 +94,7 @@ impl Reconcile for EndpointsController {
             return Ok(Activation::default());
         }
         if self.written.is_behind(key, &self.caches.endpoints) {
-            return Err(Failure::Waiting(format!("the endpoints {key} to show")));
+            return Err(Failure::Waiting(format!("the endpoints {key} to appear in the cache")));
         }
         if let Some(left) = self.pace.left(key) {
             self.timers.at_latest(key, left);

@@ -166,7 +166,9 @@ impl Reconcile for EndpointSliceController {
             return Ok(Activation::default());
         }
         if self.written.is_behind(key, &self.caches.endpoint_slices) {
-            return Err(Failure::Waiting(format!("the slices of {key} to show")));
+            return Err(Failure::Waiting(format!(
+                "the EndpointSlices of {key} to appear in the cache"
+            )));
         }
         if let Some(left) = self.pace.left(key) {
             self.timers.at_latest(key, left);

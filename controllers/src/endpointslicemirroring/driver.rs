@@ -122,7 +122,9 @@ impl Reconcile for EndpointSliceMirroringController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         if self.written.is_behind(key, &self.caches.endpoint_slices) {
-            return Err(Failure::Waiting(format!("the mirrored slices of {key} to show")));
+            return Err(Failure::Waiting(format!(
+                "the mirrored EndpointSlices of {key} to appear in the cache"
+            )));
         }
         let service = self.caches.services.get(key);
         let endpoints = endpoints::current(&self.writer, &self.caches, key).await?;

@@ -54,7 +54,7 @@ impl GarbageCollector {
             tracing::debug!(
                 owner = owner.name,
                 kind = owner.kind,
-                "kind of owner is not served, leaving it"
+                "the owner's kind is not served, keeping the object"
             );
             return Ok(Owner::Solid);
         };

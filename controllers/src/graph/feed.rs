@@ -30,7 +30,7 @@ pub async fn discover(api: &dyn Api) -> Vec<ResourceInfo> {
             Ok(Ok(resources)) => return resources,
             Ok(Err(status)) => status.to_string(),
             Err(panicked) => {
-                panicked.tell("graph-feed", "the resources served");
+                panicked.tell("graph-feed", "API discovery");
                 panicked.to_string()
             }
         };

@@ -359,7 +359,7 @@ impl Reconcile for AutoscalerController {
             let written = self.writer.update_status(autoscalers, &autoscaler.object, write).await;
             // The next look writes it again; a retry at once would only measure the same.
             if let Err(failure) = written {
-                tracing::debug!(%key, "status of an autoscaler: {}", Chain(&failure));
+                tracing::debug!(%key, "failed to update the HorizontalPodAutoscaler status: {}", Chain(&failure));
             }
         }
         Ok(Activation::default().recheck(PERIOD))

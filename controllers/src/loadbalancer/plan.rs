@@ -67,7 +67,7 @@ pub fn plan(observed: &Observed, listening: &[(String, SocketAddr)]) -> Vec<Acti
         let ingress = match &conflict {
             Some(_) => Vec::new(),
             None => {
-                taken.extend(ports(service).map(|port| (port, format!("that of service {key}"))));
+                taken.extend(ports(service).map(|port| (port, format!("in use by service {key}"))));
                 addresses(service, observed)
             }
         };
@@ -76,7 +76,7 @@ pub fn plan(observed: &Observed, listening: &[(String, SocketAddr)]) -> Vec<Acti
         }
         if let Some((holder, (protocol, number))) = conflict {
             let why =
-                format!("port {number}/{protocol} of the nodes is {holder}. {}", remedies(&holder));
+                format!("port {number}/{protocol} on the nodes is {holder}. {}", remedies(&holder));
             actions.push(Action::Refuse(key, why));
         }
     }
@@ -182,14 +182,14 @@ fn taken_by_the_cluster(
     nodes: &[Entry<Node>],
 ) -> BTreeMap<Port, String> {
     let of_node = |node: &Entry<Node>| {
-        let whose = format!("that of the ingress of {}", node.object.name());
+        let whose = format!("in use by the ingress on {}", node.object.name());
         let ports = node.value.ingress_ports().map(|port| (("TCP".into(), port), whose.clone()));
         ports.collect::<Vec<_>>()
     };
     let outside = listening.iter().filter(|(_, at)| !at.ip().is_loopback());
     let outside =
-        outside.map(|(whose, at)| (("TCP".into(), at.port()), format!("that of {whose}")));
-    let tunnel = (("UDP".into(), TUNNEL_PORT), "that of the pod network".into());
+        outside.map(|(whose, at)| (("TCP".into(), at.port()), format!("in use by {whose}")));
+    let tunnel = (("UDP".into(), TUNNEL_PORT), "in use by the pod network".into());
     nodes.iter().flat_map(of_node).chain(outside).chain([tunnel]).collect()
 }
 
@@ -257,7 +257,7 @@ mod tests {
     }
 
     fn refuse(name: &str, port: &str, holder: &str) -> Action {
-        let why = format!("port {port} of the nodes is {holder}. {}", remedies(holder));
+        let why = format!("port {port} on the nodes is {holder}. {}", remedies(holder));
         Action::Refuse(ObjectKey::new("shop", name), why)
     }
 
@@ -343,12 +343,12 @@ mod tests {
         let new = service("new", 2, &[8080, 8443], json!({}));
         // It asks for nothing that anybody got.
         let third = service("third", 3, &[8443], json!({}));
-        let taken = "that of service shop/old";
+        let taken = "in use by service shop/old";
         assert_eq!(
             of(vec![third, new.clone(), old.clone()]),
             [publish("old", &both), refuse("new", "8080/TCP", taken), publish("third", &both)]
         );
-        let taken = "that of service shop/new";
+        let taken = "in use by service shop/new";
         let holding = with_addresses(&new, &both);
         assert_eq!(of(vec![old, holding]), [refuse("old", "8080/TCP", taken)]);
         assert_eq!(of(vec![new]), [publish("new", &both)]);
@@ -377,11 +377,11 @@ mod tests {
             plan(&observed, &listening),
             [
                 publish("web", &[]),
-                refuse("web", "80/TCP", "that of the ingress"),
+                refuse("web", "80/TCP", "in use by the ingress"),
                 publish("etcd", &both),
                 refuse("high", "30080/TCP", "a node port of service shop/other"),
                 publish("quic", &both),
-                refuse("there", "8000/TCP", "that of the ingress of b"),
+                refuse("there", "8000/TCP", "in use by the ingress on b"),
             ]
         );
     }

@@ -117,10 +117,10 @@ impl Reconcile for NodeIpamController {
                     value["spec"]["podCIDRs"] = json!(texts);
                 };
                 self.writer.update(&resource::NODES, &node.object, edit).await?;
-                tracing::info!(node = name, cidr = texts.join(","), "pod network assigned");
+                tracing::info!(node = name, cidr = texts.join(","), "pod CIDR assigned");
             }
             Some(Action::Exhausted(Divided { range, bits })) => {
-                tracing::error!(node = name, cluster = %range, bits, "no share of the pod network is left; remove nodes, or start with a larger cluster CIDR");
+                tracing::error!(node = name, cluster = %range, bits, "no pod CIDR is available for the node; remove nodes, or start with a larger cluster CIDR");
                 let message = format!("Node {name} status is now: CIDRNotAvailable");
                 self.recorder.normal(&reference(&node.object), "CIDRNotAvailable", message);
             }

@@ -236,7 +236,7 @@ impl NodeLifecycleController {
             match action {
                 Action::SetConditions(conditions) => {
                     let grace = self.grace_of(latest.name());
-                    tracing::warn!(node = latest.name(), ?grace, "node is silent");
+                    tracing::warn!(node = latest.name(), ?grace, "node stopped sending heartbeats");
                     let edit = |value: &mut Value| merge_conditions(value, &conditions);
                     latest = self.writer.update_status(&resource::NODES, &latest, edit).await?;
                     let message = format!("Node {} status is now: NodeNotReady", latest.name());

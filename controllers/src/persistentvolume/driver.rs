@@ -217,7 +217,9 @@ impl VolumeController {
         });
         if let Some(taken) = taken {
             if promised.get(&taken).is_some_and(|to| to != uid) {
-                return Err(Failure::Waiting(format!("{taken} to show whose it is")));
+                return Err(Failure::Waiting(format!(
+                    "the volume that uses {taken} to appear in the cache"
+                )));
             }
             promised.insert(taken, uid.to_owned());
         }
@@ -344,7 +346,7 @@ fn roomiest(nodes: &[Entry<Node>]) -> Option<(&str, i64)> {
 fn folder(volume: &PersistentVolume) -> Option<String> {
     let csi = volume.spec.csi.as_ref().filter(|csi| csi.driver == LOCAL)?;
     let node = volume.metadata.labels.get(LOCAL_NODE)?;
-    Some(format!("the folder {} of {node}", csi.volume_handle))
+    Some(format!("the directory {} on {node}", csi.volume_handle))
 }
 
 impl Reconcile for VolumeController {

@@ -18,7 +18,7 @@ use super::changes::{ClaimChange, Provided, VolumeChange, is_asked, reference};
 
 /// Upstream's limit, too: who chooses by labels gets a volume that has them.
 pub const SELECTOR: &str =
-    "claim Selector is not supported: no volume is made for a claim that has one";
+    "claim Selector is not supported: a claim with a selector cannot be dynamically provisioned";
 
 /// The kernel's `NAME_MAX`.
 const FILE_NAME_MAX_BYTES: usize = 255;
@@ -155,7 +155,7 @@ fn grow(
     if let Some((node, free)) = room.filter(|(_, free)| more > *free) {
         let free = Quantity::from_bytes(free);
         let why = format!(
-            "the volume cannot grow from {has} to {wanted}: node {node} has {free} free; ask for less, or make room there"
+            "the volume cannot grow from {has} to {wanted}: node {node} has {free} free; request less, or free up disk space on that node"
         );
         return vec![warn("VolumeResizeFailed", why)];
     }
@@ -236,8 +236,9 @@ fn choose(claim: &PersistentVolumeClaim, offer: &Offer<'_>) -> Vec<Action> {
             let (node, free) = offer.roomiest.unwrap_or_default();
             let free = Quantity::from_bytes(free);
             let size = claim.spec.resources.requests.get("storage").cloned().unwrap_or_default();
-            let why =
-                format!("no node has {size} free for a volume of {LOCAL}: {node} has most, {free}");
+            let why = format!(
+                "no node has {size} free for a volume of {LOCAL}: {node} has the most, {free}"
+            );
             vec![warn("ProvisioningFailed", why)]
         }
         (Some(_), Topology::WaitsForConsumer) => vec![wait_for(offer.waiting)],
@@ -286,7 +287,7 @@ fn provide(
             "no persistent volumes available for this claim and no storage class is set",
         )],
         (LOCAL, None) => failed(
-            "skiff.dev/local makes folders on the node of the pod: volumeBindingMode of the class must be WaitForFirstConsumer",
+            "skiff.dev/local creates directories on the pod's node: the StorageClass's volumeBindingMode must be WaitForFirstConsumer",
         ),
         (LOCAL, Some(node)) => {
             let folder = match folder(claim, class, node, volumes) {
@@ -314,13 +315,13 @@ fn no_folder(claim: &PersistentVolumeClaim) -> Option<String> {
     let spec = &claim.spec;
     if let Some(DataSource { kind, name }) = &spec.data_source_ref {
         return Some(format!(
-            "skiff.dev/local makes empty folders: a volume that is filled from {kind} {name:?} has to come from elsewhere"
+            "skiff.dev/local only creates empty directories: use another provisioner to populate a volume from {kind} {name:?}"
         ));
     }
     if has_selector(claim) {
         return Some(SELECTOR.to_owned());
     }
-    let why = || "skiff.dev/local makes folders: volumeMode must be Filesystem".to_owned();
+    let why = || "skiff.dev/local creates directories: volumeMode must be Filesystem".to_owned();
     (spec.volume_mode == "Block").then(why)
 }
 
@@ -344,7 +345,7 @@ fn folder(
     };
     if name.contains('/') || matches!(&*name, "" | "." | "..") || name.len() > FILE_NAME_MAX_BYTES {
         return Err(format!(
-            "pathPattern of the class makes {name:?}, which is not the name of a folder in <data-dir>/volumes"
+            "the StorageClass's pathPattern expands to {name:?}, which is not a valid directory name in <data-dir>/volumes"
         ));
     }
     let has_it = |volume: &&&PersistentVolume| {
@@ -355,7 +356,7 @@ fn folder(
     match volumes.iter().find(has_it) {
         None => Ok(name),
         Some(other) => Err(format!(
-            "the folder {name} of {node} belongs to the volume {}: give the claim another name, or delete that volume first; data that it retains stays in the folder",
+            "the directory {name} on {node} belongs to the volume {}: give the claim another name, or delete that volume first; retained data stays in the directory",
             other.metadata.name
         )),
     }
@@ -557,10 +558,14 @@ pub mod tests {
             assert!(name.starts_with(expected), "{pattern}: {name}");
         };
         check("${pvc.namespace}_${pvc.name}", &[], "shop_data");
-        check("${pvc.namespace}_${pvc.name}", &[&taken], "the folder shop_data of n1 belongs to");
+        check(
+            "${pvc.namespace}_${pvc.name}",
+            &[&taken],
+            "the directory shop_data on n1 belongs to",
+        );
         check("${pv.name}", &[&taken], "pvc-u1");
-        check("../${pvc.name}", &[], "pathPattern of the class makes");
-        check("..", &[], "pathPattern of the class makes");
+        check("../${pvc.name}", &[], "the StorageClass's pathPattern expands to");
+        check("..", &[], "the StorageClass's pathPattern expands to");
     }
 
     #[test]

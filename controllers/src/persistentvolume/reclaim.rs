@@ -19,7 +19,9 @@ pub fn forsaken(volume: &PersistentVolume) -> Vec<Action> {
     }
     let node = meta.labels.get(LOCAL_NODE).map_or("", String::as_str);
     let folder = volume.spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
-    let why = format!("node {node} is gone: the volume's folder {folder} stays on its disk");
+    let why = format!(
+        "node {node} no longer exists: the volume's directory {folder} remains on its disk"
+    );
     vec![Action::Volume(meta.name.clone(), VolumeChange::Forsake), warn("VolumeFolderLeft", why)]
 }
 
@@ -115,9 +117,9 @@ fn recycle(volume: &PersistentVolume, nodes: &[String]) -> Result<Vec<Action>, &
         }
         [node] => Ok(vec![change(VolumeChange::Recycle(node.clone()))]),
         [node, ..] if is_share => Ok(vec![change(VolumeChange::Recycle(node.clone()))]),
-        _ => Err(
-            "a hostPath volume is recycled on the one node that its nodeAffinity allows: it allows none or several",
-        ),
+        _ => {
+            Err("cannot recycle the hostPath volume: its nodeAffinity must match exactly one node")
+        }
     }
 }
 

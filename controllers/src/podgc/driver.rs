@@ -115,7 +115,7 @@ impl Reconcile for PodGcController {
                 return Ok(Activation::default());
             }
             let surplus = plan::surplus(self.caches.pods.by(term::ENDED), self.threshold);
-            return self.remove_all(&surplus, "PodGC: too many pods have ended").await;
+            return self.remove_all(&surplus, "PodGC: too many terminated pods").await;
         }
         let mut pods = self.caches.pods.by(&term::node(&key.name));
         if let Some(node) = self.caches.nodes.get(key) {

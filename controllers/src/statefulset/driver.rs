@@ -118,7 +118,7 @@ impl StatefulSetController {
                     if known.object.is_terminating()
                         || retention::is_stale(&known.object, &pod, uid) =>
                 {
-                    return Err(Failure::Waiting(format!("the end of the old claim {key}")));
+                    return Err(Failure::Waiting(format!("the old claim {key} to be deleted")));
                 }
                 Some(_) => continue,
                 None => {}

@@ -116,7 +116,7 @@ fn authorities() -> io::Result<String> {
         .iter()
         .find_map(|path| skiff_kit::text::read(path, skiff_kit::text::Format::Commented).ok());
     pem.ok_or_else(|| {
-        io::Error::other("this host has no list of authorities: install ca-certificates")
+        io::Error::other("this host has no trusted CA certificates: install ca-certificates")
     })
 }
 
@@ -191,7 +191,7 @@ async fn by_stream(
     if answers(&answer, question, id) {
         Ok(answer)
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is to another question"))
+        Err(io::Error::new(io::ErrorKind::InvalidData, "the response does not match the query"))
     }
 }
 

@@ -65,7 +65,7 @@ impl HostServers {
         }
         if servers.is_empty() && seen.stamp.is_none() {
             tracing::warn!(
-                "{} names no resolver: names outside of the cluster are not resolved",
+                "{} lists no nameserver: names outside the cluster cannot be resolved",
                 self.path.display()
             );
         }

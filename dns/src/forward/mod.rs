@@ -154,8 +154,8 @@ impl Forwarder {
             check.found = true;
             let servers: Vec<String> = upstreams.iter().map(|u| u.server.to_string()).collect();
             tracing::error!(
-                "the resolvers of this host ({}) ask the cluster DNS in turn, so names outside of \
-                 the cluster cannot be resolved: name others with upstreamNameservers in the \
+                "the resolvers of this host ({}) forward queries back to the cluster DNS, so names outside \
+                 the cluster cannot be resolved: set other resolvers with upstreamNameservers in the \
                  ConfigMap kube-system/skiff-dns",
                 servers.join(", ")
             );

@@ -41,17 +41,17 @@ impl FromStr for Server {
             Some(SocketAddr::new(bare.parse().ok()?, port))
         });
         let address = address.ok_or_else(|| {
-            format!("{text:?} is no server such as 9.9.9.9, 10.0.0.53:5353 or tls://9.9.9.9#NAME")
+            format!("{text:?} is not a server address such as 9.9.9.9, 10.0.0.53:5353 or tls://9.9.9.9#NAME")
         })?;
         let transport = match scheme {
             "udp" => Transport::Udp,
             "tcp" => Transport::Tcp,
             "tls" if name.is_empty() => Transport::Tls(address.ip().to_string()),
             "tls" => Transport::Tls(name.to_owned()),
-            other => return Err(format!("{text:?}: {other} is none of udp, tcp, tls")),
+            other => return Err(format!("{text:?}: {other} is not one of udp, tcp, tls")),
         };
         if !name.is_empty() && scheme != "tls" {
-            return Err(format!("{text:?}: only tls:// has a certificate with a name"));
+            return Err(format!("{text:?}: #NAME is only valid with tls://"));
         }
         Ok(Self { address, transport })
     }

@@ -82,7 +82,7 @@ async fn resolve(resolver: &Resolver, message: &[u8], asked: Asked) -> Option<Ve
         resolver.resolve(message, asked, &mut answer).await.then_some(answer)
     };
     let answer = panics::caught(work).await.unwrap_or_else(|panicked| {
-        panicked.tell("dns", format_args!("a question of {}", asked.client));
+        panicked.tell("dns", format_args!("a query from {}", asked.client));
         let mut answer = Vec::new();
         fail(message, &mut answer);
         Some(answer)

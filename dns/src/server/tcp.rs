@@ -45,7 +45,7 @@ pub async fn serve(resolver: Arc<Resolver>, listener: TcpListener) {
                 });
             }
             Err(error) => {
-                tracing::debug!("accept a DNS client: {error}");
+                tracing::debug!("failed to accept a DNS connection: {error}");
                 sleep(ACCEPT_AGAIN).await;
             }
         }

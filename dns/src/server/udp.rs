@@ -66,7 +66,7 @@ fn serve(resolver: &Resolver, socket: &Arc<UdpSocket>, jobs: &mpsc::Sender<Job>)
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
                 // For lack of memory, perhaps. A thread that ended would leave its clients without names for good.
-                tracing::warn!("cluster DNS cannot receive by UDP, and tries again: {error}");
+                tracing::warn!("cluster DNS failed to receive a UDP query, retrying: {error}");
                 std::thread::sleep(RECEIVE_AGAIN);
                 continue;
             }
@@ -81,7 +81,7 @@ fn serve(resolver: &Resolver, socket: &Arc<UdpSocket>, jobs: &mpsc::Sender<Job>)
             *to = at;
             let outcome = panics::catch(|| resolver.answer(message, asked, answer));
             let outcome = outcome.unwrap_or_else(|panicked| {
-                panicked.tell("dns", format_args!("a question of {from}"));
+                panicked.tell("dns", format_args!("a query from {from}"));
                 fail(message, answer);
                 Outcome::Answered { refresh: None }
             });

@@ -21,7 +21,7 @@ impl FromStr for Prefix {
             let (base, bits): (IpAddr, u8) = (base.parse().ok()?, bits.parse().ok()?);
             (bits <= if base.is_ipv4() { 32 } else { 128 }).then_some(Self { base, bits })
         };
-        read().ok_or_else(|| format!("{text:?} is no range such as 10.42.0.0/16"))
+        read().ok_or_else(|| format!("{text:?} is not a CIDR such as 10.42.0.0/16"))
     }
 }
 

@@ -331,7 +331,8 @@ async fn each_domain_has_its_upstreams_and_the_next_one_helps_out() {
     let told = |api: &FakeApi| {
         api.all(&EVENTS).iter().any(|event| {
             let message = event["message"].as_str().unwrap_or_default();
-            event["reason"] == "InvalidConfiguration" && message.contains("\"x\" is no address")
+            event["reason"] == "InvalidConfiguration"
+                && message.contains("\"x\" is not a valid IP address")
         })
     };
     server.api.until("an event tells of the fault", told).await;

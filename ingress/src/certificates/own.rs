@@ -74,7 +74,7 @@ impl Authority {
                 Some(identity)
             }
             Err(error) => {
-                tracing::warn!(host, "no certificate can be issued: {error}");
+                tracing::warn!(host, "cannot issue a certificate: {error}");
                 None
             }
         }

@@ -17,7 +17,7 @@ use super::table::{Certificate, Read};
 
 /// All are sent with each handshake. No authority needs more than a few.
 const MAX_CHAIN: usize = 16;
-const MENDED: &str = "has its certificates in the wrong order: they are shown in the right one, \
+const MENDED: &str = "has its certificates in the wrong order: they are served in the correct order, \
                       the server's own first and each before its issuer";
 
 /// Checked as a whole, so that a client never finds out first.
@@ -26,21 +26,21 @@ pub fn read(secret: &Secret) -> Read<Arc<CertifiedKey>> {
     let given: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(&pem)
         .take(MAX_CHAIN + 1)
         .collect::<Result<_, _>>()
-        .map_err(|error| format!("tls.crt does not read: {}", fault(&error)))?;
+        .map_err(|error| format!("cannot parse tls.crt: {}", fault(&error)))?;
     if given.is_empty() || given.len() > MAX_CHAIN {
         return Err(format!("tls.crt must hold 1 to {MAX_CHAIN} certificates"));
     }
     let key = PrivateKeyDer::from_pem_slice(&part(secret, "tls.key")?)
-        .map_err(|error| format!("tls.key does not read: {}", fault(&error)))?;
+        .map_err(|error| format!("cannot parse tls.key: {}", fault(&error)))?;
     let key = rustls::crypto::ring::default_provider()
         .key_provider
         .load_private_key(key)
-        .map_err(|error| format!("tls.key is of no kind that is served: {error}"))?;
+        .map_err(|error| format!("tls.key has an unsupported key type: {error}"))?;
     let parsed = given.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
     let own = parsed
         .iter()
         .position(|certificate| belongs(&*key, certificate))
-        .ok_or("tls.key is not the key of the certificate in tls.crt")?;
+        .ok_or("tls.key does not match the certificate in tls.crt")?;
     let order = order(&parsed, own);
     let remark = (!order.is_sorted()).then_some(MENDED);
     let facts = &parsed[own];
@@ -70,10 +70,10 @@ fn fault(error: &pem::Error) -> String {
     match error {
         pem::Error::MissingSectionEnd { end_marker } => {
             let what = String::from_utf8_lossy(end_marker);
-            format!("it is cut off, the line -----END {what}----- is missing")
+            format!("it is truncated, the line -----END {what}----- is missing")
         }
         pem::Error::IllegalSectionStart { line } => {
-            format!("the line {:?} begins nothing", String::from_utf8_lossy(line))
+            format!("the line {:?} is not a valid BEGIN line", String::from_utf8_lossy(line))
         }
         other => other.to_string(),
     }
@@ -81,7 +81,7 @@ fn fault(error: &pem::Error) -> String {
 
 fn part(secret: &Secret, name: &str) -> Result<Vec<u8>, String> {
     let text = secret.data.get(name).ok_or_else(|| format!("it has no {name}"))?;
-    STANDARD.decode(text).map_err(|error| format!("{name} is no base64: {error}"))
+    STANDARD.decode(text).map_err(|error| format!("{name} is not valid base64: {error}"))
 }
 
 /// rustls has the same check, but for certificates of version 3 alone. `openssl x509 -req` makes others, as many guides
@@ -92,7 +92,7 @@ fn belongs(key: &dyn SigningKey, certificate: &X509Certificate<'_>) -> bool {
 
 fn parse<'d>(certificate: &'d CertificateDer<'static>) -> Result<X509Certificate<'d>, String> {
     let parsed = x509_parser::parse_x509_certificate(certificate);
-    parsed.map(|(_, parsed)| parsed).map_err(|error| format!("tls.crt does not read: {error}"))
+    parsed.map(|(_, parsed)| parsed).map_err(|error| format!("cannot parse tls.crt: {error}"))
 }
 
 /// Places in the chain: the server's own first, then whoever issued the one before. Those that
@@ -162,13 +162,13 @@ mod tests {
         let mended = mended.expect("can be mended");
         assert_eq!((mended.remark, &mended.key.cert), (Some(MENDED), &good.key.cert));
         for (crt, key, why) in [
-            (&*a.cert_pem, &*b.key_pem, "tls.key is not the key of the certificate in tls.crt"),
+            (&*a.cert_pem, &*b.key_pem, "tls.key does not match the certificate in tls.crt"),
             ("", &*a.key_pem, "tls.crt must hold 1 to 16 certificates"),
-            (&*a.cert_pem, "", "tls.key does not read"),
+            (&*a.cert_pem, "", "cannot parse tls.key"),
             (
                 &a.cert_pem[..200],
                 &*a.key_pem,
-                "tls.crt does not read: it is cut off, the line -----END CERTIFICATE----- is missing",
+                "cannot parse tls.crt: it is truncated, the line -----END CERTIFICATE----- is missing",
             ),
             (&*a.cert_pem.repeat(17), &*a.key_pem, "tls.crt must hold 1 to 16 certificates"),
         ] {

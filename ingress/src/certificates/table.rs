@@ -266,13 +266,13 @@ impl<K: Clone> Look<K> {
         self.turn = turns.chain(self.turn).min();
         let at = Timestamp::seconds;
         if self.now >= not_after {
-            let words = format!("has a certificate that ended at {}", at(not_after));
+            let words = format!("has a certificate that expired at {}", at(not_after));
             Some(("CertificateExpired", words))
         } else if self.now < not_before {
-            let words = format!("has a certificate that begins at {}", at(not_before));
+            let words = format!("has a certificate that is not valid until {}", at(not_before));
             Some(("CertificateNotYetValid", words))
         } else if self.now >= warn_at {
-            let words = format!("has a certificate that ends at {}", at(not_after));
+            let words = format!("has a certificate that expires at {}", at(not_after));
             Some(("CertificateExpiring", words))
         } else {
             None
@@ -399,12 +399,12 @@ mod tests {
         assert_eq!(
             told(&keyring),
             [
-                "all CertificateExpired: Secret default/ended has a certificate that ended at \
+                "all CertificateExpired: Secret default/ended has a certificate that expired at \
                  1970-04-11T00:00:00Z",
-                "all CertificateExpiring: Secret default/ending has a certificate that ends at \
+                "all CertificateExpiring: Secret default/ending has a certificate that expires at \
                  1970-04-21T00:00:00Z",
-                "all CertificateNotYetValid: Secret default/coming has a certificate that begins \
-                 at 1970-04-12T00:00:00Z",
+                "all CertificateNotYetValid: Secret default/coming has a certificate that is not \
+                 valid until 1970-04-12T00:00:00Z",
                 "all CertificateInvalid: Secret default/bad cannot be used: tls.key does not fit",
                 "all CertificateMissing: Secret default/gone does not exist, or is neither of type \
                  kubernetes.io/tls nor Opaque",

@@ -149,7 +149,7 @@ impl Framing {
         let limit = self.limits.max_bytes;
         let line = bytes.iter().take(limit).any(|byte| *byte == b'\n');
         if line {
-            let words = format!("the head of a request may have at most {limit} bytes");
+            let words = format!("the request headers may have at most {limit} bytes");
             Refusal::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, words)
         } else {
             let words = format!("the request line alone is longer than {limit} bytes");

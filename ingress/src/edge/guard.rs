@@ -284,7 +284,7 @@ impl<I: Read + Unpin> Read for Guard<I> {
                 Poll::Pending if self.framing.in_head() && !self.held.is_empty() => {
                     let limit = self.head_timeout;
                     ready!(self.poll_timer(limit, cx));
-                    let words = format!("the head of the request was not there within {limit:?}");
+                    let words = format!("the request headers did not arrive within {limit:?}");
                     self.refuse(Refusal::new(StatusCode::REQUEST_TIMEOUT, words));
                 }
                 Poll::Pending => return Poll::Pending,

@@ -75,7 +75,7 @@ fn request_line(line: &[u8]) -> Result<Version, Refusal> {
         return Err(bad("the request line is not METHOD TARGET VERSION with one space between"));
     };
     if method.is_empty() || !method.iter().all(|byte| is_token(*byte)) {
-        return Err(bad("the method is no token of RFC 9110"));
+        return Err(bad("the method is not a valid token (RFC 9110)"));
     }
     if target.is_empty() || !target.iter().all(|byte| *byte > b' ' && *byte != 0x7f) {
         return Err(bad("the request target is empty or has a control character"));
@@ -86,7 +86,7 @@ fn request_line(line: &[u8]) -> Result<Version, Refusal> {
         [b'H', b'T', b'T', b'P', b'/', major, b'.', minor]
             if major.is_ascii_digit() && minor.is_ascii_digit() =>
         {
-            let words = "only HTTP/1.0 and HTTP/1.1 are served here";
+            let words = "only HTTP/1.0 and HTTP/1.1 are supported";
             Err(Refusal::new(StatusCode::HTTP_VERSION_NOT_SUPPORTED, words))
         }
         _ => Err(bad("the request line does not end in an HTTP version")),
@@ -105,14 +105,14 @@ struct Fields {
 impl Fields {
     fn read(&mut self, line: &[u8]) -> Result<(), Refusal> {
         if line.starts_with(b" ") || line.starts_with(b"\t") {
-            return Err(bad("a header goes on in the next line, which RFC 9112 has abandoned"));
+            return Err(bad("obsolete header line folding is not allowed (RFC 9112)"));
         }
         let Some(colon) = line.iter().position(|byte| *byte == b':') else {
             return Err(bad("a header line has no colon"));
         };
         let (name, value) = (&line[..colon], &line[colon + 1..]);
         if name.is_empty() || !name.iter().all(|byte| is_token(*byte)) {
-            return Err(bad("a header's name is no token of RFC 9110"));
+            return Err(bad("a header name is not a valid token (RFC 9110)"));
         }
         if value.iter().any(|byte| (*byte < b' ' && *byte != b'\t') || *byte == 0x7f) {
             return Err(bad("a header's value has a control character"));
@@ -139,7 +139,7 @@ impl Fields {
         let number = std::str::from_utf8(value).ok().filter(|_| digits);
         // hyper keeps the two highest numbers for itself.
         let number = number.and_then(|text| text.parse().ok()).filter(|n| *n < u64::MAX - 2);
-        self.length = Some(number.ok_or_else(|| bad("the Content-Length is no number"))?);
+        self.length = Some(number.ok_or_else(|| bad("the Content-Length is not a number"))?);
         Ok(())
     }
 
@@ -150,10 +150,10 @@ impl Fields {
             ([], Some(length)) => Body::Bytes(length),
             // Who takes one and who takes the other would see two different requests.
             (_, Some(_)) => {
-                return Err(bad("Content-Length and Transfer-Encoding exclude each other"));
+                return Err(bad("Content-Length and Transfer-Encoding are mutually exclusive"));
             }
             _ if version == Version::Http10 => {
-                return Err(bad("HTTP/1.0 has no Transfer-Encoding"));
+                return Err(bad("HTTP/1.0 does not support Transfer-Encoding"));
             }
             ([only], None) if only == "chunked" => Body::Chunked,
             (codings, None) => return Err(coding(codings)),
@@ -169,7 +169,7 @@ fn coding(codings: &[String]) -> Refusal {
     if chunked > 1 || codings.last().is_none_or(|last| last != "chunked") {
         return bad("the Transfer-Encoding does not end in one \"chunked\"");
     }
-    Refusal::new(StatusCode::NOT_IMPLEMENTED, "the only Transfer-Encoding served is \"chunked\"")
+    Refusal::new(StatusCode::NOT_IMPLEMENTED, "the only supported Transfer-Encoding is \"chunked\"")
 }
 
 fn members(list: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -56,7 +56,7 @@ fn version_1(bytes: &[u8]) -> Found {
         let is_long = line.len() == MAX_LINE_BYTES;
         return if is_long { Err("the PROXY line is longer than 107 bytes") } else { Ok(None) };
     };
-    let broken = "the PROXY line is not as the protocol has it";
+    let broken = "the PROXY line is malformed";
     let text = line[..end].strip_suffix(b"\r").and_then(|line| std::str::from_utf8(line).ok());
     let words: Vec<&str> = text.ok_or(broken)?.split(' ').collect();
     let addresses = match *words {
@@ -86,7 +86,7 @@ fn version_2(bytes: &[u8]) -> Found {
     let is_proxied = match version_command {
         0x20 => false,
         0x21 => true,
-        _ => return Err("the PROXY header has a version or command that is not known"),
+        _ => return Err("the PROXY header has an unknown version or command"),
     };
     let Some(told) = rest.get(..length) else { return Ok(None) };
     let short = "the PROXY header is too short for its addresses";
@@ -96,7 +96,7 @@ fn version_2(bytes: &[u8]) -> Found {
         0x21 => Some(pair::<16>(told).ok_or(short)?),
         // Datagrams, local sockets, and what has no name: a stream has none of these addresses.
         0x00 | 0x12 | 0x22 | 0x31 | 0x32 => None,
-        _ => return Err("the PROXY header has a family that is not known"),
+        _ => return Err("the PROXY header has an unknown address family"),
     };
     Ok(Some((FIXED_BYTES + length, addresses)))
 }

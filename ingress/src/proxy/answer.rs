@@ -39,7 +39,7 @@ pub fn refused(refusal: Refusal) -> Response<ResponseBody> {
 }
 
 pub fn method_not_allowed(method: &Method) -> Response<ResponseBody> {
-    let words = format!("{method} is not served: this is no forward proxy");
+    let words = format!("{method} is not supported: this is not a forward proxy");
     let mut response = closing(text(StatusCode::METHOD_NOT_ALLOWED, words));
     let allow = HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
     response.headers_mut().insert(ALLOW, allow);
@@ -55,19 +55,19 @@ pub fn preflight() -> Response<ResponseBody> {
 
 pub fn moved(status: StatusCode, url: String) -> Response<ResponseBody> {
     let Ok(location) = HeaderValue::try_from(&url) else {
-        return bad_request("the request has no URL that it could be sent to");
+        return bad_request("the request cannot be redirected to a valid URL");
     };
-    let mut response = text(status, format!("go on at {url}"));
+    let mut response = text(status, format!("redirecting to {url}"));
     response.headers_mut().insert(LOCATION, location);
     response
 }
 
 pub fn forbidden() -> Response<ResponseBody> {
-    text(StatusCode::FORBIDDEN, "the Ingress does not serve your address".to_owned())
+    text(StatusCode::FORBIDDEN, "the Ingress does not allow your IP address".to_owned())
 }
 
 pub fn body_too_large(max_bytes: u64) -> Response<ResponseBody> {
-    let words = format!("the Ingress takes bodies of at most {max_bytes} bytes");
+    let words = format!("the Ingress accepts request bodies of at most {max_bytes} bytes");
     closing(text(StatusCode::PAYLOAD_TOO_LARGE, words))
 }
 
@@ -82,7 +82,7 @@ pub fn malformed_body(why: &str) -> Response<ResponseBody> {
 }
 
 pub fn internal_error() -> Response<ResponseBody> {
-    let words = "internal error of the ingress; its log tells where".to_owned();
+    let words = "internal ingress error; see the ingress log".to_owned();
     closing(text(StatusCode::INTERNAL_SERVER_ERROR, words))
 }
 
@@ -91,10 +91,10 @@ pub fn bad_gateway(service: &str, why: &str) -> Response<ResponseBody> {
 }
 
 pub fn loop_detected(service: &str) -> Response<ResponseBody> {
-    let why = format!("the request has passed an ingress more than {MAX_HOPS} times");
+    let why = format!("the request has passed through an ingress more than {MAX_HOPS} times");
     text(
         StatusCode::LOOP_DETECTED,
-        format!("Service {service}: {why}: an endpoint may lead back to one"),
+        format!("Service {service}: {why}: an endpoint may point back to an ingress"),
     )
 }
 

@@ -256,7 +256,7 @@ impl Proxy {
                 answer::bad_gateway(service, &format!("endpoint {addr} sent {why}"))
             }
             Failure::Lost(error) if timed_out(error) => {
-                let why = format!("endpoint {addr} did not take the request in time");
+                let why = format!("endpoint {addr} did not read the request in time");
                 answer::gateway_timeout(service, &why)
             }
             Failure::Lost(error) => {
@@ -284,7 +284,7 @@ fn timed_out(error: &hyper::Error) -> bool {
 fn wrong(response: &Response<Incoming>, asked_to_switch: bool) -> Option<&'static str> {
     let headers = response.headers();
     if response.status() == StatusCode::SWITCHING_PROTOCOLS && !asked_to_switch {
-        return Some("101 Switching Protocols without being asked to");
+        return Some("101 Switching Protocols without an upgrade request");
     }
     if !headers.contains_key(TRANSFER_ENCODING) {
         return None;

@@ -149,7 +149,7 @@ impl Proxy {
             return answer::bad_request("an HTTP/1.1 request must have one valid Host header");
         };
         if !is_ours(request.uri()) {
-            return answer::bad_request("the request target is no path and no http URI");
+            return answer::bad_request("the request target is neither a path nor an http URI");
         }
         // Over HTTP/1.1 the guard has counted.
         if request.headers().len() > MAX_HEADERS {
@@ -260,7 +260,7 @@ pub fn stopped(
     if let Some(port) = https_port.filter(|_| !client.is_secure() && route.requires_https(host)) {
         let url = https_url(host, uri, port);
         return Some(url.map_or_else(
-            || answer::bad_request("HTTPS is asked for, and the request has no Host header"),
+            || answer::bad_request("cannot redirect to HTTPS: the request has no Host header"),
             |url| answer::moved(StatusCode::PERMANENT_REDIRECT, url),
         ));
     }

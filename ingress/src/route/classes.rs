@@ -56,7 +56,7 @@ impl Classes {
             return None;
         }
         let message = format!(
-            "there is no IngressClass {name:?}, so it is not served here: name the class {CLASS_NAME:?}, or make one of that name with the controller {CONTROLLER}"
+            "there is no IngressClass {name:?}, so the Ingress is not served: set ingressClassName to {CLASS_NAME:?}, or create the missing IngressClass with the controller {CONTROLLER}"
         );
         let ingress = ObjectKey::new(&*ingress.metadata.namespace, &*ingress.metadata.name);
         Some(Told { ingress, reason: "IngressClassNotFound", message })

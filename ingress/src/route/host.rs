@@ -132,8 +132,8 @@ fn text(path: &Path) -> &str {
 fn taken(key: &str, path: &Path, route: &Route, first: &Route) -> Told {
     let by = &first.ingress;
     let words = match route.ingress == *by {
-        true => "another rule of it has it".to_owned(),
-        false => format!("Ingress {by}, which is older, has it"),
+        true => "already used by another rule of this Ingress".to_owned(),
+        false => format!("already used by the older Ingress {by}"),
     };
     let message = format!("host {:?} path {path:?}: {words}", of_key(key));
     Told { ingress: ObjectKey::clone(&route.ingress), reason: "PathTaken", message }

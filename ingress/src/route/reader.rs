@@ -197,7 +197,7 @@ impl<'r> Reader<'r> {
         let Policy { closed, allowed, denied, unlogged, .. } = &*self.policy;
         self.twin_ranges += allowed.as_ref().map_or(0, Vec::len) + denied.len();
         if self.twin_ranges > MAX_TWIN_RANGES {
-            let words = "from-to-www-redirect: with so many source ranges not all hosts have it";
+            let words = "from-to-www-redirect: not applied to all hosts, because there are too many source ranges";
             return self.tell("AnnotationsNotServed", words.to_owned());
         }
         // Only what is looked at before a client is sent on: the rest may be large.
@@ -239,7 +239,7 @@ impl<'r> Reader<'r> {
                 let pattern = Arc::new(Pattern::new(path, end).map_err(|why| {
                     // Finding that out has taken its time, too.
                     self.patterns_bytes += pattern::MAX_BYTES;
-                    format!("path {path:?} is no regular expression: {why}")
+                    format!("path {path:?} is not a valid regular expression: {why}")
                 })?);
                 self.router.patterns.put((path.to_owned(), end), &pattern);
                 pattern

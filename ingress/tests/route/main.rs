@@ -189,9 +189,9 @@ fn what_is_wrong_with_a_backend_is_said() {
     for (host, expected) in [
         ("none", "Service default/none does not exist"),
         ("empty", "Service default/empty has no ready endpoints"),
-        ("outside", "Service default/outside leads out of the cluster"),
+        ("outside", "Service default/outside points outside the cluster"),
         ("port", "Service default/a has no port metrics"),
-        ("bucket", "the Ingress names a backend that is no Service, which is not served"),
+        ("bucket", "the Ingress has a backend that is not a Service, which is not supported"),
     ] {
         assert_eq!(way(&table, host, "/"), expected);
     }
@@ -286,7 +286,10 @@ fn another_name_leads_where_the_service_leads() {
     let mut router = world.router();
     let table = router.table();
     assert_eq!(way(&table, "named", "/"), "10.0.0.1:8080");
-    assert_eq!(way(&table, "circle", "/"), "Service default/circle is another name of itself");
+    assert_eq!(
+        way(&table, "circle", "/"),
+        "Service default/circle is part of an ExternalName loop"
+    );
     let service = json!({"spec": {"ports": [{"name": "http", "port": 80}]}});
     for pod in ["10.0.0.8", "10.0.0.9"] {
         world.service("a", service.clone(), vec![slice(&[pod.to_owned()])]);
@@ -361,5 +364,10 @@ fn more_hosts_do_not_multiply_what_is_large() {
     let (table, told) = annotated(&all, vec![rule("h.example", "/", "a")]);
     let twin = &table.find("www.h0.example", "/").expect("a twin").policy;
     assert_eq!((twin.aliases.len(), twin.denied.len()), (0, 1000));
-    assert_eq!(told, ["from-to-www-redirect: with so many source ranges not all hosts have it"]);
+    assert_eq!(
+        told,
+        [
+            "from-to-www-redirect: not applied to all hosts, because there are too many source ranges"
+        ]
+    );
 }

@@ -84,8 +84,8 @@ async fn what_is_wrong_with_a_secret_is_told_once_and_the_others_go_on() {
     let has = |start: &str| edge.events().iter().any(|event| event.starts_with(start));
     for expected in [
         "AnnotationsNotServed: nginx.ingress.kubernetes.io/configuration-snippet: is not supported",
-        "CertificateExpired: Secret default/ended has a certificate that ended at ",
-        "CertificateInvalid: Secret default/strange-key cannot be used: tls.key is not the key",
+        "CertificateExpired: Secret default/ended has a certificate that expired at ",
+        "CertificateInvalid: Secret default/strange-key cannot be used: tls.key does not match the certificate",
         "CertificateMended: Secret default/wrong-order has its certificates in the wrong order",
         "CertificateMissing: Secret default/gone does not exist",
     ] {
@@ -133,10 +133,10 @@ async fn annotations_hold_for_real_requests() {
     assert!(secure.body.contains(&format!("\nx-forwarded-port: {}\n", edge.https.port())));
     let two_lengths = "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n";
     let refused = edge.get(true, "plain.example", "/", two_lengths).await;
-    assert!(refused.status == 400 && refused.body.contains("exclude each other"), "{refused:?}");
+    assert!(refused.status == 400 && refused.body.contains("mutually exclusive"), "{refused:?}");
     assert_eq!(get("plain.example", "/").await.status, 200);
     let said = get("far.example", "/").await;
-    assert_eq!((said.status, &*said.body), (403, "the Ingress does not serve your address\n"));
+    assert_eq!((said.status, &*said.body), (403, "the Ingress does not allow your IP address\n"));
     assert!(get("cut.example", "/app/deep?q").await.body.starts_with("GET /deep?q\n"));
 
     let post = async |fields: &str| {

@@ -158,11 +158,11 @@ async fn the_older_ingress_keeps_a_path_and_the_younger_is_told() {
     until("the route", async || edge.get(false, "web.example", "/", "").await.status == 200).await;
     // Both of one second: the name decides.
     edge.ingress("second", &["web.example"], "/", json!([]), json!({}));
-    let expected = "PathTaken: host \"web.example\" path \"/\": Ingress default/first, which is older, has it (1)";
+    let expected = "PathTaken: host \"web.example\" path \"/\": already used by the older Ingress default/first (1)";
     until("an Event", async || edge.events().iter().any(|event| event == expected)).await;
     assert_eq!(edge.get(false, "web.example", "/", "").await.status, 200);
     settings(&edge, json!({"proxy-real-ip-cidr": "ten"}));
-    let expected = "InvalidConfiguration: the rest holds: proxy-real-ip-cidr has a range that is no CIDR; no proxy \
+    let expected = "InvalidConfiguration: all other settings apply: proxy-real-ip-cidr contains an invalid CIDR; no proxy \
                     is trusted (1)";
     until("an Event", async || edge.events().iter().any(|event| event == expected)).await;
     edge.stop().await;

@@ -50,7 +50,9 @@ impl Link {
             })
         };
         let missing = || {
-            let words = format!("no link of this node has {address} or {node} on it");
+            let words = format!(
+                "no interface of this node is on the subnet of {address} or has the address {node}"
+            );
             io::Error::new(io::ErrorKind::NotFound, words)
         };
         let name =
@@ -161,7 +163,7 @@ impl Ear {
         });
         if let Err(error) = sent {
             // It is said again, or asked for again.
-            tracing::debug!(link = self.link.name, %error, "a frame could not be sent");
+            tracing::debug!(link = self.link.name, %error, "failed to send an ARP or NDP frame");
         }
     }
 }
@@ -208,5 +210,5 @@ fn address(link: &Link, ipv4: bool, mac: Mac) -> io::Result<LinkAddr> {
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
     // SAFETY: it points to a whole sockaddr_ll of this length, which lives until it has been copied.
     let address = unsafe { LinkAddr::from_raw((&raw const raw).cast(), Some(length)) };
-    address.ok_or_else(|| io::Error::other("an address of a link that is none"))
+    address.ok_or_else(|| io::Error::other("invalid link-layer address"))
 }

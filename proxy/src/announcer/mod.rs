@@ -117,7 +117,7 @@ impl Announcer {
         loop {
             let turn = panics::caught(self.turn(changed, &mut heard)).await;
             if let Err(panicked) = turn {
-                panicked.tell("announcer", "addresses of load balancers");
+                panicked.tell("announcer", "load balancer addresses");
             }
         }
     }
@@ -152,7 +152,7 @@ impl Announcer {
         }
         let new = self.table.give(&Self::given(known, &self.node));
         if !new.is_empty() {
-            tracing::info!(addresses = ?new, "this node answers for addresses of load balancers");
+            tracing::info!(addresses = ?new, "this node announces load balancer addresses");
         }
         self.listen();
         let until = Instant::now() + ANSWER_ALL;
@@ -189,7 +189,7 @@ impl Announcer {
     }
 
     fn fail(&mut self, error: &std::io::Error) {
-        tracing::warn!(%error, "this node cannot answer for the address of a load balancer yet");
+        tracing::warn!(%error, "this node cannot announce a load balancer address yet");
         self.link_retry = Some(Instant::now() + LINK_RETRY);
     }
 
@@ -225,7 +225,7 @@ impl Announcer {
                 }
             }
             Reaction::Ask(address) => {
-                tracing::info!(%address, by = mac(said.from), "another host answers for an address");
+                tracing::info!(%address, by = mac(said.from), "another host is using a load balancer address");
                 let now = Instant::now();
                 self.ask_at = Some(self.asked_at.map_or(now, |asked| now.max(asked + ASK_PAUSE)));
             }
@@ -281,7 +281,7 @@ impl Announcer {
             let service = object.parse::<Service>().unwrap_or_default();
             if service.status.load_balancer.ingress.iter().any(|entry| entry.ip == text) {
                 let words = format!(
-                    "another host, {}, answers for {address}: clients may reach it instead; give that host another \
+                    "another host, {}, is also using {address}: clients may reach it instead; give that host another \
                      address, or take this one out of the pool",
                     mac(other)
                 );

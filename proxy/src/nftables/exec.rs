@@ -138,7 +138,7 @@ fn run(args: &[&str], script: &str) -> Result<(), ProxyError> {
 
 /// What is there of a table of ours.
 pub fn observe(family: Family, table: &str) -> Result<Observed, ProxyError> {
-    let (mut observed, failed) = (Observed::default(), kernel("list the rules of nftables"));
+    let (mut observed, failed) = (Observed::default(), kernel("list nftables rules"));
     let mut connection = connect()?;
     let number = family.number();
     let tables = connection.dump(GET_TABLE, number, |found| {
@@ -226,7 +226,7 @@ pub fn find(
         });
         match answered {
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => return Ok(()),
-            done => done.map_err(kernel("look up elements of nftables"))?,
+            done => done.map_err(kernel("look up nftables set elements"))?,
         }
     }
     Ok(())
@@ -249,14 +249,14 @@ fn list(
     each: impl FnMut(&[u8]),
 ) -> Result<(), ProxyError> {
     let listed = connection.dump_of(GET_ELEMENTS, family.number(), &wire::named(table, map), each);
-    listed.map_err(kernel("list elements of nftables"))
+    listed.map_err(kernel("list nftables set elements"))
 }
 
 /// Whether a table is there.
 pub fn has(family: Family, table: &str) -> Result<bool, ProxyError> {
     let mut found = false;
     let listed = connect()?.dump(GET_TABLE, family.number(), |there| found |= is_of(there, table));
-    listed.map_err(kernel("list the tables of nftables"))?;
+    listed.map_err(kernel("list nftables tables"))?;
     Ok(found)
 }
 
@@ -463,7 +463,7 @@ impl Batch<'_> {
 
     fn send(&self, connection: &mut Connection, family: Family) -> Result<(), ProxyError> {
         let done = connection.transact(SUBSYSTEM, family.number(), &self.messages);
-        done.map_err(kernel("write elements of nftables"))
+        done.map_err(kernel("write nftables set elements"))
     }
 }
 
@@ -486,7 +486,7 @@ pub fn forget_clients(
             let messages = [(DELETE_ELEMENTS, 0, attributes)];
             match connection.transact(SUBSYSTEM, family.number(), &messages) {
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
-                done => done.map_err(kernel("forget a client of nftables"))?,
+                done => done.map_err(kernel("delete a session affinity entry from nftables"))?,
             }
         }
     }
@@ -508,6 +508,6 @@ pub fn remove(family: Family, table: &str) -> Result<bool, ProxyError> {
         {
             Ok(false)
         }
-        Err(error) => Err(kernel("remove the table of nftables")(error)),
+        Err(error) => Err(kernel("remove the nftables table")(error)),
     }
 }

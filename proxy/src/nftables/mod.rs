@@ -64,7 +64,9 @@ pub fn suits(settings: &[Settings]) -> Result<(), String> {
         if exec::forward_drops(family) {
             // Another program's verdict; only a rule in its own table can except the pods from it.
             let program = if family == Family::Ipv4 { "iptables" } else { "ip6tables" };
-            return Err(format!("{program}' chain FORWARD drops by policy, as Docker sets it"));
+            return Err(format!(
+                "the {program} FORWARD chain has the policy DROP, which Docker sets"
+            ));
         }
         let ruleset = Ruleset::new(of_family, Balancing::Rules);
         exec::check(&ruleset.to_string()).map_err(|error| error.to_string())?;

@@ -140,7 +140,7 @@ impl Service<'_> {
             Some(address) => format!("address {address}, port"),
             None => "nodePort".to_owned(),
         };
-        self.rendered.refused.push(format!("{at} {}: Service {other} has it", front.port));
+        self.rendered.refused.push(format!("{at} {}: already used by Service {other}", front.port));
         false
     }
 

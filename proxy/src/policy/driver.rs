@@ -109,11 +109,11 @@ impl Enforcer {
             }
         }
         match spawn_blocking(exec::remove).await {
-            Ok(Ok(true)) => tracing::info!("no network policy is left, and no rule of one"),
+            Ok(Ok(true)) => tracing::info!("no network policies remain, removed their rules"),
             Ok(Ok(false)) | Err(_) => {}
             Ok(Err(error)) => tracing::warn!(
                 %error,
-                "the last network policy is gone, its rules are not: nft delete table ip skiff-policy"
+                "failed to remove the rules of the last network policy; run: nft delete table ip skiff-policy"
             ),
         }
     }
@@ -297,9 +297,7 @@ impl Kernel {
             if let Some(written) = plan
                 && !exec::is_intact(written)?
             {
-                tracing::warn!(
-                    "somebody else removed rules of network policies, writing them again"
-                );
+                tracing::warn!("another program removed network policy rules, restoring them");
                 *plan = None;
                 intact = false;
             }

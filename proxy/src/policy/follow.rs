@@ -187,7 +187,7 @@ impl Followed {
             Ok(Ok(())) => {}
             Ok(Err(why)) => {
                 let kind = (self.resource)().plural;
-                tracing::warn!(%key, "of {kind}, cannot be read and stays as it was: {why}");
+                tracing::warn!(%key, "cannot decode an object in {kind}, keeping its previous state: {why}");
             }
             Err(panicked) => panicked.tell("policy", key),
         }

@@ -74,10 +74,10 @@ impl Gate {
         match timeout(PATIENCE, passing).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => {
-                Err("network policies are not enforced any more: the node stops".to_owned())
+                Err("network policies are no longer enforced: the node is shutting down".to_owned())
             }
             Err(_) => Err(format!(
-                "network policies are not in force for it after {} s; the log of this node says why",
+                "network policies were not applied to the pod within {} s; see this node's log",
                 PATIENCE.as_secs()
             )),
         }

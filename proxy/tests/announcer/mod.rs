@@ -182,7 +182,7 @@ fn another_host_with_the_address_is_told_of() {
     let claim =
         || link.stranger.within(|| UdpSocket::bind((address, 0))?.send_to(b"x", "192.0.2.77:9"));
     assert!(claim().is_ok());
-    let expected = format!("another host, {}, answers for {address}: ", mac(&link.stranger));
+    let expected = format!("another host, {}, is also using {address}: ", mac(&link.stranger));
     eventually("an Event", || {
         api.all(&EVENTS).iter().any(|event| {
             event["reason"] == "AddressConflict"

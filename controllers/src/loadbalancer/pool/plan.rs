@@ -151,10 +151,8 @@ impl<'o> Given<'o> {
             }
         }
         match addresses.is_empty() {
-            true if wanted.is_empty() => {
-                Err(format!("no address of the pool {} is free", self.pool))
-            }
-            true => Err("the wanted address is of a family that the service does not have".into()),
+            true if wanted.is_empty() => Err(format!("the pool {} has no free address", self.pool)),
+            true => Err("the requested address does not match the service's IP families".into()),
             false => Ok(addresses),
         }
     }
@@ -181,7 +179,7 @@ impl<'o> Given<'o> {
         let holders = self.holders.get(&address).into_iter().flatten();
         for holder in holders {
             if let Some(why) = kept_apart(holder, service) {
-                return Err(format!("{address} is that of service {}{why}", holder.object.key()));
+                return Err(format!("{address} is in use by service {}{why}", holder.object.key()));
             }
         }
         Ok(())
@@ -193,7 +191,9 @@ fn wanted(service: &Entry<Service>) -> Result<Vec<IpAddr>, String> {
     let field = &service.value.spec.load_balancer_ip;
     let text = annotation(service, WANTED).unwrap_or(field);
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
-    words.map(|word| word.parse().map_err(|_| format!("{word:?} is no IP address"))).collect()
+    words
+        .map(|word| word.parse().map_err(|_| format!("{word:?} is not a valid IP address")))
+        .collect()
 }
 
 /// Why two Services cannot share an address: MetalLB's conditions.
@@ -201,7 +201,7 @@ fn kept_apart(one: &Entry<Service>, other: &Entry<Service>) -> Option<&'static s
     let (key, same) = (annotation(one, SHARED), annotation(other, SHARED));
     if key.is_none() || key != same {
         return Some(
-            "; to share it, give both the annotation metallb.io/allow-shared-ip with one value",
+            "; to share it, set the annotation metallb.io/allow-shared-ip to the same value on both Services",
         );
     }
     if ports(one).any(|port| ports(other).any(|same| same == port)) {
@@ -209,8 +209,9 @@ fn kept_apart(one: &Entry<Service>, other: &Entry<Service>) -> Option<&'static s
     }
     let selectors = (&one.value.spec.selector, &other.value.spec.selector);
     let is_local = is_local(one) || is_local(other);
-    (is_local && selectors.0 != selectors.1)
-        .then_some(", and with the policy Local both must have the same pods")
+    (is_local && selectors.0 != selectors.1).then_some(
+        ", and with externalTrafficPolicy Local both Services must have the same selector",
+    )
 }
 
 /// The node that answers for an address: the one that does so now, if it still can.

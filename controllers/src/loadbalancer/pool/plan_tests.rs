@@ -82,7 +82,7 @@ fn the_oldest_comes_first_and_who_has_an_address_keeps_it() {
         [
             "old 192.0.2.241",
             "new 192.0.2.242",
-            &format!("last: no address of the pool {POOL} is free"),
+            &format!("last: the pool {POOL} has no free address"),
         ]
     );
     let strange = with_address(&plain("moved", 1), "192.0.2.1");
@@ -115,10 +115,10 @@ fn wanted_addresses_are_given_if_they_are_free_and_in_the_pool() {
         ])),
         [
             "first 192.0.2.241",
-            "second: 192.0.2.241 is that of service shop/first; to share it, give both the annotation \
-             metallb.io/allow-shared-ip with one value",
+            "second: 192.0.2.241 is in use by service shop/first; to share it, set the annotation \
+             metallb.io/allow-shared-ip to the same value on both Services",
             &format!("outside: 192.0.2.9 is not in the pool {POOL}"),
-            "six: the wanted address is of a family that the service does not have",
+            "six: the requested address does not match the service's IP families",
             "both 192.0.2.242 fd00::11",
             "dual 192.0.2.240 fd00::10",
         ]

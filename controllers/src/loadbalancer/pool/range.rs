@@ -105,7 +105,9 @@ impl FromStr for Range {
                 && number(range.first) <= number(range.last)
         });
         range.ok_or_else(|| {
-            format!("{text:?} is no range such as 192.0.2.240-192.0.2.250 or 192.0.2.240/28")
+            format!(
+                "{text:?} is not an address range such as 192.0.2.240-192.0.2.250 or 192.0.2.240/28"
+            )
         })
     }
 }

@@ -71,7 +71,11 @@ impl Reach {
         let silent = is_silent(&lost);
         drop(lost);
         if silent != before {
-            tracing::info!(node = line.0, silent, "a node that answers for load balancers");
+            tracing::info!(
+                node = line.0,
+                silent,
+                "reachability of a node that announces load balancer addresses changed"
+            );
             (self.changed)();
         }
     }
@@ -119,7 +123,7 @@ impl Reach {
                     tokio::time::sleep_until(began + RETRY).await;
                 }
                 Err(error) => {
-                    tracing::debug!(node = line.0, %at, %error, "the node does not answer");
+                    tracing::debug!(node = line.0, %at, %error, "the node is not responding");
                     self.tell(line, true);
                     tokio::time::sleep(RETRY).await;
                 }

@@ -278,7 +278,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Way<'_, I> {
         loop {
             let heard = self.busy.within(limit, read(pod, &mut buffers.answered)).await;
             if heard.ok_or(UpstreamError::Late(limit))?.map_err(lost)? == 0 {
-                return Err(UpstreamError::Lost("it ended before the answer".into()));
+                return Err(UpstreamError::Lost("closed before the response".into()));
             }
             let closes = passed.closes || self.shutdown.is_cancelled();
             let (answered, response) = (&buffers.answered, &mut buffers.response);

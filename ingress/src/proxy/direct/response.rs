@@ -62,7 +62,7 @@ pub fn pass(
         let status = StatusCode::from_u16(response.code.unwrap_or_default());
         let status = status.map_err(|error| error.to_string())?;
         if status == StatusCode::SWITCHING_PROTOCOLS {
-            return Err("101 Switching Protocols without being asked to".into());
+            return Err("101 Switching Protocols without an upgrade request".into());
         }
         if status.is_informational() {
             bytes = &bytes[length..];
@@ -95,7 +95,7 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Result<Told<'b>, String> {
             let digits = text(value).bytes().all(|byte| byte.is_ascii_digit());
             let length = text(value).parse().ok().filter(|_| digits);
             if length.is_none() || told.length.is_some_and(|before| Some(before) != length) {
-                return Err("the Content-Length is no number, or several".into());
+                return Err("an invalid or repeated Content-Length".into());
             }
             told.length = length;
         } else if name.eq_ignore_ascii_case("transfer-encoding") {
