@@ -59,15 +59,15 @@ def arrows(packages):
         name = package["name"]
         short = name.removeprefix("skiff-")
         if short not in table:
-            yield f"{name} is not in the table of arrows in ARCHITECTURE.md"
+            yield f"{name} is not in the dependency table in ARCHITECTURE.md"
             continue
         for dependency in package["dependencies"]:
             wanted = dependency["name"]
             # Tests may look at more than the crate may.
             if wanted in ours and dependency["kind"] is None and wanted.removeprefix("skiff-") not in table[short]:
-                yield f"{name} -> {wanted} is no allowed arrow"
+                yield f"{name} -> {wanted} is not an allowed dependency"
             if wanted in CONFINED and name not in CONFINED[wanted]:
-                yield f"{name} -> {wanted}: only {', '.join(sorted(CONFINED[wanted]))} may touch that"
+                yield f"{name} -> {wanted}: only {', '.join(sorted(CONFINED[wanted]))} may depend on it"
             if wanted == "tokio" and dependency["kind"] is None and name in SYNCHRONOUS:
                 yield f"{name} -> tokio: this crate is synchronous"
 
@@ -98,7 +98,7 @@ def unsafety(sources):
         for number, line in enumerate(lines, 1):
             said = "SAFETY" in "\n".join(lines[max(0, number - 5) : number])
             if re.search(r"\bunsafe (\{|impl\b)", line) and not said:
-                yield f"{path.relative_to(ROOT)}:{number}: no SAFETY note says why this is sound"
+                yield f"{path.relative_to(ROOT)}:{number}: unsafe code without a SAFETY comment"
 
 
 def unused(packages):
@@ -142,11 +142,11 @@ def main():
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
     faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     for fault in sorted(faults):
-        print(f"house: {fault}", file=sys.stderr)
+        print(f"architecture: {fault}", file=sys.stderr)
     if faults:
         sys.exit(1)
     pure = sum(map(is_pure, sources))
-    print(f"house: {len(packages)} crates, all as drawn; {pure} pure files; every dependency used and allowed")
+    print(f"architecture: {len(packages)} crates match ARCHITECTURE.md; {pure} pure files; every dependency used and allowed")
 
 
 if __name__ == "__main__":

@@ -33,7 +33,7 @@ from_conda_forge() { # PACKAGE=VERSION OLDEST PROGRAM ARGUMENTS-THAT-PRINT-ITS-V
     elif new_enough "${@:2}"; then
         command -v "$program"
     else
-        fail "no $program $oldest or later: put one from its makers on the PATH, or install micromamba" \
+        fail "no $program $oldest or later: put an official build on the PATH, or install micromamba" \
             "(see the Mamba project's installation guide), with which this script fetches conda-forge's $package"
     fi
 }
@@ -96,6 +96,6 @@ for name in "$@"; do
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
         etcd) etcd ;;
         qemu) qemu ;;
-        *) fail "$name is none of helm, kubectl, kube-apiserver, etcd, qemu" ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, qemu" ;;
     esac
 done

@@ -15,7 +15,7 @@ state=$PWD/.dev/lab
 net=$(cat "$state/network" 2>/dev/null || echo "${SKIFF_LAB_NETWORK:-198.19.78}")
 # The same in IPv6, of fd00::/8, which RFC 4193 leaves to everybody.
 net6=fd98:${net//./:}:
-skiff=${SKIFF:?the binary to run}
+skiff=${SKIFF:?set it to the path of the skiff binary}
 # Of the link to this machine, and the beginning of the hosts' network namespaces.
 lab=${SKIFF_LAB_NAME:-skiff-lab}
 switch=$lab-link
@@ -30,7 +30,7 @@ addresses() {
     [ ! -e "$state/dual-stack" ] || own+=,$net6:${own##*.}
     echo "$own"
 }
-known() { [ -d "$state/hosts/$1" ] || fail "no host $1; there are: $(names | xargs)"; }
+known() { [ -d "$state/hosts/$1" ] || fail "unknown host $1; the hosts are: $(names | xargs)"; }
 # Only the network differs: control groups would vanish with another /sys.
 on() { local host=$1; shift; nsenter --net="/run/netns/$lab-$host" -- "$@"; }
 # Through the first server that answers.
@@ -82,7 +82,7 @@ make_host() { # HOST LAST_NUMBER
 start() {
     local dir=$state/hosts/$1 role pid boot=()
     known "$1"
-    pid_of "$1" >/dev/null && fail "$1 runs already"
+    pid_of "$1" >/dev/null && fail "$1 is already running"
     case $1 in
         server-*)
             role="server --write-kubeconfig $dir/kubeconfig --node-ip $(addresses "$1")"
@@ -151,8 +151,8 @@ lose_power() { # HOST
 wait_ready() { # HOST
     local begin=$SECONDS
     until client get nodes --no-headers 2>/dev/null | grep -qE "^$1 +Ready "; do
-        pid_of "$1" >/dev/null || { tail -n 15 "$state/hosts/$1/log" >&2; fail "$1 ended; its log: $state/hosts/$1/log"; }
-        [ $((SECONDS - begin)) -lt 60 ] || fail "$1 is not Ready after a minute; its log: $state/hosts/$1/log"
+        pid_of "$1" >/dev/null || { tail -n 15 "$state/hosts/$1/log" >&2; fail "$1 exited; see $state/hosts/$1/log"; }
+        [ $((SECONDS - begin)) -lt 60 ] || fail "$1 is not Ready after a minute; see $state/hosts/$1/log"
         sleep 0.05
     done
 }
@@ -194,18 +194,18 @@ grow() { # SIZE: so many agents there shall be
 
 up() {
     local servers=${1:-1} agents=${2:-2} host
-    case $servers in 1 | 3 | 5) ;; *) fail "1, 3 or 5 servers, not $servers: of an even number no more may die" ;; esac
-    [ "$agents" -ge 0 ] && [ "$agents" -le 50 ] || fail "0 to 50 agents, not $agents"
-    [ ! -e "$state" ] || fail "there is a lab already: ./dev lab netns down"
+    case $servers in 1 | 3 | 5) ;; *) fail "the number of servers must be 1, 3 or 5, not $servers: an even number tolerates no more failures" ;; esac
+    [ "$agents" -ge 0 ] && [ "$agents" -le 50 ] || fail "the number of agents must be 0 to 50, not $agents"
+    [ ! -e "$state" ] || fail "a lab already exists; remove it with: ./dev lab netns down"
     [ -z "$(ip -4 route show root "$net.0/24")" ] ||
-        fail "this machine uses $net.0/24 already: choose another with SKIFF_LAB_NETWORK=198.19.79"
+        fail "this machine already uses $net.0/24; choose another network with SKIFF_LAB_NETWORK=198.19.79"
     mkdir -p "$state/hosts"
     echo "$net" >"$state/network"
     while [ $# -gt 2 ]; do
         case $3 in
             --autoscale)
                 [ "${4:-0}" -ge "$agents" ] && [ "$4" -gt 0 ] && [ "$4" -le 50 ] ||
-                    fail "--autoscale MOST: up to so many agents, $agents to 50, not ${4:-none}"
+                    fail "--autoscale MAX: the maximum number of agents must be $agents to 50, not ${4:-none}"
                 autoscale "$agents" "$4"
                 set -- "$1" "$2" "${@:5}"
                 ;;
@@ -213,7 +213,7 @@ up() {
                 echo "--cluster-cidr 10.42.0.0/16,fd00:42::/56" >"$state/dual-stack"
                 set -- "$1" "$2" "${@:4}"
                 ;;
-            *) fail "no flag of up: $3" ;;
+            *) fail "unknown flag for up: $3" ;;
         esac
     done
     python3 deploy/demo/image.py "$state/images" >/dev/null
@@ -237,7 +237,7 @@ up() {
     client -n demo rollout status deployment/web --timeout 60s >/dev/null
     status
     echo
-    echo "from here: curl http://$net.1:30080/     on a host: ./dev lab netns shell agent-1     at the end: ./dev lab netns down"
+    echo "demo: curl http://$net.1:30080/     shell on a host: ./dev lab netns shell agent-1     clean up: ./dev lab netns down"
 }
 
 # Whose controllers and scheduler work: the server that said so last.
@@ -253,7 +253,7 @@ leader() {
 status() {
     local nodes pods host last sign leads shown
     shown='{range .items[*]}{.spec.nodeName} {.metadata.namespace}/{.metadata.name} {.status.phase} {.status.podIP}{"\n"}{end}'
-    [ -d "$state/hosts" ] || fail "there is no lab: ./dev lab netns up 3 2"
+    [ -d "$state/hosts" ] || fail "no lab exists; create one with: ./dev lab netns up 3 2"
     leads=$(leader || true)
     nodes=$(client get nodes --no-headers 2>/dev/null || true)
     pods=$(client get pods -A -o "jsonpath=$shown" 2>/dev/null || true)
@@ -263,7 +263,7 @@ status() {
         [ "$host" = "$last" ] && sign="└──" || sign="├──"
         printf '%s %-9s %-14s %-9s %s\n' "$sign" "$host" "$(address "$host")" \
             "$(awk -v h="$host" '$1 == h { print $2 }' <<<"$nodes" | grep . || echo "-")" \
-            "$(pid_of "$host" >/dev/null && echo "skiff runs" || echo "skiff is down")$([ "$host" != "$leads" ] || echo ", leads")$(cuts "$host")"
+            "$(pid_of "$host" >/dev/null && echo "skiff is running" || echo "skiff is down")$([ "$host" != "$leads" ] || echo ", leader")$(cuts "$host")"
         [ "$host" = "$last" ] && sign="   " || sign="│  "
         awk -v h="$host" -v s="$sign" '$1 == h { printf "%s     %s %s %s\n", s, $2, $3, $4 }' <<<"$pods"
     done
@@ -272,7 +272,7 @@ status() {
 cuts() {
     local from
     from=$(on "$1" nft list table inet skiff_lab 2>/dev/null | awk '$1 == "ip" { print $3 }' | sort -u | xargs)
-    [ -z "$from" ] || echo ", hears nothing from $from"
+    [ -z "$from" ] || echo ", drops packets from $from"
 }
 
 deaf() { # HOST OTHER: HOST hears nothing from OTHER
@@ -320,7 +320,7 @@ clean() { # HOST
 }
 
 remove() { # HOST, for good
-    clean "$1" || fail "something was left on $1; mend it and run this again"
+    clean "$1" || fail "cleanup of $1 failed; fix the error above and run this command again"
     ip netns del "$lab-$1"
     ip -n "$switch" link del "$1" 2>/dev/null || true
     rm -rf "$state/hosts/$1"
@@ -333,7 +333,7 @@ down() {
     for host in $(names); do
         clean "$host" || failed=1
     done
-    [ "$failed" = 0 ] || fail "something was left on a host; mend it and run this again"
+    [ "$failed" = 0 ] || fail "cleanup of a host failed; fix the error above and run this command again"
     for host in $(names); do
         ip netns del "$lab-$host"
     done
@@ -358,7 +358,7 @@ case $verb in
     heal) heal ;;
     kill)
         known "${1:?HOST}"
-        kill -9 "$(pid_of "$1" || fail "$1 does not run")"
+        kill -9 "$(pid_of "$1" || fail "$1 is not running")"
         ;;
     start) start "${1:?HOST}" ;;
     stop)
@@ -368,10 +368,10 @@ case $verb in
     pause | resume)
         known "${1:?HOST}"
         [ "$verb" = pause ] && signal=STOP || signal=CONT
-        kill "-$signal" "$(pid_of "$1" || fail "$1 does not run")"
+        kill "-$signal" "$(pid_of "$1" || fail "$1 is not running")"
         ;;
     reboot)
-        [ $# -gt 0 ] || fail "reboot HOST..."
+        [ $# -gt 0 ] || fail "usage: reboot HOST..."
         for host in "$@"; do known "$host"; done
         for host in "$@"; do lose_power "$host"; done
         for host in "$@"; do start "$host"; done
@@ -391,17 +391,21 @@ case $verb in
         ;;
     template) client get node server-1 -o json ;;
     *)
-        fail "unknown: $verb
-up [SERVERS AGENTS]   hosts on one link, joined to a cluster, with the demo on them
-   --autoscale MOST   and up to so many agents when pods find no room
-   --dual-stack       pods, nodes and services have IPv4 and IPv6
-status                the picture
-partition A B         neither hears the other          heal      all hear all again
-deafen A B            A hears nothing from B
-kill HOST             kill -9 of skiff there           start HOST
-stop HOST             as its service manager does
-pause HOST            SIGSTOP of skiff there           resume HOST
-reboot HOST...        power loss, of several at once, and the boot after it
-shell HOST [COMMAND]  on that host                     down      leaves nothing"
+        fail "unknown command: $verb
+up [SERVERS AGENTS]   create a cluster of hosts on one network and deploy the demo
+   --autoscale MAX    scale up to MAX agents when pods are unschedulable
+   --dual-stack       give pods, nodes and Services IPv4 and IPv6 addresses
+status                show the hosts, their state and their pods
+partition A B         drop all packets between A and B
+heal                  remove all partitions
+deafen A B            drop packets from B to A
+kill HOST             send SIGKILL to skiff on HOST
+start HOST            start skiff on HOST
+stop HOST             stop skiff on HOST gracefully
+pause HOST            send SIGSTOP to skiff on HOST
+resume HOST           send SIGCONT to skiff on HOST
+reboot HOST...        simulate a power loss on these hosts, then boot them
+shell HOST [COMMAND]  run a shell or a command on HOST
+down                  remove the lab and all its data"
         ;;
 esac

@@ -13,7 +13,7 @@ cd "$(dirname "$0")/../.."
 state=$PWD/.dev/vm
 # Of 198.18.0.0/15, which RFC 2544 sets aside for tests of network devices.
 net=$(cat "$state/network" 2>/dev/null || echo "${SKIFF_LAB_NETWORK:-198.19.80}")
-skiff=${SKIFF:?the binary to run}
+skiff=${SKIFF:?set it to the path of the skiff binary}
 lab=${SKIFF_LAB_NAME:-skiff-vm}
 switch=$lab-link
 cache=${SKIFF_VM_CACHE:-${TMPDIR:-/tmp}/skiff-vm}
@@ -26,7 +26,7 @@ patience=${SKIFF_VM_PATIENCE:-420}
 fail() { printf 'lab: %s\n' "$*" >&2; exit 1; }
 names() { ls "$state/hosts" 2>/dev/null || true; }
 address() { cat "$state/hosts/$1/address"; }
-known() { [ -d "$state/hosts/$1" ] || fail "no machine $1; there are: $(names | xargs)"; }
+known() { [ -d "$state/hosts/$1" ] || fail "unknown machine $1; the machines are: $(names | xargs)"; }
 client() { KUBECONFIG=$state/secrets/kubeconfig timeout 20 "$skiff" "$@"; }
 
 pid_of() {
@@ -137,7 +137,7 @@ while :; do PS1="$name# " setsid -c sh -i <>/dev/ttyS1 >&0 2>&0; sleep 1; done &
 tail -n 0 -f /var/log/skiff.log &
 while :; do
     skiff $role >>/var/log/skiff.log 2>&1
-    echo "skiff ended with $?"
+    echo "skiff exited with status $?"
     sleep 1
 done
 INIT
@@ -181,9 +181,9 @@ start() { # HOST: emulated; a host may offer KVM within a machine of its own, wh
 wait_ready() { # HOST
     local begin=$SECONDS
     until client get nodes --no-headers 2>/dev/null | grep -qE "^$1 +Ready "; do
-        pid_of "$1" >/dev/null || { tail -n 20 "$state/hosts/$1"/{qemu,console} >&2; fail "$1 ended"; }
+        pid_of "$1" >/dev/null || { tail -n 20 "$state/hosts/$1"/{qemu,console} >&2; fail "$1 exited"; }
         [ $((SECONDS - begin)) -lt "$patience" ] ||
-            { tail -n 20 "$state/hosts/$1/console" >&2; fail "$1 is not Ready after $patience s; its console: $state/hosts/$1/console"; }
+            { tail -n 20 "$state/hosts/$1/console" >&2; fail "$1 is not Ready after $patience s; see $state/hosts/$1/console"; }
         sleep 1
     done
     echo "$1 is Ready after $SECONDS s"
@@ -191,10 +191,10 @@ wait_ready() { # HOST
 
 up() {
     local servers=${1:-1} agents=${2:-1} token join host
-    case $servers in 1 | 3 | 5) ;; *) fail "1, 3 or 5 servers, not $servers" ;; esac
-    [ ! -e "$state" ] || fail "there is a lab already: ./dev lab vm down"
+    case $servers in 1 | 3 | 5) ;; *) fail "the number of servers must be 1, 3 or 5, not $servers" ;; esac
+    [ ! -e "$state" ] || fail "a lab already exists; remove it with: ./dev lab vm down"
     [ -z "$(ip -4 route show root "$net.0/24")" ] ||
-        fail "this machine uses $net.0/24 already: choose another with SKIFF_LAB_NETWORK=198.19.81"
+        fail "this machine already uses $net.0/24; choose another network with SKIFF_LAB_NETWORK=198.19.81"
     kernel
     version=$(ls "$cache/kernel/lib/modules")
     mkdir -p "$state/hosts"
@@ -219,11 +219,11 @@ up() {
     for host in $(names); do wait_ready "$host"; done
     client apply -f deploy/demo/demo.yaml >/dev/null
     until client -n demo rollout status deployment/web --timeout 15s >/dev/null 2>&1; do
-        [ "$SECONDS" -lt $((2 * patience)) ] || { client -n demo get pods,events >&2; fail "the demo does not run"; }
+        [ "$SECONDS" -lt $((2 * patience)) ] || { client -n demo get pods,events >&2; fail "the demo did not start"; }
     done
     status
     echo
-    echo "from here: curl http://$net.1:30080/     its console: ./dev lab vm console server-1     at the end: ./dev lab vm down"
+    echo "demo: curl http://$net.1:30080/     console: ./dev lab vm console server-1     clean up: ./dev lab vm down"
 }
 
 # The switch drops what the first machine sends to the second.
@@ -237,20 +237,20 @@ deaf() { # FROM TO
 # The machine's second serial port has a shell; QEMU says which terminal of this host that port is.
 shell() { # HOST [COMMAND]
     local terminal
-    pid_of "$1" >/dev/null || fail "$1 does not run"
+    pid_of "$1" >/dev/null || fail "$1 is not running"
     terminal=$(grep -o '/dev/pts/[0-9]*' "$state/hosts/$1/qemu")
     if [ $# -gt 1 ]; then
         # Ends after three seconds without output.
         echo "${*:2}" | busybox microcom -t 3000 "$terminal"
         echo
     else
-        echo "Enter shows the prompt, Ctrl-X leaves"
+        echo "Press Enter for a prompt, Ctrl-X to exit"
         busybox microcom "$terminal"
     fi
 }
 
 status() {
-    [ -d "$state/hosts" ] || fail "there is no lab: ./dev lab vm up 1 1"
+    [ -d "$state/hosts" ] || fail "no lab exists; create one with: ./dev lab vm up 1 1"
     client get nodes -o wide
     client get pods -A -o wide
 }
@@ -273,7 +273,7 @@ case $verb in
     status) status ;;
     kill) # as a power loss
         known "${1:?HOST}"
-        kill -9 "$(pid_of "$1" || fail "$1 does not run")"
+        kill -9 "$(pid_of "$1" || fail "$1 is not running")"
         ;;
     start)
         known "${1:?HOST}"
@@ -290,7 +290,7 @@ case $verb in
     pause | resume) # as a suspended machine
         known "${1:?HOST}"
         [ "$verb" = pause ] && signal=STOP || signal=CONT
-        kill "-$signal" "$(pid_of "$1" || fail "$1 does not run")"
+        kill "-$signal" "$(pid_of "$1" || fail "$1 is not running")"
         ;;
     partition)
         known "${1:?HOST OTHER}"; known "${2:?HOST OTHER}"
@@ -306,5 +306,5 @@ case $verb in
         cat "$state/hosts/$1/console"
         ;;
     down) down ;;
-    *) fail "up [SERVERS [AGENTS]], status, partition A B, heal, kill|start|reboot|pause|resume|console HOST, shell HOST [COMMAND] or down, not $verb" ;;
+    *) fail "unknown command $verb; expected up [SERVERS [AGENTS]], status, partition A B, heal, kill|start|reboot|pause|resume|console HOST, shell HOST [COMMAND] or down" ;;
 esac

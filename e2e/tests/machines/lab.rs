@@ -136,7 +136,10 @@ fn any_machine_of_the_lab_may_die() {
     let begin = Instant::now();
     let picture = lab.run(&["up", "3", "2"]);
     eprintln!("up after {:?}\n{picture}", begin.elapsed());
-    assert!(picture.contains("skiff runs, leads") && picture.contains("demo/web-"), "{picture}");
+    assert!(
+        picture.contains("skiff is running, leader") && picture.contains("demo/web-"),
+        "{picture}"
+    );
     faults::table(&lab);
     lab.is_whole();
     upgrade::every_machine_gets_another_version(&lab);
