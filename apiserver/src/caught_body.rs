@@ -39,11 +39,11 @@ impl HttpBody for CaughtBody {
         match panics::catch(|| Pin::new(inner).poll_frame(context)) {
             Ok(polled) => polled,
             Err(panicked) => {
-                panicked.tell("apiserver", format_args!("the answer to {}", self.asked.path()));
+                panicked.tell("apiserver", format_args!("the response to {}", self.asked.path()));
                 let inner = self.inner.take();
                 drop(panics::catch(|| drop(inner)));
                 let why =
-                    format!("this answer caused the API server to panic: {}", panicked.message);
+                    format!("this response caused the API server to panic: {}", panicked.message);
                 Poll::Ready(Some(Err(Status::internal(why).into())))
             }
         }

@@ -76,7 +76,7 @@ pub fn serve(
         };
         let tasks = TaskTracker::new();
         let connections = Connections::new(core.config().connections);
-        tracing::info!(address = %listener.local_addr()?, "the API is served");
+        tracing::info!(address = %listener.local_addr()?, "serving the Kubernetes API");
         loop {
             let accepted = tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -85,7 +85,7 @@ pub fn serve(
             match accepted {
                 Ok((stream, peer)) => {
                     let Some(connection) = connections.admit(peer.ip().to_canonical()) else {
-                        tracing::debug!(%peer, "there are too many connections, this one is closed");
+                        tracing::debug!(%peer, "too many connections, closing a new one");
                         continue;
                     };
                     let server = server.clone();
@@ -103,7 +103,10 @@ pub fn serve(
         }
         tasks.close();
         if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {
-            tracing::debug!(left = tasks.len(), "connections cut off after the drain time");
+            tracing::debug!(
+                left = tasks.len(),
+                "closing connections that are still open after the drain timeout"
+            );
         }
         Ok(())
     })
@@ -214,13 +217,13 @@ impl Server {
         tokio::select! {
             result = &mut served => return result,
             // With all that is open: the next connection hears why.
-            () = revocation => return Err("its certificate was revoked".into()),
+            () = revocation => return Err("the client certificate was revoked".into()),
             () = lost => {
                 // What runs may end, and what is new comes with another certificate.
                 served.connection().graceful_shutdown();
                 return match tokio::time::timeout(LAST_REQUESTS, served).await {
                     Ok(result) => result,
-                    Err(_) => Err("its certificate's authority is trusted no more".into()),
+                    Err(_) => Err("the client certificate's CA is no longer trusted".into()),
                 };
             }
             () = shutdown.cancelled() => served.connection().graceful_shutdown(),

@@ -131,7 +131,7 @@ impl Tunnels {
                 biased;
                 Some(answer) = tried.next() => match answer {
                     Ok(link) => return link,
-                    Err(error) => tracing::debug!(node, %error, "a connection that was ready broke"),
+                    Err(error) => tracing::debug!(node, %error, "an idle tunnel connection failed"),
                 },
                 ready = next => tried.push(kubelet.secure(ready.open())),
             }
@@ -173,7 +173,7 @@ impl Tunnel for TunnelHandler {
         impersonation::reject(request.metadata(), "open a tunnel")?;
         let user = request.extensions().get::<Arc<User>>().cloned();
         let Some(node) = user.as_deref().and_then(User::node) else {
-            let why = "only a node keeps connections to itself ready";
+            let why = "only a node may open a tunnel";
             return Err(Status::new(reason::FORBIDDEN, why).into());
         };
         let (output, mut answers) = mpsc::channel(WAITING_PIECES);

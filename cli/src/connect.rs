@@ -130,7 +130,7 @@ pub fn who(global: &Global) -> anyhow::Result<Caller> {
     let mut found = match (files.found(), in_pod()) {
         (false, Some(config)) if global.kubeconfig.is_none() => caller(&config, global)?,
         (false, _) if global.server.is_none() => anyhow::bail!(
-            "no usable kubeconfig at {}: start the server, or name one with --kubeconfig",
+            "no usable kubeconfig at {}: start the server, or specify a file with --kubeconfig",
             files.shown()
         ),
         _ => caller(&files.merged(), global)?,
@@ -193,8 +193,9 @@ impl fmt::Display for Lost {
         let distrust = ["received fatal alert", "invalid peer certificate: UnknownIssuer"];
         if distrust.iter().any(|words| self.0.message.contains(words)) {
             f.write_str(
-                ". The kubeconfig may have expired, or be of another cluster or of before `skiff cert rotate-ca`: \
-                 `skiff kubeconfig` on a server makes a new one",
+                ". The kubeconfig may have expired, belong to another cluster, or predate \
+                 `skiff cert rotate-ca`: run `skiff kubeconfig` on a server to create a new \
+                 one",
             )?;
         }
         Ok(())

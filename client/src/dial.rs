@@ -145,7 +145,10 @@ impl Dialer {
     pub async fn dial(&self) -> io::Result<Connection> {
         let silent_at = || self.silent_at.lock().unwrap_or_else(PoisonError::into_inner);
         if silent_at().is_some_and(|at| at.elapsed() < SILENCE_HOLDS) {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "no server answered a moment ago"));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "no API server was reachable on the last attempt",
+            ));
         }
         let begin = Instant::now();
         let dialled = self.dial_one().await;
@@ -156,10 +159,10 @@ impl Dialer {
             match &dialled {
                 Err(error) if !was_away => {
                     tracing::warn!(
-                        "no API server answers; what runs goes on, and this is tried again: {error}"
+                        "no API server is reachable; running workloads are not stopped, retrying: {error}"
                     );
                 }
-                Ok(_) if was_away => tracing::info!("an API server answers again"),
+                Ok(_) if was_away => tracing::info!("an API server is reachable again"),
                 _ => {}
             }
         }
@@ -239,13 +242,14 @@ impl Dialer {
 
 impl Server {
     fn parse(url: &str, name: &str) -> Result<Self, String> {
-        let fault = |why: &str| format!("{url:?} is no URL such as https://10.0.0.1:6443: {why}");
+        let fault =
+            |why: &str| format!("{url:?} is not a URL such as https://10.0.0.1:6443: {why}");
         let uri: http::Uri =
             url.parse().map_err(|e: http::uri::InvalidUri| fault(&e.to_string()))?;
         if uri.scheme_str() != Some("https") {
             return Err(fault("it must begin with https://"));
         }
-        let host = uri.host().ok_or_else(|| fault("it names no host"))?;
+        let host = uri.host().ok_or_else(|| fault("it has no host"))?;
         let host = host.trim_matches(['[', ']']).to_owned();
         let name = if name.is_empty() { host.clone() } else { name.to_owned() };
         let name = ServerName::try_from(name).map_err(|e| fault(&e.to_string()))?;
@@ -319,7 +323,7 @@ mod tests {
 
     #[test]
     fn what_is_no_url_is_named() {
-        for (url, why) in [("http://a:1", "must begin with https://"), ("a b", "is no URL")] {
+        for (url, why) in [("http://a:1", "must begin with https://"), ("a b", "is not a URL")] {
             let error = Server::parse(url, "").expect_err("refused");
             assert!(error.contains(why), "{error}");
         }

@@ -288,7 +288,7 @@ impl Api for GrpcApi {
             list.remaining_item_count = (remaining > 0).then_some(remaining);
         }
         if list.resource_version.is_empty() {
-            return Err(Status::unavailable("the list broke off before its end"));
+            return Err(Status::unavailable("the list stream ended early"));
         }
         Ok(list)
     }

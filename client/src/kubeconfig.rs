@@ -15,7 +15,7 @@ pub enum KubeconfigError {
     Io { operation: &'static str, path: PathBuf, source: std::io::Error },
     #[error("kubeconfig {}: {why}", path.display())]
     Syntax { path: PathBuf, why: String },
-    #[error("kubeconfig {}: {what} {name:?} is not in it", path.display())]
+    #[error("kubeconfig {}: {what} {name:?} not found", path.display())]
     Missing { path: PathBuf, what: &'static str, name: String },
     #[error("kubeconfig {}: {field} is not base64: {source}", path.display())]
     Base64 { path: PathBuf, field: &'static str, source: base64::DecodeError },
@@ -144,7 +144,7 @@ impl Kubeconfig {
             .map_err(|error| {
                 // The parser's own words quote the file, and keys are in it.
                 let at = error.location().map(|at| format!(" at line {}", at.line()));
-                invalid(format!("it is no kubeconfig{}", at.unwrap_or_default()))
+                invalid(format!("not a valid kubeconfig{}", at.unwrap_or_default()))
             })?;
         if documents.len() > 1 {
             return Err(invalid("found a second YAML document where one was expected".to_owned()));
@@ -298,7 +298,7 @@ current-context: dev
         assert_eq!(config.context("").expect("current").namespace, "web");
         assert_eq!(config.to_endpoint("dev").expect("an endpoint"), server());
         let missing = config.to_endpoint("prod").expect_err("no such context");
-        assert!(missing.to_string().contains("context \"prod\" is not in it"), "{missing}");
+        assert!(missing.to_string().contains("context \"prod\" not found"), "{missing}");
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl Rest {
         body: Bytes,
     ) -> Result<Answer> {
         let uri: Uri = format!("{}{path}", self.prefix).parse().map_err(|error| {
-            Status::bad_request(format!("{path:?} is no path such as /api/v1/nodes: {error}"))
+            Status::bad_request(format!("{path:?} is not a path such as /api/v1/nodes: {error}"))
         })?;
         // A method that is none is a fault of the request, told when it is whole.
         let mut request = Request::builder().method(method).uri(uri);

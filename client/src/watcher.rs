@@ -105,7 +105,7 @@ impl Watcher {
         let resource = &self.target.resource;
         // Whoever watches a kind learns elsewhere that its definition is gone.
         match status.is_not_found() || status.is_unavailable() {
-            true => tracing::debug!(%resource, ?wait, "not watched for now: {status}"),
+            true => tracing::debug!(%resource, ?wait, "cannot watch yet, retrying: {status}"),
             false => tracing::warn!(%resource, ?wait, "watch failed, trying again: {status}"),
         }
         tokio::time::sleep(wait).await;

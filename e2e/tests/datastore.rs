@@ -181,7 +181,7 @@ fn a_wrong_datastore_is_one_clear_error() {
     // Until it listens, it refuses connections; then it is the certificate.
     eventually("etcd's certificate is not trusted", SOON, || {
         let said = refused(&host, &dir, &with(&[(3, &stranger)]));
-        if said.contains("is not of --datastore-cafile") { Ok(()) } else { Err(said) }
+        if said.contains("is not signed by --datastore-cafile") { Ok(()) } else { Err(said) }
     });
     let said = refused(&host, &dir, &with(&[(5, &cert), (7, &key)]));
     assert!(said.contains("--datastore-certfile") && said.contains(&etcd.url), "{said}");

@@ -172,7 +172,7 @@ fn the_cluster_is_restored(cluster: &mut Cluster) {
 fn what_is_kept_is_told(cluster: &Cluster) {
     let deleted = cluster.try_skiff(&["--namespace", "shop", "delete", "statefulset", "db"]);
     let said = String::from_utf8_lossy(&deleted.stderr).into_owned();
-    let how = "Its claims are kept, with their data. To remove them: delete --namespace shop pvc data-db-0 data-db-1 data-db-2";
+    let how = "Its PersistentVolumeClaims and their data are kept. To remove them: delete --namespace shop pvc data-db-0 data-db-1 data-db-2";
     assert_eq!(said.trim(), how);
     cluster.skiff(&["delete", "namespace", "shop"]);
     eventually("no volume is left", SOON, || {

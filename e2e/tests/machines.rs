@@ -481,7 +481,7 @@ fn routes_to_the_nodes_themselves_and_machines_that_may_not_join() {
         let said = agent.last_words();
         assert!(said.contains(words), "{words:?} is not in {said}");
     };
-    refused(&token, "another machine is node node-2");
+    refused(&token, "another machine is already registered as node node-2");
     refused(&format!("{bootstrap}.{}", "0".repeat(64)), "the token is not for the cluster at");
     refused(&format!("zzzzzz.0123456789abcdef.{hash}"), "this cluster has no token zzzzzz");
     refused(bootstrap, "the token is malformed");

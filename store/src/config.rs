@@ -50,7 +50,7 @@ impl FromStr for EngineKind {
         match text {
             "segments" => Ok(Self::Segments),
             "sled" => Ok(Self::Sled),
-            _ => Err("the engines are segments and sled".to_owned()),
+            _ => Err("the engine must be segments or sled".to_owned()),
         }
     }
 }
@@ -166,7 +166,7 @@ impl Config {
         check(!self.name.is_empty(), "name: must not be empty");
         check(!self.data_dir.as_os_str().is_empty(), "data-dir: must not be empty");
         check(!self.peer_urls.is_empty(), "peer URLs: at least one is needed");
-        check(self.engine_segment_bytes > 0, "engine segment: must hold something");
+        check(self.engine_segment_bytes > 0, "engine segment: size must be greater than 0");
         let largest = self.max_request_bytes as u64;
         check(
             self.log_segment_bytes >= 2 * largest,
@@ -174,7 +174,7 @@ impl Config {
         );
         check(
             self.max_request_bytes <= LARGEST_REQUEST_BYTES,
-            "largest request: must be 32 MiB at most, so that members can pass it on",
+            "largest request: must be at most 32 MiB, so that members can forward it",
         );
         check(self.snapshot_entries != Some(0), "snapshot entries: at least one is needed");
         check(
@@ -187,7 +187,7 @@ impl Config {
                 Some(AutoCompaction::Revisions(retention)) => retention > 0,
                 None => true,
             },
-            "compaction: must keep a second or one revision at least",
+            "compaction: retention must be at least one second or one revision",
         );
         check(self.max_txn_ops > 0, "transaction operations: at least one must be allowed");
         check(self.watch_queue_messages > 0, "watch queue: at least one message is needed");
@@ -197,10 +197,10 @@ impl Config {
         );
         if !self.initial_cluster.is_empty() {
             let me = self.initial_cluster.iter().find(|member| member.name == self.name);
-            check(me.is_some(), "initial cluster: this member's name is not in it");
+            check(me.is_some(), "initial cluster: must include this member's name");
             check(
                 me.is_none_or(|me| me.peer_urls == self.peer_urls),
-                "initial cluster: this member's peer URLs differ from those it is given",
+                "initial cluster: this member's entry does not match its peer URLs",
             );
             let mut names: Vec<_> =
                 self.initial_cluster.iter().map(|member| &member.name).collect();
@@ -208,7 +208,7 @@ impl Config {
             names.dedup();
             check(
                 names.len() == self.initial_cluster.len(),
-                "initial cluster: a name is in it twice",
+                "initial cluster: member names must be unique",
             );
         }
         if faults.is_empty() { Ok(()) } else { Err(ConfigError(faults)) }
@@ -301,9 +301,8 @@ mod tests {
         let text = config.validate().unwrap_err().to_string();
         assert_eq!(
             text,
-            "store configuration: name: must not be empty; \
-             log segment: must hold at least two of the largest requests; \
-             initial cluster: this member's name is not in it"
+            "store configuration: name: must not be empty; log segment: must hold at least \
+             two of the largest requests; initial cluster: must include this member's name"
         );
     }
 

@@ -284,14 +284,16 @@ pub enum KvError {
     #[error("request of {bytes} bytes is too large, limit {limit_bytes}")]
     TooLarge { bytes: usize, limit_bytes: usize },
     /// Nothing was written. Reads go on.
-    #[error("no space left for writes in {path}: free some, writes resume by themselves")]
+    #[error("no space left for writes in {path}: free up space, and writes resume automatically")]
     NoSpace { path: String },
     /// Nothing was written. Reads go on.
-    #[error("writes are refused while the alarm {0} is raised: mend its cause, then disarm it")]
+    #[error(
+        "writes are rejected while the alarm {0} is raised: fix the cause, then disarm the alarm"
+    )]
     Alarmed(Alarm),
     /// Of an external datastore. Nothing was sent.
     #[error(
-        "the datastore {datastore} cannot be reached ({reason}); requests succeed again as soon as it can"
+        "the datastore {datastore} cannot be reached ({reason}); requests resume when it is reachable again"
     )]
     Unreachable { datastore: String, reason: String },
     #[error("no leader: a majority of the members cannot be reached")]

@@ -32,8 +32,9 @@ fn end(part: &str, panicked: &Panicked) -> ! {
     panicked.tell("store", part);
     // For whoever has no log.
     eprintln!(
-        "skiff: {part} of the store: {panicked}\n{}\nThe process ends, since the store cannot go \
-         on without it: what was acknowledged is on disk, start it again",
+        "skiff: {part} of the store: {panicked}\n{}\nThe process exits because the store \
+         cannot run without this component. All acknowledged writes are on disk. Restart the \
+         process.",
         panicked.backtrace
     );
     std::process::exit(EXIT)

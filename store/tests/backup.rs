@@ -177,6 +177,6 @@ async fn an_etcds_own_snapshot_is_refused_by_name() {
     let path = etcd.dir.path().join("backup");
     let options = Options { endpoints: vec![etcd.url.clone()], ..Default::default() };
     let error = save(&options, &path, "now".into(), &[]).await.err().unwrap().to_string();
-    assert!(error.contains(&etcd.url) && error.contains("snapshot of an etcd"), "{error}");
+    assert!(error.contains(&etcd.url) && error.contains("is an etcd snapshot"), "{error}");
     assert!(!path.exists(), "nothing useless is kept");
 }

@@ -110,7 +110,7 @@ async fn one_of_three_goes_on_without_the_others() {
     left.stop().await;
     config.force_new_cluster = true;
     let refused = Store::open(config.clone()).await.map(drop).unwrap_err().to_string();
-    assert!(refused.contains("still answers"), "{refused}");
+    assert!(refused.contains("is still running"), "{refused}");
     for member in members {
         member.stop().await;
     }

@@ -231,7 +231,7 @@ async fn what_an_operator_asks() {
     let refused = served.ctl_fails(&["auth", "disable"]).await;
     assert!(refused.contains("etcdserver: authentication is not enabled"), "{refused}");
     let refused = served.ctl_fails(&["user", "list"]).await;
-    assert!(refused.contains("a client is known by its certificate"), "{refused}");
+    assert!(refused.contains("clients authenticate with certificates"), "{refused}");
     // A user is no hindrance where there are none, as with etcd.
     assert_eq!(served.ctl(&["--user", "root:secret", "get", "a"]).await, "a\n1\n");
     served.stop().await;

@@ -124,8 +124,8 @@ fn without_one_of_its_parts_the_process_ends_with_words() {
         let output = run_with(&format!("store:{part}"), "a_store_that_is_written_to");
         let (out, err) = text(&output);
         assert_eq!(output.status.code(), Some(101), "{part}: {out}{err}");
-        let said = "The process ends, since the store cannot go on without it: what was \
-                    acknowledged is on disk, start it again";
+        let said = "The process exits because the store cannot run without this component. All \
+                    acknowledged writes are on disk. Restart the process.";
         assert!(err.contains(said), "{part}: {err}");
         assert!(err.contains(&format!("drill: store at {part}")), "{part}: {err}");
         // The test itself did not come to its end.
@@ -175,6 +175,6 @@ async fn a_member_whose_disk_fails_stops_serving_and_says_why() {
     assert!(refused.is_err(), "{refused:?}");
     let ended = tokio::time::timeout(PATIENCE, serving).await.expect("it ends").unwrap();
     let said = ended.unwrap_err().to_string();
-    assert!(said.contains("the store cannot go on") && said.contains("it is worn out"), "{said}");
+    assert!(said.contains("the store failed") && said.contains("it is worn out"), "{said}");
     store.shutdown().await;
 }

@@ -121,7 +121,7 @@ async fn a_wrong_start_is_one_clear_error() {
     };
     let ca = read("ca.crt");
     check(&ca, &identity, "good").await;
-    check(&stranger.cert_pem, &identity, "its certificate is not of --datastore-cafile").await;
+    check(&stranger.cert_pem, &identity, "certificate is not signed by --datastore-cafile").await;
     check(&ca, &None, "--datastore-certfile").await;
     check(&ca, &foreign, "--datastore-certfile").await;
     served.stop().await;
@@ -135,5 +135,5 @@ async fn a_silent_endpoint_is_given_up() {
     let options = Options { endpoints: vec![url.clone()], ..Default::default() };
     let error = tokio::time::timeout(PATIENCE, Remote::connect(options)).await.unwrap();
     let text = error.err().unwrap().to_string();
-    assert!(text.contains(&url) && text.contains("no answer within"), "{text}");
+    assert!(text.contains(&url) && text.contains("no response within"), "{text}");
 }

@@ -59,7 +59,7 @@ async fn a_second_process_is_kept_out() {
     assert_eq!(
         error.to_string(),
         format!(
-            "store: {} is locked: another process uses this data folder; stop it or choose another --data-dir",
+            "store: {} is locked: another process uses this data directory; stop it or choose another --data-dir",
             lock.display()
         )
     );

@@ -198,7 +198,7 @@ fn managers_of(json: &[u8]) -> Option<Member<'_>> {
 fn read(kind: &KindRef, path: &str, json: &[u8], revision: i64) -> Result<Arc<Entry>, String> {
     // A list would do for an index, with its elements as the fields.
     if json.iter().find(|b| !b.is_ascii_whitespace()) != Some(&b'{') {
-        return Err("it is no JSON object".to_owned());
+        return Err("it is not a JSON object".to_owned());
     }
     let broken = |error: serde_json::Error| error.to_string();
     if kind.converts() {
@@ -210,7 +210,7 @@ fn read(kind: &KindRef, path: &str, json: &[u8], revision: i64) -> Result<Arc<En
         let value: Value = serde_json::from_slice(json).map_err(broken)?;
         for part in ["spec", "status"] {
             if value.get(part).is_some_and(|part| !part.is_object() && !part.is_null()) {
-                return Err(format!("its {part} is no object"));
+                return Err(format!("its {part} is not an object"));
             }
         }
         (Index::deserialize(&value).map_err(broken)?, fields_of(kind, &value))
@@ -245,7 +245,7 @@ fn check_path(index: &Index, path: &str) -> Result<(), String> {
         return Err("it has no name".to_owned());
     }
     let own = key::path(&index.metadata.namespace, &index.metadata.name);
-    if own == path { Ok(()) } else { Err(format!("its metadata says that it is {own:?}")) }
+    if own == path { Ok(()) } else { Err(format!("its metadata identifies it as {own:?}")) }
 }
 
 fn build(

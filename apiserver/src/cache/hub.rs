@@ -97,7 +97,7 @@ impl Hub {
         skiff_kit::spawn(shutdown.clone().run_until_cancelled_owned(hub.clone().trim()));
         skiff_kit::spawn(hub.clone().run(watch, shutdown.clone()));
         if let Err(status) = hub.fill_observed().await {
-            tracing::warn!("observed resources cannot be read now, trying on: {status}");
+            tracing::warn!("cannot read the observed resources, retrying: {status}");
         }
         skiff_kit::spawn(shutdown.run_until_cancelled_owned(hub.clone().keep_observed()));
         Ok(hub)
@@ -297,7 +297,10 @@ impl Hub {
                     });
                 }
                 Some(WatchMessage::Compacted { compacted }) => {
-                    tracing::warn!(compacted, "history is gone, filling the watch caches anew");
+                    tracing::warn!(
+                        compacted,
+                        "the store's history was compacted, refilling the watch caches"
+                    );
                     self.forget();
                     match self.reopen(None, &shutdown).await {
                         Some(opened) => watch = opened,
@@ -411,7 +414,7 @@ impl Hub {
 fn give_memory_back() {
     skiff_kit::memory::give_back();
     if let Err(error) = skiff_kit::memory::release_code() {
-        tracing::debug!("the program's code stays mapped: {error}");
+        tracing::debug!("cannot release the executable's mapped pages: {error}");
     }
 }
 
@@ -434,7 +437,7 @@ fn read(cache: &ResourceCache, path: &str, kv: &KeyValue) -> Now {
         Err(error) => {
             tracing::error!(
                 revision = kv.mod_revision,
-                "{error}; it is left out until it is deleted or written anew"
+                "{error}; the object is skipped until it is deleted or rewritten"
             );
             Now::Unreadable(error.why.into())
         }

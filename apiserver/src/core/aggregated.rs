@@ -128,7 +128,7 @@ impl Core {
             identify(headers, user)?;
             read(self.send(io, request, room).await?).await
         };
-        let late = |_| unreachable(format!("no answer within {PATIENCE:?}"));
+        let late = |_| unreachable(format!("no response within {PATIENCE:?}"));
         tokio::time::timeout(PATIENCE, asking).await.map_err(late)?
     }
 }
@@ -247,7 +247,7 @@ async fn read(response: Response<Incoming>) -> Result<Bytes, Status> {
     }
     let told: Option<Status> = serde_json::from_slice(&body).ok();
     let told = told.filter(|status| !status.message.is_empty());
-    Err(told.unwrap_or_else(|| unreachable(format!("the server says {code}"))))
+    Err(told.unwrap_or_else(|| unreachable(format!("the server responded with {code}"))))
 }
 
 /// Where a server tells which resources a version has.

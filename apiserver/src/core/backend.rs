@@ -180,9 +180,7 @@ impl Core {
                 let (pod, _) = self.scheduled_pod(namespace, &name).await?;
                 let addresses = addresses_of(&pod);
                 if addresses.is_empty() {
-                    return Err(Status::bad_request(format!(
-                        "pod {name} has no address to be reached at"
-                    )));
+                    return Err(Status::bad_request(format!("pod {name} has no IP address")));
                 }
                 let (near, far) = tokio::io::duplex(BUFFER_BYTES);
                 let input = ReaderStream::new(far);

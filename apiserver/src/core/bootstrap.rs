@@ -64,7 +64,7 @@ pub async fn start(core: &Arc<Core>) {
         cluster_dns: core.config().cluster_dns.clone(),
     };
     if let Err(status) = defaults.make().await {
-        tracing::warn!("the default objects cannot be made now, trying on: {status}");
+        tracing::warn!("cannot create the default objects, retrying: {status}");
     }
     let shutdown = core.config().shutdown.clone();
     skiff_kit::spawn(shutdown.run_until_cancelled_owned(async move {
@@ -131,7 +131,7 @@ impl Defaults {
             let pause = match self.make().await {
                 Ok(()) => None,
                 Err(status) => {
-                    tracing::debug!("the default objects, trying on: {status}");
+                    tracing::debug!("cannot reconcile the default objects, retrying: {status}");
                     Some(if status.is(INVALID) { REFUSED_PAUSE } else { backoff.next() })
                 }
             };

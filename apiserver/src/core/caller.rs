@@ -275,7 +275,7 @@ impl Api for Caller {
             }
             "trace" if kind.is(&NODES) => self.core.trace(object, json).await,
             "csi" if kind.is(&NODES) && options.dry_run => {
-                Err(Status::bad_request("a call of a CSI driver has no dry run"))
+                Err(Status::bad_request("dry run is not supported for CSI driver calls"))
             }
             "csi" if kind.is(&NODES) => self.core.csi(object, json).await,
             other if kind.serves(other) => Err(not_allowed()),

@@ -76,7 +76,7 @@ impl Core {
         let encipherment = usages.contains(&ENCIPHERMENT);
         let pem = ca.sign_request(&asked, usage, encipherment, lifetime);
         let pem = pem.map_err(Status::internal)?;
-        tracing::info!(user = asked.common_name, signer, "a certificate for who asked for one");
+        tracing::info!(user = asked.common_name, signer, "signed a certificate signing request");
         object["status"]["certificate"] = STANDARD.encode(pem).into();
         Ok(())
     }
@@ -101,8 +101,12 @@ fn check(
     }
     if signer == USERS {
         return match asked.common_name.as_str() {
-            own @ (AGGREGATOR | API_SERVER_NAME) => Err(format!("{own} is the API server itself")),
-            name if name.starts_with(WITNESS) => Err(format!("{name} is a member of the store")),
+            own @ (AGGREGATOR | API_SERVER_NAME) => {
+                Err(format!("the name {own} is reserved for the API server"))
+            }
+            name if name.starts_with(WITNESS) => {
+                Err(format!("the name {name} is reserved for store members"))
+            }
             _ => Ok(()),
         };
     }
@@ -123,7 +127,7 @@ fn check(
         _ if asked.dns_names.iter().any(|name| reserved.0.contains(name))
             || asked.ips.iter().any(|ip| reserved.1.contains(ip)) =>
         {
-            Err("a subjectAltName is an API server's".to_owned())
+            Err("a subjectAltName is reserved for the API server".to_owned())
         }
         _ => Ok(()),
     }

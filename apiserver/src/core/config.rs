@@ -110,7 +110,7 @@ impl Config {
         }
         let (first, last) = self.node_port_range;
         if first == 0 || first > last {
-            faults.push(format!("service node port range {first}-{last} holds no port"));
+            faults.push(format!("service node port range {first}-{last} is empty"));
         }
         if faults.is_empty() { Ok(()) } else { Err(faults) }
     }

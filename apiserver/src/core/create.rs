@@ -96,7 +96,7 @@ impl Core {
             }
         }
         Err(Status::unavailable(format!(
-            "{} could not be created: too many others were faster, try again",
+            "{} could not be created: too many conflicts with concurrent requests, try again",
             kind.resource().group_resource()
         )))
     }

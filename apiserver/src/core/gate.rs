@@ -33,7 +33,7 @@ impl Core {
             Ok(Some(found)) => found.user,
             Ok(None) => Arc::new(User::anonymous()),
             Err(why) => {
-                tracing::debug!("credentials were refused: {why}");
+                tracing::debug!("authentication failed: {why}");
                 return Err(authn::unauthorized());
             }
         };

@@ -145,7 +145,7 @@ impl Core {
                 let mut kubelet = self.kubelet(&name).await?;
                 Ok(kubelet.stats(NodeStatsRequest {}).await.map_err(Status::from)?.into_inner())
             };
-            let late = || Err(Status::unavailable("the kubelet did not answer in time"));
+            let late = || Err(Status::unavailable("the kubelet did not respond in time"));
             let answer = timeout(PATIENCE, ask).await.unwrap_or_else(|_| late());
             (name, answer)
         });
@@ -159,7 +159,7 @@ impl Core {
         }
         match failure {
             Some((name, why)) if measured.is_empty() => Err(Status::unavailable(format!(
-                "no node could be measured; node {name}: {}",
+                "cannot get metrics from any node; node {name}: {}",
                 why.message
             ))),
             _ => Ok(measured),

@@ -55,7 +55,7 @@ impl Nodes {
     fn connect(&self, node: &str, address: &str) -> Result<Channel, Status> {
         let Some(client) = &self.client else {
             return Err(Status::unavailable(
-                "this API server has no certificate for kubelets: logs and exec are off",
+                "this API server has no certificate for kubelets: logs and exec are unavailable",
             ));
         };
         let mut channels = self.channels.lock().unwrap_or_else(|p| p.into_inner());

@@ -61,7 +61,9 @@ pub fn start(core: &Arc<Core>) {
         loop {
             match panics::caught(keep(&core)).await {
                 Ok(Ok(())) => backoff.reset(),
-                Ok(Err(status)) => tracing::debug!("APIServices, trying on: {status}"),
+                Ok(Err(status)) => {
+                    tracing::debug!("cannot reconcile APIServices, retrying: {status}")
+                }
                 Err(panicked) => panicked.tell("apiserver", "the APIServices"),
             }
             tokio::time::sleep(backoff.next()).await;

@@ -62,7 +62,7 @@ impl Core {
         let own = meets(&wanted, &here, &own)?;
         let (port, whose) = (own.at.port(), &own.whose);
         Some(format!(
-            "hostPort {port} is {whose}'s own on node {node}; choose another port or another node"
+            "hostPort {port} is reserved for {whose} on node {node}; choose another port or another node"
         ))
     }
 }
@@ -154,7 +154,7 @@ pub fn errors(service: &Value, own: &[OwnPort]) -> Vec<FieldError> {
         let taken = |own: &&OwnPort| own.at.ip() == ip && ports.contains(&own.at.port());
         for own in own.iter().filter(taken) {
             let message = format!(
-                "Invalid value: {address}: port {} at this address is {}'s own; choose another port or another address",
+                "Invalid value: {address}: port {} at this address is reserved for {}; choose another port or another address",
                 own.at.port(),
                 own.whose
             );
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(refused[0].field, "spec.externalIPs[1]");
         assert_eq!(
             refused[0].message,
-            r#"Invalid value: "10.0.0.1": port 6443 at this address is the API server's own; choose another port or another address"#
+            r#"Invalid value: "10.0.0.1": port 6443 at this address is reserved for the API server; choose another port or another address"#
         );
         for fine in [
             service("10.0.0.1", 6444, "TCP"),

@@ -100,7 +100,7 @@ impl Parsed {
             Patch::Merge(json) => read(json).map(Self::Merge),
             Patch::Strategic(json) => read(json).map(Self::Strategic),
             Patch::Apply { .. } => {
-                Err(Status::internal("an apply is no patch of what is there: see `core::apply`"))
+                Err(Status::internal("an apply patch can only be handled by server-side apply"))
             }
         }
     }
@@ -117,7 +117,7 @@ impl Parsed {
         if object.is_object() {
             Ok(())
         } else {
-            Err(Status::bad_request("the patch leaves no object behind"))
+            Err(Status::bad_request("the result of the patch is not an object"))
         }
     }
 }

@@ -35,7 +35,7 @@ pub fn start(core: &Arc<Core>) {
     skiff_kit::spawn(shutdown.run_until_cancelled_owned(async move {
         let mut backoff = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
         while let Err(why) = caught(write(&core, &policy)).await {
-            tracing::debug!("the roles of every cluster, trying on: {why}");
+            tracing::debug!("cannot create the default RBAC roles, retrying: {why}");
             tokio::time::sleep(backoff.next()).await;
         }
         drop(policy);
@@ -43,7 +43,7 @@ pub fn start(core: &Arc<Core>) {
         loop {
             match caught(gather(&core)).await {
                 Ok(()) => backoff.reset(),
-                Err(why) => tracing::debug!("gathering the rules of roles, trying on: {why}"),
+                Err(why) => tracing::debug!("cannot aggregate ClusterRole rules, retrying: {why}"),
             }
             tokio::time::sleep(backoff.next()).await;
         }

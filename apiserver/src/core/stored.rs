@@ -268,7 +268,7 @@ fn absent(cache: &ResourceCache, target: ObjectRef<'_>) -> Status {
     match cache.unreadable(&target.path()) {
         None => target.not_found(),
         Some(unreadable) => Status::internal(format!(
-            "{} {:?} is in the store but cannot be read: {}; deleting it removes it as it is",
+            "{} {:?} is in the store but cannot be read: {}; you can still delete it",
             target.kind.resource().group_resource(),
             target.name,
             unreadable.why

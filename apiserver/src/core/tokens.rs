@@ -27,7 +27,9 @@ const DEFAULT_SECONDS: i64 = 3600;
 impl Core {
     pub fn issuer(&self) -> Result<&Arc<Issuer>, Status> {
         self.config.tokens.as_ref().ok_or_else(|| {
-            Status::unavailable("this API server has no key to sign tokens with, and reads none")
+            Status::unavailable(
+                "this API server has no service account key, so it cannot sign or verify tokens",
+            )
         })
     }
 

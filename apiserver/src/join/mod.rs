@@ -246,13 +246,13 @@ impl Join for JoinHandler {
         request: Request<ChangeAuthoritiesRequest>,
     ) -> Result<Response<ChangeAuthoritiesResponse>, tonic::Status> {
         let user = request.extensions().get::<Arc<User>>().cloned();
-        only_masters(user.as_deref(), "exchange the authorities")?;
+        only_masters(user.as_deref(), "rotate the CAs")?;
         let authorities = self.config.authorities.as_ref().ok_or_else(Status::not_served)?;
         let ChangeAuthoritiesRequest { behind, .. } = request.get_ref();
         let answer = match request.get_ref().step() {
             Step::Unspecified if !behind.is_empty() => {
                 let changed = self.shutdown.run_until_cancelled(authorities.progress(behind)).await;
-                changed.unwrap_or_else(|| Err(Status::unavailable("this server stops")))
+                changed.unwrap_or_else(|| Err(Status::unavailable("this server is shutting down")))
             }
             step => authorities.change(step).await,
         };
@@ -306,7 +306,7 @@ impl JoinHandler {
             let signed = ca.sign(asked, names, usage, self.config.lifetime);
             signed.map_err(Status::internal)
         };
-        tracing::info!(node = request.name, renewed = known, "certificates for a node");
+        tracing::info!(node = request.name, renewed = known, "issued node certificates");
         Ok(NodeResponse {
             ca_pem: ca.cert_pem.clone(),
             client_pem: sign(&client, &names, Usage::Client)?,
@@ -330,8 +330,9 @@ impl JoinHandler {
             }
         };
         let Some(servers) = &self.config.servers else {
-            let why = "this server keeps its objects in an external datastore, or runs its API server alone: give the \
-                       other one the same --datastore-endpoint, and the files of <data-dir>/tls";
+            let why = "this server uses an external datastore or runs only the API server, \
+                       so servers cannot join it: give the new server the same \
+                       --datastore-endpoint and a copy of <data-dir>/tls";
             return Err(Status::bad_request(why));
         };
         let ServerRequest { name, peer_url, machine, .. } = &request;
@@ -349,7 +350,7 @@ impl JoinHandler {
         if role == MemberRole::Witness {
             seat.files = servers.vouch(name, address, &machine).await?;
         }
-        tracing::info!(server = name, %address, "another server has a place in the cluster");
+        tracing::info!(server = name, %address, "added a server to the cluster");
         Ok(seat)
     }
 
@@ -398,10 +399,10 @@ impl JoinHandler {
     async fn revoke_all(&self, by: Option<&User>, user: &str) -> Result<(), Status> {
         only_masters(by, "revoke certificates")?;
         if user.is_empty() || user.len() > MAX_USER_BYTES || user.chars().any(char::is_control) {
-            return Err(Status::bad_request(format!("{user:?} is no user's name")));
+            return Err(Status::bad_request(format!("{user:?} is not a valid user name")));
         }
         self.revoked.revoke(user).await?;
-        tracing::info!(user, "certificates are revoked");
+        tracing::info!(user, "revoked certificates");
         let Some(name) = user.strip_prefix("system:node:") else { return Ok(()) };
         let target = Target::one(&resource::NODES, "", name);
         let joined = match self.api.get(&target).await {
@@ -446,7 +447,7 @@ fn only_masters(user: Option<&User>, what: &str) -> Result<(), Status> {
     if user.is_some_and(|user| user.in_group(authn::MASTERS)) {
         return Ok(());
     }
-    let why = format!("only who is in the group {} may {what}", authn::MASTERS);
+    let why = format!("only members of the group {} may {what}", authn::MASTERS);
     Err(Status::new(reason::FORBIDDEN, why))
 }
 

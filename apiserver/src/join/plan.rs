@@ -34,24 +34,27 @@ pub fn check(candidate: &Candidate<'_>, nodes: impl Iterator<Item = Node>) -> Re
     let Candidate { name, key, addresses, reserved, renews_from } = *candidate;
     let mut addresses: Vec<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
     if !is_subdomain(name) {
-        let why = "is no DNS subdomain: use lower case letters, digits, '-' and '.'";
+        let why = "is not a DNS subdomain: use lower case letters, digits, '-' and '.'";
         return Err(Status::bad_request(format!("node name {name:?} {why}")));
     }
     if addresses.is_empty() || addresses.len() > MAX_ADDRESSES {
-        let why = format!("a node has 1 to {MAX_ADDRESSES} addresses, not {}", addresses.len());
+        let why =
+            format!("a node must have 1 to {MAX_ADDRESSES} addresses, not {}", addresses.len());
         return Err(Status::bad_request(why));
     }
     if let Some(special) = addresses.iter().find(|address| is_special(**address)) {
-        let why =
-            format!("{special} is no address that other machines reach: choose one with --node-ip");
+        let why = format!(
+            "{special} is not an address that other machines can reach: choose one with --node-ip"
+        );
         return Err(Status::bad_request(why));
     }
     let (names, servers) = reserved;
     let own = addresses.iter().find(|address| servers.contains(address));
     if names.iter().any(|server| server == name) || own.is_some() {
         let what = own.map_or_else(|| name.to_owned(), ToString::to_string);
-        let why =
-            format!("{what} is the API server's: choose another with --node-name or --node-ip");
+        let why = format!(
+            "{what} is reserved for the API server: choose another with --node-name or --node-ip"
+        );
         return Err(Status::bad_request(why));
     }
     let (same_name, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.metadata.name == name);
@@ -81,12 +84,13 @@ pub fn check_server(
     mut nodes: impl Iterator<Item = Node>,
 ) -> Result<(), Status> {
     if !is_subdomain(name) {
-        let why = "is no DNS subdomain: use lower case letters, digits, '-' and '.'";
+        let why = "is not a DNS subdomain: use lower case letters, digits, '-' and '.'";
         return Err(Status::bad_request(format!("node name {name:?} {why}")));
     }
     if is_special(address) {
-        let why =
-            format!("{address} is no address that other servers reach: choose one with --node-ip");
+        let why = format!(
+            "{address} is not an address that other servers can reach: choose one with --node-ip"
+        );
         return Err(Status::bad_request(why));
     }
     let in_the_way = nodes.find(|node| match node.metadata.name == name {
@@ -104,14 +108,14 @@ pub fn check_server(
 pub fn host(url: &str) -> Result<IpAddr, Status> {
     let place = url.strip_prefix("https://").and_then(|place| place.parse::<SocketAddr>().ok());
     let fault =
-        || Status::bad_request(format!("{url:?} is no peer URL such as https://10.0.0.2:2380"));
+        || Status::bad_request(format!("{url:?} is not a peer URL such as https://10.0.0.2:2380"));
     place.map(|place| place.ip()).ok_or_else(fault)
 }
 
 /// `KEY=VALUE:EFFECT`; whether they are good taints, the Node's own validation says.
 pub fn taints(texts: &[String]) -> Result<Vec<Taint>, Status> {
     if texts.len() > MAX_TAINTS {
-        let why = format!("a node joins with at most {MAX_TAINTS} taints, not {}", texts.len());
+        let why = format!("a node can join with at most {MAX_TAINTS} taints, not {}", texts.len());
         return Err(Status::bad_request(why));
     }
     let taint = |text: &String| {
@@ -120,14 +124,16 @@ pub fn taints(texts: &[String]) -> Result<Vec<Taint>, Status> {
         let (key, value, effect) = (key.into(), value.into(), effect.into());
         Some(Taint { key, value, effect, time_added: None })
     };
-    let fault = |text| Status::bad_request(format!("taint {text:?} is no KEY=VALUE:EFFECT"));
+    let fault =
+        |text| Status::bad_request(format!("taint {text:?} is not of the form KEY=VALUE:EFFECT"));
     texts.iter().map(|text| taint(text).ok_or_else(|| fault(text))).collect()
 }
 
 fn has_address(other: &str, address: IpAddr, name: &str) -> Status {
     let why = format!(
-        "node {other} has the address {address} already: give this machine its own with --node-ip, or, if it \
-         is that machine under another name, remove the old node first: skiff delete node {other}"
+        "node {other} already has the address {address}: give this machine another address \
+         with --node-ip, or, if it is that machine under another name, remove the old node \
+         first: skiff delete node {other}"
     );
     Status::conflict(&resource::NODES, name, &why)
 }
@@ -135,8 +141,9 @@ fn has_address(other: &str, address: IpAddr, name: &str) -> Status {
 /// What a machine hears that asks for another one's name.
 pub fn taken(name: &str) -> Status {
     let message = format!(
-        "another machine is node {name}: give this one its own name with --node-name, or, if it takes the place of \
-         that one, remove the old node first: skiff delete node {name}"
+        "another machine is already registered as node {name}: choose another name with \
+         --node-name, or, if this machine replaces it, remove the old node first: skiff \
+         delete node {name}"
     );
     Status::new(reason::ALREADY_EXISTS, message)
 }
@@ -188,10 +195,10 @@ mod tests {
             asked(name, address).expect("may");
         }
         for (name, address, words) in [
-            ("two", "10.0.0.3", "another machine is node two"),
-            ("three", "10.0.0.1", "node one has the address 10.0.0.1 already"),
-            ("three", "127.0.0.1", "no address that other servers reach"),
-            ("three", "x", "is no peer URL"),
+            ("two", "10.0.0.3", "another machine is already registered as node two"),
+            ("three", "10.0.0.1", "node one already has the address 10.0.0.1"),
+            ("three", "127.0.0.1", "not an address that other servers can reach"),
+            ("three", "x", "is not a peer URL"),
         ] {
             let refused = asked(name, address).expect_err("refused").message;
             assert!(refused.contains(words), "{refused}");
@@ -213,13 +220,13 @@ mod tests {
         assert_eq!(asked("two", "k2", "10.0.0.2"), Ok(()));
         assert_eq!(asked("two", "k2", "10.0.0.9"), Ok(()));
         for (asked, words) in [
-            (asked("two", "k3", "10.0.0.3"), "another machine is node two"),
-            (asked("three", "k3", "10.0.0.2"), "node two has the address 10.0.0.2 already"),
-            (asked("three", "k3", "::ffff:10.0.0.2"), "node two has the address 10.0.0.2"),
-            (asked("Three", "k3", "10.0.0.3"), "is no DNS subdomain"),
-            (asked("three", "k3", "127.0.0.1"), "no address that other machines reach"),
-            (asked("three", "k3", "10.43.0.1"), "10.43.0.1 is the API server's"),
-            (asked("kubernetes.default.svc", "k3", "10.0.0.3"), "is the API server's"),
+            (asked("two", "k3", "10.0.0.3"), "another machine is already registered as node two"),
+            (asked("three", "k3", "10.0.0.2"), "node two already has the address 10.0.0.2"),
+            (asked("three", "k3", "::ffff:10.0.0.2"), "node two already has the address 10.0.0.2"),
+            (asked("Three", "k3", "10.0.0.3"), "is not a DNS subdomain"),
+            (asked("three", "k3", "127.0.0.1"), "not an address that other machines can reach"),
+            (asked("three", "k3", "10.43.0.1"), "10.43.0.1 is reserved for the API server"),
+            (asked("kubernetes.default.svc", "k3", "10.0.0.3"), "is reserved for the API server"),
         ] {
             let refused = asked.expect_err("refused");
             assert!(refused.contains(words), "{refused}");

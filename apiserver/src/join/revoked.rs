@@ -78,7 +78,9 @@ impl Revoked {
                  token create)"
             ),
             None => {
-                format!("the certificate of {user} is revoked: `skiff kubeconfig` makes another")
+                format!(
+                    "the certificate of {user} is revoked: create a new one with `skiff kubeconfig`"
+                )
             }
         }))
     }
@@ -138,7 +140,7 @@ async fn keep(kv: Arc<dyn Kv>, tell: watch::Sender<Arc<List>>) {
             Ok(()) => "the watch ended".to_owned(),
             Err(error) => error.to_string(),
         };
-        tracing::debug!("revoked certificates are not followed, trying again: {error}");
+        tracing::debug!("cannot watch certificate revocations, retrying: {error}");
         tokio::time::sleep(backoff.next()).await;
     }
 }

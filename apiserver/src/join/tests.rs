@@ -105,7 +105,10 @@ async fn of_two_machines_that_ask_for_one_name_one_gets_it() {
         handler.take_in(None, ask(two.path()))
     );
     let refused = first.and(second).expect_err("one name, two keys");
-    assert!(refused.message.contains("another machine is node n1"), "{refused}");
+    assert!(
+        refused.message.contains("another machine is already registered as node n1"),
+        "{refused}"
+    );
     // No kubelet has registered yet: the name is bound all the same, and its owner may ask again.
     let node = api.value(&resource::NODES, "", "n1");
     assert_eq!(node["spec"]["taints"][0]["key"], "lab");

@@ -13,7 +13,7 @@ pub const NAMESPACE: &str = "kube-system";
 const TYPE: &str = "bootstrap.kubernetes.io/token";
 const ID_CHARS: usize = 6;
 const SECRET_CHARS: usize = 16;
-const MEND: &str = "make one with `skiff token create` on the server";
+const MEND: &str = "create one with `skiff token create` on a server";
 
 /// A token as somebody shows it.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl<'a> Token<'a> {
             Some((id, secret)) if plain(id, ID_CHARS) && plain(secret, SECRET_CHARS) => {
                 Ok(Self { id, secret })
             }
-            _ => Err(format!("the token is not whole; copy all of it, or {MEND}")),
+            _ => Err(format!("the token is incomplete; copy all of it, or {MEND}")),
         }
     }
 
@@ -75,7 +75,7 @@ impl<'a> Token<'a> {
             }
         }
         if field("usage-bootstrap-authentication").as_deref() != Some("true") {
-            return Err(format!("token {} is not for joining; {MEND}", self.id));
+            return Err(format!("token {} is not a join token; {MEND}", self.id));
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ pub fn role(secret: &Secret) -> Result<MemberRole, String> {
     }
     let id = field(secret, "token-id").unwrap_or_default();
     Err(format!(
-        "token {id} is for agents: make one for servers with `skiff token create --role server`"
+        "token {id} is for agents: create a server token with `skiff token create --role server`"
     ))
 }
 
@@ -146,10 +146,13 @@ mod tests {
             token.check(Some(&changed), now).expect_err("refused")
         };
         let late = with("expiration", "2001-09-09T01:46:40Z");
-        assert!(late.starts_with("token abcdef expired 2001-09-09T01:46:40Z; make one"), "{late}");
+        assert!(
+            late.starts_with("token abcdef expired 2001-09-09T01:46:40Z; create one"),
+            "{late}"
+        );
         assert!(with("expiration", "soon").contains("expired at an unreadable time"));
         assert!(with("token-secret", "0123456789abcdeg").contains("has no token abcdef"));
-        assert!(with("usage-bootstrap-authentication", "false").contains("not for joining"));
+        assert!(with("usage-bootstrap-authentication", "false").contains("not a join token"));
         assert!(token.check(None, now).expect_err("refused").contains("has no token abcdef"));
         for text in ["", "abcdef", "ABCDEF.0123456789abcdef", "abcdef.0123456789abcde"] {
             assert!(Token::parse(text).is_err(), "{text}");

@@ -28,7 +28,7 @@ pub async fn read(mut body: Incoming) -> Result<Bytes, Status> {
     let collecting = Limited::new(&mut body, MAX_BYTES).collect();
     let collected = tokio::time::timeout(PATIENCE, collecting)
         .await
-        .map_err(|_| Status::new(reason::TIMEOUT, "the request's body did not come in time"))?;
+        .map_err(|_| Status::new(reason::TIMEOUT, "timed out reading the request body"))?;
     match collected {
         Ok(whole) => Ok(whole.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => {

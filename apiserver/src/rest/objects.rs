@@ -43,7 +43,7 @@ const PART: usize = 256;
 const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
 
 /// To who reads from the watch cache of a server that has lost the others.
-const STALE: &str = "no majority of the servers answers: this is what one server knew last, and may be stale (`skiff status` names the servers that are down)";
+const STALE: &str = "the cluster has no quorum: this response is one server's last known state and may be stale (`skiff status` lists the servers that are down)";
 
 pub const APPLY: &str = "application/apply-patch+yaml";
 const PATCHES: [&str; 4] = [

@@ -107,7 +107,7 @@ fn switches(asked: bool, status: StatusCode) -> Result<bool, Status> {
     match status {
         StatusCode::SWITCHING_PROTOCOLS if asked => Ok(true),
         StatusCode::SWITCHING_PROTOCOLS => {
-            Err(unreachable("it switches protocols without being asked to"))
+            Err(unreachable("the backend switched protocols without an upgrade request"))
         }
         _ => Ok(false),
     }
@@ -208,7 +208,7 @@ mod tests {
         let refused = switches(false, switching).expect_err("nobody asked");
         assert_eq!(
             refused.message,
-            "error trying to reach service: it switches protocols without being asked to"
+            "error trying to reach service: the backend switched protocols without an upgrade request"
         );
     }
 

@@ -155,11 +155,13 @@ impl Connection {
             let end = *lock(&self.heard) + self.connections.limits.silence;
             let changed = standing.wait_for(|standing| *standing != Standing::Stranger);
             match tokio::time::timeout_at(end, changed).await {
-                Ok(Ok(now)) if *now == Standing::Displaced => return "others needed its room",
+                Ok(Ok(now)) if *now == Standing::Displaced => {
+                    return "unauthenticated connection closed to free capacity for others";
+                }
                 // The sender goes when it is known.
                 Ok(_) => break,
                 Err(_) if *lock(&self.heard) + self.connections.limits.silence <= end => {
-                    return "nobody said in time who speaks";
+                    return "the client did not authenticate in time";
                 }
                 Err(_) => {}
             }
@@ -209,7 +211,10 @@ mod tests {
         let node = connections.admit(NODE).expect("room");
         let flood: Vec<Connection> = (0..9).filter_map(|_| connections.admit(FLOOD)).collect();
         assert_eq!((flood.len(), counts(&connections)), (9, (3, 3, 2)));
-        assert_eq!(flood[0].outstayed().await, "others needed its room");
+        assert_eq!(
+            flood[0].outstayed().await,
+            "unauthenticated connection closed to free capacity for others"
+        );
         let standing = |connection: &Connection| *connection.standing.borrow();
         assert_eq!(
             (standing(&node), standing(&flood[8])),
@@ -246,7 +251,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let why = tokio::select! { why = asker.outstayed() => why, () = asks => "" };
-        assert_eq!(why, "nobody said in time who speaks");
+        assert_eq!(why, "the client did not authenticate in time");
         assert_eq!(begun.elapsed().as_secs(), 40);
     }
 }

@@ -133,7 +133,7 @@ impl Requests {
                 ("verb", &verb),
                 ("version", version),
             ];
-            let help = "Time until the answer began.";
+            let help = "Time until the response began.";
             page.histogram("apiserver_request_duration_seconds", help, &labels, &series.seconds);
             for (code, count) in &series.by_code {
                 let code = code.to_string();

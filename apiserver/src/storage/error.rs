@@ -32,9 +32,10 @@ pub fn status(error: KvError) -> Status {
 
 /// What everybody hears while the servers have lost their majority. An external datastore's etcd has the same flag.
 fn without_majority() -> Status {
-    let message = "no majority of the servers answers: nothing can be written, and only reads that may be stale go on. \
-                   Start those that are down (`skiff status` names them); if they are gone for good, one that is left \
-                   goes on without them: `skiff server --force-new-cluster`";
+    let message = "the cluster has no quorum: writes fail, and only reads that may be stale \
+                   succeed. Start the servers that are down (`skiff status` lists them). If \
+                   they are permanently lost, recover on a remaining server with `skiff \
+                   server --force-new-cluster`";
     let mut status = Status::unavailable(message);
     let cause = skiff_proto::status::Cause {
         reason: "NoMajority".into(),

@@ -108,7 +108,7 @@ async fn nobody_takes_what_the_cluster_listens_on() {
         service
     };
     for (ip, port, why) in [
-        ("192.0.2.7", 6443, "port 6443 at this address is the API server's own"),
+        ("192.0.2.7", 6443, "port 6443 at this address is reserved for the API server"),
         ("192.0.2.7", 80, "port 80 at this address is the ingress's own"),
         ("192.0.2.8", 10250, "port 10250 at this address is the kubelet of n2's own"),
         ("10.43.0.1", 443, "port 443 at this address is the Service default/kubernetes's own"),
@@ -125,13 +125,13 @@ async fn nobody_takes_what_the_cluster_listens_on() {
     server.create(&SERVICES, "default", at("x", "192.0.2.7", 8080)).await.unwrap();
     let patch = json!({"spec": {"ports": [{"port": 6443}]}});
     let refused = server.merge(&one(&SERVICES, "x"), patch).await.unwrap_err();
-    assert!(refused.message.contains("the API server's own"), "{refused}");
+    assert!(refused.message.contains("reserved for the API server"), "{refused}");
 
     // A pod with such a hostPort goes to another node, whoever chooses it.
     let mut greedy = pod("greedy");
     greedy["spec"]["containers"][0]["ports"] = json!([{"containerPort": 80, "hostPort": 6443}]);
     server.create(&PODS, "default", greedy.clone()).await.unwrap();
-    let why = r#"pods "greedy" is forbidden: hostPort 6443 is the API server's own on node n1; choose another port or another node"#;
+    let why = r#"pods "greedy" is forbidden: hostPort 6443 is reserved for the API server on node n1; choose another port or another node"#;
     let refused = server.bind("greedy", "n1").await.unwrap_err();
     assert_eq!((refused.code, refused.message.as_str()), (403, why));
     server.bind("greedy", "n2").await.unwrap();

@@ -156,7 +156,7 @@ fn index<'a>(value: &Datum<'a>, key: &Datum<'_>) -> Result<Datum<'a>, String> {
 
 fn slice(value: &Datum<'_>, bounds: &[Datum<'_>]) -> Result<String, String> {
     let Datum::Text(text) = value.plain() else {
-        return Err("only texts can be sliced here".to_owned());
+        return Err("only strings can be sliced".to_owned());
     };
     let bound = |n: usize, default| bounds.get(n).map_or(Some(default), place);
     let part = bound(0, 0).zip(bound(1, text.len())).and_then(|(from, to)| text.get(from..to));

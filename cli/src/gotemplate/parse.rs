@@ -56,7 +56,7 @@ impl Reader {
                 "continue" => nodes.push(Node::Continue),
                 "template" | "define" | "block" => {
                     return Err(format!(
-                        "{{{{{word}}}}} is not supported: write what it stands for"
+                        "{{{{{word}}}}} is not supported: write its content inline"
                     ));
                 }
                 _ => nodes.push(Node::Print(pipeline(&tokens)?)),
@@ -67,7 +67,7 @@ impl Reader {
 
     fn control(&mut self, tokens: &[Token]) -> Result<Node, String> {
         if self.depth == MAX_NESTING {
-            return Err(format!("more than {MAX_NESTING} blocks stand within each other"));
+            return Err(format!("more than {MAX_NESTING} nested blocks"));
         }
         let Some(Token::Word(word)) = tokens.first() else {
             return Err("missing value for a block".to_owned());
@@ -127,7 +127,7 @@ fn variables(tokens: &[Token]) -> Option<(Vec<String>, bool, &[Token])> {
 /// Up to the end or the bracket that closes; returns what is left.
 fn commands(tokens: &[Token], depth: usize) -> Result<(Pipeline, &[Token]), String> {
     if depth > MAX_NESTING {
-        return Err(format!("more than {MAX_NESTING} brackets stand within each other"));
+        return Err(format!("more than {MAX_NESTING} nested parentheses"));
     }
     let (variables, assigns, mut rest) =
         variables(tokens).unwrap_or_else(|| (Vec::new(), false, tokens));

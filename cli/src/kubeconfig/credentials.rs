@@ -69,7 +69,7 @@ pub fn caller(config: &Value, global: &Global) -> anyhow::Result<Caller> {
     if global.insecure_skip_tls_verify == Some(true) || cluster["insecure-skip-tls-verify"] == true
     {
         bail!(
-            "connections without verification are not made: name the cluster's authority with --certificate-authority"
+            "skipping TLS verification is not supported: specify the cluster's CA with --certificate-authority"
         );
     }
     if !text(&cluster, &["proxy-url"]).is_empty() {
@@ -78,7 +78,7 @@ pub fn caller(config: &Value, global: &Global) -> anyhow::Result<Caller> {
     }
     if text(&cluster, &["server"]).is_empty() {
         bail!(
-            "the kubeconfig names no server: set one with \"config set-cluster\", or with --server"
+            "the kubeconfig has no server: set one with \"config set-cluster\", or with --server"
         );
     }
     let by_program = match user.get("exec").filter(|exec| exec.is_object()) {
@@ -116,7 +116,7 @@ fn pem(fields: &Value, key: &str) -> anyhow::Result<String> {
     if !data.is_empty() {
         let bytes = STANDARD.decode(data.trim());
         let bytes = bytes.with_context(|| format!("{key}-data of the kubeconfig is not base64"))?;
-        return String::from_utf8(bytes).with_context(|| format!("{key}-data is no PEM text"));
+        return String::from_utf8(bytes).with_context(|| format!("{key}-data is not valid PEM"));
     }
     match text(fields, &[key]) {
         "" => Ok(String::new()),
@@ -156,7 +156,7 @@ fn said(user: &Value, global: &Global) -> anyhow::Result<Said> {
         }
     }
     Said::new(&headers)
-        .context("a token or a name to act as holds characters that no header may have")
+        .context("the token or impersonated identity contains characters that are not allowed in an HTTP header")
 }
 
 /// Asks the program that the kubeconfig names for credentials.
@@ -261,7 +261,7 @@ mod tests {
         let group = Global { as_group: vec!["g".into()], ..Global::default() };
         assert!(told(group).contains("without impersonating a user"));
         let broken = Global { token: Some("a\nb".into()), ..Global::default() };
-        assert!(told(broken).contains("no header may have"));
+        assert!(told(broken).contains("not allowed in an HTTP header"));
     }
 
     #[test]

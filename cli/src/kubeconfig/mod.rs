@@ -148,7 +148,7 @@ impl File {
             Ok(Value::Null) => empty(),
             Ok(tree @ Value::Object(_)) => tree,
             other => anyhow::bail!(
-                "error loading config file \"{}\": it is no kubeconfig{}",
+                "error loading config file \"{}\": not a valid kubeconfig{}",
                 path.display(),
                 other.err().as_deref().and_then(cause).unwrap_or_default()
             ),

@@ -28,9 +28,9 @@ impl Accumulator {
     /// `parents` are the directories that include this one.
     pub fn add(&mut self, folder: &Folder, parents: &[PathBuf]) -> anyhow::Result<()> {
         if parents.contains(&folder.path) {
-            bail!("cycle detected: '{}' is a part of itself", folder.path.display());
+            bail!("cycle detected: '{}' includes itself", folder.path.display());
         }
-        ensure!(parents.len() < MAX_DEPTH, "more than {MAX_DEPTH} bases within each other");
+        ensure!(parents.len() < MAX_DEPTH, "more than {MAX_DEPTH} nested bases");
         let parents = &[parents, std::slice::from_ref(&folder.path)].concat();
         let rules = &folder.kustomization;
         for name in rules.resources.iter().chain(&rules.bases) {

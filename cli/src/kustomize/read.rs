@@ -34,7 +34,9 @@ impl Folder {
     pub fn open(path: &Path, anywhere: bool) -> anyhow::Result<Self> {
         let told = path.display().to_string();
         if told.contains("://") || told.contains("github.com/") {
-            bail!("{told}: bases are not fetched: clone it, and name the folder");
+            bail!(
+                "{told}: remote bases are not supported: clone the repository and use the local directory"
+            );
         }
         let path = path.canonicalize().with_context(|| format!("accumulate {told}"))?;
         let there: Vec<_> = NAMES.iter().filter(|name| path.join(name).is_file()).collect();

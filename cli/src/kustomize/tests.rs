@@ -43,7 +43,7 @@ fn what_is_wrong_is_told_with_its_place() {
     };
     check("resources: [.]", "cycle detected");
     check("resources: [nope.yaml]", "accumulating resources from 'nope.yaml'");
-    check("resources: ['https://example.com/a']", "bases are not fetched");
+    check("resources: ['https://example.com/a']", "remote bases are not supported");
     check("configMapGenerator: [{name: a, files: [/etc/passwd]}]", "is not in or below");
     check("configMapGenerator: [{name: a, literals: [b]}]", "invalid literal source b");
     check(

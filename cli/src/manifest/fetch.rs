@@ -31,7 +31,7 @@ pub async fn fetch(url: &str) -> anyhow::Result<Text> {
 async fn follow(url: &str) -> anyhow::Result<Bytes> {
     skiff_kit::tls::install_provider();
     let connector = HttpsConnectorBuilder::new().with_native_roots();
-    let connector = connector.context("read this machine's certificate authorities")?;
+    let connector = connector.context("read this machine's CA certificates")?;
     let connector = connector.https_or_http().enable_http1().build();
     let client: Client<_, Empty<Bytes>> = Client::builder(TokioExecutor::new()).build(connector);
     let mut at: Uri = url.parse()?;
@@ -61,7 +61,7 @@ fn next(at: &Uri, location: &str) -> anyhow::Result<Uri> {
         false => location.parse()?,
     };
     if at.scheme_str() == Some("https") && to.scheme_str() != Some("https") {
-        bail!("it leads to {to}, which is not encrypted");
+        bail!("it redirects to {to}, which does not use HTTPS");
     }
     Ok(to)
 }

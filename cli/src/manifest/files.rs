@@ -77,7 +77,7 @@ fn read(source: String, from: impl Read) -> anyhow::Result<Text> {
 
 pub fn text(source: String, bytes: Vec<u8>) -> anyhow::Result<Text> {
     if bytes.len() as u64 > MAX_TEXT_BYTES {
-        bail!("{source} is too large: a manifest has at most {} MiB", MAX_TEXT_BYTES >> 20);
+        bail!("{source} is too large: the limit for a manifest is {} MiB", MAX_TEXT_BYTES >> 20);
     }
     let text = skiff_kit::text::decode(&bytes, skiff_kit::text::Format::Commented)
         .map_err(|error| anyhow::anyhow!("error parsing {source}: {error}"))?;
@@ -98,7 +98,7 @@ fn files(folder: &Path, recursive: bool) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 fn walk(folder: &Path, recursive: bool, found: &mut Vec<PathBuf>) -> anyhow::Result<()> {
-    let faulty = || format!("read folder {}", folder.display());
+    let faulty = || format!("read directory {}", folder.display());
     for entry in std::fs::read_dir(folder).with_context(faulty)? {
         let entry = entry.with_context(faulty)?;
         let path = entry.path();
@@ -161,7 +161,7 @@ mod tests {
             (path("nope.yaml"), "does not exist"),
             (path(""), "recognized file extensions are [.json .yaml .yml]"),
             (path("latin1"), "line 1 is not valid UTF-8"),
-            ("/dev/zero".to_owned(), "/dev/zero is too large: a manifest has at most 64 MiB"),
+            ("/dev/zero".to_owned(), "/dev/zero is too large: the limit for a manifest is 64 MiB"),
         ] {
             let error = texts(&[name], false).err().expect("refused").to_string();
             assert!(error.contains(expected), "{error}");

@@ -68,7 +68,7 @@ impl Autoscale {
         for found in chosen.find(session, &self.resources).await? {
             if !found.info.subresources.iter().any(|name| name == "scale") {
                 let kind = &found.info.kind;
-                anyhow::bail!("cannot autoscale a {kind}: it has no scale");
+                anyhow::bail!("cannot autoscale a {kind}: it has no scale subresource");
             }
             let wanted = self.object(&found.info, &found.target.name)?;
             let wanted = self.recording.of_sent(&writer, wanted)?;

@@ -48,7 +48,7 @@ impl Exec {
         }
         let files = Files { filename: self.filename.iter().cloned().collect(), ..Files::default() };
         let read = files.read("exec").await?.into_iter().next();
-        let document = read.context("the file holds no object")??;
+        let document = read.context("the file contains no object")??;
         let (info, target) = locate(session, &document, session.enforced())?;
         Ok((target.namespace, format!("{}/{}", info.resource.group_resource(), target.name)))
     }

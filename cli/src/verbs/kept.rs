@@ -41,7 +41,7 @@ fn is_of_pod(claim: &str, beginnings: &[String]) -> bool {
 pub fn tell(namespace: &str, claims: &[String]) {
     if !claims.is_empty() {
         errln!(
-            "Its claims are kept, with their data. To remove them: delete --namespace {namespace} pvc {}",
+            "Its PersistentVolumeClaims and their data are kept. To remove them: delete --namespace {namespace} pvc {}",
             claims.join(" ")
         );
     }

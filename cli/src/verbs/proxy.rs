@@ -116,7 +116,7 @@ impl Proxy {
             Ok((HeaderName::from_bytes(name.as_bytes())?, HeaderValue::from_bytes(value)?))
         });
         let first: Uri = server.url.split(',').next().unwrap_or_default().parse()?;
-        let host = first.authority().context("the server's URL names no host")?;
+        let host = first.authority().context("the server's URL has no host")?;
         let base = if self.append_server_path { first.path().trim_end_matches('/') } else { "" };
         Ok(Gate {
             dialer,
@@ -209,7 +209,8 @@ impl Gate {
         sender.ready().await?;
         let mut response = sender.send_request(request).await?;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let client = client.context("the server switches protocols without being asked to")?;
+            let client =
+                client.context("the server switched protocols without an upgrade request")?;
             let server = hyper::upgrade::on(&mut response);
             skiff_kit::spawn(async move {
                 let (Ok(client), Ok(server)) = tokio::join!(client, server) else { return };

@@ -51,7 +51,7 @@ impl Config {
         let mut faults = Vec::new();
         if self.lease_duration <= self.renew_deadline || self.lease_duration.as_secs() == 0 {
             faults.push(
-                "the lease must last longer than the renew deadline, and a second at least".into(),
+                "the lease duration must be longer than the renew deadline, and at least one second".into(),
             );
         }
         // client-go's jitter factor.
@@ -183,7 +183,7 @@ impl Candidate {
     /// Leads for as long as the Lease can be renewed.
     async fn lead(&self, mut held: Held, leads: &watch::Sender<bool>, resign: &CancellationToken) {
         let Config { name, identity, renew_deadline, retry_period, .. } = &self.config;
-        tracing::info!(lease = name, identity, "leads");
+        tracing::info!(lease = name, identity, "acquired leadership");
         leads.send_replace(true);
         loop {
             if resign.run_until_cancelled(sleep(*retry_period)).await.is_none() {
@@ -197,16 +197,16 @@ impl Candidate {
                     held = renewed;
                     continue;
                 }
-                Ok(Ok(None)) => "another candidate has the Lease".to_owned(),
+                Ok(Ok(None)) => "another candidate holds the Lease".to_owned(),
                 Ok(Err(status)) if held.renewed.elapsed() < *renew_deadline => {
-                    tracing::debug!(lease = name, "not renewed, trying again: {status}");
+                    tracing::debug!(lease = name, "cannot renew the Lease, retrying: {status}");
                     continue;
                 }
                 Ok(Err(status)) => status.to_string(),
                 Err(_) => format!("not renewed for {renew_deadline:?}"),
             };
             leads.send_replace(false);
-            tracing::warn!(lease = name, identity, "leads no longer: {why}");
+            tracing::warn!(lease = name, identity, "lost leadership: {why}");
             return;
         }
     }
@@ -235,8 +235,10 @@ impl Candidate {
         let spec = plan::released(&held.spec, Timestamp::micros(SystemTime::now()));
         let released = timeout(self.config.retry_period, self.write(Some(&held.object), &spec));
         match released.await {
-            Ok(Ok(_)) => tracing::info!(lease = self.config.name, "the Lease is given back"),
-            _ => tracing::info!(lease = self.config.name, "the Lease runs out by itself"),
+            Ok(Ok(_)) => tracing::info!(lease = self.config.name, "released the Lease"),
+            _ => {
+                tracing::info!(lease = self.config.name, "cannot release the Lease; it will expire")
+            }
         }
     }
 }

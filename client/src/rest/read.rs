@@ -35,14 +35,14 @@ pub fn failure(code: u16, body: &[u8]) -> Status {
 
 pub fn value(json: &[u8]) -> Result<Value> {
     serde_json::from_slice(json)
-        .map_err(|why| Status::internal(format!("the server's answer is not readable: {why}")))
+        .map_err(|why| Status::internal(format!("cannot decode the server's response: {why}")))
 }
 
 pub fn object(json: Bytes) -> Result<Arc<Object>> {
     let object = Object::from_json(json);
     object
         .map(Arc::new)
-        .map_err(|why| Status::internal(format!("an object of the server is not readable: {why}")))
+        .map_err(|why| Status::internal(format!("cannot decode an object from the server: {why}")))
 }
 
 fn whole(object: &Value) -> Result<Arc<Object>> {

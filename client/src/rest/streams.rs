@@ -94,7 +94,9 @@ impl Streams {
             value.unwrap_or_default().to_owned()
         };
         if header(SEC_WEBSOCKET_ACCEPT) != websocket::accept(key.as_bytes()) {
-            return Err(Status::internal("the server has answered another handshake"));
+            return Err(Status::internal(
+                "the server's WebSocket handshake response does not match the request",
+            ));
         }
         let protocol = header(SEC_WEBSOCKET_PROTOCOL);
         let io = hyper::upgrade::on(answer).await.map_err(|why| lost(&why))?;

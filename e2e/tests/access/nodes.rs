@@ -60,7 +60,7 @@ fn a_stored_false_address_does_not_block_renewal() {
     };
     renew(&owner, "node-2", 1).expect("the node that has the address renews");
     let rejected = renew(&other, "node-3", 2).expect_err("the other gets no certificate for it");
-    assert!(rejected.message().contains("node node-2 has the address"), "{rejected}");
+    assert!(rejected.message().contains("node node-2 already has the address"), "{rejected}");
     let unchanged = r#"{"status": {"phase": "Running"}}"#;
     assert_eq!(lab.patch_node(&owner, "node-2/status", unchanged).0, 200);
 }

@@ -148,7 +148,7 @@ fn the_exchange_is_for_administrators() {
     let bob = cluster.path("bob").display().to_string();
     cluster.skiff(&["kubeconfig", "--user", "bob", "-o", &bob, "--data-dir", &data]);
     let (well, said) = output(&cluster, &["--kubeconfig", &bob, "cert", "rotate-ca"]);
-    assert!(!well && said.contains("only who is in the group system:masters"), "{said}");
+    assert!(!well && said.contains("only members of the group system:masters"), "{said}");
     let (well, said) = output(&cluster, &["cert", "rotate-ca", "--finish"]);
     assert!(!well && said.contains("no CA rotation is in progress"), "{said}");
 }

@@ -32,7 +32,7 @@ chain input {
 /// that alone is passed over.
 fn all_that_servers_ask(cluster: &Cluster) {
     eventually("all that servers ask of a node", SOON, || match ask_all(cluster) {
-        Err(why) if !why.contains("no majority of the servers") => panic!("{why}"),
+        Err(why) if !why.contains("the cluster has no quorum") => panic!("{why}"),
         other => other,
     });
     eventually("what the node uses", SOON, || {

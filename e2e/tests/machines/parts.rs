@@ -225,7 +225,7 @@ fn each_part_is_a_process_and_comes_back() {
     let lease = ["get", "lease", "-n", "kube-system", "kube-controller-manager", "-o", holder];
     let before = parts.skiff(&lease);
     let log = std::fs::read_to_string(parts.path("controllers-2.log")).expect("a log");
-    let leader = if log.contains(": leads") || log.contains(" leads ") { 2 } else { 3 };
+    let leader = if log.contains("acquired leadership") { 2 } else { 3 };
     parts.kill(leader);
     let begin = Instant::now();
     eventually("the other one to lead", NEXT_LEADER, || match parts.skiff(&lease) {

@@ -63,7 +63,10 @@ fn one_of_three_servers_goes_on_when_the_others_are_gone_for_good() {
     let stale = left.try_skiff(&["get", "--raw", stale]);
     let [list, warning] = [&stale.stdout, &stale.stderr].map(|said| String::from_utf8_lossy(said));
     assert!(list.contains("kept-19"), "{list}{warning}");
-    assert!(warning.starts_with("Warning: no majority") && warning.contains("stale"), "{warning}");
+    assert!(
+        warning.starts_with("Warning: the cluster has no quorum") && warning.contains("stale"),
+        "{warning}"
+    );
     let [last, data] = ["last", "data"].map(|name| left.path(name).display().to_string());
     let saved = left.try_skiff(&["snapshot", "save", &last, "--data-dir", &data]);
     let warning = String::from_utf8_lossy(&saved.stderr);

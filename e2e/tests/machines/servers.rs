@@ -71,7 +71,7 @@ fn an_all_in_one_grows_to_three_servers_and_any_of_them_may_die() {
         wait_node(&third, name, "True", SOON);
     }
     wait_servers(&second, 3);
-    refused(&machines, 3, &token, "node-2", "another machine is node node-2");
+    refused(&machines, 3, &token, "node-2", "another machine is already registered as node node-2");
     let mut agent = machines.new_agent(3, &agents_token);
     agent.start();
     wait_node(&second, &agent.name, "True", SOON);

@@ -256,6 +256,6 @@ mod tests {
         ));
         let refused = leadership("skiff controllers --leader-elect-lease-duration 5s").err();
         let refused = refused.expect("shorter than the deadline").to_string();
-        assert!(refused.contains("the lease must last longer"), "{refused}");
+        assert!(refused.contains("the lease duration must be longer"), "{refused}");
     }
 }

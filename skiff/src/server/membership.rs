@@ -85,7 +85,10 @@ mod tests {
         assert_eq!(asked("s9", "other", 9), Ok(vec![]));
         for (name, key) in [("s2", "k5"), ("s1", "k1"), ("old", "k3"), ("s4", "k5")] {
             let why = asked(name, key, 8).expect_err("another machine's");
-            assert!(why.contains(&format!("another machine is node {name}")), "{why}");
+            assert!(
+                why.contains(&format!("another machine is already registered as node {name}")),
+                "{why}"
+            );
         }
         let why = asked("s5", "k5", 2).expect_err("an address");
         assert!(why.starts_with("server s2 already uses https://10.0.0.2:2380"), "{why}");

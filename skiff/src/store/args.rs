@@ -599,7 +599,7 @@ mod tests {
         for expected in [
             "snapshot entries: at least one is needed",
             "--auto-compaction-retention: \"soon\" must be a duration such as 10m",
-            "largest request: must be 32 MiB at most",
+            "largest request: must be at most 32 MiB",
             "--listen-metrics-urls 2381 must begin with http:// or https://",
             "--peer-client-cert-auth=false: over https every member must present a certificate",
             "transaction operations: at least one must be allowed",

@@ -26,9 +26,9 @@ pub enum EngineError {
     Failed { operation: &'static str, fault: String },
     #[error("engine: {operation}: no space left")]
     NoSpace { operation: &'static str },
-    #[error("engine: its records are not the ones its meta describes")]
+    #[error("engine: the records do not match the metadata")]
     Inconsistent,
-    #[error("engine: its folder holds another engine's files")]
+    #[error("engine: the directory contains another engine's files")]
     Foreign,
     #[error("engine: {0}")]
     Decode(#[from] DecodeError),

@@ -62,7 +62,7 @@ struct State {
 
 /// The engine failed or is gone; the cause has been logged.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
-#[error("the engine has stopped taking writes")]
+#[error("the engine no longer accepts writes")]
 pub struct EngineStopped;
 
 impl EngineQueue {
@@ -283,7 +283,7 @@ impl Worker {
         done.and_then(|()| self.tidy()).map_err(|error| {
             match error {
                 EngineError::NoSpace { .. } => {
-                    tracing::warn!(%error, "closed on a full disk; what the engine lacks comes back from the log");
+                    tracing::warn!(%error, "the engine closed on a full disk; unwritten records are replayed from the log at the next start");
                 }
                 error => {
                     tracing::error!(%error, "the engine cannot write; the store stops and rebuilds it at the next start");
@@ -305,7 +305,7 @@ impl Worker {
                         return Err(error);
                     }
                     if !std::mem::replace(&mut told, true) {
-                        tracing::warn!(%error, "the engine waits for space");
+                        tracing::warn!(%error, "the engine is waiting for free disk space");
                     }
                     self.disk.wait_for_space();
                 }

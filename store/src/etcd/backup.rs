@@ -128,18 +128,20 @@ impl Sender {
 
     fn send_blob(&mut self, blob: Bytes) -> io::Result<()> {
         let left = self.remaining.checked_sub(blob.len() as u64);
-        self.remaining = left.ok_or_else(|| io::Error::other("it has grown since it began"))?;
+        self.remaining =
+            left.ok_or_else(|| io::Error::other("the snapshot grew while it was being sent"))?;
         let (header, remaining_bytes) = (self.header, self.remaining);
         let response = pb::SnapshotResponse { header, remaining_bytes, blob };
         let sent = self.queue.blocking_send(Ok(response));
-        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the client has gone away"))
+        sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the client disconnected"))
     }
 
     /// Fills the last page up and adds the hash.
     fn finish(mut self) -> io::Result<()> {
         let padding = self.remaining.checked_sub(self.chunk.len() as u64 + HASH_BYTES);
         let padding = padding.filter(|padding| *padding < PAGE_BYTES);
-        let padding = padding.ok_or_else(|| io::Error::other("it has changed since it began"))?;
+        let padding = padding
+            .ok_or_else(|| io::Error::other("the snapshot changed while it was being sent"))?;
         self.chunk.extend_from_slice(&[0; PAGE_BYTES as usize][..padding as usize]);
         self.send()?;
         let hash = self.hash.clone().finalize();

@@ -127,7 +127,7 @@ pub fn auth(method: &str) -> Status {
             Status::failed_precondition("etcdserver: authentication is not enabled")
         }
         _ => Status::unimplemented(
-            "etcdserver: users and roles are not offered: a client is known by its certificate",
+            "etcdserver: users and roles are not supported: clients authenticate with certificates",
         ),
     }
 }

@@ -24,7 +24,7 @@ impl EtcdServer {
 }
 
 fn unexpected(answer: &str) -> Status {
-    Status::internal(format!("etcdserver: the operation was answered with {answer}"))
+    Status::internal(format!("etcdserver: unexpected response to the operation: {answer}"))
 }
 
 #[tonic::async_trait]

@@ -72,7 +72,7 @@ impl pb::lease_server::Lease for EtcdServer {
             let (etcd, mut requests) = open?;
             let answer = panics::caught(etcd.next_keep_alive(&mut requests)).await;
             let answer = answer.unwrap_or_else(|panicked| {
-                panicked.tell("etcd", "a stream of leases' keep-alives");
+                panicked.tell("etcd", "a lease keep-alive stream");
                 Some(Err(error::panicked(&panicked)))
             })?;
             let next = answer.is_ok().then_some((etcd, requests));

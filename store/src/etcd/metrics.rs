@@ -14,8 +14,8 @@ pub fn render(store: &Store) -> String {
     let number = |revision: i64| u64::try_from(revision).unwrap_or(0);
     gauge("etcd_server_has_leader", "Whether a leader exists.", (status.leader != 0).into());
     let leads = status.leader == status.member_id;
-    gauge("etcd_server_is_leader", "Whether this member leads.", leads.into());
-    gauge("etcd_server_is_learner", "Whether this member has no vote.", status.is_learner.into());
+    gauge("etcd_server_is_leader", "Whether this member is the leader.", leads.into());
+    gauge("etcd_server_is_learner", "Whether this member is a learner.", status.is_learner.into());
     let help = "Alarms that are raised.";
     gauge("etcd_debugging_server_alarms", help, status.alarms.len() as u64);
     let help = "Bytes of records on disk.";
@@ -23,7 +23,7 @@ pub fn render(store: &Store) -> String {
     let help = "Bytes of keys and values that can still be read.";
     gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, status.db_bytes_in_use);
     if let Some(bytes) = status.quota_bytes {
-        let help = "Bytes of keys and values, with their history, above which writes are refused.";
+        let help = "Bytes of keys and values, with their history, above which writes are rejected.";
         gauge("etcd_server_quota_backend_bytes", help, bytes);
     }
     gauge("skiff_store_log_bytes", "Bytes of the log on disk.", status.log_bytes);
@@ -38,7 +38,7 @@ pub fn render(store: &Store) -> String {
     if let Some(bytes) = resident_bytes() {
         gauge("process_resident_memory_bytes", "Resident memory size in bytes.", bytes);
     }
-    let help = "Watches that were cut off because they were slow.";
+    let help = "Watches that were closed because they were too slow.";
     page.counter("skiff_store_slow_watches_total", help, &[], slow);
     let help = "Panics that were caught.";
     page.counter("skiff_panics_total", help, &[], skiff_kit::panics::count());

@@ -44,7 +44,7 @@ pub enum ServeError {
     #[error("etcd API: listen for clients")]
     Listener(#[from] io::Error),
     /// The process has to end: nothing more is written or read here.
-    #[error("the store cannot go on: {0}; mend its cause, then start it again")]
+    #[error("the store failed: {0}; fix the cause, then restart it")]
     Failed(String),
 }
 
@@ -103,8 +103,8 @@ fn listen(
         let connections = TaskTracker::new();
         let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         match serves {
-            Serves::Everything => tracing::info!(%address, "the etcd API is served"),
-            Serves::Monitors => tracing::info!(%address, "metrics and health are served"),
+            Serves::Everything => tracing::info!(%address, "serving the etcd API"),
+            Serves::Monitors => tracing::info!(%address, "serving metrics and health checks"),
         }
         let mut outcome = Ok(());
         let mut failed = Box::pin(store.failed());
@@ -137,7 +137,10 @@ fn listen(
         }
         connections.close();
         if tokio::time::timeout(DRAIN, connections.wait()).await.is_err() {
-            tracing::debug!(left = connections.len(), "connections are cut off");
+            tracing::debug!(
+                left = connections.len(),
+                "closing connections that are still open after the drain timeout"
+            );
         }
         server.cut.cancel();
         outcome

@@ -168,7 +168,7 @@ where
     // No message of 4 GiB is ever made: requests, and so values, are limited far below.
     body.put_u32(length as u32);
     if let Err(error) = message.encode(&mut body) {
-        return tonic::Status::internal(format!("encode the answer: {error}")).into_http();
+        return tonic::Status::internal(format!("encode the response: {error}")).into_http();
     }
     let mut response = Response::new(Reply::Message(body.freeze()));
     *response.headers_mut() = metadata.into_headers();

@@ -429,7 +429,7 @@ where
     async fn reopen(&mut self, id: i64) -> Result<(), Status> {
         let Some(open) = self.watches.get(&id) else { return Ok(()) };
         let (range, next, prev_kv) = (open.range.clone(), open.next, open.prev_kv);
-        tracing::debug!(id, next, "a slow watch goes on from history");
+        tracing::debug!(id, next, "resuming a slow watch from history");
         let (watch, handle) = self.watch(range, next, prev_kv).await?;
         let abort = self.follow(id, watch);
         if let Some(open) = self.watches.get_mut(&id) {

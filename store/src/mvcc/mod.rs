@@ -49,7 +49,7 @@ pub struct ReadFault {
 
 impl From<ReadFault> for KvError {
     fn from(fault: ReadFault) -> Self {
-        KvError::Internal(format!("{fault}; restart this member and it rebuilds its state"))
+        KvError::Internal(format!("{fault}; restart this member to rebuild its state"))
     }
 }
 

@@ -159,7 +159,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Some(file) => file,
             None => {
                 let written = write_snapshot(&self.replica).await.map_err(io::Error::other)?;
-                written.ok_or_else(|| io::Error::other("a later snapshot came meanwhile"))?
+                written.ok_or_else(|| io::Error::other("a newer snapshot superseded this one"))?
             }
         };
         describe(file)

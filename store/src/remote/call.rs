@@ -121,7 +121,7 @@ impl Call {
         let connected = self.endpoints.get().await;
         let connection = connected.map_err(|error| (Failure::Unreachable(error), true))?;
         let Ok(outcome) = timeout_at(deadline, send(connection.clone())).await else {
-            self.endpoints.failed(&connection, "no answer in time").await;
+            self.endpoints.failed(&connection, "timed out waiting for a response").await;
             return Err((Failure::Unknown, false));
         };
         let status = match outcome {

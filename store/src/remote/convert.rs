@@ -148,7 +148,7 @@ pub fn txn_response(response: pb::TxnResponse) -> Result<TxnResponse, String> {
 fn nested_response(response: pb::TxnResponse, revision: Revision) -> Result<TxnResponse, String> {
     use pb::response_op::Response;
     let answer = |op: pb::ResponseOp| {
-        Ok(match op.response.ok_or("an operation with nothing")? {
+        Ok(match op.response.ok_or("with an empty operation result")? {
             Response::ResponseRange(range) => OpResponse::Range(range_response(range)),
             Response::ResponsePut(put) => OpResponse::Put { prev: put.prev_kv.map(key_value) },
             Response::ResponseDeleteRange(delete) => OpResponse::Delete {

@@ -54,7 +54,7 @@ impl Default for Flags {
 /// Why there is no first connection. Each names the flag and the endpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    #[error("{flag} is empty: name at least one https://HOST:PORT")]
+    #[error("{flag} is empty: specify at least one https://HOST:PORT")]
     NoEndpoint { flag: &'static str },
     #[error("{flag} {url}: {fault}")]
     Endpoint { flag: &'static str, url: String, fault: String },
@@ -262,7 +262,7 @@ impl Endpoints {
                     faults.push(Fault { text: format!("{url}: {text}"), may_pass });
                 }
                 Err(_) => {
-                    let text = format!("{url}: no answer within {limit:?}");
+                    let text = format!("{url}: no response within {limit:?}");
                     faults.push(Fault { text, may_pass: true });
                 }
             }
@@ -276,10 +276,10 @@ fn endpoint(url: &str, options: &Options) -> Result<(Arc<str>, Endpoint), Connec
     let fault = |fault: String| ConnectError::Endpoint { flag, url: url.to_owned(), fault };
     let secure = url.starts_with("https://");
     if !secure && !url.starts_with("http://") {
-        return Err(fault("is no https://HOST:PORT of an etcd".into()));
+        return Err(fault("is not an etcd endpoint of the form https://HOST:PORT".into()));
     }
     let endpoint = Endpoint::from_shared(url.to_owned())
-        .map_err(|error| fault(format!("is no URL: {}", reason(&error))))?
+        .map_err(|error| fault(format!("is not a valid URL: {}", reason(&error))))?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
@@ -349,7 +349,7 @@ fn lines(faults: &[Fault]) -> String {
 fn refused(flags: &Flags, why: &str) -> String {
     let cert = flags.cert;
     format!(
-        "it closes the connection: it needs a client certificate, or does not know that of {cert} ({why})"
+        "the datastore closed the connection: it needs a client certificate, or does not trust the one in {cert} ({why})"
     )
 }
 
@@ -371,13 +371,15 @@ fn reason(error: &(dyn Error + 'static)) -> String {
 fn hint(reason: &str, flags: &Flags) -> String {
     let ca = flags.ca;
     if reason.contains("invalid peer certificate") {
-        format!("its certificate is not of {ca}, or not for this name ({reason})")
+        format!(
+            "the datastore's certificate is not signed by {ca}, or is not valid for this host name ({reason})"
+        )
     } else if reason.contains("received fatal alert") || reason.contains("certificate required") {
         refused(flags, reason)
     } else if reason.contains("InvalidContentType") || reason.contains("corrupt message") {
-        format!("it does not speak TLS: http:// instead of https://? ({reason})")
+        format!("the endpoint does not use TLS: try http:// instead of https:// ({reason})")
     } else if reason.contains("etcdserver: user name is empty") {
-        "it asks for users and passwords: let it know its clients by certificate".to_owned()
+        "the datastore requires a user name and password: configure it for client certificate authentication".to_owned()
     } else {
         reason.to_owned()
     }
@@ -395,7 +397,10 @@ mod tests {
 
     #[test]
     fn what_is_no_endpoint_is_said_with_the_flag() {
-        check("mysql://db", "--datastore-endpoint mysql://db: is no https://HOST:PORT");
+        check(
+            "mysql://db",
+            "--datastore-endpoint mysql://db: is not an etcd endpoint of the form https://HOST:PORT",
+        );
         check("https://a:2379", "https needs --datastore-cafile");
     }
 
@@ -430,6 +435,6 @@ mod tests {
         let options = Options { endpoints: vec![url], tls: Some(tls), ..Default::default() };
         let endpoints = Endpoints::new(&options).unwrap();
         let error = endpoints.wait(Duration::from_secs(60)).await.unwrap_err();
-        assert!(!error.may_pass() && error.to_string().contains("does not speak TLS"), "{error}");
+        assert!(!error.may_pass() && error.to_string().contains("does not use TLS"), "{error}");
     }
 }

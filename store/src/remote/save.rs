@@ -31,7 +31,7 @@ pub enum SaveError {
     #[error("snapshot save: {url} stopped sending: {why}")]
     Stream { url: String, why: String },
     /// Nothing was kept.
-    #[error("snapshot save: what {url} sent cannot be restored: {source}")]
+    #[error("snapshot save: the snapshot from {url} cannot be restored: {source}")]
     Useless { url: String, source: OpenError },
 }
 
@@ -76,7 +76,7 @@ pub fn save<'a>(
         let useless = |source| SaveError::Useless { url: url.to_string(), source };
         loop {
             let next = tokio::time::timeout(CHUNK_TIMEOUT, chunks.message()).await;
-            let next = next.map_err(|_| stream("nothing came for two minutes".into()))?;
+            let next = next.map_err(|_| stream("no data received for two minutes".into()))?;
             match next.map_err(|status| stream(status.message().to_owned()))? {
                 Some(chunk) => {
                     if remaining.is_none() {
@@ -101,7 +101,7 @@ pub fn save<'a>(
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))
             .and_then(|folder| folder.sync_all())
-            .map_err(fault("sync the folder of"))?;
+            .map_err(fault("sync the directory of"))?;
         Ok(Saved { status, may_be_stale: read == Read::Serializable })
     })
 }

@@ -83,7 +83,7 @@ async fn begin(endpoints: &Endpoints, request: &WatchRequest) -> Result<Stream, 
 async fn attempt(endpoints: &Endpoints, request: &WatchRequest) -> Result<Stream, Failure> {
     let connection = endpoints.get().await.map_err(Failure::Unreachable)?;
     let created = tokio::time::timeout(LIMIT, create(&connection, request)).await;
-    match created.unwrap_or_else(|_| Err(Status::unavailable("no answer in time"))) {
+    match created.unwrap_or_else(|_| Err(Status::unavailable("timed out waiting for a response"))) {
         Ok(stream) => Ok(stream),
         Err(status) if judge(&status) == Verdict::Answer => {
             Err(Failure::Refused { status, url: connection.url.clone() })
@@ -158,7 +158,7 @@ impl Feed {
                 Ended::Broken(why) => why,
             };
             self.endpoints.failed(&stream.connection, &why).await;
-            tracing::debug!(next = self.next, why, "a watch of the datastore broke off");
+            tracing::debug!(next = self.next, why, "a watch on the datastore was interrupted");
             stream = tokio::select! {
                 stream = self.reopen() => match stream {
                     Some(stream) => stream,
@@ -181,7 +181,7 @@ impl Feed {
             match attempt(&self.endpoints, &request).await {
                 Ok(stream) => return Some(stream),
                 Err(Failure::Refused { status, .. }) => {
-                    tracing::warn!(reason = status.message(), "the datastore refuses a watch");
+                    tracing::warn!(reason = status.message(), "the datastore rejected a watch");
                     return None;
                 }
                 Err(_) => tokio::time::sleep(backoff.next()).await,

@@ -216,7 +216,7 @@ fn head(input: &mut impl Read) -> Result<(Manifest, Vec<Kept>), SnapshotError> {
     input.read_exact(&mut len).map_err(read_error)?;
     let len = u32::from_le_bytes(len);
     if len > MAX_MANIFEST_BYTES {
-        return Err(SnapshotError::Damaged("a length is impossible"));
+        return Err(SnapshotError::Damaged("a length field is invalid"));
     }
     let mut text = vec![0; len as usize];
     input.read_exact(&mut text).map_err(read_error)?;
@@ -225,7 +225,7 @@ fn head(input: &mut impl Read) -> Result<(Manifest, Vec<Kept>), SnapshotError> {
     struct Versioned {
         format: u32,
     }
-    let damaged = |_| SnapshotError::Damaged("its manifest does not read");
+    let damaged = |_| SnapshotError::Damaged("its manifest cannot be parsed");
     let Versioned { format } = serde_json::from_slice(&text).map_err(damaged)?;
     if format > FORMAT {
         return Err(SnapshotError::Newer(format));
@@ -234,7 +234,7 @@ fn head(input: &mut impl Read) -> Result<(Manifest, Vec<Kept>), SnapshotError> {
     let mut files = Vec::new();
     for Entry { name, bytes } in &manifest.files {
         if *bytes > MAX_FILE_BYTES || !is_bare(name) {
-            return Err(SnapshotError::Damaged("its manifest does not read"));
+            return Err(SnapshotError::Damaged("its manifest cannot be parsed"));
         }
         let mut content = vec![0; *bytes as usize];
         input.read_exact(&mut content).map_err(read_error)?;

@@ -85,22 +85,22 @@ impl SnapshotFolder {
     /// Removes what a crash left half written.
     pub fn open(disk: Arc<dyn Disk>, path: PathBuf) -> Result<Self, SnapshotError> {
         if !disk.exists(&path) {
-            disk.create_folder(&path).map_err(io_error("create its folder"))?;
+            disk.create_folder(&path).map_err(io_error("create directory"))?;
             if let Some(parent) = path.parent() {
                 // Snapshots that are synced must not vanish with their folder.
-                disk.sync_folder(parent).map_err(io_error("sync the folder of its folder"))?;
+                disk.sync_folder(parent).map_err(io_error("sync parent directory"))?;
             }
         }
-        for path in disk.list(&path).map_err(io_error("list its folder"))? {
+        for path in disk.list(&path).map_err(io_error("list directory"))? {
             if path.extension().is_some_and(|extension| extension == "tmp") {
-                disk.remove(&path).map_err(io_error("remove an unfinished one"))?;
+                disk.remove(&path).map_err(io_error("remove an unfinished snapshot"))?;
             }
         }
         Ok(Self { disk, path, temporary: AtomicU64::new(0), keeping: Mutex::default() })
     }
 
     fn all(&self) -> Result<Vec<PathBuf>, SnapshotError> {
-        let mut paths = self.disk.list(&self.path).map_err(io_error("list its folder"))?;
+        let mut paths = self.disk.list(&self.path).map_err(io_error("list directory"))?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "snap"));
         paths.sort();
         Ok(paths)
@@ -166,12 +166,12 @@ impl SnapshotFolder {
             file.open()?.sync().map_err(io_error("sync"))?;
             self.disk.rename(file.path(), &path).map_err(io_error("rename"))?;
         }
-        self.disk.sync_folder(&self.path).map_err(io_error("sync its folder"))?;
+        self.disk.sync_folder(&self.path).map_err(io_error("sync directory"))?;
         let kept = SnapshotFile::new(self.disk.clone(), path, false);
         noted(kept.clone());
         for old in self.all()? {
             if old != kept.path() {
-                self.disk.remove(&old).map_err(io_error("remove the one before"))?;
+                self.disk.remove(&old).map_err(io_error("remove the previous snapshot"))?;
             }
         }
         Ok(Some(kept))

@@ -30,8 +30,8 @@ pub enum SnapshotError {
     #[error("snapshot: this is not a snapshot of this store")]
     NotASnapshot,
     #[error(
-        "snapshot: this is a snapshot of an etcd, not of this store: restore it with \
-         `etcdctl snapshot restore`, and name that etcd with --datastore-endpoint"
+        "snapshot: this is an etcd snapshot, not a skiff snapshot: restore it with `etcdctl \
+         snapshot restore`, and point skiff at that etcd with --datastore-endpoint"
     )]
     Etcd,
     #[error(
@@ -202,7 +202,7 @@ fn read_item(input: &mut impl Read, hash: &mut Sha256) -> Result<Option<Bytes>, 
         return Ok(None);
     }
     if len > MAX_ITEM_BYTES {
-        return Err(SnapshotError::Damaged("a length is impossible"));
+        return Err(SnapshotError::Damaged("a length field is invalid"));
     }
     let mut item = vec![0; len as usize];
     input.read_exact(&mut item).map_err(io_error("read; it ends early"))?;

@@ -62,16 +62,19 @@ pub(super) async fn leave_others(
     identity::save(disk, &config.data_dir, identity)?;
     let left = members.nodes().filter(|(id, _)| **id != me).map(|(_, node)| node.name.as_str());
     let left = left.collect::<Vec<_>>().join(", ");
-    tracing::warn!(left, "a new cluster of this member alone, with all that it had");
+    tracing::warn!(
+        left,
+        "forced a new cluster with this member as its only member; its data is kept"
+    );
     Ok(())
 }
 
 fn check(me: MemberId, identity: &Identity, members: &MemberSet) -> Result<(), OpenError> {
     let why = match members.voter_ids().any(|id| id == me) {
         true if !identity.witness => return Ok(()),
-        true => "it is a witness and has none of the data: choose another member",
+        true => "this member is a witness and has no data: choose another member",
         false => {
-            "it never had a vote, so it may lack much of what was acknowledged: choose another member"
+            "this member is a learner, so it may lack acknowledged writes: choose another member"
         }
     };
     Err(OpenError::Anew(why.to_owned()))
@@ -92,8 +95,9 @@ async fn all_are_gone(
         return Ok(());
     };
     Err(OpenError::Anew(format!(
-        "{name} still answers, as {at}. With a majority of them nothing is lost: start this one without \
-         --force-new-cluster. Otherwise stop all but the one whose log goes furthest ({name}: term {term}, entry {index}), \
-         and go on with that"
+        "{name} is still running, as {at}. If a majority of the members can run, start this \
+         one without --force-new-cluster, and no data is lost. Otherwise stop all members \
+         except the one with the newest log ({name}: term {term}, entry {index}), and use \
+         --force-new-cluster on that one"
     )))
 }

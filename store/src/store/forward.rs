@@ -80,7 +80,7 @@ impl Inner {
             biased;
             answer = peer.ask(method, &body, timeout) => Ok(answer?),
             // It may be cut off, and others must not wait behind this.
-            () = self.leadership.moved(to) => Err(Fault::Lost(format!("{to:x} leads no more"))),
+            () = self.leadership.moved(to) => Err(Fault::Lost(format!("{to:x} is no longer the leader"))),
         }
     }
 

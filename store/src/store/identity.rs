@@ -106,9 +106,9 @@ pub(super) fn load(disk: &dyn Disk, config: &Config) -> Result<Identity, OpenErr
         let mut identity: Identity =
             serde_json::from_slice(&bytes).map_err(|error| fault(error.to_string()))?;
         if identity.witness != config.witness {
-            let (is, not) = if identity.witness { ("a", "with") } else { ("no", "without") };
+            let (is, not) = if identity.witness { ("a", "with") } else { ("not a", "without") };
             return Err(fault(format!(
-                "it is {is} witness: start it {not} --witness, or join it anew with an empty folder"
+                "it is {is} witness: start it {not} --witness, or join it again with an empty data directory"
             )));
         }
         if identity.forced && !config.force_new_cluster {
@@ -120,7 +120,7 @@ pub(super) fn load(disk: &dyn Disk, config: &Config) -> Result<Identity, OpenErr
     if config.force_new_cluster {
         let path = config.data_dir.display();
         return Err(OpenError::Anew(format!(
-            "there is no member in {path}: name the folder of one"
+            "there is no member in {path}: specify the data directory of an existing member"
         )));
     }
     let identity = Identity {

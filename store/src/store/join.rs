@@ -40,7 +40,7 @@ pub(super) async fn discover(
         }
     }
     if faults.is_empty() {
-        faults.push("the initial cluster names no other member to ask".into());
+        faults.push("the initial cluster lists no other member to contact".into());
     }
     Err(OpenError::Join(faults.join("; ")))
 }
@@ -57,7 +57,7 @@ fn find(config: &Config, members: &MemberSet) -> Result<MemberId, String> {
     found.map(|(id, _)| *id).ok_or_else(|| {
         let urls = config.peer_urls.join(",");
         format!(
-            "no member with the peer URLs {urls} has been added to it: first run \
+            "no member with the peer URLs {urls} has been added to the cluster: first run \
              `etcdctl member add {} --peer-urls={urls}` against the cluster",
             config.name
         )

@@ -66,7 +66,7 @@ impl Inner {
 }
 
 fn unexpected<T>(outcome: Outcome) -> Result<T, KvError> {
-    Err(KvError::Internal(format!("a command was answered with {outcome:?}")))
+    Err(KvError::Internal(format!("unexpected result of a command: {outcome:?}")))
 }
 
 #[async_trait]

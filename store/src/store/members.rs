@@ -369,7 +369,7 @@ pub(super) async fn publish(inner: Arc<Inner>) {
         }
         let told = inner.change(MemberChange::Publish { id: me, name, client_urls }).await;
         if let Err(error) = told {
-            tracing::debug!(%error, "this member's client URLs could not be told yet");
+            tracing::debug!(%error, "cannot publish this member's client URLs yet");
             tokio::time::sleep(RETRY).await;
         }
     }
@@ -391,7 +391,7 @@ pub(super) async fn promote_ready(inner: Arc<Inner>) {
         };
         for id in waiting.iter().copied().filter(|id| inner.caught_up(*id)) {
             if let Err(error) = inner.change(MemberChange::Promote(id)).await {
-                tracing::warn!(member = format!("{id:x}"), %error, "a member cannot vote yet");
+                tracing::warn!(member = format!("{id:x}"), %error, "cannot promote a learner to a voter yet");
                 tokio::time::sleep(RETRY).await;
             }
         }

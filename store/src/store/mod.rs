@@ -63,10 +63,10 @@ pub enum OpenError {
     #[error("store: {operation} {path}: {source}")]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "store: {path} is locked: another process uses this data folder; stop it or choose another --data-dir"
+        "store: {path} is locked: another process uses this data directory; stop it or choose another --data-dir"
     )]
     Locked { path: PathBuf },
-    #[error("store: {path} does not say who this member is: {fault}")]
+    #[error("store: cannot use the member identity in {path}: {fault}")]
     Identity { path: PathBuf, fault: String },
     #[error(
         "store: {path} has format {format}, which is newer than this release supports ({supported}). \
@@ -77,11 +77,13 @@ pub enum OpenError {
     Log(#[from] WalError),
     #[error("store: {0}")]
     Snapshot(#[from] SnapshotError),
-    #[error("store: no space left to open {path}: free some and start again; nothing was changed")]
+    #[error(
+        "store: no space left to open {path}: free up space and start again; nothing was changed"
+    )]
     NoSpace { path: PathBuf },
     #[error("{path}: {source}")]
     Backup { path: PathBuf, source: SnapshotError },
-    #[error("store: {path} holds a member already: restore into an empty folder")]
+    #[error("store: {path} already contains a member: restore into an empty directory")]
     NotEmpty { path: PathBuf },
     #[error("store: rebuild the engine in {path}: {source}")]
     Engine { path: PathBuf, source: EngineError },
@@ -91,10 +93,10 @@ pub enum OpenError {
     )]
     Lost { path: PathBuf, purged: u64 },
     #[error(
-        "store: the member in {path} has been removed from its cluster: to join again, add it as a new member and start it with an empty folder"
+        "store: the member in {path} has been removed from its cluster: to join again, add it as a new member and start it with an empty data directory"
     )]
     Removed { path: PathBuf },
-    #[error("store: a new cluster of this member alone: {0}")]
+    #[error("store: cannot force a new cluster: {0}")]
     Anew(String),
     #[error("store: join the cluster: {0}")]
     Join(String),

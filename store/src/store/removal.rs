@@ -63,13 +63,13 @@ fn leave(inner: &Inner) {
     tracing::error!(
         name = identity.name,
         member = format!("{:x}", identity.member_id),
-        "this member has been removed from the cluster; it serves nothing any more"
+        "this member has been removed from the cluster; it no longer serves requests"
     );
     let marker = inner.config.data_dir.join(MARKER);
     let noted = create_anew(&*inner.disk, &marker)
         .and_then(|_| inner.disk.sync_folder(&inner.config.data_dir));
     if let Err(error) = noted {
-        tracing::warn!(path = %marker.display(), %error, "cannot note the removal");
+        tracing::warn!(path = %marker.display(), %error, "cannot record this member's removal");
     }
     inner.raft.runtime_config().elect(false);
     inner.removed.cancel();

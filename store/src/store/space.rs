@@ -90,7 +90,9 @@ impl Inner {
         match applied.answers.pop() {
             Some(Ok(Outcome::Alarm(alarm))) => Ok(alarm),
             Some(Err(error)) => Err(error),
-            other => Err(KvError::Internal(format!("an alarm was answered with {other:?}"))),
+            other => {
+                Err(KvError::Internal(format!("unexpected result of an alarm request: {other:?}")))
+            }
         }
     }
 }
@@ -149,17 +151,17 @@ pub(super) async fn run(inner: Arc<Inner>) {
         if let Some(change) = news {
             let path = inner.config.data_dir.display();
             match (full, inner.is_over_quota()) {
-                (false, _) => tracing::warn!(%path, "there is space again"),
+                (false, _) => tracing::warn!(%path, "space is available again"),
                 (true, true) => tracing::warn!(
                     %path,
                     quota_bytes = inner.config.quota_bytes,
-                    "the quota is used up: writes go on once keys are deleted and history is \
-                     compacted, or with a larger quota"
+                    "the storage quota is exceeded: to resume writes, delete keys and \
+                     compact the history, or raise the quota"
                 ),
                 (true, false) => tracing::warn!(%path, "the disk is full"),
             }
             if let Err(error) = inner.say(change).await {
-                tracing::debug!(%error, "the cluster could not be told of this member's disk yet");
+                tracing::debug!(%error, "cannot report this member's disk space to the cluster yet");
                 unknown = true;
             }
         }

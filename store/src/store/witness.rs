@@ -48,7 +48,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
         all.borrow_and_update();
         let leads = inner.raft.is_leader();
         if leads && let Some(heir) = heir(&inner) {
-            tracing::info!(to = format!("{heir:x}"), "a witness gives the lead away");
+            tracing::info!(to = format!("{heir:x}"), "this witness is transferring leadership");
             if inner.raft.trigger().transfer_leader(heir).await.is_err() {
                 return;
             }

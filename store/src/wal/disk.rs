@@ -201,7 +201,7 @@ struct LockFile(File);
 impl Drop for LockFile {
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
-            tracing::warn!(%error, "cannot unlock the data folder");
+            tracing::warn!(%error, "cannot unlock the data directory");
         }
     }
 }

@@ -34,11 +34,12 @@ pub enum WalError {
     #[error("log: {operation} {path}")]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error(
-        "log: {path} is damaged at byte {offset}: frame {expected} is broken but frame {found} follows. \
-         This is no torn write, entries were lost: restore this member from a snapshot or rejoin it"
+        "log: {path} is damaged at byte {offset}: frame {expected} is broken but frame \
+         {found} follows. This is not a torn write, so entries were lost: restore this \
+         member from a snapshot or rejoin it"
     )]
     Damaged { path: PathBuf, offset: u64, expected: u64, found: u64 },
-    #[error("log: {path} holds entry {found} where {expected} has to be")]
+    #[error("log: {path} holds entry {found} where entry {expected} was expected")]
     Order { path: PathBuf, expected: u64, found: u64 },
 }
 

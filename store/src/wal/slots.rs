@@ -174,7 +174,7 @@ impl Slots {
                     Bytes::new()
                 }
                 (None, None) => {
-                    return Err(io::Error::other(format!("log entry {index} is nowhere")));
+                    return Err(io::Error::other(format!("log entry {index} was not found")));
                 }
             };
             entries.push(Entry { index, term: slot.term, kind: slot.kind, body });

@@ -109,7 +109,7 @@ impl LogWriter {
                 self.writer = match flushed.await {
                     Ok(writer) => writer,
                     Err(error) => {
-                        tracing::error!(%error, "the log's writer ended; this member stops taking writes");
+                        tracing::error!(%error, "the log writer exited; this member no longer accepts writes");
                         return;
                     }
                 };
@@ -205,7 +205,7 @@ impl Writer {
                 Err(error) => {
                     let cause =
                         format!("write to the log in {}: {error}", self.shared.folder.display());
-                    tracing::error!("{cause}; this member stops taking writes");
+                    tracing::error!("{cause}; this member no longer accepts writes");
                     self.failed = Some(cause.clone());
                     Err(cause)
                 }
@@ -279,7 +279,7 @@ impl Writer {
             match written.and_then(|()| self.segment.file.sync()) {
                 Ok(()) => break,
                 Err(error) if on == Thread::Blocking && is_no_space(&error) => {
-                    tracing::warn!(folder = %self.shared.folder.display(), "no space left for the log; waiting for some");
+                    tracing::warn!(folder = %self.shared.folder.display(), "no space left for the log; waiting for free space");
                     self.disk.wait_for_space();
                 }
                 Err(error) => return Err(error),
@@ -341,7 +341,7 @@ impl Writer {
                 Ok(_) => self.spare = true,
                 Err(error) => tracing::warn!(
                     path = %path.display(), %error,
-                    "cannot reserve space for the log; writes are refused when what is left is used up"
+                    "cannot reserve space for the log; writes will be rejected when the remaining space runs out"
                 ),
             }
         }

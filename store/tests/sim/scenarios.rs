@@ -447,7 +447,7 @@ fn nobody_is_left_behind_who_still_answers() {
     cluster.start(asked);
     cluster.run_for(2_000);
     let refused = cluster.violation.take().expect("it does not open");
-    assert!(refused.contains("still answers"), "{refused}");
+    assert!(refused.contains("is still running"), "{refused}");
     cluster.end(asked, false);
     cluster.hosts[asked].config.force_new_cluster = false;
     cluster.start(asked);

@@ -42,7 +42,7 @@ impl Key {
             der.secret_pkcs8_der(),
             &random,
         );
-        let pair = pair.map_err(|why| format!("no key of the curve P-256: {why}"))?;
+        let pair = pair.map_err(|why| format!("not a P-256 key: {why}"))?;
         let public = pair.public_key().as_ref();
         let id = URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, public));
         Ok(Self { pair, id, random })
@@ -54,7 +54,8 @@ impl Key {
         token.push('.');
         URL_SAFE_NO_PAD.encode_string(payload, &mut token);
         let signature = self.pair.sign(&self.random, token.as_bytes());
-        let signature = signature.map_err(|_| "the system gives no random numbers".to_owned())?;
+        let signature =
+            signature.map_err(|_| "the system's random number generator failed".to_owned())?;
         token.push('.');
         URL_SAFE_NO_PAD.encode_string(signature, &mut token);
         Ok(token)
@@ -62,7 +63,7 @@ impl Key {
 
     /// The payload, if this key has signed it.
     pub fn verify(&self, token: &str) -> Result<Vec<u8>, String> {
-        let odd = || "it is no token of a service account".to_owned();
+        let odd = || "not a service account token".to_owned();
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| odd());
         if token.len() > MAX_BYTES {
             return Err(odd());
@@ -78,7 +79,7 @@ impl Key {
         }
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.pair.public_key());
         let good = public.verify(signed.as_bytes(), &decode(signature)?);
-        good.map_err(|_| "its signature is wrong".to_owned())?;
+        good.map_err(|_| "its signature is invalid".to_owned())?;
         decode(payload)
     }
 

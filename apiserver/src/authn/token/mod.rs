@@ -109,7 +109,7 @@ impl Issuer {
         let claims: Claims = serde_json::from_slice(&self.key.verify(token)?)
             .map_err(|why| format!("the claims cannot be read: {why}"))?;
         if claims.iss != self.url {
-            return Err(format!("the token is of another issuer, {:?}", claims.iss));
+            return Err(format!("the token has an unexpected issuer, {:?}", claims.iss));
         }
         let claims = Arc::new(claims);
         let mut verified = known();

@@ -265,7 +265,7 @@ fn bind(graph: &mut Graph, entry: &Entry) {
     }
     match entry.object.parse() {
         Ok(pod) => graph.bind(node, &entry.path(), &pod),
-        Err(why) => tracing::error!("the pod {} links its node to nothing: {why}", entry.path()),
+        Err(why) => tracing::error!("node authorizer: ignoring pod {}: {why}", entry.path()),
     }
 }
 

@@ -111,7 +111,9 @@ fn put(index: &mut Index, resource: &Resource, entry: &Entry) {
         match object.parse::<Role>() {
             Ok(role) => index.set_role(&path, role.rules),
             Err(why) => {
-                tracing::error!("the role {path} allows nothing, since it cannot be read: {why}");
+                tracing::error!(
+                    "the role {path} grants no permissions because it cannot be decoded: {why}"
+                );
                 index.remove_role(&path);
             }
         }
@@ -120,7 +122,9 @@ fn put(index: &mut Index, resource: &Resource, entry: &Entry) {
     match object.parse() {
         Ok(binding) => index.set_binding(object.namespace(), object.name(), binding),
         Err(why) => {
-            tracing::error!("the binding {path} gives nothing, since it cannot be read: {why}");
+            tracing::error!(
+                "the binding {path} grants no permissions because it cannot be decoded: {why}"
+            );
             index.remove_binding(&path);
         }
     }

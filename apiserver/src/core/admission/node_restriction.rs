@@ -184,11 +184,11 @@ fn own_node(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {
     };
     let before = asked.old.map_or((None, None), range);
     only_if(asked.operation == Operation::Delete || range(object) == before, || {
-        format!("node {node:?} is not allowed to choose its pod network")
+        format!("node {node:?} is not allowed to set its pod CIDR")
     })?;
     only_if(asked.operation == Operation::Delete || adds_no_external(object, asked.old), || {
         format!(
-            "node {node:?} is not allowed to give itself external addresses; a cloud's controller or an administrator does: kubectl edit node {node} --subresource=status"
+            "node {node:?} is not allowed to set its own external addresses; a cloud controller or an administrator can set them: kubectl edit node {node} --subresource=status"
         )
     })?;
     let Some(old) = asked.old else {
@@ -354,7 +354,9 @@ fn volume(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {
             && (marked(old) == comparable(object) || releases())
     });
     only_if(allowed && asked.operation == Operation::Update, || {
-        format!("node {node:?} can only mark and release the folders of its own persistent volumes")
+        format!(
+            "node {node:?} can only mark and release the directories of its own persistent volumes"
+        )
     })
 }
 

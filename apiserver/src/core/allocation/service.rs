@@ -185,7 +185,9 @@ impl Addresses {
             ))]));
         }
         if let Some((whose, _)) = self.sockets.iter().find(|(_, at)| i64::from(at.port()) == port) {
-            return Err(Refusal::Invalid(vec![error(&format!("provided port is {whose}'s own"))]));
+            return Err(Refusal::Invalid(vec![error(&format!(
+                "provided port is reserved for {whose}"
+            ))]));
         }
         allocation.take(key, Some(error("provided port is already allocated")));
         Ok(())
@@ -473,7 +475,10 @@ mod tests {
         else {
             panic!("must be refused");
         };
-        assert_eq!(errors[0].message, "Invalid value: 6443: provided port is the API server's own");
+        assert_eq!(
+            errors[0].message,
+            "Invalid value: 6443: provided port is reserved for the API server"
+        );
     }
 
     #[test]

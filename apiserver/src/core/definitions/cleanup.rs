@@ -44,7 +44,10 @@ impl Cleanup {
                     Status::internal(panicked.message)
                 }
             };
-            tracing::warn!("removing the objects of {}, trying on: {failed}", self.name);
+            tracing::warn!(
+                "cannot delete the custom resources of {}, retrying: {failed}",
+                self.name
+            );
             let message = format!("could not delete all instances: {}", failed.message);
             // What keeps this from being written has been told.
             drop(self.tell("InstanceDeletionFailed", &message).await);

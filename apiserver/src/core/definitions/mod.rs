@@ -44,7 +44,7 @@ pub async fn start(core: &Arc<Core>) {
     let Ok(kind) = core.kind(&CUSTOM_RESOURCE_DEFINITIONS) else { return };
     let mut definitions = Definitions { core: core.clone(), kind, known: BTreeMap::new() };
     if let Err(status) = definitions.load().await {
-        tracing::warn!("custom resources cannot be loaded now, trying on: {status}");
+        tracing::warn!("cannot load CRDs, retrying: {status}");
     }
     let shutdown = core.config().shutdown.clone();
     skiff_kit::spawn(shutdown.run_until_cancelled_owned(async move {
@@ -106,13 +106,13 @@ impl Definitions {
         let mut failed = BTreeSet::new();
         while let Some(name) = due.pop_first() {
             let looked = panics::caught(self.look(&name)).await.unwrap_or_else(|panicked| {
-                panicked.tell("apiserver", format_args!("the definition {name}"));
+                panicked.tell("apiserver", format_args!("CRD {name}"));
                 Err(Status::internal(panicked.message))
             });
             match looked {
                 Ok(waiting) => due.extend(waiting),
                 Err(status) => {
-                    tracing::warn!("the definition {name} is not settled, trying on: {status}");
+                    tracing::warn!("cannot reconcile CRD {name}, retrying: {status}");
                     failed.insert(name);
                 }
             }
@@ -192,11 +192,11 @@ impl Definitions {
         let rules = Rules::of(object, &value);
         if known.loaded.as_ref() != Some(&rules) {
             let made = panics::catch(|| usable(&value, name)).unwrap_or_else(|panicked| {
-                panicked.tell("apiserver", format_args!("the definition {name}"));
+                panicked.tell("apiserver", format_args!("CRD {name}"));
                 Err(panicked.message)
             });
             let definition = made.unwrap_or_else(|why| {
-                tracing::error!("the objects of the definition {name} are not served: {why}");
+                tracing::error!("cannot serve the custom resources of CRD {name}: {why}");
                 None
             });
             known.loaded = self.load_kinds(object, definition, rules, known.loaded.is_some());
@@ -265,10 +265,10 @@ fn usable(value: &Value, name: &str) -> Result<Option<Arc<Definition>>, String> 
     }
     let named = format!("{}.{}", definition.names.plural, definition.names.group);
     if named != name || definition.names.kind.is_empty() {
-        return Err(format!("its names are those of {named:?}"));
+        return Err(format!("spec.names.kind must be set, and metadata.name must be {named:?}"));
     }
     if definition.storage().is_none() {
-        return Err("none of its versions is stored".to_owned());
+        return Err("it has no storage version".to_owned());
     }
     Ok(Some(Arc::new(definition)))
 }

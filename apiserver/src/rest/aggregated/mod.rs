@@ -48,7 +48,7 @@ pub async fn pass_on(asked: Asked, by: ApiService) -> Answer {
     identify(request.headers_mut(), &user)?;
     let answer = exchange(&core, io, request.map(Body::new), client, room);
     let response = tokio::time::timeout(PATIENCE, answer).await.map_err(|_| {
-        Status::new(reason::TIMEOUT, "the server of this group did not answer within 60 s")
+        Status::new(reason::TIMEOUT, "the aggregated API server did not respond within 60 s")
     })??;
     Ok(response.map(Body::new))
 }

@@ -229,7 +229,7 @@ impl Back {
                 Some(Ok(ExecOutput::Stdout(_) | ExecOutput::Stderr(_))) => continue,
                 Some(Ok(ExecOutput::Exit(code))) => break ended(code),
                 Some(Err(status)) => break json!(status),
-                None => break json!(Status::internal("the container's streams broke off")),
+                None => break json!(Status::internal("the container's streams were interrupted")),
             };
             if self.write(channel, &data).await.is_err() {
                 return;

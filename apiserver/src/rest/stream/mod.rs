@@ -112,7 +112,7 @@ where
                 () = work(TokioIo::new(connection)) => {}
                 () = revocation => {}
             },
-            Err(why) => tracing::debug!("a connection did not change its protocol: {why}"),
+            Err(why) => tracing::debug!("connection upgrade failed: {why}"),
         }
     };
     let shutdown = core.config().shutdown.clone();

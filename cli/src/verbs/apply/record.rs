@@ -54,7 +54,7 @@ pub(crate) fn unrecorded(manifest: &Value, namespace: &str) -> anyhow::Result<Va
 fn annotations(object: &mut Value) -> anyhow::Result<&mut Map<String, Value>> {
     let annotations = object_at(object, "metadata")
         .and_then(|meta| object_in(meta, "annotations"))
-        .ok_or_else(|| anyhow::anyhow!("the manifest's metadata is no object"))?;
+        .ok_or_else(|| anyhow::anyhow!("the manifest's metadata is not an object"))?;
     // `key:` without a value is an empty annotation to kubectl, and no wish to remove one.
     for value in annotations.values_mut().filter(|value| value.is_null()) {
         *value = "".into();

@@ -68,7 +68,7 @@ fn change(
     }
     let home = files.home(list, name);
     let Some((fields, there)) = entry_mut(&mut home.tree, list, name) else {
-        bail!("{} is no kubeconfig", home.path.display());
+        bail!("{} is not a valid kubeconfig", home.path.display());
     };
     change(fields)?;
     home.save()?;
@@ -167,7 +167,7 @@ impl User {
     pub fn set(self, files: &mut Files, global: &Global, name: &str) -> anyhow::Result<()> {
         if self.auth_provider.is_some() || !self.auth_provider_arg.is_empty() {
             bail!(
-                "auth providers are gone from kubectl, too: name their program with --exec-command"
+                "auth providers are not supported: specify a credential plugin with --exec-command"
             );
         }
         if self.embed_certs == Some(true)

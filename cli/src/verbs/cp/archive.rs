@@ -18,7 +18,10 @@ pub fn remote_place(path: &str, into: Option<&Path>) -> anyhow::Result<(String, 
             Some("..") => fs::canonicalize(source)?.file_name().map(ToOwned::to_owned),
             _ => source.file_name().map(ToOwned::to_owned),
         };
-        return Ok((path.to_owned(), name.context("the root folder has no name to copy it to")?));
+        return Ok((
+            path.to_owned(),
+            name.context("cannot copy the root directory: specify a file or directory in it")?,
+        ));
     }
     let path = Path::new(path);
     let name = path.file_name().context("the destination has no name")?.to_owned();
@@ -77,7 +80,7 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Res
                 let to = entry.link_name()?.unwrap_or_default().into_owned();
                 skipped.push(format!("skipping link: {name:?} -> {to:?}"));
             }
-            _ => skipped.push(format!("skipping {name:?}, which is no file")),
+            _ => skipped.push(format!("skipping {name:?}, which is not a regular file")),
         }
     }
     Ok(skipped)

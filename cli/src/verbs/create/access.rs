@@ -76,7 +76,7 @@ pub fn cluster_role(
         let mut labels = BTreeMap::new();
         for pair in &wider.aggregation_rule {
             let Some((key, value)) = pair.split_once('=') else {
-                bail!("{pair:?} is no label: expected KEY=VALUE");
+                bail!("{pair:?} is not a valid label: expected KEY=VALUE");
             };
             labels.insert(key, value);
         }

@@ -302,7 +302,7 @@ impl Short {
             Self::Poddisruptionbudget(budget) => budget.object()?,
             Self::Quota(quota) => quota.object()?,
             Self::Priorityclass(class) => class.object(),
-            Self::Token(_) => anyhow::bail!("a token is no object"),
+            Self::Token(_) => anyhow::bail!("a token is not an API object"),
             Self::Role { name, allowed, common } => {
                 (access::role(&session.catalog, &name, &allowed)?, common)
             }

@@ -69,7 +69,7 @@ fn amounts(pairs: &[String]) -> anyhow::Result<Map<String, Value>> {
             anyhow::bail!("Invalid argument syntax {pair}, expected <resource>=<value>");
         };
         let Some(amount) = quantity(amount) else {
-            anyhow::bail!("{name}: {amount:?} is no quantity, such as 5, 500m or 2Gi");
+            anyhow::bail!("{name}: {amount:?} is not a quantity such as 5, 500m or 2Gi");
         };
         amounts.insert(name.to_owned(), amount.into());
     }
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(check("requests.memory=1Gi"), Ok(json!({"requests.memory": "1Gi"})));
         let syntax = "Invalid argument syntax pods, expected <resource>=<value>";
         assert_eq!(check("pods"), Err(syntax.to_owned()));
-        let quantity = "pods: \"many\" is no quantity, such as 5, 500m or 2Gi";
+        let quantity = "pods: \"many\" is not a quantity such as 5, 500m or 2Gi";
         assert_eq!(check("pods=many"), Err(quantity.to_owned()));
     }
 }

@@ -145,13 +145,13 @@ impl Secret {
 
 /// A key that is another certificate's is refused here.
 fn check(cert: &[u8], key: &[u8]) -> anyhow::Result<()> {
-    let cert = CertificateDer::from_pem_slice(cert).context("the certificate does not read")?;
-    let (_, cert) = parse_x509_certificate(&cert).context("the certificate does not read")?;
-    let key = PrivateKeyDer::from_pem_slice(key).context("the key does not read")?;
+    let cert = CertificateDer::from_pem_slice(cert).context("cannot parse the certificate")?;
+    let (_, cert) = parse_x509_certificate(&cert).context("cannot parse the certificate")?;
+    let key = PrivateKeyDer::from_pem_slice(key).context("cannot parse the private key")?;
     // One of a kind that is not known here may be of use to a server.
     let Ok(key) = default_provider().key_provider.load_private_key(key) else { return Ok(()) };
     let fits = key.public_key().is_none_or(|public| *public == *cert.public_key().raw);
-    anyhow::ensure!(fits, "the key is not that of the certificate");
+    anyhow::ensure!(fits, "the private key does not match the certificate");
     Ok(())
 }
 

@@ -125,7 +125,11 @@ pub fn contents(path: &Path) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).with_context(faulty)?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
-        bail!("{} is too large: a file has at most {} MiB", path.display(), MAX_FILE_BYTES >> 20);
+        bail!(
+            "{} is too large: the limit for a file is {} MiB",
+            path.display(),
+            MAX_FILE_BYTES >> 20
+        );
     }
     Ok(bytes)
 }
@@ -193,7 +197,7 @@ mod tests {
             (vec!["x=".to_owned()], "file path for key name x missing"),
             (vec!["a=b=c".to_owned()], "key names or file paths cannot contain '='"),
             (vec![path("nope")], "No such file or directory"),
-            (vec!["/dev/zero".to_owned()], "too large: a file has at most 4 MiB"),
+            (vec!["/dev/zero".to_owned()], "too large: the limit for a file is 4 MiB"),
             (
                 vec![path("a.txt"), path("a.txt")],
                 "cannot add key \"a.txt\", another key by that name already exists in Data for ConfigMap \"c\"",

@@ -63,7 +63,7 @@ pub fn amounts(text: &str) -> anyhow::Result<Map<String, Value>> {
             bail!("invalid argument syntax {pair:?}, expected <resource>=<value>");
         };
         let Some(amount) = quantity(amount) else {
-            bail!("{name}: {amount:?} is no quantity, such as 5, 500m or 2Gi");
+            bail!("{name}: {amount:?} is not a quantity such as 5, 500m or 2Gi");
         };
         amounts.insert(name.to_owned(), amount.into());
     }

@@ -163,7 +163,7 @@ impl Work {
         output.flush()?;
         output.file.sync().map_err(failed("clean"))?;
         engine.disk.rename(&aside, &path).map_err(failed("clean"))?;
-        engine.disk.sync_folder(&engine.folder).map_err(failed("sync its folder"))?;
+        engine.disk.sync_folder(&engine.folder).map_err(failed("sync directory"))?;
         let mut segment = Segment {
             number: self.number,
             covers: self.covers,

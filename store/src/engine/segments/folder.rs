@@ -29,7 +29,7 @@ impl SegmentEngine {
     /// The numbers of the segments, in order; removes what was not finished.
     pub fn numbers(&self) -> Result<Vec<u64>, EngineError> {
         let mut numbers = Vec::new();
-        for path in self.disk.list(&self.folder).map_err(failed("list its folder"))? {
+        for path in self.disk.list(&self.folder).map_err(failed("list directory"))? {
             let number = extended(&path, "seg").map(|name| u64::from_str_radix(name, 16));
             if let Some(Ok(number)) = number {
                 numbers.push(number);
@@ -52,6 +52,6 @@ impl SegmentEngine {
         if numbers.is_empty() {
             return Ok(());
         }
-        self.disk.sync_folder(&self.folder).map_err(failed("sync its folder"))
+        self.disk.sync_folder(&self.folder).map_err(failed("sync directory"))
     }
 }

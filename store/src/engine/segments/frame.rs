@@ -132,7 +132,7 @@ fn put_rev(e: &mut Encoder, last: &mut i64, rev: Rev) {
 
 fn take_rev(d: &mut Decoder, last: &mut i64) -> Result<Rev, DecodeError> {
     *last = last.wrapping_add(d.i64()?);
-    let sub = u32::try_from(d.u64()?).map_err(|_| d.fault("a place is too large"))?;
+    let sub = u32::try_from(d.u64()?).map_err(|_| d.fault("a record location is out of range"))?;
     Ok(Rev::new(*last, sub))
 }
 

@@ -48,7 +48,7 @@ pub fn load(engine: &SegmentEngine) -> Result<(Content, Writer), EngineError> {
     engine.remove(&gone)?;
     if writer.active.is_some() {
         // Killed between making a segment and this, the process before has not done it.
-        engine.disk.sync_folder(&engine.folder).map_err(failed("sync its folder"))?;
+        engine.disk.sync_folder(&engine.folder).map_err(failed("sync directory"))?;
     }
     Ok((content, writer))
 }

@@ -122,7 +122,7 @@ impl SegmentEngine {
         segment_bytes: u64,
     ) -> Result<Self, EngineError> {
         if !disk.exists(folder) {
-            disk.create_folder(folder).map_err(failed("create its folder"))?;
+            disk.create_folder(folder).map_err(failed("create directory"))?;
         }
         let mut engine = Self {
             disk,
@@ -179,7 +179,7 @@ impl SegmentEngine {
         let bytes = [&header[..], &first.bytes].concat();
         let written = file.write_at(&bytes, 0).and_then(|()| file.sync());
         written.map_err(failed("begin a segment"))?;
-        self.disk.sync_folder(&self.folder).map_err(failed("sync its folder"))?;
+        self.disk.sync_folder(&self.folder).map_err(failed("sync directory"))?;
         let end = bytes.len() as u64;
         let mut content = self.content_mut();
         let content = content.as_mut().ok_or_else(|| closed("write"))?;
@@ -276,7 +276,7 @@ impl Records for SegmentEngine {
         let mut bytes = vec![0; extent.len as usize];
         match file.read_at(&mut bytes, u64::from(extent.at)) {
             Ok(read) if read == bytes.len() => {}
-            Ok(_) => return Err(fault("its segment was cut short".to_owned())),
+            Ok(_) => return Err(fault("the segment is truncated".to_owned())),
             Err(error) => return Err(fault(error.to_string())),
         }
         Record::decode(bytes.into()).map(Some).map_err(|error| fault(error.to_string()))

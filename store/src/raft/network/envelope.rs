@@ -19,14 +19,14 @@ pub struct Envelope {
 /// Why a request was not taken. It had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("it cannot read the message: {0}")]
+    #[error("the peer cannot decode the message: {0}")]
     Malformed(String),
-    #[error("it is of cluster {0:x}")]
+    #[error("the peer belongs to cluster {0:x}")]
     WrongCluster(u64),
-    #[error("it is member {0:x}")]
+    #[error("the peer is member {0:x}")]
     WrongMember(MemberId),
     /// It knows a list of members, made by the entry with this index, without the sender.
-    #[error("the sender is no member of the cluster")]
+    #[error("the sender is not a member of the cluster")]
     NotMember(u64),
     #[error("it cannot: {0}")]
     Unable(String),

@@ -221,7 +221,7 @@ impl Transport for GrpcTransport {
             }
             Err(_) => {
                 self.close(to, lane, number, true);
-                let cause = format!("{} ms are over", timeout.as_millis());
+                let cause = format!("timed out after {} ms", timeout.as_millis());
                 Err(if sent { lost(to, cause) } else { not_sent(to, cause) })
             }
         }

@@ -79,7 +79,7 @@ impl Link {
         match state.map(|state| state.clone()) {
             Ok(State::Failed(cause)) => return Err(not_sent(&cause)),
             Ok(State::Open | State::Opening) => {}
-            Err(_) => return Err(not_sent("the connection was given up")),
+            Err(_) => return Err(not_sent("the connection was abandoned")),
         }
         let (tell, answer) = oneshot::channel();
         let id = {
@@ -137,7 +137,7 @@ async fn run(
     };
     state.send_replace(State::Open);
     let cause = match read(answers, &waiting).await {
-        Ok(()) => "the other ended the connection".to_owned(),
+        Ok(()) => "the peer closed the connection".to_owned(),
         Err(status) => chain(&status),
     };
     let mut waiting = lock(&waiting);

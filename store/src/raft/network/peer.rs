@@ -223,7 +223,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.witness {
-            let why = "a witness has no snapshot for others";
+            let why = "a witness has no snapshot to send";
             return Err(StreamingError::Unreachable(self.unreachable(why)));
         }
         let applied = AppliedTo {

@@ -54,7 +54,7 @@ impl Receiver {
 
     /// The answer to a call that a newer release may know.
     pub fn unknown(method: i32) -> Bytes {
-        encode_answer(Err(Refusal::Malformed(format!("it does not know method {method}"))))
+        encode_answer(Err(Refusal::Malformed(format!("unknown method {method}"))))
     }
 
     /// The answer to a snapshot: its header, then the file's bytes as they come. A stream
@@ -226,7 +226,7 @@ async fn verified(
         let header = file.verify().map_err(|error| Refusal::Malformed(error.to_string()))?;
         if header.cluster_id != cluster_id {
             return Err(Refusal::Malformed(format!(
-                "the snapshot is of cluster {:x}, this is {cluster_id:x}",
+                "the snapshot belongs to cluster {:x}, but this is cluster {cluster_id:x}",
                 header.cluster_id
             )));
         }

@@ -29,7 +29,7 @@ impl Said {
 
     /// What comes after that is of a newer version.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
-        let mut d = Decoder::new("what a member says of itself", body);
+        let mut d = Decoder::new("member status", body);
         let (cluster_id, members) = (d.u64()?, decode_members(&mut d)?);
         let (version, last) = match d.left() {
             0 => Default::default(),

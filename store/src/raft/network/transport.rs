@@ -59,7 +59,7 @@ pub enum CallError {
     #[error("cannot reach {to}: {cause}")]
     NotSent { to: String, cause: String },
     /// It may have arrived, and may have had its effect.
-    #[error("no answer from {to}: {cause}")]
+    #[error("no response from {to}: {cause}")]
     Lost { to: String, cause: String },
 }
 

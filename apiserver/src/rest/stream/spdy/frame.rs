@@ -83,7 +83,7 @@ impl Decoder {
                 continue;
             }
             if u16::from_be_bytes([a & 0x7f, b]) != VERSION {
-                return Err(Fault("another version than 3"));
+                return Err(Fault("unsupported SPDY version"));
             }
             if length > MAX_CONTROL_BYTES {
                 return Err(Fault("control frame is too large"));

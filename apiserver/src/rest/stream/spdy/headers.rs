@@ -58,7 +58,7 @@ impl Unpacker {
             let status = self
                 .inflate
                 .decompress_vec(packed, &mut block, FlushDecompress::Sync)
-                .map_err(|_| Fault("header block is not compressed as SPDY/3 says"))?;
+                .map_err(|_| Fault("header block is not valid SPDY/3 compressed data"))?;
             let taken = (self.inflate.total_in() - taken) as usize;
             packed = packed.get(taken..).unwrap_or_default();
             if block.len() == MAX_BYTES {
@@ -73,7 +73,7 @@ impl Unpacker {
 }
 
 fn without_zlib_header(packed: &[u8]) -> Result<&[u8], Fault> {
-    const FAULT: Fault = Fault("header compression does not begin as zlib");
+    const FAULT: Fault = Fault("header block has no zlib header");
     const DEFLATE: u8 = 8;
     let (&[method, flags], rest) = packed.split_first_chunk::<2>().ok_or(FAULT)?;
     if method & 0x0f != DEFLATE || u16::from_be_bytes([method, flags]) % 31 != 0 {
