@@ -38,6 +38,8 @@ fn cases(table: &'static str) -> impl Iterator<Item = Case> {
 fn run(cluster: &Cluster, case: &Case, number: usize) -> Option<String> {
     let namespace = format!("case-{number}");
     cluster.skiff(&["create", "namespace", &namespace]);
+    // Pods are rejected until the namespace has its service account.
+    cluster.skiff(&["-n", &namespace, "wait", "--for=create", "serviceaccount/default"]);
     let mut command = cluster.host.command("timeout");
     let script = format!("{PRELUDE}\n{}\n{}", case.shared, case.script);
     command.args([PATIENCE_SECONDS, "bash", "-c", &script]);

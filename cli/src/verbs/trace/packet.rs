@@ -191,7 +191,7 @@ impl Leg {
             let others: Vec<String> = pod.ports.iter().map(u16::to_string).collect();
             let others = match others.is_empty() {
                 true => "none".to_owned(),
-                false => format!("{}", others.join(", ")),
+                false => others.join(", "),
             };
             return Some(format!(
                 "nothing in pod {name} listens on port {port} (open ports: {others})"
