@@ -109,9 +109,13 @@ async fn nobody_takes_what_the_cluster_listens_on() {
     };
     for (ip, port, why) in [
         ("192.0.2.7", 6443, "port 6443 at this address is reserved for the API server"),
-        ("192.0.2.7", 80, "port 80 at this address is the ingress's own"),
-        ("192.0.2.8", 10250, "port 10250 at this address is the kubelet of n2's own"),
-        ("10.43.0.1", 443, "port 443 at this address is the Service default/kubernetes's own"),
+        ("192.0.2.7", 80, "port 80 at this address is reserved for the ingress"),
+        ("192.0.2.8", 10250, "port 10250 at this address is reserved for the kubelet of n2"),
+        (
+            "10.43.0.1",
+            443,
+            "port 443 at this address is reserved for the Service default/kubernetes",
+        ),
         ("127.0.0.1", 6443, "may not be in the loopback range"),
         ("0.0.0.0", 6443, "may not be unspecified (0.0.0.0)"),
         ("169.254.169.254", 80, "may not be in the link-local range"),
