@@ -245,8 +245,8 @@ leader() {
     [ "$(servers | wc -l)" -gt 1 ] || return 0
     for host in $(servers); do
         pid_of "$host" >/dev/null && sed 's/\x1b\[[0-9;]*m//g' "$state/hosts/$host/log" |
-            grep -F 'controllers and scheduler work' | tail -n 1 | sed "s/\$/ $host/"
-    done | grep 'work here now' | sort | tail -n 1 | sed 's/.* //'
+            grep -E 'are (now active|on standby) on this server' | tail -n 1 | sed "s/\$/ $host/"
+    done | grep 'are now active' | sort | tail -n 1 | sed 's/.* //'
 }
 
 # A picture of the link: hosts, roles, what the cluster says of them, their pods.
