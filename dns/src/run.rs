@@ -115,7 +115,7 @@ pub async fn serve(
         sockets.tcp.into_iter().map(|at| skiff_kit::spawn(tcp::serve(resolver.clone(), at)));
     let listening: Vec<_> = listening.collect();
     skiff_kit::spawn(server::work(resolver.clone(), waiting));
-    tracing::info!(domain = config.domain, at = ?config.listen, "cluster DNS started");
+    tracing::info!(domain = config.domain, address = ?config.listen, "cluster DNS started");
     ready();
     if !in_time {
         tracing::warn!("caches have not synced yet: queries for unknown names get SERVFAIL");

@@ -219,7 +219,7 @@ impl Ca {
             if self.still_good(&identity, request, SystemTime::now()) {
                 return Ok(identity);
             }
-            tracing::info!(certificate = file, authority = self.name, "renewing certificate");
+            tracing::info!(certificate = file, ca = self.name, "renewing certificate");
         }
         let identity = self.issue(request, self.leaf_lifetime)?;
         let written = write_private(&key_path, identity.key_pem.as_bytes())

@@ -141,7 +141,7 @@ fn set(file: &Path, value: &str) {
     }
     if let Err(why) = fs::write(file, value) {
         // A pod runs without a limit of its own; its containers have theirs.
-        tracing::warn!(file = %file.display(), value, %why, "failed to write a cgroup setting");
+        tracing::warn!(file = %file.display(), value, error = %why, "failed to write a cgroup setting");
     }
 }
 

@@ -119,7 +119,7 @@ impl Supervisor {
         self.watcher.abort();
         let pid = self.pid();
         if let Err(why) = process::stop(pid).await {
-            tracing::warn!(pid, %why, "containerd did not stop");
+            tracing::warn!(pid, error = %why, "containerd did not stop");
         }
         let _ = std::fs::remove_file(self.config.pid_file());
     }
@@ -140,7 +140,7 @@ async fn take_over(config: &Config) -> Option<Running> {
     }
     tracing::warn!(pid, "the running containerd is not responding; starting a new one");
     if let Err(why) = process::stop(pid).await {
-        tracing::warn!(pid, %why, "the old containerd did not stop");
+        tracing::warn!(pid, error = %why, "the old containerd did not stop");
     }
     None
 }
@@ -199,7 +199,7 @@ async fn keep_running(
             backoff = (backoff * 2).min(BACKOFF_LAST);
             match launch(&config).await {
                 Ok(running) => break running,
-                Err(why) => tracing::error!(%why, "failed to restart containerd; retrying"),
+                Err(why) => tracing::error!(error = %why, "failed to restart containerd; retrying"),
             }
         };
         pid.send_replace(running.pid());

@@ -80,7 +80,7 @@ impl Recorder {
             ..Default::default()
         });
         if self.sender.try_send(Recorded { event, at }).is_err() {
-            tracing::debug!(about = about.name, reason, "event dropped: queue full");
+            tracing::debug!(object = about.name, reason, "event dropped: queue full");
         }
     }
 }
@@ -181,7 +181,7 @@ async fn write_one(api: &dyn Api, Write { event, known, raises }: Write) -> Opti
     });
     match written.await {
         Ok(Ok(())) => return None,
-        Ok(Err(status)) => tracing::debug!(about, "event not written: {status}"),
+        Ok(Err(status)) => tracing::debug!(object = about, "event not written: {status}"),
         Err(panicked) => panicked.tell("event-recorder", about),
     }
     (!raises).then_some(known)

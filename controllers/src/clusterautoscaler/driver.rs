@@ -256,7 +256,7 @@ impl Autoscaler {
         expected.retain(|group, (size, until)| {
             let there = counts.get(group.as_str()).copied().unwrap_or(0);
             if there < *size && *until <= now {
-                tracing::warn!(group, there, wanted = *size, "nodes did not join in time");
+                tracing::warn!(group, joined = there, wanted = *size, "nodes did not join in time");
                 backoff.insert(group.clone(), now + BACKOFF);
             }
             there < *size && *until > now

@@ -122,7 +122,7 @@ fn disk_usage(root: &Path) -> u64 {
         Ok(())
     });
     if let Err(why) = walked {
-        tracing::debug!(folder = %root.display(), "disk usage of the directory is incomplete: {why}");
+        tracing::debug!(directory = %root.display(), "disk usage of the directory is incomplete: {why}");
     }
     bytes
 }

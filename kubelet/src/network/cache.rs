@@ -117,7 +117,7 @@ fn parse(sandbox: &str, path: &Path) -> Option<Entry> {
     match serde_json::from_slice(&bytes) {
         Ok(entry) => Some(entry),
         Err(why) => {
-            tracing::warn!(sandbox, %why, "failed to parse the cached CNI result");
+            tracing::warn!(sandbox, error = %why, "failed to parse the cached CNI result");
             None
         }
     }

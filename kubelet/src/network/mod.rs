@@ -267,7 +267,7 @@ impl Network for Cni {
             Ok(ips) => Ok(PodNetwork { namespace_path: path, ips }),
             Err(error) => {
                 if let Err(why) = self.tear_down(pod, sandbox).await {
-                    tracing::warn!(sandbox, %why, "failed to clean up a partially created pod network");
+                    tracing::warn!(sandbox, error = %why, "failed to clean up a partially created pod network");
                 }
                 Err(failed(error))
             }

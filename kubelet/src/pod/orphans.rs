@@ -183,7 +183,7 @@ async fn sweep_folders(ctx: &Context, known: &(dyn Fn(&str) -> bool + Send + Syn
                 ctx.attached_volumes.notify();
             }
             Err(why) => {
-                tracing::warn!(folder = %path.display(), "failed to remove an orphan; will retry: {why}");
+                tracing::warn!(directory = %path.display(), "failed to remove an orphan; will retry: {why}");
                 clean = false;
             }
         }

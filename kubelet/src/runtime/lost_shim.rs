@@ -19,7 +19,7 @@ impl Inner {
             return;
         }
         if let Err(why) = end_shims_of(id).await {
-            tracing::warn!(container = id, %why, "failed to stop a leftover shim that has no task");
+            tracing::warn!(container = id, error = %why, "failed to stop a leftover shim that has no task");
         }
     }
 }

@@ -79,7 +79,7 @@ impl Inner {
     /// After a failure: best effort, the next attempt removes what stays.
     async fn undo(&self, id: &str) {
         if let Err(why) = self.remove_sandbox(id).await {
-            tracing::warn!(sandbox = id, %why, "failed to clean up a partially created sandbox");
+            tracing::warn!(sandbox = id, error = %why, "failed to clean up a partially created sandbox");
         }
     }
 

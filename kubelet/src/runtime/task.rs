@@ -173,7 +173,7 @@ impl Inner {
         let written =
             make_private_dir(&dir).and_then(|()| std::fs::write(dir.join("started"), time));
         if let Err(why) = written {
-            tracing::warn!(container = id, %why, "failed to record the container's start time");
+            tracing::warn!(container = id, error = %why, "failed to record the container's start time");
         }
     }
 

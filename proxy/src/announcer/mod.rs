@@ -225,7 +225,7 @@ impl Announcer {
                 }
             }
             Reaction::Ask(address) => {
-                tracing::info!(%address, by = mac(said.from), "another host is using a load balancer address");
+                tracing::info!(%address, mac = mac(said.from), "another host is using a load balancer address");
                 let now = Instant::now();
                 self.ask_at = Some(self.asked_at.map_or(now, |asked| now.max(asked + ASK_PAUSE)));
             }

@@ -128,7 +128,7 @@ pub async fn tcp(
                 skiff_kit::spawn(connection(stream, targets, served.clone(), permit));
             }
             Err(error) => {
-                tracing::debug!(%at, %error, "a connection could not be accepted");
+                tracing::debug!(address = %at, %error, "a connection could not be accepted");
                 sleep(ACCEPT_PAUSE).await;
             }
         }

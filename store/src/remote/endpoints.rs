@@ -193,7 +193,7 @@ impl Endpoints {
     pub async fn failed(&self, connection: &Connection, why: &str) {
         let mut state = self.state.lock().await;
         if state.current.as_ref().is_some_and(|current| current.serial == connection.serial) {
-            tracing::warn!(endpoint = %connection.url, why, "the connection to the datastore is lost");
+            tracing::warn!(endpoint = %connection.url, error = why, "the connection to the datastore is lost");
             state.current = None;
             state.next = (state.next + 1) % self.list.len();
         }
@@ -237,7 +237,7 @@ impl Endpoints {
                 return Err(error);
             }
             if !std::mem::replace(&mut told, true) {
-                tracing::info!(limit_seconds = limit.as_secs(), why = %error, "waiting for the datastore");
+                tracing::info!(limit_seconds = limit.as_secs(), %error, "waiting for the datastore");
             }
             tokio::time::sleep(pause).await;
         }

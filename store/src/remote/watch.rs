@@ -158,7 +158,11 @@ impl Feed {
                 Ended::Broken(why) => why,
             };
             self.endpoints.failed(&stream.connection, &why).await;
-            tracing::debug!(next = self.next, why, "a watch on the datastore was interrupted");
+            tracing::debug!(
+                next = self.next,
+                error = why,
+                "a watch on the datastore was interrupted"
+            );
             stream = tokio::select! {
                 stream = self.reopen() => match stream {
                     Some(stream) => stream,

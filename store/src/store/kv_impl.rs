@@ -55,7 +55,7 @@ impl Inner {
             return KvError::Stopped;
         }
         let marker = self.config.data_dir.join("engine.suspect");
-        tracing::error!(%fault, "the engine is damaged; it is rebuilt at the next start");
+        tracing::error!(error = %fault, "the engine is damaged; it is rebuilt at the next start");
         if !self.disk.exists(&marker)
             && let Err(error) = self.disk.create(&marker, 0)
         {

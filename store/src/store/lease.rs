@@ -124,7 +124,7 @@ async fn revoke_expired(inner: &Inner) -> bool {
     let answer = inner.write_here(proposal, Instant::now() + TIMEOUT).await;
     inner.follow_news();
     let Forwarded::Done(applied) = answer else {
-        tracing::warn!(?answer, "expired leases could not be revoked yet");
+        tracing::warn!(result = ?answer, "expired leases could not be revoked yet");
         return true;
     };
     let refused = |answer: &_| !matches!(answer, Ok(_) | Err(KvError::LeaseNotFound(_)));

@@ -303,9 +303,9 @@ fn set_aside(
     let aside = config.data_dir.join("engine.broken");
     let (engine, kept) = (path.display(), aside.display());
     if matches!(cause, EngineError::Foreign) {
-        tracing::info!(%engine, aside = %kept, "found another engine's files: moving them aside and rebuilding from the snapshot and the log");
+        tracing::info!(%engine, moved_to = %kept, "found another engine's files: moving them aside and rebuilding from the snapshot and the log");
     } else {
-        tracing::error!(%engine, aside = %kept, %cause, "the engine is damaged: moved aside, rebuilding it from the snapshot and the log");
+        tracing::error!(%engine, moved_to = %kept, %cause, "the engine is damaged: moved aside, rebuilding it from the snapshot and the log");
     }
     if disk.exists(&aside) {
         disk.remove_folder(&aside).map_err(io_error("remove", &aside))?;

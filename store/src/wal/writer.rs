@@ -279,7 +279,7 @@ impl Writer {
             match written.and_then(|()| self.segment.file.sync()) {
                 Ok(()) => break,
                 Err(error) if on == Thread::Blocking && is_no_space(&error) => {
-                    tracing::warn!(folder = %self.shared.folder.display(), "no space left for the log; waiting for free space");
+                    tracing::warn!(directory = %self.shared.folder.display(), "no space left for the log; waiting for free space");
                     self.disk.wait_for_space();
                 }
                 Err(error) => return Err(error),

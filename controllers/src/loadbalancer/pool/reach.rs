@@ -123,7 +123,7 @@ impl Reach {
                     tokio::time::sleep_until(began + RETRY).await;
                 }
                 Err(error) => {
-                    tracing::debug!(node = line.0, %at, %error, "the node is not responding");
+                    tracing::debug!(node = line.0, address = %at, %error, "the node is not responding");
                     self.tell(line, true);
                     tokio::time::sleep(RETRY).await;
                 }
