@@ -4,7 +4,7 @@
 #
 #   install.sh                              the packages alone; with --build, to build it; --demo, to show it
 #   install.sh --rust                       also Debian's current Rust toolchain
-#   install.sh --test                       also QEMU, etcd 3.5, Helm and a current kubectl, by programs.sh
+#   install.sh --test                       also what the tests need
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
 #   install.sh --server [FLAGS]             and `skiff server FLAGS` as a service that comes back with the host
 #   install.sh --agent --server URL ...     the same for `skiff agent`; a token may be in $SKIFF_TOKEN instead
@@ -113,6 +113,8 @@ service() { # ROLE FLAGS
     command -v systemctl >/dev/null || fail "this host has no systemd: run \`skiff $role\` with its own init system"
     packages "${run[@]}"
     file=$(binary)
+    [[ $(readlink -f "$file") != */debug/skiff ]] ||
+        echo "install.sh: warning: $file is an unoptimized build. For real use, run: cargo build --release -p skiff" >&2
     mkdir -p "$conf" "$drop" "${program%/*}"
     [ "$file" = "$program" ] || put "$program" 755 <"$file"
     if [ -n "$token" ]; then
@@ -180,7 +182,7 @@ for arg in "$@"; do
         --build) wanted+=("${build[@]}") ;;
         --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
         --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
-        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(qemu etcd helm kubectl) ;;
+        --test) wanted+=("${build[@]}" "${test[@]}") programs+=(etcd) ;;
         --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;
         *) echo "install.sh: unknown argument $arg; see the usage at the top of this file" >&2; exit 2 ;;
     esac

@@ -3,8 +3,6 @@
 # the machine, and what others have there must be as it was. What an earlier run of skiff left may go.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-# The test runner sets this. Build scripts of dependencies watch it, so cargo would rebuild everything.
-unset CARGO_MANIFEST_DIR
 
 # Rules, tables, links, namespaces, mounts, control groups and run files, a line each.
 picture() {
@@ -44,4 +42,3 @@ if [ -n "$found" ]; then
     exit 1
 fi
 trap 'rm -f "$before" "$after"' EXIT
-echo "1 passed, 0 failed"
