@@ -6,9 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use crate::cluster::root;
-use crate::eventually;
-
-const BOOT: Duration = Duration::from_secs(60);
+use crate::{TIMEOUT, eventually};
 
 /// Dropping it is a power loss; the disk stays.
 pub struct Booted {
@@ -28,14 +26,14 @@ impl Booted {
     }
 
     fn group(&self) -> String {
-        format!("skiff-e2e-{}-{}", std::process::id(), self.name)
+        format!("skiff-e2e-{}-{}", self.netns, self.name)
     }
 
     pub fn boot(&mut self) {
         let mut command = Command::new(root().join("e2e/boot.sh"));
         command.arg(&self.netns).arg(&self.disk).args([&self.name, &self.group()]);
         self.process = Some(command.stdin(Stdio::null()).spawn().expect("boot.sh starts"));
-        eventually("systemd to answer", BOOT, || {
+        eventually("systemd to answer", TIMEOUT, || {
             let done = self.run("systemctl", &["is-active", "multi-user.target"])?;
             let said = String::from_utf8_lossy(&done.stdout).into_owned();
             if said.trim() == "active" { Ok(()) } else { Err(said) }

@@ -9,10 +9,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::host::Host;
-use crate::{eventually, images};
+use crate::{TIMEOUT, eventually, images};
 
-const START: Duration = Duration::from_secs(60);
-const STOP: Duration = Duration::from_secs(30);
+const STOP: Duration = Duration::from_secs(60);
 
 /// The project's root folder.
 pub fn root() -> PathBuf {
@@ -77,6 +76,15 @@ impl Cluster {
         let mut cluster = Self { host, dir, server: None, extra, env: Vec::new(), boot: None };
         cluster.start_server();
         cluster.wait_ready();
+        // Pods are rejected until the controllers have created the default service account.
+        if !cluster.extra.iter().any(|flag| flag.starts_with("--disable")) {
+            cluster.wait_field(
+                &["serviceaccount", "default"],
+                "{.metadata.name}",
+                "default",
+                TIMEOUT,
+            );
+        }
         cluster
     }
 
@@ -175,7 +183,7 @@ impl Cluster {
                 return;
             }
             assert!(
-                begin.elapsed() < START,
+                begin.elapsed() < TIMEOUT,
                 "{what} not ready: {}\n{}",
                 String::from_utf8_lossy(&found.stderr),
                 self.log()
@@ -285,7 +293,7 @@ impl Cluster {
     /// An Event is written after the change that it tells of, so a test has to wait for its text.
     pub fn wait_described(&self, object: &[&str], words: &str) -> String {
         let args = [&["describe"], object].concat();
-        eventually(&format!("{words:?} in describe {object:?}"), Duration::from_secs(30), || {
+        eventually(&format!("{words:?} in describe {object:?}"), TIMEOUT, || {
             let text = self.skiff(&args);
             if text.contains(words) { Ok(text) } else { Err(text) }
         })

@@ -1,28 +1,31 @@
 //! A host made of a network namespace, joined to the machine by a veth pair.
 
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
 
+use crate::reservation::Reservation;
 use crate::store::lan::Lan;
-
-static NEXT: AtomicU8 = AtomicU8::new(1);
 
 /// Removed with everything in it when dropped.
 pub struct Host {
     pub name: String,
     pub address: String,
     outside: String,
+    /// Its /30 network and link name on the machine.
+    _link: Option<Reservation>,
 }
 
 impl Host {
     /// Addresses are of 198.18.0.0/15, which RFC 2544 sets aside for tests of network devices.
     pub fn new(purpose: &str) -> Self {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let tag = std::process::id() % 250;
-        let name = format!("skiff-e2e-{purpose}-{tag}-{number}");
-        let (outside, inside) = (format!("se{tag}-{number}"), format!("si{tag}-{number}"));
-        let host = Self { name, address: format!("198.18.{tag}.{}", number * 4 + 2), outside };
-        let gateway = format!("198.18.{tag}.{}", number * 4 + 1);
+        let is_free = |number| !Path::new(&format!("/sys/class/net/se{number}")).exists();
+        let link = Reservation::new("link", 0..1 << 14, is_free);
+        let number = link.number;
+        let name = format!("skiff-e2e-{purpose}-{}-{number}", std::process::id());
+        let (outside, inside) = (format!("se{number}"), format!("si{number}"));
+        let [third, fourth] = (number * 4).to_be_bytes();
+        let [gateway, address] = [1, 2].map(|host| format!("198.18.{third}.{}", fourth + host));
+        let host = Self { name, address, outside, _link: Some(link) };
         let name = &host.name;
         ip(&format!("netns add {name}"));
         ip(&format!("link add {} type veth peer name {inside} netns {name}", host.outside));
@@ -48,7 +51,12 @@ impl Host {
 
     /// A host of a network that others have made, and remove if this does not.
     pub fn on(lan: &Lan, at: usize) -> Self {
-        Self { name: lan.hosts[at].clone(), address: lan.address(at), outside: String::new() }
+        Self {
+            name: lan.hosts[at].clone(),
+            address: lan.address(at),
+            outside: String::new(),
+            _link: None,
+        }
     }
 
     /// A command in the host's network. Only the network differs: mounts are the machine's,

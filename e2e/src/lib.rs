@@ -12,12 +12,19 @@ pub mod load;
 pub mod machines;
 pub mod programs;
 pub mod reboot;
+pub mod reservation;
 pub mod store;
 
 use std::time::{Duration, Instant};
 
-/// Waits until `look` finds something. Each look is a whole command, so the pause between two
-/// is a courtesy to the machine.
+/// The deadline for something that must happen eventually. It is generous because tests share the
+/// machine, and only a failing test waits for it.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
+/// Polls until `look` succeeds. Most polls start a process, so a long wait polls less often.
 pub fn eventually<T>(
     what: &str,
     limit: Duration,
@@ -28,7 +35,7 @@ pub fn eventually<T>(
         match look() {
             Ok(found) => return found,
             Err(why) if begin.elapsed() > limit => panic!("{what}: not within {limit:?}: {why}"),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
+            Err(_) => std::thread::sleep((begin.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)),
         }
     }
 }

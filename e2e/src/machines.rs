@@ -3,14 +3,11 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::{Child, Output, Stdio};
-use std::time::Duration;
 
 use crate::cluster::{Cluster, binary, folder};
 use crate::host::Host;
 use crate::store::lan::Lan;
-use crate::{eventually, images};
-
-const START: Duration = Duration::from_secs(60);
+use crate::{TIMEOUT, eventually, images};
 
 /// Dropped in this order: nodes before their server, all before the link.
 pub struct Machines {
@@ -63,7 +60,7 @@ impl Machines {
     /// Waits until the node's Ready condition has this status.
     pub fn wait_node(&self, name: &str, status: &str) {
         let path = "{.status.conditions[?(@.type==\"Ready\")].status}";
-        self.server.wait_field(&["node", name], path, status, Duration::from_secs(90));
+        self.server.wait_field(&["node", name], path, status, TIMEOUT);
     }
 }
 
@@ -122,7 +119,7 @@ impl Agent {
     /// What it says before it gives up by itself; the next start has a log of its own.
     pub fn last_words(&mut self) -> String {
         let mut process = self.process.take().expect("was started");
-        eventually("the agent to give up", START, || match process.try_wait() {
+        eventually("the agent to give up", TIMEOUT, || match process.try_wait() {
             Ok(Some(status)) if !status.success() => Ok(()),
             other => Err(format!("{other:?}")),
         });

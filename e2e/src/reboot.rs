@@ -23,7 +23,7 @@ impl Cluster {
         let sockets: Vec<String> = ours.iter().flat_map(|pid| shim_sockets(*pid)).collect();
         let groups: Vec<String> = ours.iter().filter_map(|pid| cgroup_root(*pid)).collect();
         ours.iter().for_each(|pid| end(*pid));
-        eventually("all processes to end", std::time::Duration::from_secs(20), || {
+        eventually("all processes to end", crate::TIMEOUT, || {
             let left = processes_of(&dir);
             left.iter().for_each(|pid| end(*pid));
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }

@@ -1,21 +1,18 @@
 //! A program in a pod speaks to the API as its own service account, by what every client library
 //! goes by: two variables and three files. Roles say what it may.
 
-#[path = "access/lab.rs"]
 mod lab;
-#[path = "access/matrix.rs"]
 mod matrix;
-#[path = "access/nodes.rs"]
 mod nodes;
-#[path = "access/probes.rs"]
 mod probes;
 
+use std::path::Path;
 use std::time::Duration;
 
 use skiff_e2e::cluster::Cluster;
-use skiff_e2e::eventually;
+use skiff_e2e::{eventually, kubectl};
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 /// Busybox's TLS is too old for the server: the host's curl is lent to the pod, and its kubectl.
 const POD: &str = r#"apiVersion: v1
@@ -52,8 +49,18 @@ fn ask(cluster: &Cluster, path: &str) -> String {
 
 #[test]
 fn a_pod_reads_the_api_with_its_own_token() {
+    read_the_api_from_a_pod(&kubectl::on_path().1);
+}
+
+#[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
+fn a_pod_reads_the_api_with_a_current_kubectl() {
+    read_the_api_from_a_pod(&kubectl::newest().1);
+}
+
+fn read_the_api_from_a_pod(kubectl: &Path) {
     let cluster = Cluster::with_images("access");
-    let kubectl = skiff_e2e::kubectl::newest().1.canonicalize().expect("a file");
+    let kubectl = kubectl.canonicalize().expect("a file");
     cluster.apply(&POD.replace("KUBECTL", &kubectl.to_string_lossy()));
     cluster.wait_field(&["pod", "client"], "{.status.phase}", "Running", SOON);
     let files = "cd /var/run/secrets/kubernetes.io/serviceaccount && cat namespace && grep -c BEGIN ca.crt && grep -o '\\.' token | wc -l";

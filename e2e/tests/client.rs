@@ -8,7 +8,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, binary};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(120);
 const WEB: &str = r#"apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web, labels: {app: web}}
@@ -182,7 +182,7 @@ fn create_from_files(cluster: &Cluster) {
 }
 
 fn get_prints_every_format(cluster: &Cluster) {
-    sk(cluster, "wait --for=create replicaset -l app=web --timeout=1s");
+    sk(cluster, "wait --for=create replicaset -l app=web --timeout=120s");
     let table = sk(cluster, "get deployment web");
     let header: Vec<_> = table.lines().next().expect("a header").split_whitespace().collect();
     assert_eq!(header, ["NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE"]);
@@ -399,7 +399,7 @@ fn scale_image_and_rollout(cluster: &Cluster) {
 
 fn wait_for_what_is_and_what_comes(cluster: &Cluster) {
     let mut command = cluster.command();
-    command.args(["wait", "cm/coming", "--for=jsonpath={.data.k}=v", "--timeout=20s"]);
+    command.args(["wait", "cm/coming", "--for=jsonpath={.data.k}=v", "--timeout=120s"]);
     cluster.apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: coming}\n");
     let child = command.stdout(Stdio::piped()).spawn().expect("starts");
     sk(cluster, r#"patch cm coming -p {"data":{"k":"v"}}"#);
@@ -412,7 +412,7 @@ fn wait_for_what_is_and_what_comes(cluster: &Cluster) {
     let text = fails(cluster, &format!("{now}=w --timeout=0"));
     assert_eq!(text, "error: condition not met for configmaps/coming\n");
     sk(cluster, "delete cm coming");
-    assert_eq!(sk(cluster, "wait cm/coming --for=delete --timeout=5s"), "");
+    assert_eq!(sk(cluster, "wait cm/coming --for=delete --timeout=120s"), "");
 }
 
 fn describe_tells_of_every_kind(cluster: &Cluster) {

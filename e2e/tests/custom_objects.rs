@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 const DEFINITION: &str = "apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
@@ -61,7 +61,7 @@ fn with_their_namespace(cluster: &Cluster) {
     cluster.wait_field(&["namespace", "shop"], remaining, told, SOON);
     let release = r#"{"metadata":{"finalizers":null}}"#;
     cluster.skiff(&["patch", "widget", "held", "-n", "shop", "--type", "merge", "-p", release]);
-    cluster.skiff(&["wait", "--for=delete", "namespace/shop", "--timeout=30s"]);
+    cluster.skiff(&["wait", "--for=delete", "namespace/shop", "--timeout=120s"]);
     assert_eq!(widgets(cluster), "free");
 }
 

@@ -10,7 +10,7 @@ use skiff_e2e::eventually;
 use skiff_e2e::host::Host;
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 /// Debian's etcd on a host, with certificates of an authority of its own.
 struct Etcd {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 /// The ways to the demo's web server.
 struct Ways {
@@ -105,7 +105,7 @@ fn all_answer(cluster: &Cluster, version: &str) {
 
 fn rolled_out(cluster: &Cluster) {
     let text =
-        cluster.skiff(&["-n", "demo", "rollout", "status", "deployment/web", "--timeout", "60s"]);
+        cluster.skiff(&["-n", "demo", "rollout", "status", "deployment/web", "--timeout", "120s"]);
     assert!(text.contains("successfully rolled out"), "{text}");
     // Pods of the old ReplicaSet may still be ending.
     eventually("only pods that stay", SOON, || {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, binary};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 const OBJECTS: usize = 40;
 
 fn fill(cluster: &Cluster, prefix: &str, count: usize) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 /// A pod that sees this machine's programs and their libraries, but has its own `/etc`.
 const MANIFEST: &str = r#"

@@ -12,7 +12,7 @@ use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 use skiff_e2e::reboot::{mounts_under, processes_of};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 /// Pods of each round in which the server is killed while they start.
 const PODS: usize = 3;
 
@@ -42,17 +42,32 @@ spec:
 "#;
 
 #[test]
-fn a_node_survives_what_happens_to_it() {
-    let mut cluster = Cluster::with_images("drill");
-    cluster.apply(WEB);
-    everything_answers(&cluster);
+fn a_node_recovers_its_rules_and_its_containerd() {
+    let cluster = start();
     host_ports_are_taken_once(&cluster);
     rules_are_flushed(&cluster);
     containerd_is_killed(&cluster);
+}
+
+#[test]
+fn a_node_survives_kills_of_the_server() {
+    let mut cluster = start();
     a_rollout_is_waited_for_over_a_restart(&mut cluster);
     the_server_is_killed_while_pods_start(&mut cluster);
+}
+
+#[test]
+fn a_node_survives_a_power_loss() {
+    let mut cluster = start();
     the_host_loses_power(&mut cluster);
     a_host_port_goes_with_its_pod(&cluster);
+}
+
+fn start() -> Cluster {
+    let cluster = Cluster::with_images("drill");
+    cluster.apply(WEB);
+    everything_answers(&cluster);
+    cluster
 }
 
 fn field(cluster: &Cluster, args: &[&str], path: &str) -> String {
@@ -184,7 +199,7 @@ spec:
 "#,
     );
     let mut command = cluster.command();
-    command.args(["rollout", "status", "deployment/slow", "--timeout", "90s"]);
+    command.args(["rollout", "status", "deployment/slow", "--timeout", "120s"]);
     let mut waiting = command.stdout(Stdio::piped()).spawn().expect("starts");
     let mut said = BufReader::new(waiting.stdout.take().expect("piped")).lines();
     let first = said.next().expect("a line").expect("text");
@@ -208,7 +223,7 @@ fn the_server_is_killed_while_pods_start(cluster: &mut Cluster) {
     let seed = number("SKIFF_SEED", clock.expect("after 1970").as_millis() as u64);
     let rounds = number("SKIFF_ROUNDS", 4);
     eprintln!(
-        "seed {seed}; again with: SKIFF_SEED={seed} SKIFF_ROUNDS={rounds} cargo test --workspace --test drills"
+        "seed {seed}; again with: SKIFF_SEED={seed} SKIFF_ROUNDS={rounds} ./dev test kills_of_the_server"
     );
     let mut random = seed | 1;
     for round in 0..rounds {

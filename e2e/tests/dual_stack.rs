@@ -9,7 +9,7 @@ use skiff_e2e::host::Host;
 use skiff_e2e::machines::Machines;
 use skiff_e2e::store::lan::Lan;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 const BOTH: [&str; 4] =
     ["--cluster-cidr", "10.42.0.0/16,fd00:42::/56", "--service-cidr", "10.43.0.0/16,fd00:43::/112"];
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use skiff_e2e::store::{Member, Members};
+use skiff_e2e::store::{Member, Members, STABLE_LEADER};
 
 /// A command that goes on until it is ended.
-struct Running(Child, BufReader<std::process::ChildStdout>);
+pub struct Running(Child, BufReader<std::process::ChildStdout>);
 
 impl Running {
-    fn start(member: &Member, args: &[&str], stdin: &str) -> Self {
+    pub fn start(member: &Member, args: &[&str], stdin: &str) -> Self {
         let mut command = member.etcdctl_command(args);
         let mut child = command
             .stdin(Stdio::piped())
@@ -27,7 +27,7 @@ impl Running {
         Self(child, out)
     }
 
-    fn lines(&mut self, count: usize) -> Vec<String> {
+    pub fn lines(&mut self, count: usize) -> Vec<String> {
         let line = |_| {
             let mut line = String::new();
             self.1.read_line(&mut line).expect("a line");
@@ -60,18 +60,38 @@ fn with_stdin(member: &Member, args: &[&str], stdin: &str) -> String {
 }
 
 #[test]
-fn every_command_at_every_member() {
-    let members = Members::start(3);
+fn keys_and_watches_at_every_member() {
+    let members = Members::start_with(3, &STABLE_LEADER);
     for (at, member) in members.list.iter().enumerate() {
         keys(member, &format!("m{at}"));
         watches(member, &format!("w{at}"));
+    }
+}
+
+#[test]
+fn leases_locks_and_elections_at_every_member() {
+    let members = Members::start_with(3, &STABLE_LEADER);
+    for (at, member) in members.list.iter().enumerate() {
         leases(member);
         locks_and_elections(member, &format!("e{at}"));
+    }
+}
+
+#[test]
+fn maintenance_and_snapshots_at_every_member() {
+    let members = Members::start_with(3, &STABLE_LEADER);
+    members.list[0].ctl(&["put", "saved", "v"]);
+    for member in &members.list {
         maintenance(member);
         snapshots(member);
     }
-    cluster(&members);
     alarms(&members);
+}
+
+#[test]
+fn membership_and_leadership() {
+    let members = Members::start_with(3, &STABLE_LEADER);
+    cluster(&members);
     leadership(&members);
 }
 
@@ -144,15 +164,15 @@ fn watches(member: &Member, key: &str) {
 }
 
 fn leases(member: &Member) {
-    let granted = member.ctl(&["lease", "grant", "3"]);
+    let granted = member.ctl(&["lease", "grant", "9"]);
     let id = granted.split(' ').nth(1).expect("an id").to_owned();
-    assert_eq!(granted, format!("lease {id} granted with TTL(3s)\n"));
+    assert_eq!(granted, format!("lease {id} granted with TTL(9s)\n"));
     let mut alive = Running::start(member, &["lease", "keep-alive", &id], "");
-    let line = format!("lease {id} keepalived with TTL(3)");
+    let line = format!("lease {id} keepalived with TTL(9)");
     assert_eq!(alive.lines(2), [line.as_str(), &line]);
     assert_eq!(member.ctl(&["put", "leased", "1", "--lease", &id]), "OK\n");
     let left = member.ctl(&["lease", "timetolive", &id, "--keys"]);
-    assert!(left.starts_with(&format!("lease {id} granted with TTL(3s), remaining(")), "{left}");
+    assert!(left.starts_with(&format!("lease {id} granted with TTL(9s), remaining(")), "{left}");
     assert!(left.ends_with("s), attached keys([leased])\n"), "{left}");
     let list = member.ctl(&["lease", "list"]);
     assert!(list.starts_with("found ") && list.contains(&format!("\n{id}\n")), "{list}");
@@ -230,6 +250,17 @@ fn snapshots(member: &Member) {
 
 fn cluster(members: &Members) {
     let first = &members.list[0];
+    // A member serves before the others know its client URL.
+    skiff_e2e::eventually("all members have published their URLs", skiff_e2e::TIMEOUT, || {
+        let list = first.ctl(&["member", "list"]);
+        let is_listed = |member: &Member| list.contains(&member.client_url);
+        if members.list.iter().all(is_listed) { Ok(()) } else { Err(list) }
+    });
+    first.ctl(&["put", "k", "v"]);
+    // A linearizable read makes each member apply that write before the hashes are compared.
+    for member in &members.list {
+        member.ctl(&["get", "k"]);
+    }
     for args in [["endpoint", "health"], ["endpoint", "status"], ["endpoint", "hashkv"]] {
         let all = first.ctl(&[args[0], args[1], "--cluster"]);
         assert_eq!(all.lines().count(), 3, "{all}");
@@ -307,7 +338,7 @@ fn leadership(members: &Members) {
 
 #[test]
 fn a_mirror_follows_and_data_fits() {
-    let (members, other) = (Members::start(3), Members::start(1));
+    let (members, other) = (Members::start_with(3, &STABLE_LEADER), Members::start(1));
     let (from, to) = (&members.list[1], &other.list[0]);
     from.ctl(&["put", "k/before", "1"]);
     let args = ["make-mirror", &to.client_url, "--prefix", "k/", "--dest-prefix", "copy/"];
@@ -332,6 +363,7 @@ fn a_mirror_follows_and_data_fits() {
 /// etcdctl's own minute of load; `SKIFF_CHECK_PERF=m` (or l, xl) is a heavier one. Its verdict on the slowest request is
 /// one on the disk, which this machine may share.
 #[test]
+#[ignore = "needs an idle machine for a minute: run ./dev test --all"]
 fn performance_is_checked() {
     let members = Members::start(3);
     let load = std::env::var("SKIFF_CHECK_PERF").unwrap_or("s".into());

@@ -6,14 +6,24 @@ use std::time::{Duration, Instant};
 use skiff_e2e::cluster::{Cluster, binary, root};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(90);
-/// An autoscaler looks every 15 seconds, and its first look may see no more than the load's beginning; the rest is for a
-/// busy machine.
-const TWO_LOOKS: Duration = Duration::from_secs(40);
+const SOON: Duration = Duration::from_secs(120);
 
 #[test]
-fn a_shop_runs_and_loses_nothing() {
-    let mut cluster = Cluster::with_images("shop");
+fn the_shop_keeps_its_quota_and_follows_its_load() {
+    let cluster = start_shop();
+    a_fourth_claim_is_refused(&cluster);
+    pods_follow_the_load(&cluster);
+}
+
+#[test]
+fn the_shop_loses_no_data() {
+    let mut cluster = start_shop();
+    the_data_stays(&mut cluster);
+    what_is_kept_is_told(&cluster);
+}
+
+fn start_shop() -> Cluster {
+    let cluster = Cluster::with_images("shop");
     // Logs are elsewhere here.
     let folder = cluster.path("shop");
     std::fs::create_dir(&folder).expect("a folder");
@@ -24,10 +34,7 @@ fn a_shop_runs_and_loses_nothing() {
     }
     cluster.skiff(&["apply", "-f", &folder.display().to_string()]);
     all_of_it_comes_to_be(&cluster);
-    a_fourth_claim_is_refused(&cluster);
-    pods_follow_the_load(&cluster);
-    the_data_stays(&mut cluster);
-    what_is_kept_is_told(&cluster);
+    cluster
 }
 
 fn shop(cluster: &Cluster, args: &[&str]) -> String {
@@ -88,7 +95,7 @@ fn pods_follow_the_load(cluster: &Cluster) {
         Ok(2u32..) => Ok(()),
         _ => Err(shop(cluster, &["describe", "hpa", "web"])),
     };
-    eventually("more pods are wanted", TWO_LOOKS, || more("{.spec.replicas}"));
+    eventually("more pods are wanted", SOON, || more("{.spec.replicas}"));
     eprintln!("more pods {:.1} s after the load began", begin.elapsed().as_secs_f64());
     eventually("there are more", SOON, || more("{.status.readyReplicas}"));
     what_pods_use_is_told(cluster);

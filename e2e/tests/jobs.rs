@@ -6,7 +6,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(90);
+const SOON: Duration = Duration::from_secs(120);
 
 fn job(name: &str, spec: &str, command: &str) -> String {
     format!(
@@ -137,7 +137,7 @@ spec:
     cluster.skiff(&budget);
     cluster.wait_field(&["pdb", "guarded"], "{.status.currentHealthy}", "2", SOON);
     let drain = ["drain", "node-1", "--pod-selector=app=guarded"];
-    let said = cluster.fails(&[&drain[..], &["--timeout=2s"]].concat());
+    let said = cluster.fails(&[&drain[..], &["--timeout=6s"]].concat());
     assert!(
         said.contains("Cannot evict pod as it would violate the pod's disruption budget."),
         "{said}"

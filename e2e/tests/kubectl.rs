@@ -1,9 +1,7 @@
-//! Other people's kubectl against a cluster with real pods: one recorded session, and what it
-//! prints and returns. Every kubectl that is found does the same: Debian's, the installed ones, and
-//! those in the folder `$SKIFF_KUBECTLS`. Skiff, under kubectl's name, is two of them: over gRPC,
-//! and as it speaks to any other Kubernetes; and it is compared with the newest other, word by word.
+//! kubectl against a cluster with real pods: one recorded session, with what it prints and returns.
+//! skiff runs the same session under kubectl's name, over gRPC and over REST. Its output is also
+//! compared with that of a current kubectl.
 
-#[path = "kubectl/same.rs"]
 mod same;
 
 use std::fmt::Write;
@@ -36,20 +34,53 @@ struct Step {
 }
 
 #[test]
-fn every_kubectl_is_at_home() {
-    let found = kubectl::many();
+fn session_with_skiff_over_grpc() {
     let cluster = Cluster::with_images("kubectl");
+    run_session(&cluster, [skiff_as_kubectl(&cluster)]);
+}
+
+#[test]
+fn session_with_skiff_over_rest() {
+    let cluster = Cluster::with_images("kubectl");
+    let (minor, ours) = skiff_as_kubectl(&cluster);
+    run_session(&cluster, [(minor, over_rest(&cluster, &ours))]);
+}
+
+#[test]
+fn session_with_the_installed_kubectl() {
+    run_session(&Cluster::with_images("kubectl"), [kubectl::on_path()]);
+}
+
+#[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
+fn session_with_a_current_kubectl() {
+    run_session(&Cluster::with_images("kubectl"), [kubectl::newest()]);
+}
+
+/// Debian's kubectl, and every version found that the two tests above do not run.
+#[test]
+#[ignore = "needs more kubectl versions: run ./dev test --all"]
+fn session_with_other_kubectl_versions() {
+    let mut found = kubectl::many();
+    let oldest = found.pop_first().expect("Debian's kubectl");
+    found.remove(&kubectl::on_path().0);
+    found.remove(&kubectl::newest().0);
+    run_session(&Cluster::with_images("kubectl"), [oldest].into_iter().chain(found));
+}
+
+fn skiff_as_kubectl(cluster: &Cluster) -> (u32, PathBuf) {
     let ours = cluster.path("kubectl");
     std::os::unix::fs::symlink(binary(), &ours).expect("a link");
-    let minor = kubectl::minor(&ours).expect("skiff tells which kubectl it is like");
-    let over_rest = over_rest(&cluster, &ours);
-    let found: Vec<_> = found.into_iter().chain([(minor, ours), (minor, over_rest)]).collect();
+    (kubectl::minor(&ours).expect("skiff prints a kubectl version"), ours)
+}
+
+fn run_session(cluster: &Cluster, clients: impl IntoIterator<Item = (u32, PathBuf)>) {
     let steps = steps(SESSION);
     assert!(steps.len() >= 200, "the session has only {} commands", steps.len());
     let mut failures = String::new();
-    for (minor, program) in found {
+    for (minor, program) in clients {
         for step in steps.iter().filter(|step| (step.first..=step.last).contains(&minor)) {
-            if let Err(why) = run(&cluster, &program, step) {
+            if let Err(why) = run(cluster, &program, step) {
                 // Writing to a string cannot fail.
                 let program = program.display();
                 let _ = writeln!(failures, "{program} 1.{minor}, line {}: {why}", step.line);
@@ -135,22 +166,26 @@ fn fits(pattern: &str, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
 fn skiff_answers_as_kubectl_does() {
     compare(&Cluster::start("same"), include_str!("kubectl/same.txt"));
 }
 
 #[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
 fn skiff_changes_objects_as_kubectl_does() {
     let cluster = Cluster::start_with("changes", &["--disable-agent"]);
     compare(&cluster, include_str!("kubectl/changes.txt"));
 }
 
 #[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
 fn skiff_waits_as_kubectl_does() {
     compare(&Cluster::start_with("wait", &["--disable-agent"]), include_str!("kubectl/wait.txt"));
 }
 
 #[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
 fn skiff_reads_files_and_prints_values_as_kubectl_does() {
     let cluster = Cluster::start_with("formats", &["--disable-agent"]);
     compare(&cluster, include_str!("kubectl/formats.txt"));

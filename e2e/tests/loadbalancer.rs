@@ -10,23 +10,29 @@ use skiff_e2e::host::Host;
 use skiff_e2e::machines::Machines;
 use skiff_e2e::{eventually, images};
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 const PORT: u16 = 18080;
 const INGRESS: &str = "{.status.loadBalancer.ingress[*].ip}";
 
 #[test]
-fn services_answer_at_the_nodes_address() {
-    for mode in ["nftables", "iptables"] {
-        eprintln!("--- {mode}");
-        let cluster = Cluster::start_with("balancer", &["--proxy-mode", mode]);
-        cluster.import_images();
-        for name in ["first", "second"] {
-            cluster.apply(&pod(name));
-            cluster.wait_field(&["pod", name], "{.status.phase}", "Running", SOON);
-        }
-        a_port_has_one_service(&cluster);
-        the_cluster_keeps_its_ports(&cluster);
+fn services_answer_at_the_nodes_address_with_nftables() {
+    services_answer_at_the_nodes_address("nftables");
+}
+
+#[test]
+fn services_answer_at_the_nodes_address_with_iptables() {
+    services_answer_at_the_nodes_address("iptables");
+}
+
+fn services_answer_at_the_nodes_address(mode: &str) {
+    let cluster = Cluster::start_with("balancer", &["--proxy-mode", mode]);
+    cluster.import_images();
+    for name in ["first", "second"] {
+        cluster.apply(&pod(name));
+        cluster.wait_field(&["pod", name], "{.status.phase}", "Running", SOON);
     }
+    a_port_has_one_service(&cluster);
+    the_cluster_keeps_its_ports(&cluster);
 }
 
 /// The address is nobody's own; a client on the same link finds it, also after its node has lost power.

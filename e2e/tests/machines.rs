@@ -4,33 +4,19 @@
 //! lab of five hosts, `parts` every part as its own process, `vagrant` the lab of virtual machines and what is a
 //! service, `witness` two servers and a third vote, `rejoin` a machine whose Node was deleted while it was off.
 
-#[path = "machines/authority.rs"]
 mod authority;
-#[path = "machines/faults.rs"]
 mod faults;
-#[path = "machines/lab.rs"]
 mod lab;
-#[path = "machines/nat.rs"]
 mod nat;
-#[path = "machines/parts.rs"]
 mod parts;
-#[path = "machines/policies.rs"]
 mod policies;
-#[path = "machines/quorum.rs"]
 mod quorum;
-#[path = "machines/refused.rs"]
 mod refused;
-#[path = "machines/rejoin.rs"]
 mod rejoin;
-#[path = "machines/servers.rs"]
 mod servers;
-#[path = "machines/upgrade.rs"]
 mod upgrade;
-#[path = "machines/vagrant.rs"]
 mod vagrant;
-#[path = "machines/volumes.rs"]
 mod volumes;
-#[path = "machines/witness.rs"]
 mod witness;
 
 use std::time::Duration;
@@ -39,7 +25,7 @@ use skiff_e2e::cluster::{Cluster, binary};
 use skiff_e2e::eventually;
 use skiff_e2e::machines::Machines;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 /// A silent node is NotReady after 40 seconds; its pods are replaced after their tolerations.
 const REPLACED: Duration = Duration::from_secs(120);
 /// More than the packets of any buffer on the way.
@@ -120,8 +106,8 @@ fn everybody_reaches_everybody(cluster: &Cluster, pods: &[&str]) {
                     answer => Err(answer),
                 });
             }
-            let big =
-                from_pod(cluster, from, &format!("http://{ip}:8080/big")).expect("the big file");
+            let url = format!("http://{ip}:8080/big");
+            let big = cluster.skiff(&["exec", from, "--", "timeout", "60", "wget", "-qO-", &url]);
             assert_eq!(big.len(), BIG_BYTES, "{from} from {to}");
         }
     }
@@ -151,8 +137,8 @@ fn an_agent_whose_address_changes_is_learnt_again() {
 }
 
 #[test]
-fn two_machines_are_one_cluster_and_either_may_be_away() {
-    let mut machines = Machines::start(1, &[]);
+fn pods_on_two_machines_reach_each_other_as_policies_allow() {
+    let machines = Machines::start(1, &[]);
     let cluster = &machines.server;
     let pods = ["one", "two", "far"];
     let manifest: String = [("one", "node-1"), ("two", "node-1"), ("far", "node-2")]
@@ -169,13 +155,25 @@ fn two_machines_are_one_cluster_and_either_may_be_away() {
 
     policies_hold_on_both_machines(&machines);
     a_trace_tells_the_way(cluster);
-    volumes::a_shared_volume_follows_its_pod_and_a_local_one_does_not(cluster);
+    nothing_is_left(machines);
+}
+
+/// A server and an agent that runs the pod `far`, with its Service.
+fn with_pod_on_agent() -> Machines {
+    let machines = Machines::start(1, &[]);
+    machines.server.apply(&(pod("far", "node-2") + &service("far")));
+    all_ready(&machines.server, &["far"]);
+    machines
+}
+
+#[test]
+fn traffic_continues_while_either_machine_restarts() {
+    let mut machines = with_pod_on_agent();
     a_node_port_is_on_each_node(&machines);
     an_agent_shows_certificates_while_it_has_the_label(&machines);
     an_agent_comes_back(&mut machines);
     certificates_are_exchanged(&machines);
     traffic_goes_on_without_the_server(&mut machines);
-    pods_of_a_lost_node_are_replaced(&mut machines);
     nothing_is_left(machines);
 }
 
@@ -212,7 +210,12 @@ fn policies_hold_on_both_machines(machines: &Machines) {
         let open: Vec<_> = open.collect();
         if open.is_empty() { Ok(()) } else { Err(format!("{open:?}")) }
     });
-    assert!(reaches(cluster, "one", "far") && reaches(cluster, "far", "one"));
+    eventually("allowed connections to succeed", SOON, || {
+        match (reaches(cluster, "one", "far"), reaches(cluster, "far", "one")) {
+            (true, true) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     // A pod is held from its first moment on: it tries before anybody could have heard of it.
     let url = format!("http://{}:8080/name", field(cluster, &["pod", "far"], "{.status.podIP}"));
     let quick = pod("quick", "node-1")
@@ -373,7 +376,9 @@ fn traffic_goes_on_without_the_server(machines: &mut Machines) {
     machines.server.skiff(&["delete", "pod", "late"]);
 }
 
-fn pods_of_a_lost_node_are_replaced(machines: &mut Machines) {
+#[test]
+fn pods_of_a_lost_node_are_replaced() {
+    let mut machines = Machines::start(1, &[]);
     let cluster = &machines.server;
     cluster.apply(
         r#"
@@ -402,7 +407,7 @@ spec:
         command: [sleep, "10000"]
 "#,
     );
-    cluster.skiff(&["rollout", "status", "deployment/moving", "--timeout", "60s"]);
+    cluster.skiff(&["rollout", "status", "deployment/moving", "--timeout", "120s"]);
     let nodes = |cluster: &Cluster| {
         let running = ["pods", "-l", "app=moving", "--field-selector", "status.phase=Running"];
         field(cluster, &running, "{.items[*].spec.nodeName}")
@@ -419,7 +424,7 @@ spec:
     cluster.skiff(&["delete", "pod", "stuck", "--wait=false"]);
     cluster.skiff(&["get", "pod", "stuck"]);
     cluster.skiff(&["taint", "node", "node-2", "node.kubernetes.io/out-of-service:NoSchedule"]);
-    cluster.skiff(&["wait", "pod", "stuck", "--for=delete", "--timeout=30s"]);
+    cluster.skiff(&["wait", "pod", "stuck", "--for=delete", "--timeout=120s"]);
     cluster.skiff(&["taint", "node", "node-2", "node.kubernetes.io/out-of-service-"]);
     machines.agents[0].start();
     machines.wait_node("node-2", "True");
@@ -446,9 +451,8 @@ fn nothing_is_left(mut machines: Machines) {
     assert!(!routes.contains("10.42."), "{routes}");
 }
 
-/// Without a tunnel; what a machine is told that may not join, and what one may that somebody has stolen from.
 #[test]
-fn routes_to_the_nodes_themselves_and_machines_that_may_not_join() {
+fn host_gw_routes_pods_also_after_a_node_rejoins() {
     let mut machines = Machines::start(1, &[]);
     // Made with a tunnel. An agent hears of the servers' other flags when it is started anew.
     machines.server.stop_server();
@@ -469,7 +473,13 @@ fn routes_to_the_nodes_themselves_and_machines_that_may_not_join() {
     let routes = String::from_utf8_lossy(&routes.stdout).into_owned();
     let way = format!("via {}", machines.agents[0].host.address);
     assert!(routes.contains(&way) && !routes.contains("skiff-vxlan"), "{routes}");
+    rejoin::a_node_that_was_deleted_while_it_was_off_comes_back(&mut machines);
+}
 
+#[test]
+fn an_agent_with_a_bad_token_or_a_taken_name_cannot_join() {
+    let machines = Machines::start(1, &[]);
+    let cluster = &machines.server;
     let token = cluster.skiff(&["token", "create"]).trim().to_owned();
     let (bootstrap, hash) = token.rsplit_once('.').expect("three parts");
     let id = bootstrap.split('.').next().expect("an id");
@@ -496,9 +506,6 @@ fn routes_to_the_nodes_themselves_and_machines_that_may_not_join() {
     });
     let (id, _) = brief.split_once('.').expect("an id");
     refused(&brief, &format!("token {id} expired"));
-    drop(agent);
-    rejoin::a_node_that_was_deleted_while_it_was_off_comes_back(&mut machines);
-    a_stolen_key_is_of_no_use(&mut machines);
 }
 
 /// What the copy of an agent's files is still good for: the node's own Node.
@@ -528,7 +535,9 @@ fn steal(machines: &Machines) {
     a_thief_reads(machines).expect("what the node may read");
 }
 
-fn a_stolen_key_is_of_no_use(machines: &mut Machines) {
+#[test]
+fn a_stolen_key_is_of_no_use() {
+    let machines = &mut with_pod_on_agent();
     let uid = |machines: &Machines| field(&machines.server, &["node", "node-2"], "{.metadata.uid}");
     let first = uid(machines);
     for (end, keeps_its_node) in

@@ -1,6 +1,6 @@
 //! A real kubectl applies whole applications, and every field is kept as written. A second apply,
-//! client-side or server-side, changes nothing. The manifests are ours, and also those of other
-//! projects if `SKIFF_TEST_DATA` is set: see manifests/README.md.
+//! client-side or server-side, changes nothing. The manifests are ours, and those of other
+//! projects in `SKIFF_TEST_DATA`: see manifests/README.md.
 
 use std::path::{Path, PathBuf};
 
@@ -154,12 +154,26 @@ fn projects(directory: &Path, at_least: usize) -> Vec<[Vec<PathBuf>; 2]> {
 }
 
 #[test]
-fn manifests_are_accepted_and_kept() {
-    let mut all = projects(&root().join("e2e/tests/manifests"), 10);
-    if let Some(data) = std::env::var_os("SKIFF_TEST_DATA") {
-        all.extend(projects(&Path::new(&data).join("manifests"), 60));
-    }
-    let (_, program) = kubectl::newest();
+fn our_manifests_with_the_installed_kubectl() {
+    check(kubectl::on_path().1, &root().join("e2e/tests/manifests"), 10);
+}
+
+#[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
+fn our_manifests_with_a_current_kubectl() {
+    check(kubectl::newest().1, &root().join("e2e/tests/manifests"), 10);
+}
+
+#[test]
+#[ignore = "needs SKIFF_TEST_DATA and a current kubectl: run ./dev test --all"]
+fn third_party_manifests() {
+    let data = std::env::var_os("SKIFF_TEST_DATA");
+    let data = data.expect("set SKIFF_TEST_DATA: see e2e/tests/manifests/README.md");
+    check(kubectl::newest().1, &Path::new(&data).join("manifests"), 60);
+}
+
+fn check(program: PathBuf, directory: &Path, at_least: usize) {
+    let all = projects(directory, at_least);
     let cluster = Cluster::start_with("manifests", &["--disable-agent"]);
     for namespace in NAMESPACES {
         cluster.skiff(&["create", "namespace", namespace]);

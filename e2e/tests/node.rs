@@ -6,7 +6,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 fn pod(name: &str, spec: &str) -> String {
     let spec = spec.replace('\n', "\n  ");
@@ -19,21 +19,36 @@ fn pod(name: &str, spec: &str) -> String {
 type Story = (&'static str, fn(&Cluster));
 
 #[test]
-fn pods_live_as_kubernetes_users_expect() {
-    let cluster = Cluster::with_images("node");
-    let stories: [Story; 11] = [
+fn pods_start_run_and_finish() {
+    run(&[
         ("volumes and init containers", volumes_and_init_containers),
         ("containers share localhost", containers_share_localhost),
-        ("a crash is told and backed off", a_crash_is_told_and_backed_off),
-        ("probes gate and restart", probes_gate_and_restart),
         ("exit codes and streams of exec", exit_codes_and_streams_of_exec),
         ("a command that is not there", a_command_that_is_not_there),
         ("a killed container comes back", a_killed_container_comes_back),
-        ("a program that is not there", a_program_that_is_not_there),
         ("a volume that is not there yet", a_volume_that_is_not_there_yet),
-        ("an image that does not exist", an_image_that_does_not_exist),
         ("a finished pod stays finished", a_finished_pod_stays_finished),
-    ];
+    ]);
+}
+
+#[test]
+fn containers_are_restarted() {
+    run(&[
+        ("a crash is told and backed off", a_crash_is_told_and_backed_off),
+        ("probes gate and restart", probes_gate_and_restart),
+    ]);
+}
+
+#[test]
+fn containers_that_cannot_start_are_reported() {
+    run(&[
+        ("a program that is not there", a_program_that_is_not_there),
+        ("an image that does not exist", an_image_that_does_not_exist),
+    ]);
+}
+
+fn run(stories: &[Story]) {
+    let cluster = Cluster::with_images("node");
     // A cluster costs more than a story: one that fails does not hide the others.
     let fails = |story: &fn(&Cluster)| {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| story(&cluster))).is_err()

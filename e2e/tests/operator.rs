@@ -5,7 +5,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 const DEFINITION: &str = r#"apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -113,6 +113,6 @@ fn an_operator_reconciles_in_a_pod() {
     skiff("delete greeting a --wait=false");
     assert_ne!(skiff("get greeting a -o jsonpath={.metadata.deletionTimestamp}"), "");
     skiff("scale deployment/operator --replicas=1");
-    skiff("wait --for=delete greeting/a --timeout=60s");
+    skiff("wait --for=delete greeting/a --timeout=120s");
     logged("cleaning up a");
 }

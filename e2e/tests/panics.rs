@@ -6,7 +6,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 /// Part and object, as drills name them.
 const DRILLS: [(&str, &str); 11] = [

@@ -41,6 +41,7 @@ fn python_with_stubs(dir: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs Python packages from pip: run ./dev test --all"]
 fn a_python_client_deploys_watches_and_reads_logs() {
     let cluster = Cluster::with_images("python");
     let python = python_with_stubs(cluster.dir.path());
@@ -56,6 +57,7 @@ fn a_python_client_deploys_watches_and_reads_logs() {
 }
 
 #[test]
+#[ignore = "needs Python packages from pip: run ./dev test --all"]
 fn the_kubernetes_client_for_python_is_at_home() {
     let cluster = Cluster::with_images("python-rest");
     let python = python_with(cluster.dir.path(), &["kubernetes"]);

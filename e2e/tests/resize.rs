@@ -8,7 +8,7 @@ use serde_json::Value;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 /// The autoscaler looks once a minute.
 const MINUTES: Duration = Duration::from_secs(200);
 
@@ -83,7 +83,7 @@ fn a_running_container_gets_what_the_node_has() {
     // All but half a core.
     cluster.apply(&PODS.replace("MOST", &format!("{}m", cores * 1000 - 500)));
     for name in ["web", "neighbour"] {
-        cluster.skiff(&["wait", "--for=condition=Ready", "--timeout=60s", &format!("pod/{name}")]);
+        cluster.skiff(&["wait", "--for=condition=Ready", "--timeout=120s", &format!("pod/{name}")]);
     }
     let before = pod(&cluster, "web");
     let uid = before["metadata"]["uid"].as_str().expect("a uid");

@@ -2,7 +2,7 @@
 //! what they see; no acknowledged write may be lost, no read stale, no event lost, doubled or
 //! out of order.
 //!
-//! `SKIFF_STORE_FAULTS=20 cargo test -p skiff-e2e --test store_faults -- --nocapture` makes
+//! `SKIFF_STORE_FAULTS=20 ./dev test store_faults --no-capture` makes
 //! that many rounds of kills and pauses (4 by default), half as many of partitions, and prints
 //! what was measured.
 
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use skiff_e2e::eventually;
 use skiff_e2e::store::lan::Lan;
 use skiff_e2e::store::load::Load;
-use skiff_e2e::store::{Member, Members, PATIENCE};
+use skiff_e2e::store::{Member, Members, PATIENCE, STABLE_LEADER};
 
 fn rounds() -> usize {
     std::env::var("SKIFF_STORE_FAULTS").map_or(4, |n| n.parse().expect("a number of rounds"))
@@ -86,7 +86,7 @@ fn no_stale_read_after_a_process_pause() {
 #[test]
 fn no_going_back_in_time_after_a_partition() {
     let lan = Lan::new(3);
-    let members = lan.members();
+    let members = lan.members(&[]);
     let load = Load::start(&members.list);
     for _ in 0..rounds().div_ceil(2) {
         load.wait_writes(50);
@@ -125,7 +125,7 @@ fn no_going_back_in_time_after_a_partition() {
 #[test]
 fn one_way_partitions_of_the_leader() {
     let lan = Lan::new(3);
-    let members = lan.members();
+    let members = lan.members(&[]);
     let load = Load::start(&members.list);
     for round in 0..rounds().div_ceil(2) {
         load.wait_writes(50);
@@ -151,14 +151,20 @@ fn one_way_partitions_of_the_leader() {
 #[test]
 fn a_follower_that_was_cut_off_forces_no_election() {
     let lan = Lan::new(3);
-    let members = lan.members();
+    let members = lan.members(&STABLE_LEADER);
     let leader = members.leader();
     let follower = (leader + 1) % 3;
     let term =
         |member: &Member| member.json(&["endpoint", "status"])[0]["Status"]["raftTerm"].clone();
     let before = term(&members.list[leader]);
     lan.isolate(follower);
-    std::thread::sleep(Duration::from_secs(4));
+    // It reports this after a whole election timeout, by when it has tried to be elected.
+    eventually("the follower loses its leader", PATIENCE, || {
+        match members.list[follower].status()? {
+            (0, _) => Ok(()),
+            (leader, _) => Err(format!("it follows {leader:x}")),
+        }
+    });
     lan.heal();
     members.list[follower].wait_healthy();
     assert_eq!(term(&members.list[leader]), before);
@@ -169,6 +175,8 @@ fn a_follower_that_was_cut_off_forces_no_election() {
 /// back with the same as the others, and takes the next one.
 #[test]
 fn kill_9_within_compactions_and_defragmentations() {
+    // etcdctl keeps calling the killed member for this long.
+    const BRIEFLY: &str = "--command-timeout=1s";
     let mut members = Members::start(3);
     let load = Load::start(&members.list);
     for round in 0..rounds() {
@@ -179,8 +187,8 @@ fn kill_9_within_compactions_and_defragmentations() {
         std::thread::scope(|scope| {
             let member = &members.list[victim];
             scope.spawn(move || {
-                let _ = member.try_ctl(&["compaction", &(revision - 20).to_string()]);
-                let _ = member.try_ctl(&["defrag"]);
+                let _ = member.try_ctl(&[BRIEFLY, "compaction", &(revision - 20).to_string()]);
+                let _ = member.try_ctl(&[BRIEFLY, "defrag"]);
             });
             // Each round a little later, so that all parts of it are met.
             std::thread::sleep(Duration::from_millis(15 + 10 * round as u64));

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use skiff_e2e::eventually;
 use skiff_e2e::store::load::Load;
-use skiff_e2e::store::{Member, Members, PATIENCE};
+use skiff_e2e::store::{Member, Members, PATIENCE, STABLE_LEADER};
+
+use crate::etcdctl::Running;
 
 #[test]
 fn etcdctl_through_every_member_of_three() {
-    let members = Members::start(3);
+    let members = Members::start_with(3, &STABLE_LEADER);
     for (at, member) in members.list.iter().enumerate() {
         keys(member, at);
         leases(member);
@@ -44,9 +46,9 @@ fn keys(member: &Member, at: usize) {
     assert_eq!(member.ctl(&["get", &key, "--consistency=s", "--print-value-only"]).trim(), "1");
     let revision = member.json(&["get", &key])["header"]["revision"].as_i64().expect("a revision");
     member.ctl(&["put", &key, "2", "--prev-kv"]);
-    let watched = member
-        .etcdctl_for(Duration::from_secs(2), &["watch", &key, "--rev", &revision.to_string()]);
-    assert!(watched.contains("PUT"), "{watched}");
+    let mut watch = Running::start(member, &["watch", &key, "--rev", &revision.to_string()], "");
+    assert_eq!(watch.lines(3), ["PUT", &key, "1"]);
+    drop(watch);
     assert_eq!(member.ctl(&["del", &key]).trim(), "1");
     member.ctl(&["compaction", &(revision + 1).to_string()]);
     let gone = member.ctl_fails(&["get", &key, "--rev", &revision.to_string()]);
@@ -56,12 +58,12 @@ fn keys(member: &Member, at: usize) {
 }
 
 fn leases(member: &Member) {
-    let granted = member.json(&["lease", "grant", "60"]);
+    let granted = member.json(&["lease", "grant", "600"]);
     let id = format!("{:x}", granted["ID"].as_i64().expect("an id"));
     member.ctl(&["put", "leased", "1", "--lease", &id]);
     member.ctl(&["lease", "keep-alive", "--once", &id]);
     let left = member.json(&["lease", "timetolive", &id, "--keys"]);
-    assert!(left["ttl"].as_i64().expect("a TTL") > 50, "{left}");
+    assert!(left["ttl"].as_i64().expect("a TTL") > 500, "{left}");
     assert!(member.ctl(&["lease", "list"]).contains(&id));
     member.ctl(&["lease", "revoke", &id]);
     assert_eq!(member.ctl(&["get", "leased"]), "");
@@ -187,7 +189,7 @@ fn a_removal_that_would_cost_the_majority_is_refused() {
 
 #[test]
 fn leadership_moves_under_load() {
-    let members = Members::start(3);
+    let members = Members::start_with(3, &STABLE_LEADER);
     let load = Load::start(&members.list);
     for _ in 0..3 {
         load.wait_writes(50);

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -13,17 +13,8 @@ use nix::pty::{Winsize, openpty};
 use skiff_e2e::cluster::{Cluster, binary, root};
 use skiff_e2e::{eventually, images, kubectl};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 const BODY_BYTES: usize = 8 << 20;
-
-/// The oldest that is found, which speaks SPDY, the newest, which speaks WebSocket, and one between.
-fn kubectls() -> Vec<PathBuf> {
-    let found: Vec<PathBuf> = kubectl::all().into_values().collect();
-    match found.len() {
-        1..=3 => found,
-        count => [0, count / 2, count - 1].map(|at| found[at].clone()).to_vec(),
-    }
-}
 
 struct Client<'a> {
     cluster: &'a Cluster,
@@ -64,28 +55,47 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn streams_to_pods() {
+fn with_skiff() {
+    check_streams(&Client { cluster: &start(), path: &binary() });
+}
+
+/// Debian's kubectl 1.20 uses SPDY. A current one uses WebSocket.
+#[test]
+fn with_the_installed_kubectl() {
+    check_kubectl(&kubectl::on_path().1);
+}
+
+#[test]
+#[ignore = "needs a current kubectl: run ./dev test --all"]
+fn with_a_current_kubectl() {
+    check_kubectl(&kubectl::newest().1);
+}
+
+fn start() -> Cluster {
     let cluster = Cluster::with_images("streams");
     cluster.apply(&pod("web", "ports: [{name: http, containerPort: 8080}]"));
     cluster.apply(&pod("shell", "command: [sh], stdin: true, tty: true"));
     for name in ["web", "shell"] {
         cluster.wait_field(&["pod", name], "{.status.phase}", "Running", SOON);
     }
-    for path in std::iter::once(binary()).chain(kubectls()) {
-        eprintln!("--- {}", path.display());
-        let client = Client { cluster: &cluster, path: &path };
-        exec_passes_streams_and_the_exit_code(&client);
-        exec_on_a_terminal(&client);
-        attach_to_a_shell(&client);
-        attach_without_a_terminal(&client);
-        copies_are_the_same(&client);
-        ports_are_forwarded(&client);
-        if path != binary() {
-            pages_come_through_the_server(&client);
-        }
-    }
-    pages_of_the_node(&cluster);
-    a_watch_over_a_web_socket(&cluster);
+    cluster
+}
+
+fn check_kubectl(path: &Path) {
+    let client = Client { cluster: &start(), path };
+    check_streams(&client);
+    pages_come_through_the_server(&client);
+    pages_of_the_node(client.cluster);
+    a_watch_over_a_web_socket(client.cluster);
+}
+
+fn check_streams(client: &Client) {
+    exec_passes_streams_and_the_exit_code(client);
+    exec_on_a_terminal(client);
+    attach_to_a_shell(client);
+    attach_without_a_terminal(client);
+    copies_are_the_same(client);
+    ports_are_forwarded(client);
 }
 
 fn pod(name: &str, more: &str) -> String {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::{eventually, images};
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 
 /// Each way, and its last sentence; after `!` if the request does not arrive. NODE is the node's address.
 const WAYS: &[(&str, &str)] = &[
@@ -322,7 +322,7 @@ fn every_way_ends_in_one_true_sentence() {
         cluster.apply(&(pod("web", "") + &pod("other", "") + &pod("mapped", mapped) + OBJECTS));
         cluster.apply(&ingresses());
         for name in ["web", "other", "mapped"] {
-            cluster.skiff(&["wait", "--for=condition=Ready", "--timeout=30s", "pod", name]);
+            cluster.skiff(&["wait", "--for=condition=Ready", "--timeout=120s", "pod", name]);
         }
         eventually("the kernel and the ingress know all", SOON, || {
             let mut differing = String::new();

@@ -9,7 +9,7 @@ use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 use skiff_kit::pki::{Ca, Request};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 const NAMES: &str = "db-0 db-1 db-2";
 
 #[test]
@@ -36,7 +36,7 @@ fn of_all(cluster: &Cluster, field: &str) -> String {
 }
 
 fn rolled_out(cluster: &Cluster, what: &str) -> String {
-    cluster.skiff(&["rollout", "status", what, "--timeout", "60s"])
+    cluster.skiff(&["rollout", "status", what, "--timeout", "120s"])
 }
 
 fn they_come_in_order_with_their_names(cluster: &Cluster) {

@@ -2,13 +2,13 @@
 //! that nothing of the machine's own network is touched, and links between hosts can be cut.
 
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 
 use super::{Member, Members};
 
-static NEXT: AtomicU8 = AtomicU8::new(1);
+static NEXT: AtomicU32 = AtomicU32::new(1);
 
 /// Removed with everything in it when dropped.
 pub struct Lan {
@@ -116,7 +116,7 @@ impl Lan {
 
     /// A member on each host. They talk over the network with mutual TLS; each serves its
     /// clients on its own loopback, so that a client always reaches its member.
-    pub fn members(&self) -> Members {
+    pub fn members(&self, extra: &[&str]) -> Members {
         let dir = tempfile::Builder::new().prefix("skiff-store-").tempdir().expect("a folder");
         let ca = Ca::load_or_create(dir.path(), "peer-ca").expect("a CA");
         let mut list = Vec::new();
@@ -149,6 +149,7 @@ impl Lan {
         let cluster = super::initial_cluster(&list);
         for member in &mut list {
             member.args.extend(["--initial-cluster".into(), cluster.clone()]);
+            member.args.extend(extra.iter().map(|arg| (*arg).to_owned()));
             member.start();
         }
         for member in &list {

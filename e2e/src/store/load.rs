@@ -104,7 +104,7 @@ impl Load {
     /// Waits for so many more acknowledged writes.
     pub fn wait_writes(&self, more: usize) {
         let from = self.writes();
-        crate::eventually("writes go on", Duration::from_secs(60), || {
+        crate::eventually("writes go on", crate::TIMEOUT, || {
             let done = self.writes() - from;
             if done >= more { Ok(()) } else { Err(format!("{done} of {more}")) }
         });

@@ -14,8 +14,12 @@ use nix::unistd::Pid;
 
 use crate::cluster::binary;
 use crate::eventually;
+use crate::reservation::Reservation;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = crate::TIMEOUT;
+/// Flags for tests that need the leader to stay. With the default timeout, half a second without
+/// CPU causes an election, and a slow disk write makes a leadership transfer fail.
+pub const STABLE_LEADER: [&str; 2] = ["--election-timeout", "10000"];
 
 /// A member; its process ends with it.
 pub struct Member {
@@ -137,6 +141,8 @@ impl Member {
                 command
             }
         };
+        // The defaults are too short for a busy machine. `args` may override these.
+        command.args(["--dial-timeout=30s", "--command-timeout=30s"]);
         command.env("ETCDCTL_API", "3").args(["--endpoints", &self.client_url]).args(args);
         command
     }
@@ -166,16 +172,6 @@ impl Member {
         }
     }
 
-    /// What a command prints that goes on until it is ended.
-    pub fn etcdctl_for(&self, time: Duration, args: &[&str]) -> String {
-        let seconds = time.as_secs().to_string();
-        let mut command = Command::new("timeout");
-        command.arg(seconds).arg("etcdctl").env("ETCDCTL_API", "3");
-        command.args(["--endpoints", &self.client_url]).args(args).stdin(Stdio::null());
-        let output = command.output().expect("run etcdctl: it is in Debian's package etcd-client");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
     pub fn json(&self, args: &[&str]) -> serde_json::Value {
         let mut args = args.to_vec();
         args.extend(["-w", "json"]);
@@ -194,7 +190,7 @@ impl Member {
 
     pub fn wait_healthy(&self) {
         eventually(&format!("member {} is healthy", self.name), PATIENCE, || {
-            self.try_ctl(&["endpoint", "health"])
+            self.try_ctl(&["--command-timeout=5s", "endpoint", "health"])
                 .map_err(|error| format!("{error}\n{}", self.log()))
         });
     }
@@ -209,11 +205,14 @@ impl Drop for Member {
     }
 }
 
-/// A free port of loopback. Another process could take it before it is used, but nobody else
-/// asks for ports of this range by number.
-pub fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    format!("http://{}", listener.local_addr().expect("its address"))
+/// A loopback port below the kernel's ephemeral range, so that no other socket gets it by chance.
+/// It stays reserved until this process ends, because peers keep calling a member that is gone.
+fn free_url() -> String {
+    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let port = Reservation::new("port", 21000..29000, is_free);
+    let url = format!("http://127.0.0.1:{}", port.number);
+    std::mem::forget(port);
+    url
 }
 
 /// Members that started together.

@@ -16,7 +16,7 @@ use skiff_kit::tls::unverified;
 use skiff_proto::grpc::join::NodeRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
 
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What a client presents.
 #[derive(Clone, Default)]

@@ -7,8 +7,8 @@ use skiff_e2e::eventually;
 use skiff_kit::pki::signing::{Asked, Usage};
 use skiff_kit::pki::{LEAF_LIFETIME, Request};
 
-use crate::lab::{Credentials, Lab, TIMEOUT};
-use crate::probes::{Members, Probe, WITNESS_HOST, join_member};
+use super::lab::{Credentials, Lab, TIMEOUT};
+use super::probes::{Members, Probe, WITNESS_HOST, join_member};
 
 const IMPERSONATOR: &str = "
 apiVersion: rbac.authorization.k8s.io/v1
@@ -42,7 +42,7 @@ fn every_identity_has_the_documented_access() {
     let mut documented: Vec<_> = header[2..].iter().map(String::as_str).collect();
     documented.sort_unstable();
     assert_eq!(documented, identities.keys().copied().collect::<Vec<_>>());
-    assert_eq!(rows.len(), crate::probes::COUNT, "the table has one row per probe");
+    assert_eq!(rows.len(), super::probes::COUNT, "the table has one row per probe");
 
     let mut differences = Vec::new();
     for row in rows {

@@ -3,7 +3,7 @@
 use serde_json::json;
 use skiff_proto::grpc::join::join_client::JoinClient;
 
-use crate::lab::{Credentials, Lab};
+use super::lab::{Credentials, Lab};
 
 fn report(lab: &Lab, who: &Credentials, node: &str, kind: &str, address: &str) -> (u16, String) {
     let patch = json!({"status": {"addresses": [{"type": kind, "address": address}]}});

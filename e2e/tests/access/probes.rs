@@ -18,7 +18,7 @@ use skiff_proto::grpc::raft::{Call, Method, SnapshotChunk};
 use skiff_proto::grpc::{api, etcdserverpb as etcd, join, node};
 use tonic::{Code, Status};
 
-use crate::lab::{Credentials, Lab, TIMEOUT};
+use super::lab::{Credentials, Lab, TIMEOUT};
 
 /// The number of operations in [`Probe::run`].
 pub const COUNT: usize = 41;

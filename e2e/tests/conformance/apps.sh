@@ -1,5 +1,4 @@
 # The workload controllers and their APIs, with real pods.
-# `conformance.rs` runs them all; CONFORMANCE=CronJob runs those whose name has the word.
 
 ## ControllerRevision: a DaemonSet keeps numbering its history after revisions are added and deleted by hand
 workload DaemonSet d
@@ -23,29 +22,32 @@ k delete controllerrevision other >/dev/null
 says 1 count controllerrevisions app=d
 [ "$(field controllerrevisions '{.items[0].revision}')" = 3 ]
 
+## CronJob: a standard schedule runs at the next minute
+cron minutely "" "true" "* * * * *"
+sleep $((60 - 10#$(date +%S)))
+has_jobs 1
+
 ## CronJob: suspend prevents the next run
 cron never "suspend: true" "true"
-sleep $((65 - 10#$(date +%S)))
+# Two runs would be due by then.
+sleep 7
 [ "$(count jobs)" = 0 ]
 
 ## CronJob: Forbid skips a run while the previous Job is active
 cron one "concurrencyPolicy: Forbid" "sleep 300"
-minute jobs 1
-minute "" ""
+has_jobs 1
+sleep 7
 [ "$(count jobs)" = 1 ]
 
 ## CronJob: Replace deletes the active Job at the next run
 cron newest "concurrencyPolicy: Replace" "sleep 300"
-minute jobs 1
-first=$(field jobs '{.items[0].metadata.name}')
-minute "" ""
+until first=$(field jobs '{.items[0].metadata.name}' 2>/dev/null) && [ -n "$first" ]; do sleep 0.2; done
 says "jobs.batch \"$first\" not found" missing "job/$first"
 says 1 count jobs
 
 ## CronJob: Allow lets runs overlap
 cron many "concurrencyPolicy: Allow" "sleep 300"
-minute jobs 1
-minute jobs 2
+has_jobs 2
 
 ## CronJob: labels and status can be patched, and a selector deletes it
 cron api "suspend: true" "true"
@@ -103,7 +105,7 @@ says 1 count pods
 workload DaemonSet d
 has daemonset/d '{.status.numberReady}' 1
 k set image daemonset/d c=skiff.local/demo-web:2 >/dev/null
-k rollout status daemonset/d --timeout 60s >/dev/null
+k rollout status daemonset/d --timeout 120s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' skiff.local/demo-web:2
 
 ## DaemonSet: a client can add a status condition
@@ -119,7 +121,7 @@ scaled deployment/d
 workload Deployment d "strategy: {type: Recreate}, replicas: 2"
 has deployment/d '{.status.readyReplicas}' 2
 k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
-k rollout status deployment/d --timeout 60s >/dev/null
+k rollout status deployment/d --timeout 120s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' 'skiff.local/demo-web:2 skiff.local/demo-web:2'
 
 ## Deployment: it adopts a matching ReplicaSet and scales it to zero
@@ -133,7 +135,7 @@ spec:
   selector: {matchLabels: {app: old}}
   template: $(template old | sed 's/web:1/web:2/')
 EOF
-k rollout status deployment/new --timeout 60s >/dev/null
+k rollout status deployment/new --timeout 120s >/dev/null
 has replicaset/old '{.metadata.ownerReferences[0].name}' new
 has replicaset/old '{.spec.replicas}' 0
 
@@ -141,7 +143,7 @@ has replicaset/old '{.spec.replicas}' 0
 workload Deployment d "revisionHistoryLimit: 0"
 has deployment/d '{.status.readyReplicas}' 1
 k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
-k rollout status deployment/d --timeout 60s >/dev/null
+k rollout status deployment/d --timeout 120s >/dev/null
 says 1 count replicasets
 
 ## Deployment: scaling during a stuck rollout grows both ReplicaSets in proportion
@@ -158,7 +160,7 @@ workload Deployment d "replicas: 2, minReadySeconds: 2"
 k set image deployment/d c=skiff.local/none:404 >/dev/null
 says 2 count replicasets
 k set image deployment/d c=skiff.local/demo-web:2 >/dev/null
-k rollout status deployment/d --timeout 60s >/dev/null
+k rollout status deployment/d --timeout 120s >/dev/null
 has pods '{.items[*].spec.containers[0].image}' 'skiff.local/demo-web:2 skiff.local/demo-web:2'
 
 ## Deployment: patch, scale, write status, then delete by selector
@@ -443,10 +445,10 @@ row 2
 has statefulset/row '{.status.readyReplicas}' 2
 first=$(field statefulset/row '{.status.currentRevision}')
 k set image statefulset/row c=skiff.local/demo-web:2 >/dev/null
-k rollout status statefulset/row --timeout 60s >/dev/null
+k rollout status statefulset/row --timeout 120s >/dev/null
 [ "$(field statefulset/row '{.status.updateRevision}')" != "$first" ]
 k set image statefulset/row c=skiff.local/demo-web:1 >/dev/null
-k rollout status statefulset/row --timeout 60s >/dev/null
+k rollout status statefulset/row --timeout 120s >/dev/null
 has statefulset/row '{.status.currentRevision}' "$first"
 
 ## StatefulSet: a client can add a status condition

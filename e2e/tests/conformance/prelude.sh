@@ -11,14 +11,14 @@ contains() { grep "$1" >/dev/null; }
 # OBJECT PATH: one field, as JSONPath has it.
 field() { k get "$1" -o "jsonpath=$2"; }
 
-# TEXT COMMAND...: waits a minute until the command says this.
+# TEXT COMMAND...: waits two minutes until the command says this.
 says() {
     local wanted=$1 found=
     shift
     for _ in $(seq 600); do
         found=$("$@" 2>&1) || true
         [ "$found" != "$wanted" ] || return 0
-        sleep 0.1
+        sleep 0.2
     done
     echo "$*: it says ${found:-nothing}, not ${wanted:-nothing}" >&2
     return 1
@@ -93,21 +93,21 @@ scaled() {
 # OBJECT: what is said of one that is not there.
 missing() { k get "$1" -o name 2>&1 | sed 's/^Error from server (NotFound): //'; }
 
-# NAME FIELDS COMMAND
+# NAME FIELDS COMMAND [SCHEDULE]
 cron() {
     apply <<EOF
 apiVersion: batch/v1
 kind: CronJob
 metadata: {name: $1, labels: {app: $1}}
-spec: {schedule: "* * * * *", jobTemplate: {spec: {template: {spec: {restartPolicy: Never,
+spec: {schedule: "${4:-@every 3s}", jobTemplate: {spec: {template: {spec: {restartPolicy: Never,
   terminationGracePeriodSeconds: 0, containers: [{name: c, image: "skiff.local/demo-web:1", command: [sh, -c, "$3"]}]}}}}, $2}
 EOF
 }
 
-# KIND NUMBER: waits for the next minute, and for so many then.
-minute() {
-    sleep $((61 - 10#$(date +%S)))
-    [ -z "$1" ] || says "$2" count "$1"
+# NUMBER: waits until there are at least this many Jobs.
+has_jobs() {
+    enough() { [ "$(count jobs)" -lt "$1" ] || echo yes; }
+    says yes enough "$1"
 }
 
 # NAME FIELDS: for the pods with the label app=web.

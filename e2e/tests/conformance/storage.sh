@@ -1,5 +1,4 @@
 # Volumes and the storage APIs, with real pods.
-# `conformance.rs` runs them all; CONFORMANCE=subPath runs those whose name has the word.
 
 # A ConfigMap and a Secret, both with one key.
 keep() {

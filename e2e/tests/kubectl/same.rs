@@ -45,7 +45,7 @@ impl Client {
             client.run(cluster, &format!("kubectl create ns {namespace} && {set}={namespace}"));
         assert!(made.ends_with("[0]"), "{made}");
         // It comes with every namespace, a moment later.
-        client.run(cluster, "kubectl wait --for=create configmap/kube-root-ca.crt serviceaccount/default --timeout=20s");
+        client.run(cluster, "kubectl wait --for=create configmap/kube-root-ca.crt serviceaccount/default --timeout=120s");
         client
     }
 

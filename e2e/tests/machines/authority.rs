@@ -13,7 +13,7 @@ use skiff_e2e::store::lan::Lan;
 use super::servers::join;
 use super::{all_ready, field, pod};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 fn output(cluster: &Cluster, args: &[&str]) -> (bool, String) {
     let done = cluster.try_skiff(args);

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use skiff_e2e::cluster::{binary, folder, root};
 use skiff_e2e::eventually;
 use skiff_e2e::load::Page;
+use skiff_e2e::reservation::Reservation;
 
 use super::{faults, upgrade};
 
-pub const SOON: Duration = Duration::from_secs(60);
+pub const SOON: Duration = Duration::from_secs(120);
 pub const SERVERS: [&str; 3] = ["server-1", "server-2", "server-3"];
 /// With the ends of their addresses.
 pub const HOSTS: [(&str, &str); 5] =
@@ -20,14 +21,22 @@ pub const HOSTS: [(&str, &str); 5] =
 pub struct Lab {
     dir: tempfile::TempDir,
     name: String,
-    network: &'static str,
+    network: String,
+    _reservation: Reservation,
 }
 
 impl Lab {
     /// In a copy of `deploy`, so that a lab of this folder's user stays as it is.
-    fn new(network: &'static str) -> Self {
-        let last = network.rsplit('.').next().expect("a number");
-        let lab = Self { dir: folder(), name: format!("sl{}-{last}", std::process::id()), network };
+    fn new() -> Self {
+        let is_free = |number| {
+            let network = format!("198.19.{number}.0/24");
+            let routes = Command::new("ip").args(["route", "show", "root", &network]).output();
+            routes.expect("ip starts").stdout.is_empty()
+        };
+        let reservation = Reservation::new("lab network", 121..250, is_free);
+        let name = format!("sl{}-{}", std::process::id(), reservation.number);
+        let network = format!("198.19.{}", reservation.number);
+        let lab = Self { dir: folder(), name, network, _reservation: reservation };
         let copied =
             Command::new("cp").arg("-a").arg(root().join("deploy")).arg(lab.dir.path()).status();
         assert!(copied.expect("cp starts").success());
@@ -51,7 +60,7 @@ impl Lab {
         let mut command = Command::new(self.path("deploy/lab/netns.sh"));
         command.args(args).env("SKIFF", binary()).env("SKIFF_LAB_NAME", &self.name);
         command.envs(env.iter().map(|(name, value)| (name, value)));
-        let done = command.env("SKIFF_LAB_NETWORK", self.network).output().expect("starts");
+        let done = command.env("SKIFF_LAB_NETWORK", &self.network).output().expect("starts");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match done.status.success() {
             true => Ok(text(&done.stdout)),
@@ -71,7 +80,7 @@ impl Lab {
     /// From this machine, to whichever server answers.
     pub fn client(&self, args: &[&str]) -> Result<String, String> {
         let mut command = Command::new("timeout");
-        command.arg("10").arg(binary()).arg("--kubeconfig");
+        command.arg("30").arg(binary()).arg("--kubeconfig");
         let done = command.arg(self.kubeconfig()).args(args).output();
         let done = done.expect("skiff starts");
         match done.status.success() {
@@ -132,7 +141,7 @@ impl Drop for Lab {
 
 #[test]
 fn any_machine_of_the_lab_may_die() {
-    let lab = Lab::new("198.19.121");
+    let lab = Lab::new();
     let begin = Instant::now();
     let picture = lab.run(&["up", "3", "2"]);
     eprintln!("up after {:?}\n{picture}", begin.elapsed());
@@ -142,9 +151,6 @@ fn any_machine_of_the_lab_may_die() {
     );
     faults::table(&lab);
     lab.is_whole();
-    upgrade::every_machine_gets_another_version(&lab);
-    lab.is_whole();
-    pods_start_without_any_server(&lab);
     lab.run(&["down"]);
     let left = Command::new("ip").args(["-o", "link"]).output().expect("starts").stdout;
     let spaces = Command::new("ip").arg("netns").output().expect("starts").stdout;
@@ -152,9 +158,21 @@ fn any_machine_of_the_lab_may_die() {
     assert!(!left.contains(&lab.name) && !lab.dir.path().join(".dev/lab").exists(), "{left}");
 }
 
+#[test]
+fn a_rolling_upgrade_loses_no_request() {
+    let lab = Lab::new();
+    lab.run(&["up", "3", "2"]);
+    lab.is_whole();
+    upgrade::every_machine_gets_another_version(&lab);
+    lab.is_whole();
+}
+
 /// No server is left, and an agent loses its power: its pods start again from what it keeps, at the addresses that
 /// Services know.
-fn pods_start_without_any_server(lab: &Lab) {
+#[test]
+fn pods_start_without_any_server() {
+    let lab = Lab::new();
+    lab.run(&["up", "1", "1"]);
     let run = [
         "run",
         "here",
@@ -168,14 +186,17 @@ fn pods_start_without_any_server(lab: &Lab) {
     });
     // An agent writes its pods down at most five seconds after a change.
     std::thread::sleep(Duration::from_secs(7));
-    SERVERS.iter().for_each(|server| drop(lab.run(&["kill", server])));
+    lab.run(&["kill", "server-1"]);
     lab.run(&["reboot", "agent-1"]);
     let url = format!("http://{address}:8080/");
     eventually("the pod at its address, without a server", SOON, || {
         lab.try_run(&["shell", "agent-1", "curl", "-sSf", "--interface", "skiff0", "-m", "2", &url])
     });
-    SERVERS.iter().for_each(|server| drop(lab.run(&["start", server])));
-    lab.is_whole();
+    lab.run(&["start", "server-1"]);
+    eventually("both nodes to be Ready", SOON, || {
+        let nodes = lab.client(&["get", "nodes", "--no-headers"])?;
+        if nodes.matches(" Ready ").count() == 2 { Ok(()) } else { Err(nodes) }
+    });
     lab.demo_answers("11");
 }
 
@@ -199,7 +220,7 @@ spec:
 /// no room, and goes when they have gone.
 #[test]
 fn agents_come_for_pods_without_room_and_go_with_them() {
-    let lab = Lab::new("198.19.122");
+    let lab = Lab::new();
     lab.run(&["up", "1", "1", "--autoscale", "3"]);
     let cores = lab.client(&["get", "node", "agent-1", "-o", "jsonpath={.status.allocatable.cpu}"]);
     let cores: u32 = cores.expect("a node").parse().expect("whole cores");

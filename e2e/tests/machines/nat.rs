@@ -12,7 +12,7 @@ use skiff_e2e::store::lan::Lan;
 use super::servers::join;
 use super::{all_ready, field, pod};
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 /// Logs have to work again so soon after the network does; the machine of the tests is slow.
 const AFTER_A_BREAK: Duration = Duration::from_secs(15);
 

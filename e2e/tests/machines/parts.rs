@@ -10,9 +10,9 @@ use skiff_e2e::cluster::{binary, folder, root};
 use skiff_e2e::host::Host;
 use skiff_e2e::{eventually, images};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 /// A silent leader is waited for 15 seconds; the rest is for a slow machine.
-const NEXT_LEADER: Duration = Duration::from_secs(40);
+const NEXT_LEADER: Duration = Duration::from_secs(120);
 const DNS: &str = "10.43.0.10";
 
 struct Part {

@@ -11,7 +11,7 @@ use skiff_e2e::store::lan::Lan;
 
 use super::servers::{join, join_to, wait_node, wait_servers};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 const COMMAND: &str = "skiff server --force-new-cluster";
 
 fn status(server: &Cluster) -> (bool, String) {

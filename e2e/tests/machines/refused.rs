@@ -7,7 +7,7 @@ use skiff_e2e::eventually;
 use skiff_e2e::machines::{Agent, Machines};
 use skiff_e2e::store::lan::Lan;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 /// Of retries, the first ones of which come quickly.
 const A_WHILE: Duration = Duration::from_secs(5);
 

@@ -9,9 +9,9 @@ use skiff_e2e::host::Host;
 use skiff_e2e::machines::Machines;
 use skiff_e2e::store::lan::Lan;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 /// A silent node is NotReady after 40 seconds.
-const NOTICED: Duration = Duration::from_secs(90);
+const NOTICED: Duration = Duration::from_secs(120);
 
 /// One more server on this host of the link.
 pub fn join(machines: &Machines, at: usize, token: &str) -> Cluster {
@@ -77,7 +77,7 @@ fn an_all_in_one_grows_to_three_servers_and_any_of_them_may_die() {
     wait_node(&second, &agent.name, "True", SOON);
     agent.import_images();
     second.skiff(&["label", "node", &agent.name, "lab=agent"]);
-    second.skiff(&["rollout", "status", "deployment/web", "--timeout", "60s"]);
+    second.skiff(&["rollout", "status", "deployment/web", "--timeout", "120s"]);
 
     second.skiff(&["create", "ingress", "web", "--rule", "web.test/*=web:80"]);
     wait_ingress_at(&second, &[&machines.server]);
@@ -98,7 +98,7 @@ fn an_all_in_one_grows_to_three_servers_and_any_of_them_may_die() {
         written.iter().filter(|name| !names.contains(&format!("/{name}\n"))).collect();
     assert!(lost.is_empty() && written.len() >= 10, "lost {lost:?} of {}", written.len());
     second.skiff(&["scale", "deployment/web", "--replicas", "3"]);
-    second.skiff(&["rollout", "status", "deployment/web", "--timeout", "60s"]);
+    second.skiff(&["rollout", "status", "deployment/web", "--timeout", "120s"]);
     wait_servers(&third, 2);
     wait_ingress_at(&second, &[&second, &third]);
     wait_node(&third, "node-1", "Unknown", NOTICED);
@@ -108,13 +108,24 @@ fn an_all_in_one_grows_to_three_servers_and_any_of_them_may_die() {
     wait_node(&machines.server, "node-1", "True", SOON);
     wait_servers(&machines.server, 3);
     machines.server.skiff(&["get", "configmap", &written[written.len() - 1]]);
+    for server in [&mut third, &mut second] {
+        assert!(server.clean_up().status.success());
+    }
+    assert!(agent.clean_up().status.success());
+}
 
+#[test]
+fn a_server_is_replaced_and_then_changes_its_address() {
+    let machines = Machines::start_on(Lan::new(3), 0, &[]);
+    let token = machines.server.skiff(&["token", "create", "--role", "server"]).trim().to_owned();
+    let [mut second, mut third] = [1, 2].map(|at| join(&machines, at, &token));
+    wait_node(&second, "node-3", "True", SOON);
+    wait_servers(&second, 3);
     one_is_replaced(&machines, &mut third, &second);
     one_moves(&mut third, &second);
     for server in [&mut third, &mut second] {
         assert!(server.clean_up().status.success());
     }
-    assert!(agent.clean_up().status.success());
 }
 
 fn wait_ingress_at(asked: &Cluster, one_of: &[&Cluster]) {

@@ -29,6 +29,10 @@ pub fn every_machine_gets_another_version(lab: &Lab) {
     let version = said.split("(skiff ").nth(1).and_then(|rest| rest.split(')').next());
     let version = version.unwrap_or_else(|| panic!("no version: {said}"));
 
+    // No request may fail from here on, so every machine must have its rules and routes.
+    for page in pages(lab) {
+        eventually(&page.machine, SOON, || page.ask().map_err(|why| why.to_string()));
+    }
     for (host, _) in HOSTS {
         let load = Load::start(&pages(lab), &lab.kubeconfig(), &format!("upgrade-{host}"));
         lab.run(&["stop", host]);

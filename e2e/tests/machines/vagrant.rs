@@ -11,7 +11,7 @@ use skiff_e2e::cluster::{binary, folder, root};
 use skiff_e2e::store::lan::Lan;
 use skiff_e2e::{eventually, images};
 
-const SOON: Duration = Duration::from_secs(90);
+const SOON: Duration = Duration::from_secs(120);
 const LAB: [(&str, &str); 3] =
     [("SKIFF_NETWORK", "198.19.77"), ("SKIFF_SERVERS", "1"), ("SKIFF_AGENTS", "1")];
 

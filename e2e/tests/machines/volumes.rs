@@ -1,6 +1,7 @@
 //! A pod that moves to another node: a volume that both nodes reach follows it, a folder of the first does not.
 
 use skiff_e2e::cluster::Cluster;
+use skiff_e2e::machines::Machines;
 
 use super::SOON;
 
@@ -48,7 +49,10 @@ spec:
     )
 }
 
-pub fn a_shared_volume_follows_its_pod_and_a_local_one_does_not(cluster: &Cluster) {
+#[test]
+fn a_shared_volume_follows_its_pod_and_a_local_one_does_not() {
+    let machines = Machines::start(1, &[]);
+    let cluster = &machines.server;
     let both = |node: &str| pod("shared", node) + &pod("local", node);
     let running = |pod: &str| cluster.wait_field(&["pod", pod], "{.status.phase}", "Running", SOON);
     cluster.apply(&(claims(cluster) + &both("node-2")));
@@ -66,5 +70,5 @@ pub fn a_shared_volume_follows_its_pod_and_a_local_one_does_not(cluster: &Cluste
     assert_eq!(cluster.skiff(&["exec", "shared", "--", "cat", "/data/file"]), "kept");
     cluster.wait_described(&["pod", "local"], "didn't match PersistentVolume's node affinity");
     cluster.skiff(&["delete", "pod/shared", "pod/local", "pvc/shared", "pvc/local", "pv/shared"]);
-    cluster.skiff(&["wait", "pv", &volume, "--for=delete", "--timeout=30s"]);
+    cluster.skiff(&["wait", "pv", &volume, "--for=delete", "--timeout=120s"]);
 }

@@ -12,7 +12,7 @@ use skiff_e2e::store::lan::Lan;
 
 use super::servers::join;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 struct Witness {
     host: Host,
@@ -78,10 +78,9 @@ fn writes(server: &Cluster, name: &str) {
     let begin = Instant::now();
     eventually(&format!("a write, {name}"), SOON, || {
         let done = server.try_skiff(&["create", "configmap", name]);
-        match done.status.success() {
-            true => Ok(()),
-            false => Err(String::from_utf8_lossy(&done.stderr).into_owned()),
-        }
+        let error = String::from_utf8_lossy(&done.stderr).into_owned();
+        // An earlier attempt may have timed out and still have been committed.
+        if done.status.success() || error.contains("already exists") { Ok(()) } else { Err(error) }
     });
     eprintln!("{name}: a write after {:?}", begin.elapsed());
 }

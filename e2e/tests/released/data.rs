@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use skiff_e2e::cluster::{Cluster, binary};
 
-use crate::{recorded, run, unpack};
+use super::{recorded, run, unpack};
 
 /// Without controllers and a scheduler, nothing changes the stored objects.
 fn start(engine: &str, prepare: impl FnOnce(&Path)) -> Cluster {

@@ -6,7 +6,7 @@ use std::process::Command;
 use skiff_e2e::cluster::{binary, folder};
 use skiff_e2e::host::Host;
 
-use crate::{recorded, run, unpack};
+use super::{recorded, run, unpack};
 
 /// The names, modification times and contents of everything in a directory.
 fn fingerprint(dir: &Path) -> String {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-use crate::recorded;
+use super::recorded;
 
 /// The one known break. `grpc_clients.rs` of the API server tests how these clients are served.
 const SERVED_BY_THE_LEGACY_PATH: [&str; 3] = [

@@ -108,5 +108,5 @@ pub fn a_full_disk_is_told(cluster: &Cluster) {
     running(cluster, "full");
     let volume = cluster.skiff(&["get", "pvc", "full", "-o", "jsonpath={.spec.volumeName}"]);
     cluster.skiff(&["delete", "pod/full", "pvc/full"]);
-    cluster.skiff(&["wait", "pv", &volume, "--for=delete", "--timeout=60s"]);
+    cluster.skiff(&["wait", "pv", &volume, "--for=delete", "--timeout=120s"]);
 }

@@ -10,7 +10,7 @@ use driver::Driver;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(90);
+const SOON: Duration = Duration::from_secs(120);
 const NAME: &str = "folders.test";
 
 const CLASS: &str = r#"apiVersion: storage.k8s.io/v1

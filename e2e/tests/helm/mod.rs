@@ -7,7 +7,7 @@ use serde_json::Value;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::programs;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 const HELM: &str = r#"apiVersion: v1
 kind: ServiceAccount
@@ -42,6 +42,7 @@ fn in_pod(line: &str) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "needs Helm: run ./dev test --all"]
 fn helm_installs_upgrades_rolls_back_and_uninstalls() {
     let program = programs::path("helm").canonicalize().expect("a file");
     let chart = root().join("e2e/tests/helm/chart");
@@ -58,13 +59,13 @@ fn helm_installs_upgrades_rolls_back_and_uninstalls() {
         skiff(&format!("get deployment web -o jsonpath={greeting},{counts}"))
     };
 
-    helm("install web /chart --wait --timeout 60s");
+    helm("install web /chart --wait --timeout 120s");
     assert_eq!(serving(), "hello,1,1");
     assert_eq!(skiff("logs job/web-hook"), "before hello\n");
-    let tested = helm("test web --logs --timeout 60s");
+    let tested = helm("test web --logs --timeout 120s");
     assert!(tested.contains("Succeeded") && tested.contains("(version 1)"), "{tested}");
 
-    helm("upgrade web /chart --set greeting=salut,replicas=2 --wait --timeout 60s");
+    helm("upgrade web /chart --set greeting=salut,replicas=2 --wait --timeout 120s");
     assert_eq!(serving(), "salut,2,2");
     assert_eq!(skiff("logs job/web-hook"), "before salut\n");
     assert_eq!(
@@ -73,12 +74,12 @@ fn helm_installs_upgrades_rolls_back_and_uninstalls() {
         "a template looks an object up"
     );
 
-    let failing = "upgrade web /chart --set greeting=never,hookExitCode=1 --wait --timeout 60s";
+    let failing = "upgrade web /chart --set greeting=never,hookExitCode=1 --wait --timeout 120s";
     let why = cluster.fails(&in_pod(failing));
     assert!(why.contains("pre-upgrade hooks failed") && !why.contains("deadline"), "{why}");
     assert_eq!(serving(), "salut,2,2");
 
-    helm("rollback web 1 --wait --timeout 60s");
+    helm("rollback web 1 --wait --timeout 120s");
     assert_eq!(serving(), "hello,1,1");
     assert_eq!(skiff("logs job/web-hook"), "before hello\n");
     assert_eq!(skiff("get configmap web-upgraded --ignore-not-found"), "");
@@ -89,7 +90,7 @@ fn helm_installs_upgrades_rolls_back_and_uninstalls() {
     let refused = cluster.fails(&in_pod("list --namespace kube-system"));
     assert!(refused.contains(r#""system:serviceaccount:default:helm" cannot list"#), "{refused}");
 
-    helm("uninstall web --wait --timeout 60s");
+    helm("uninstall web --wait --timeout 120s");
     assert_eq!(skiff("get deployment/web service/web --ignore-not-found"), "");
     assert_eq!(skiff("get secrets -l owner=helm -o name"), "");
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::Cluster;
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(90);
+const SOON: Duration = Duration::from_secs(120);
 
 const DATABASE: &str = r#"apiVersion: apps/v1
 kind: StatefulSet
@@ -34,28 +34,48 @@ spec:
 #[test]
 fn data_outlives_pods_and_goes_with_its_claim() {
     let mut cluster = Cluster::with_images("storage");
-    pods::fill_the_disk(&cluster);
-    mounts::a_full_disk_is_told(&cluster);
     each_member_has_a_volume(&cluster);
     data_outlives(&mut cluster);
     a_claim_in_use_stays(&cluster);
     a_folder_of_the_host_is_kept(&cluster);
     persistent::claims_go_when_the_policy_says_so(&cluster);
+}
+
+#[test]
+fn a_full_disk_is_reported_and_pods_over_their_limit_are_evicted() {
+    let cluster = Cluster::with_images("storage");
+    pods::fill_the_disk(&cluster);
+    mounts::a_full_disk_is_told(&cluster);
+    pods::are_evicted(&cluster);
+}
+
+#[test]
+fn volumes_are_expanded_reused_and_backed_by_disks() {
+    let cluster = Cluster::with_images("storage");
     persistent::a_claim_grows(&cluster);
     persistent::one_pod_alone_has_a_claim(&cluster);
     persistent::a_volume_is_emptied_for_the_next_claim(&cluster);
     persistent::a_disk_is_a_device(&cluster);
     persistent::a_disk_has_a_file_system(&cluster);
+}
+
+#[test]
+fn ephemeral_volumes_images_and_mount_options() {
+    let cluster = Cluster::with_images("storage");
     pods::an_ephemeral_volume_goes_with_its_pod(&cluster);
     pods::an_image_is_a_volume(&cluster);
     mounts::mounts_propagate_or_are_refused(&cluster);
+    mounts::a_class_says_how_its_folders_are_mounted(&cluster);
+}
+
+#[test]
+fn storage_classes_and_unusable_volumes() {
+    let cluster = Cluster::with_images("storage");
     refused::claims_that_nobody_can_serve(&cluster);
     refused::the_newest_default_is_taken(&cluster);
     refused::retained_data_is_of_no_new_claim(&cluster);
-    mounts::a_class_says_how_its_folders_are_mounted(&cluster);
     refused::a_volume_that_is_gone_is_not_made_anew(&cluster);
     refused::a_disk_that_is_not_there_is_named(&cluster);
-    pods::are_evicted(&cluster);
 }
 
 /// A pod of one container that waits, with its volumes.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_secs(120);
 
 #[test]
 fn an_application_finds_its_tiers_by_name() {
