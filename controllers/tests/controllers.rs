@@ -1,8 +1,6 @@
 //! All controllers together against an API: from a Deployment to endpoints, through
 //! rollouts and removals, with watches that are late.
 
-mod support;
-
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,7 +8,8 @@ use skiff_client::api::*;
 use skiff_client::testing::{FakeApi, SERVED};
 use skiff_controllers::Config;
 use skiff_proto::{Resource, Timestamp, resource};
-use support::{Cluster, node, object};
+
+use crate::support::{Cluster, node, object};
 
 fn deployment(replicas: i32) -> Value {
     object(
@@ -195,8 +194,8 @@ async fn a_namespace_is_emptied_and_removed() {
     api.delete(&account, &DeleteOptions::default()).await.expect("deleted");
     api.until("it is given back", |api| there(api, &resource::SERVICE_ACCOUNTS, "default")).await;
     let shop = Target::one(&resource::NAMESPACES, "", "shop");
-    api.delete(&shop, &DeleteOptions::default()).await.expect("deleted");
     let asked = std::time::Instant::now();
+    api.delete(&shop, &DeleteOptions::default()).await.expect("deleted");
     api.until("its objects go", |api| api.all(&resource::DEPLOYMENTS).is_empty()).await;
     assert!(asked.elapsed() > Duration::from_secs(3), "who deletes them one by one has time");
     api.until("it is gone", |api| api.value(&resource::NAMESPACES, "", "shop").is_null()).await;
@@ -211,7 +210,7 @@ async fn a_namespace_is_emptied_and_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_silent_node_loses_its_pods_to_another() {
-    let config = Config { node_monitor_grace: Duration::from_secs(1), ..Config::default() };
+    let config = Config { node_monitor_grace: Duration::from_secs(5), ..Config::default() };
     let cluster = Cluster::start(0, config).await;
     let api = &cluster.api;
     for name in ["n1", "n2"] {
@@ -268,7 +267,7 @@ async fn a_silent_node_loses_its_pods_to_another() {
 /// An all-in-one's own node speaks rarely, and its Lease says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_lease_that_lasts_longer_than_the_grace_grants_its_node_as_much() {
-    let config = Config { node_monitor_grace: Duration::from_secs(1), ..Config::default() };
+    let config = Config { node_monitor_grace: Duration::from_secs(5), ..Config::default() };
     let cluster = Cluster::start(0, config).await;
     let api = &cluster.api;
     let now = json!(Timestamp::micros(std::time::SystemTime::now()));
@@ -441,7 +440,7 @@ async fn endpoints_are_written_once_for_each_change_of_readiness() {
 
 /// Sixty pods that become ready one after the other: the slice and the Endpoints are written for
 /// many of them at once, and end up with all of them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test(start_paused = true)]
 async fn large_endpoints_are_written_for_many_changes_at_once() {
     const PODS: usize = 60;
     let cluster = Cluster::start(0, Config::default()).await;

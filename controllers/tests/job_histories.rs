@@ -15,7 +15,6 @@ use skiff_proto::{Status, resource};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-const HISTORIES: u64 = 40;
 const MOST_STEPS: usize = 2000;
 
 struct Controllers {
@@ -165,9 +164,24 @@ async fn history(seed: u64) {
     controllers.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn every_pod_is_counted_once() {
-    for seed in 0..HISTORIES {
-        history(seed).await;
-    }
+macro_rules! every_pod_is_counted_once {
+    ($($name:ident: $seeds:expr,)+) => {$(
+        #[tokio::test(start_paused = true)]
+        async fn $name() {
+            for seed in $seeds {
+                history(seed).await;
+            }
+        }
+    )+};
+}
+
+every_pod_is_counted_once! {
+    seeds_0_to_4: 0..=4,
+    seeds_5_to_9: 5..=9,
+    seeds_10_to_14: 10..=14,
+    seeds_15_to_19: 15..=19,
+    seeds_20_to_24: 20..=24,
+    seeds_25_to_29: 25..=29,
+    seeds_30_to_34: 30..=34,
+    seeds_35_to_39: 35..=39,
 }

@@ -1,14 +1,13 @@
 //! StatefulSet, DaemonSet and ReplicationController against an API whose watches are late:
 //! nothing may be made twice because a cache does not show it yet.
 
-mod support;
-
 use serde_json::{Value, json};
 use skiff_client::api::*;
 use skiff_client::testing::FakeApi;
 use skiff_controllers::Config;
 use skiff_proto::{Resource, resource};
-use support::{Cluster, node, object};
+
+use crate::support::{Cluster, node, object};
 
 fn template(image: &str) -> Value {
     json!({"metadata": {"labels": {"app": "web"}},

@@ -1,15 +1,14 @@
 //! The scheduler's state over time: assume, bind, fail, expire, wake, preempt. No I/O; time
 //! is given.
 
-mod fixture;
-
-use fixture::*;
 use serde_json::json;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::PodDisruptionBudget;
 use skiff_scheduler::Scheduler;
 use skiff_scheduler::pod::PodInfo;
 use skiff_scheduler::random::Random;
+
+use crate::fixture::*;
 
 fn priority(value: i32, request: &str) -> serde_json::Value {
     both(cpu(request), json!({"spec": {"priority": value}}))

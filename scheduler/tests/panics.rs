@@ -1,15 +1,14 @@
 //! A pod that makes a plugin panic waits by itself: it takes no room, loses nobody's, and the
 //! others are placed.
 
-mod fixture;
-
-use fixture::*;
 use serde_json::json;
 use skiff_client::testing::random::check_seeds;
 use skiff_scheduler::framework::{ClusterEvent, Filter, NodeFilter, Verdict};
 use skiff_scheduler::nodes::{NodeState, Nodes};
 use skiff_scheduler::pod::PodInfo;
 use skiff_scheduler::{Decision, Scheduler, plugins};
+
+use crate::fixture::*;
 
 /// Panics over pods that are labelled so: at once, over a node that has been emptied in
 /// thought, or when asked whether an event helps.

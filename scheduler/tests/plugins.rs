@@ -1,10 +1,9 @@
 //! What each plugin says, as text: nodes and placed pods in, the chosen node or upstream's
 //! message out.
 
-mod fixture;
-
-use fixture::*;
 use serde_json::{Value, json};
+
+use crate::fixture::*;
 
 /// Places `wanted` in a cluster of these nodes and placed pods (node, name, changes).
 fn check(nodes: &[(&str, Value)], placed: &[(&str, &str, Value)], wanted: Value, expected: &str) {

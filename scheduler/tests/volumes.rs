@@ -1,15 +1,14 @@
 //! Pods whose volumes decide where they can be.
 
-mod fixture;
-
 use std::sync::Arc;
 
-use fixture::*;
 use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
 use skiff_proto::csi::CONTROLLED_DRIVERS;
 use skiff_proto::storage::{BIND_COMPLETED, LOCAL, NO_PROVISIONER, SELECTED_NODE, VOLUMES_FREE};
 use skiff_scheduler::pod::PodInfo;
+
+use crate::fixture::*;
 
 macro_rules! parse {
     ($value:expr) => {

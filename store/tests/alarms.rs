@@ -1,13 +1,11 @@
 //! Alarms: raised on one member they hold on all and survive restarts; a full disk raises
 //! and lowers its own.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use skiff_store::kv::*;
 use skiff_store::{AlarmChange, RaisedAlarm, Store};
-use support::members::*;
-use support::*;
+
+use crate::support::members::*;
+use crate::support::*;
 
 fn about(member: u64, alarm: Alarm) -> RaisedAlarm {
     RaisedAlarm { member, alarm, by_itself: false }
@@ -99,7 +97,7 @@ async fn an_alarm_holds_on_all_members_and_survives_their_restart() {
 async fn leases_run_out_once_the_cluster_is_not_corrupt_any_more() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
-    let (lease, _) = store.lease_grant(5, 2).await.unwrap();
+    let (lease, _) = store.lease_grant(5, 5).await.unwrap();
     let mut put = put_op("held", "1");
     if let Op::Put(put) = &mut put {
         put.lease = lease;
@@ -130,11 +128,7 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     for n in 0..4 {
         put(&members[0].store, &format!("k{n}"), "1").await;
     }
-    let leads = |member: &Member| {
-        let status = member.store.status();
-        status.leader == status.member_id
-    };
-    let first = members.iter().position(leads).unwrap();
+    let first = leader(&members).await;
     let (second, third) = ((first + 1) % 3, (first + 2) % 3);
     let own = |at: usize| RaisedAlarm {
         member: members[at].store.identity().member_id,

@@ -1,20 +1,17 @@
 //! Backups: saved over the etcd face while the store runs, restored into new clusters.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use etcd_support::Served;
 use skiff_store::kv::*;
 use skiff_store::remote::{Options, Tls, save};
 use skiff_store::snapshot::Kept;
 use skiff_store::{Config, InitialMember, RestoreOptions, Store};
-use support::*;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
+
+use crate::etcd_support::Served;
+use crate::support::*;
 
 /// The folder goes with its last owner, and the file with it.
 async fn saved(served: &Served, tls: Option<Tls>) -> (tempfile::TempDir, PathBuf) {
@@ -80,7 +77,7 @@ async fn revisions_left_out_and_watches_told_to_list_again() {
         let next = put(&restored, "k001", "new").await;
         assert!(next > 1_000_302, "{next}");
         let mut watch = restored.watch(watch_from("k", 303)).await.unwrap();
-        let told = tokio::time::timeout(Duration::from_secs(20), watch.messages.recv()).await;
+        let told = tokio::time::timeout(Duration::from_secs(60), watch.messages.recv()).await;
         let told = told.unwrap().unwrap();
         // The second time, what the first one compacted.
         let expect = 1_000_302 + round;
@@ -124,7 +121,8 @@ async fn restored_into_three_members() {
     let mut stores = Vec::new();
     let mut servers = tokio::task::JoinSet::new();
     for (name, listener) in listeners {
-        let config = member_config(dir.path(), name, &cluster);
+        let mut config = member_config(dir.path(), name, &cluster);
+        crate::support::members::slow_elections(&mut config);
         Store::restore(&path, &config).unwrap();
         let store = Store::open(config).await.unwrap();
         let serving = tonic::transport::Server::builder()
@@ -173,7 +171,7 @@ async fn restored_into_three_members() {
 /// What etcd itself saves is not ours, and is said to be etcd's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_etcds_own_snapshot_is_refused_by_name() {
-    let etcd = etcd_support::Etcd::start().await;
+    let etcd = crate::etcd_support::Etcd::start().await;
     let path = etcd.dir.path().join("backup");
     let options = Options { endpoints: vec![etcd.url.clone()], ..Default::default() };
     let error = save(&options, &path, "now".into(), &[]).await.err().unwrap().to_string();

@@ -1,14 +1,12 @@
 //! Three members in one process, talking over loopback: nothing in the store assumes one.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::time::Duration;
 
 use skiff_store::kv::*;
 use skiff_store::{Config, InitialMember, InitialState, Store};
-use support::members::*;
-use support::*;
+
+use crate::support::members::*;
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_survive_the_loss_of_their_leader() {
@@ -38,7 +36,7 @@ async fn three_members_survive_the_loss_of_their_leader() {
     members.remove(second).stop().await;
     let alone = &members[0].store;
     let refused =
-        tokio::time::timeout(Duration::from_secs(20), alone.range(one("k"))).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(60), alone.range(one("k"))).await.unwrap();
     assert_eq!(refused, Err(KvError::NoLeader));
     let mut stale = one("k");
     stale.serializable = true;
@@ -79,12 +77,8 @@ async fn a_learner_gets_a_snapshot_and_becomes_a_voter() {
 
     first.store.move_leader(id).await.unwrap();
     let members = [first, second];
-    for _ in 0..200 {
-        if members[1].store.txn(txn(vec![put_op("moved", "1")])).await.is_ok() {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    assert_eq!(leader(&members).await, 1);
+    put(&members[1].store, "moved", "1").await;
     wait_for(&members[0].store, "moved", "1").await;
     for member in members {
         member.stop().await;

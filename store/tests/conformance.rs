@@ -1,16 +1,13 @@
 //! One suite of what [`Kv`] means, on every implementation: the embedded store, a real etcd
 //! (Debian's 3.4) over the network, and the store over its own etcd face.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
-mod suite;
 
 use std::sync::Arc;
 
-use etcd_support::*;
 use skiff_store::kv::{KeyRange, Kv, RangeRequest};
 use skiff_store::remote::{Options, Remote};
 use skiff_store::{EngineKind, Store};
+
+use crate::etcd_support::*;
 
 async fn remote(url: &str) -> Arc<dyn Kv> {
     let options =
@@ -24,7 +21,7 @@ async fn the_embedded_store() {
     let mut config = config(dir.path());
     config.watch_queue_messages = 64;
     let store = Store::open(config).await.unwrap();
-    suite::all(store.clone()).await;
+    crate::suite::all(store.clone()).await;
     store.shutdown().await;
 }
 
@@ -34,7 +31,7 @@ async fn the_embedded_store_on_sled() {
     let mut config = config(dir.path());
     (config.watch_queue_messages, config.engine) = (64, EngineKind::Sled);
     let store = Store::open(config.clone()).await.unwrap();
-    suite::all(store.clone()).await;
+    crate::suite::all(store.clone()).await;
     let (revision, all) = (
         store.revision(),
         store.range(RangeRequest::new(KeyRange::Prefix("".into()))).await.unwrap(),
@@ -54,12 +51,12 @@ async fn the_embedded_store_on_sled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_real_etcd() {
     let etcd = Etcd::start().await;
-    suite::all(remote(&etcd.url).await).await;
+    crate::suite::all(remote(&etcd.url).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_stores_own_etcd_face() {
     let served = Served::plain().await;
-    suite::all(remote(&served.url()).await).await;
+    crate::suite::all(remote(&served.url()).await).await;
     served.stop().await;
 }

@@ -1,15 +1,13 @@
 //! What is on disk is cut, flipped, removed or full: one clear error, or the member heals
 //! itself. Never is something that was acknowledged missing in silence.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::path::{Path, PathBuf};
 
 use skiff_store::kv::*;
 use skiff_store::{OpenError, Store};
-use support::members::Tmpfs;
-use support::*;
+
+use crate::support::members::Tmpfs;
+use crate::support::*;
 
 const KEYS: usize = 200;
 
@@ -163,10 +161,13 @@ fn damage_engine(dir: &Path, random: &mut Random) -> String {
     what
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupted_engine_folder_is_rebuilt() {
+cases!(async a_corrupted_engine_folder_is_rebuilt:
+    shard_0(0, 6), shard_1(1, 6), shard_2(2, 6), shard_3(3, 6), shard_4(4, 6), shard_5(5, 6),
+);
+
+async fn a_corrupted_engine_folder_is_rebuilt(shard: u64, shards: u64) {
     let rounds: u64 = std::env::var("SKIFF_STORE_DAMAGE_ROUNDS").map_or(12, |n| n.parse().unwrap());
-    for seed in 1..=rounds {
+    for seed in (1..=rounds).filter(|seed| seed % shards == shard) {
         let dir = tempfile::tempdir().unwrap();
         fill(dir.path()).await;
         let what = damage_engine(dir.path(), &mut Random(seed));

@@ -1,8 +1,5 @@
 //! The engine's queue: what it holds back and when it lets go. What the engine itself does is in
 //! its modules' tests, and in the simulation.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +12,8 @@ use skiff_store::mvcc::record::Record;
 use skiff_store::mvcc::revision::Rev;
 use skiff_store::mvcc::{ReadFault, Records, WriteBatch};
 use skiff_store::wal::disk::{Disk, RealDisk};
-use support::hooked::{Full, HookedDisk};
+
+use crate::support::hooked::{Full, HookedDisk};
 
 /// The revisions put and removed, and the meta's.
 type Written = (Vec<Revision>, Vec<Revision>, Revision);

@@ -1,20 +1,16 @@
 //! The `etcd-client` crate, and bare gRPC where it hides what goes over the wire, against
 //! the store.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
-
-use std::time::Duration;
 
 use etcd_client::{
     Client, Compare, CompareOp, Error, GetOptions, PutOptions, Txn, TxnOp, TxnOpResponse,
     WatchOptions,
 };
-use etcd_support::stream::{Stream, keys, on};
-use etcd_support::*;
 use skiff_proto::grpc::etcdserverpb as pb;
 use tokio::time::timeout;
 use tonic::Code;
+
+use crate::etcd_support::stream::{Stream, keys, on};
+use crate::etcd_support::*;
 
 async fn connect(served: &Served) -> Client {
     Client::connect([served.url()], None).await.unwrap()
@@ -283,13 +279,13 @@ async fn a_reader_that_sleeps_misses_nothing() {
 async fn leases_are_kept_alive_and_run_out() {
     let served = Served::plain().await;
     let mut client = connect(&served).await;
-    let id = client.lease_grant(2, None).await.unwrap().id();
+    let id = client.lease_grant(5, None).await.unwrap().id();
     let options = PutOptions::new().with_lease(id);
     client.put("held", "x", Some(options)).await.unwrap();
     let (mut keeper, mut answers) = client.lease_keep_alive(id).await.unwrap();
     keeper.keep_alive().await.unwrap();
     let answer = answers.message().await.unwrap().unwrap();
-    assert_eq!((answer.id(), answer.ttl()), (id, 2));
+    assert_eq!((answer.id(), answer.ttl()), (id, 5));
     let mut stream = client.watch("held", None).await.unwrap();
     assert!(stream.message().await.unwrap().unwrap().created());
     let gone = timeout(PATIENCE, stream.message()).await.expect("it runs out").unwrap().unwrap();
@@ -313,9 +309,9 @@ async fn open_streams_end_when_the_server_stops() {
     stream.message().await.unwrap();
     served.shutdown.cancel();
     let text = "etcdserver: server stopped";
-    let ended = timeout(Duration::from_secs(30), stream.message()).await.expect("it ends");
+    let ended = timeout(PATIENCE, stream.message()).await.expect("it ends");
     refused(ended, Code::Unavailable, text);
-    let ended = timeout(Duration::from_secs(30), answers.message()).await.expect("it ends");
+    let ended = timeout(PATIENCE, answers.message()).await.expect("it ends");
     refused(ended, Code::Unavailable, text);
     served.stop().await;
 }

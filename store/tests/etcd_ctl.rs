@@ -1,13 +1,11 @@
 //! Debian's `etcdctl` 3.4, unchanged, against the store: what it prints is what etcd makes
 //! it print.
-#![allow(clippy::unwrap_used)]
 
-mod etcd_support;
-
-use etcd_support::*;
 use serde_json::json;
 use skiff_store::Store;
 use tokio::io::{AsyncBufReadExt, BufReader};
+
+use crate::etcd_support::*;
 
 async fn walk(served: &Served) {
     assert_eq!(served.ctl(&["put", "a", "1"]).await, "OK\n");

@@ -1,29 +1,30 @@
-//! Random operations on a real etcd (Debian's 3.4, PyPI's 3.5) and on the store, side by side:
+//! Random operations on a real etcd (3.4 and 3.5) and on the store, side by side:
 //! every answer must be the same, and every event of every watch, but for who gives it.
 //!
-//! `SKIFF_DIFF_RUNS` sets how many runs, `SKIFF_DIFF_OPS` how many operations each has,
+//! `SKIFF_DIFF_RUNS` sets the runs per test, `SKIFF_DIFF_OPS` how many operations each has,
 //! `SKIFF_DIFF_SEED` which ones; a difference prints the command that brings it back.
-#![allow(clippy::unwrap_used)]
-
-mod differential;
-mod etcd_support;
 
 use std::collections::BTreeMap;
 
-use differential::generate::{Operation, Random, nested_writes, random_operation};
-use differential::sides::{Side, first_difference, setting};
-use etcd_support::*;
 use skiff_proto::grpc::etcdserverpb as pb;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_answer_is_etcds() {
+use crate::differential::generate::{Operation, Random, nested_writes, random_operation};
+use crate::differential::sides::{Side, first_difference, setting};
+use crate::etcd_support::*;
+
+cases!(async every_answer_is_etcds:
+    run_0(0), run_1(1), run_2(2), run_3(3), run_4(4), run_5(5), run_6(6), run_7(7),
+);
+
+async fn every_answer_is_etcds(test: u64) {
     let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let seed = setting("SKIFF_DIFF_SEED", clock.as_nanos() as u64 | 1);
     let ops = setting("SKIFF_DIFF_OPS", 400);
-    for run in 0..setting("SKIFF_DIFF_RUNS", 8) {
+    let runs = setting("SKIFF_DIFF_RUNS", 1);
+    for run in test * runs..(test + 1) * runs {
         let seed = seed.wrapping_add(run);
         // By the seed, so that a difference comes back with it alone.
-        let release = Release::ALL[(seed % 2) as usize];
+        let release = [Release::Debian, Release::Distro][(seed % 2) as usize];
         compare(release, seed, ops).await;
     }
 }
@@ -82,7 +83,7 @@ impl Pair {
 async fn compare(release: Release, seed: u64, ops: u64) {
     let again = format!(
         "SKIFF_DIFF_SEED={seed} SKIFF_DIFF_RUNS=1 SKIFF_DIFF_OPS={ops} \
-         cargo test --workspace --test etcd_differential"
+         ./dev test every_answer_is_etcds::run_0"
     );
     println!("{again} # {release:?}");
     let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
@@ -121,49 +122,50 @@ async fn compare(release: Release, seed: u64, ops: u64) {
 }
 
 /// Edges that random requests meet too seldom, each on a fresh pair.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn known_edges_are_etcds() {
-    for release in Release::ALL {
-        let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
-        let (theirs, ours) = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
-        let again =
-            format!("cargo test --workspace --test etcd_differential known_edges # {release:?}");
-        let mut pair = Pair { theirs, ours, again };
-        for (number, operation) in edges().into_iter().enumerate() {
-            pair.run(number as u64, operation).await;
-        }
-        served.stop().await;
+async fn known_edges_are_etcds(release: Release) {
+    let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
+    let (theirs, ours) = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
+    let again = format!("./dev test known_edges_are_etcds # {release:?}");
+    let mut pair = Pair { theirs, ours, again };
+    for (number, operation) in edges().into_iter().enumerate() {
+        pair.run(number as u64, operation).await;
     }
+    served.stop().await;
 }
+
+cases!(async known_edges_are_etcds: etcd_3_4(Release::Debian), etcd_3_5(Release::Distro));
 
 /// Of few keys and many writes, three levels deep, so that a key is often written twice: which
 /// of them are refused, and what the others answer.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nested_transactions_that_write_a_key_twice_are_refused_as_etcd_refuses_them() {
+async fn nested_transactions_that_write_a_key_twice_are_refused_as_etcd_refuses_them(
+    release: Release,
+) {
     let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
     let seed = setting("SKIFF_DIFF_SEED", clock.as_nanos() as u64 | 1);
     let ops = setting("SKIFF_DIFF_OPS", 1500);
-    for release in Release::ALL {
-        let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
-        let (theirs, ours) = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
-        let again = format!(
-            "SKIFF_DIFF_SEED={seed} SKIFF_DIFF_OPS={ops} \
-             cargo test --workspace --test etcd_differential nested # {release:?}"
-        );
-        let mut pair = Pair { theirs, ours, again };
-        let mut random = Random::new(seed, 6);
-        let (mut refused, mut taken) = (0, 0);
-        for number in 0..ops {
-            let txn = nested_writes(&mut random, 0);
-            match pair.run(number, Operation::Txn(txn)).await {
-                0 => refused += 1,
-                _ => taken += 1,
-            }
+    let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
+    let (theirs, ours) = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
+    let again = format!(
+        "SKIFF_DIFF_SEED={seed} SKIFF_DIFF_OPS={ops} \
+         ./dev test etcd_differential::nested # {release:?}"
+    );
+    let mut pair = Pair { theirs, ours, again };
+    let mut random = Random::new(seed, 6);
+    let (mut refused, mut taken) = (0, 0);
+    for number in 0..ops {
+        let txn = nested_writes(&mut random, 0);
+        match pair.run(number, Operation::Txn(txn)).await {
+            0 => refused += 1,
+            _ => taken += 1,
         }
-        assert!(refused > ops / 10 && taken > ops / 10, "{refused} refused, {taken} taken");
-        served.stop().await;
     }
+    assert!(refused > ops / 10 && taken > ops / 10, "{refused} refused, {taken} taken");
+    served.stop().await;
 }
+
+cases!(async nested_transactions_that_write_a_key_twice_are_refused_as_etcd_refuses_them:
+    etcd_3_4(Release::Debian), etcd_3_5(Release::Distro),
+);
 
 fn edges() -> Vec<Operation> {
     use Operation::*;

@@ -1,14 +1,12 @@
 //! What etcd has got wrong, played at the store's etcd face. With several members and faults:
 //! `sim/scenarios.rs` and `e2e/tests/store_faults.rs`.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
 
 use etcd_client::{Client, CompactionOptions};
-use etcd_support::stream::{Stream, keys, on};
-use etcd_support::*;
 use pb::watch_request::RequestUnion;
 use skiff_proto::grpc::etcdserverpb as pb;
+
+use crate::etcd_support::stream::{Stream, keys, on};
+use crate::etcd_support::*;
 
 async fn connect(served: &Served) -> Client {
     Client::connect([served.url()], None).await.unwrap()

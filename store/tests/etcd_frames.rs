@@ -1,21 +1,19 @@
 //! However a request's message is cut into frames, it is answered alike; and what is no
 //! plain message is refused as the gRPC specification says.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use etcd_support::*;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use skiff_proto::grpc::etcdserverpb as pb;
+
+use crate::etcd_support::*;
 
 /// Sent one by one; the end comes by itself.
 struct Frames(VecDeque<Bytes>);

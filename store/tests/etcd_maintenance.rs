@@ -1,13 +1,9 @@
 //! The Maintenance service, health and progress of watches beside real etcds, Debian's 3.4 and
 //! PyPI's 3.5: the same requests to both, and every field of the answers compared, but for what
 //! says who answers and how its files are. Where the two etcds differ, 3.5 counts.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
 
 use std::fmt::Debug;
 
-use etcd_support::*;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
@@ -17,6 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+
+use crate::etcd_support::*;
 
 struct Side {
     address: String,
@@ -183,14 +181,9 @@ const LOWER: i32 = 2;
 const NO_SPACE: i32 = 1;
 const CORRUPT: i32 = 2;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alarms_are_etcds() {
-    for release in Release::ALL {
-        compare_alarms(release).await;
-    }
-}
+cases!(async alarms_are_etcds: etcd_3_4(Release::Debian), etcd_3_5(Release::Distro));
 
-async fn compare_alarms(release: Release) {
+async fn alarms_are_etcds(release: Release) {
     use pb::request_op::Request;
     let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
     let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
@@ -265,14 +258,11 @@ async fn health(release: Release, sides: &mut (Side, Side)) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn status_hashes_and_defragmentation_are_etcds() {
-    for release in Release::ALL {
-        compare_status(release).await;
-    }
-}
+cases!(async status_hashes_and_defragmentation_are_etcds:
+    etcd_3_4(Release::Debian), etcd_3_5(Release::Distro),
+);
 
-async fn compare_status(release: Release) {
+async fn status_hashes_and_defragmentation_are_etcds(release: Release) {
     let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
     let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
     // The hash of nothing is nothing here, and something in etcd.
@@ -309,17 +299,18 @@ async fn compare_status(release: Release) {
 }
 
 /// The first compaction may be at 0; then that is compacted.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_compaction_at_nothing_is_refused() {
-    for release in Release::ALL {
-        let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
-        let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
-        for revision in [-1, 0, 0, -1, 1, 1] {
-            same!(sides, side => side.compact(revision));
-        }
-        served.stop().await;
+async fn a_second_compaction_at_nothing_is_refused(release: Release) {
+    let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
+    let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
+    for revision in [-1, 0, 0, -1, 1, 1] {
+        same!(sides, side => side.compact(revision));
     }
+    served.stop().await;
 }
+
+cases!(async a_second_compaction_at_nothing_is_refused:
+    etcd_3_4(Release::Debian), etcd_3_5(Release::Distro),
+);
 
 /// What a stream of watches says to requests for progress, after the events of its watches.
 async fn progress(client: &mut WatchClient<Channel>, kv: &mut KvClient<Channel>) -> Vec<String> {
@@ -354,14 +345,15 @@ async fn progress(client: &mut WatchClient<Channel>, kv: &mut KvClient<Channel>)
     told
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn progress_that_is_asked_for_is_etcds() {
-    for release in Release::ALL {
-        let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
-        let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
-        let expect = progress(&mut sides.0.watch, &mut sides.0.kv).await;
-        let got = progress(&mut sides.1.watch, &mut sides.1.kv).await;
-        assert_eq!(got, expect, "skiff, then etcd {release:?}");
-        served.stop().await;
-    }
+async fn progress_that_is_asked_for_is_etcds(release: Release) {
+    let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
+    let mut sides = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
+    let expect = progress(&mut sides.0.watch, &mut sides.0.kv).await;
+    let got = progress(&mut sides.1.watch, &mut sides.1.kv).await;
+    assert_eq!(got, expect, "skiff, then etcd {release:?}");
+    served.stop().await;
 }
+
+cases!(async progress_that_is_asked_for_is_etcds:
+    etcd_3_4(Release::Debian), etcd_3_5(Release::Distro),
+);

@@ -1,17 +1,15 @@
 //! What the version that the etcd face says promises beyond 3.4, each tried by a client of it;
 //! beside PyPI's 3.5 where that has it already.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
 
 use std::time::{Duration, Instant};
 
-use etcd_support::stream::{Stream, keys, on};
-use etcd_support::*;
 use pb::watch_request::RequestUnion;
 use skiff_proto::grpc::etcdserverpb as pb;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
+
+use crate::etcd_support::stream::{Stream, keys, on};
+use crate::etcd_support::*;
 
 async fn channel(url: &str) -> Channel {
     Channel::from_shared(url.to_owned()).unwrap().connect().await.unwrap()
@@ -130,8 +128,8 @@ async fn first_progress(url: &str) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_watch_hears_of_progress_after_one_interval() {
-    let interval = Duration::from_secs(2);
-    let flag = "--experimental-watch-progress-notify-interval=2s";
+    let interval = Duration::from_secs(8);
+    let flag = "--experimental-watch-progress-notify-interval=8s";
     let etcd = Etcd::of(Release::Distro, &[flag]).await;
     let served = Served::with(|config| config.watch_progress_interval = interval).await;
     let (url, theirs) = (served.url(), etcd.url.clone());
@@ -144,7 +142,7 @@ async fn a_quiet_watch_hears_of_progress_after_one_interval() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_had_events_waits_a_quiet_interval_longer() {
-    let interval = Duration::from_secs(1);
+    let interval = Duration::from_secs(5);
     let served = Served::with(|config| config.watch_progress_interval = interval).await;
     let mut stream = Stream::open(&served).await;
     let begun = Instant::now();

@@ -1,17 +1,16 @@
 //! kill -9 in a loop: a child writes and reports every acknowledgement through a pipe; what
 //! it reported must be there for the next child, and revisions never go back.
 //!
-//! Both engines. `SKIFF_STORE_KILLS=1000 cargo test -p skiff-store --test kill` for the long run.
-#![allow(clippy::unwrap_used)]
-
-mod support;
+//! Both engines. `SKIFF_STORE_KILLS=1000 cargo test -p skiff-store --test integration kill::`
+//! for the long run.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use skiff_store::EngineKind;
-use support::*;
+
+use crate::support::*;
 
 const DIR: &str = "SKIFF_STORE_KILL_DIR";
 const SLED: &str = "SKIFF_STORE_KILL_SLED";
@@ -24,14 +23,12 @@ fn say(line: &str) {
     let _ = out.flush();
 }
 
-/// Not a test by itself: what the children run.
-#[test]
-fn child() {
-    let Ok(dir) = std::env::var(DIR) else { return };
+/// What a child does until it is killed.
+fn write_forever(dir: &str) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut config = config(Path::new(&dir));
+        let mut config = config(Path::new(dir));
         // Small, so that snapshots and purges happen between kills too.
         config.snapshot_log_bytes = 200 << 10;
         if std::env::var_os(SLED).is_some() {
@@ -82,17 +79,12 @@ impl Drop for Writer {
 }
 
 fn spawn(dir: &Path, engine: EngineKind) -> Writer {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = process::this_test();
     if engine == EngineKind::Sled {
         command.env(SLED, "1");
     }
-    let child = command
-        .args(["child", "--exact", "--nocapture", "--test-threads=1"])
-        .env(DIR, dir)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let child =
+        command.env(DIR, dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     Writer(child)
 }
 
@@ -152,21 +144,32 @@ fn round(dir: &Path, engine: EngineKind, round: u64, seen: &mut Seen) {
     }
 }
 
-#[test]
-fn nothing_acknowledged_is_lost_by_kill_9() {
-    if std::env::var(DIR).is_ok() {
-        return;
+/// Kills children that share one directory: so many with each engine in turn.
+fn kill_in_turn(phases: &[(EngineKind, u64)]) {
+    if let Ok(dir) = std::env::var(DIR) {
+        return write_forever(&dir);
     }
-    let rounds: u64 = std::env::var("SKIFF_STORE_KILLS").map_or(30, |n| n.parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let mut seen = Seen::default();
-    for n in 1..=rounds {
-        round(dir.path(), EngineKind::Segments, n, &mut seen);
+    for &(engine, rounds) in phases {
+        for n in 1..=rounds {
+            round(dir.path(), engine, n, &mut seen);
+        }
     }
-    // The same folder goes on with the other engine, and back.
-    for n in 1..=rounds / 3 {
-        round(dir.path(), EngineKind::Sled, n, &mut seen);
-    }
-    round(dir.path(), EngineKind::Segments, 1, &mut seen);
-    println!("{rounds} kills, {} revisions", seen.revision);
+    println!("{phases:?}: {} revisions", seen.revision);
+}
+
+fn rounds() -> u64 {
+    std::env::var("SKIFF_STORE_KILLS").map_or(30, |n| n.parse().unwrap())
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_by_kill_9() {
+    kill_in_turn(&[(EngineKind::Segments, rounds())]);
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_with_sled_or_by_changing_engines() {
+    use EngineKind::{Segments, Sled};
+    kill_in_turn(&[(Segments, 5), (Sled, rounds() / 3), (Segments, 1)]);
 }

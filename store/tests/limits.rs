@@ -1,7 +1,4 @@
 //! What bounds a store: its quota, its history, its disk.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -10,7 +7,8 @@ use std::time::Duration;
 
 use skiff_store::kv::*;
 use skiff_store::{AutoCompaction, Config, Store};
-use support::*;
+
+use crate::support::*;
 
 const MIB: u64 = 1 << 20;
 
@@ -93,7 +91,7 @@ async fn the_log_of_a_store_that_shrank_goes_with_its_compaction() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let patience = tokio::time::timeout(Duration::from_secs(30), small).await;
+    let patience = tokio::time::timeout(Duration::from_secs(60), small).await;
     let after = store.status();
     assert!(patience.is_ok(), "{after:?}");
     assert!(after.db_bytes_in_use < MIB / 4, "{after:?}");
@@ -157,7 +155,7 @@ async fn a_quota_that_is_used_up_refuses_writes_until_there_is_space() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), raised).await.expect("an alarm");
+    tokio::time::timeout(Duration::from_secs(60), raised).await.expect("an alarm");
     assert_eq!(store.alarms()[0].alarm, Alarm::NoSpace);
     // What frees space is taken.
     store.compact(store.revision(), true).await.unwrap();
@@ -166,7 +164,7 @@ async fn a_quota_that_is_used_up_refuses_writes_until_there_is_space() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), again).await.expect("writes go on");
+    tokio::time::timeout(Duration::from_secs(60), again).await.expect("writes go on");
     store.shutdown().await;
 }
 
@@ -185,7 +183,7 @@ async fn a_store_compacts_by_itself_if_it_is_set_up_so() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), compacted).await.expect("compacted");
+    tokio::time::timeout(Duration::from_secs(60), compacted).await.expect("compacted");
     assert_eq!(store.sizes().unwrap().history_bytes, 0);
     store.shutdown().await;
 }
@@ -204,6 +202,6 @@ async fn a_snapshot_after_so_many_entries() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), written).await.expect("a snapshot");
+    tokio::time::timeout(Duration::from_secs(60), written).await.expect("a snapshot");
     store.shutdown().await;
 }

@@ -1,7 +1,4 @@
 //! The write-ahead log by itself: reading back, cutting, purging, rolling, and sharing syncs.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::ops::Deref;
 use std::path::Path;
@@ -12,7 +9,8 @@ use skiff_store::background::Background;
 use skiff_store::wal::disk::{Disk, RealDisk};
 use skiff_store::wal::frame::Entry;
 use skiff_store::wal::{Wal, WalOptions};
-use support::hooked::{Count, Full, Gate, HookedDisk};
+
+use crate::support::hooked::{Count, Full, Gate, HookedDisk};
 
 fn options() -> WalOptions {
     WalOptions { segment_bytes: 4096, cache_bytes: 0 }

@@ -1,8 +1,5 @@
 //! What transactions, ranges, leases and compaction mean, against etcd's documented rules,
 //! on the pure state: no log, no disk, no clock.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use skiff_store::command::{Answer, Command, Outcome};
 use skiff_store::kv::*;
@@ -10,7 +7,8 @@ use skiff_store::mvcc::record::Record;
 use skiff_store::mvcc::revision::Rev;
 use skiff_store::mvcc::watch::{Offer, Sink, WatchGroups};
 use skiff_store::mvcc::{Change, Mvcc, ReadFault, Records, WriteBatch};
-use support::*;
+
+use crate::support::*;
 
 /// Everything is in memory; nothing may be fetched.
 struct NoEngine;

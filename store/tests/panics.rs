@@ -1,35 +1,35 @@
 //! A panic in a call or a stream of the etcd face ends that alone; one in a part that the store
 //! cannot go on without ends the process, with words. The panics are drills, and their place
 //! comes by the environment, so each test runs itself again as a process of its own.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
-mod support;
 
 use std::io;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use etcd_support::stream::{Stream, keys, on};
-use etcd_support::*;
 use skiff_proto::grpc::etcdserverpb as pb;
 use skiff_store::{Ports, Store};
-use support::hooked::{HookedDisk, Hooks};
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// Runs a test of this file that is otherwise left out, with a drill.
-fn run_with(drill: &str, test: &str) -> Output {
-    let program = std::env::current_exe().unwrap();
-    let args = ["--ignored", "--exact", test, "--nocapture", "--test-threads=1"];
-    Command::new(program).args(args).env("SKIFF_DRILL_PANIC", drill).output().unwrap()
+use crate::etcd_support::stream::{Stream, keys, on};
+use crate::etcd_support::*;
+use crate::support::hooked::{HookedDisk, Hooks};
+use crate::support::process::this_test;
+
+/// Runs the calling test again with the drill. Returns `None` in that child process.
+fn run_with(drill: &str) -> Option<Output> {
+    const DRILL: &str = "SKIFF_DRILL_PANIC";
+    let is_child = std::env::var(DRILL).is_ok_and(|set| set == drill);
+    (!is_child).then(|| this_test().env(DRILL, drill).output().unwrap())
 }
 
-fn passes(drill: &str, test: &str) {
-    let output = run_with(drill, test);
+/// True in the parent, once the child has passed. False in the child, which runs the test's body.
+fn passed_in_child(drill: &str) -> bool {
+    let Some(output) = run_with(drill) else { return false };
     let (out, err) = text(&output);
-    assert!(output.status.success() && out.contains("1 passed"), "{out}{err}");
+    assert!(output.status.success() && out.contains(" 1 passed"), "{out}{err}");
+    true
 }
 
 async fn channel(served: &Served) -> Channel {
@@ -42,15 +42,11 @@ async fn put(channel: &Channel, key: &'static str) -> i64 {
     client.put(request).await.unwrap().into_inner().header.unwrap().revision
 }
 
-#[test]
-fn a_call_that_panics_is_answered_and_its_connection_goes_on() {
-    passes("etcd:/etcdserverpb.KV/Compact", "a_call_panics");
-    passes("etcd:/etcdserverpb.KV/Range", "a_call_of_the_short_way_panics");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by another test, with a drill"]
-async fn a_call_panics() {
+async fn a_call_that_panics_is_answered_and_its_connection_goes_on() {
+    if passed_in_child("etcd:/etcdserverpb.KV/Compact") {
+        return;
+    }
     let served = Served::plain().await;
     let channel = channel(&served).await;
     let mut client = pb::kv_client::KvClient::new(channel.clone());
@@ -63,8 +59,10 @@ async fn a_call_panics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by another test, with a drill"]
-async fn a_call_of_the_short_way_panics() {
+async fn a_fast_path_call_that_panics_is_answered_too() {
+    if passed_in_child("etcd:/etcdserverpb.KV/Range") {
+        return;
+    }
     let served = Served::plain().await;
     let channel = channel(&served).await;
     let mut client = pb::kv_client::KvClient::new(channel.clone());
@@ -74,14 +72,11 @@ async fn a_call_of_the_short_way_panics() {
     served.stop().await;
 }
 
-#[test]
-fn a_stream_of_watches_that_panics_ends_and_the_others_go_on() {
-    passes("etcd-watch:bad", "a_watch_panics");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by another test, with a drill"]
-async fn a_watch_panics() {
+async fn a_stream_of_watches_that_panics_ends_and_the_others_go_on() {
+    if passed_in_child("etcd-watch:bad") {
+        return;
+    }
     let served = Served::plain().await;
     let channel = channel(&served).await;
     let mut good = Stream::open_on(channel.clone()).await;
@@ -95,14 +90,11 @@ async fn a_watch_panics() {
     served.stop().await;
 }
 
-#[test]
-fn a_lease_that_panics_ends_its_stream_alone() {
-    passes("etcd-lease:7", "a_keep_alive_panics");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by another test, with a drill"]
-async fn a_keep_alive_panics() {
+async fn a_lease_that_panics_ends_its_stream_alone() {
+    if passed_in_child("etcd-lease:7") {
+        return;
+    }
     let served = Served::plain().await;
     let channel = channel(&served).await;
     let mut client = pb::lease_client::LeaseClient::new(channel.clone());
@@ -118,24 +110,23 @@ async fn a_keep_alive_panics() {
     served.stop().await;
 }
 
-#[test]
-fn without_one_of_its_parts_the_process_ends_with_words() {
-    for part in ["apply", "batch", "log", "engine"] {
-        let output = run_with(&format!("store:{part}"), "a_store_that_is_written_to");
-        let (out, err) = text(&output);
-        assert_eq!(output.status.code(), Some(101), "{part}: {out}{err}");
-        let said = "The process exits because the store cannot run without this component. All \
-                    acknowledged writes are on disk. Restart the process.";
-        assert!(err.contains(said), "{part}: {err}");
-        assert!(err.contains(&format!("drill: store at {part}")), "{part}: {err}");
-        // The test itself did not come to its end.
-        assert!(!out.contains("test result"), "{part}: {out}");
-    }
+async fn without_one_of_its_parts_the_process_ends_with_words(part: &str) {
+    let Some(output) = run_with(&format!("store:{part}")) else { return write_to_a_store().await };
+    let (out, err) = text(&output);
+    assert_eq!(output.status.code(), Some(101), "{part}: {out}{err}");
+    let said = "The process exits because the store cannot run without this component. All \
+                acknowledged writes are on disk. Restart the process.";
+    assert!(err.contains(said), "{part}: {err}");
+    assert!(err.contains(&format!("drill: store at {part}")), "{part}: {err}");
+    // The test itself did not come to its end.
+    assert!(!out.contains("test result"), "{part}: {out}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by another test, with a drill"]
-async fn a_store_that_is_written_to() {
+cases!(async without_one_of_its_parts_the_process_ends_with_words:
+    apply("apply"), batch("batch"), log("log"), engine("engine"),
+);
+
+async fn write_to_a_store() {
     let served = Served::plain().await;
     put(&channel(&served).await, "k").await;
     served.store.defragment().await.unwrap();
@@ -162,7 +153,7 @@ async fn a_member_whose_disk_fails_stops_serving_and_says_why() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(Broken::default());
     let ports = Ports { disk: Arc::new(HookedDisk(disk.clone())), ..Ports::default() };
-    let store = Store::open_on(support::config(dir.path()), ports).await.unwrap();
+    let store = Store::open_on(crate::support::config(dir.path()), ports).await.unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let serving =

@@ -1,16 +1,13 @@
 //! The store's client of an etcd cluster, when things go wrong: etcd killed and started
 //! again, one endpoint of several gone, certificates of the wrong authority.
-#![allow(clippy::unwrap_used)]
-
-mod etcd_support;
-mod support;
 
 use std::sync::Arc;
 
-use etcd_support::{Etcd, PATIENCE, Served};
 use skiff_store::kv::*;
 use skiff_store::remote::{Options, Remote, Tls};
-use support::{one, put_op, txn};
+
+use crate::etcd_support::{Etcd, PATIENCE, Served};
+use crate::support::{one, put_op, txn};
 
 async fn connect(urls: &[&str]) -> Arc<Remote> {
     let endpoints = urls.iter().map(|url| (*url).to_owned()).collect();

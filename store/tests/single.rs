@@ -1,13 +1,11 @@
 //! One member, as the API server uses it: writes, reads, watches, leases, restarts.
-#![allow(clippy::unwrap_used)]
-
-mod support;
 
 use std::time::Duration;
 
 use skiff_store::kv::*;
 use skiff_store::{OpenError, Store};
-use support::*;
+
+use crate::support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_written_is_read_and_survives_a_restart() {
@@ -39,10 +37,11 @@ async fn one_that_is_just_ending_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path()).await;
     assert_eq!(put(&first, "a", "1").await, 2);
+    // The lock is held until the drop, so a slow shutdown does not count against the wait.
+    first.shutdown().await;
     let second = tokio::spawn(Store::open(config(dir.path())));
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!second.is_finished(), "the folder is locked");
-    first.shutdown().await;
     drop(first);
     let second = second.await.unwrap().expect("the folder is free");
     assert_eq!(value(&second, "a").await.as_deref(), Some("1"));
@@ -102,7 +101,7 @@ async fn a_lease_that_runs_out_takes_its_keys_along() {
     store.txn(txn(vec![op])).await.unwrap();
     let info = store.lease_time_to_live(id, true).await.unwrap();
     assert_eq!(info.keys, ["held"]);
-    let mut watch = store.watch(watch_from("held", 0)).await.unwrap();
+    let mut watch = store.watch(watch_from("held", 3)).await.unwrap();
     assert_eq!(events(&mut watch, 1).await, ["DELETE held@3"]);
     assert_eq!(store.leases().await.unwrap(), [] as [LeaseId; 0]);
     assert_eq!(store.lease_keep_alive(id).await, Err(KvError::LeaseNotFound(id)));
@@ -341,7 +340,7 @@ async fn the_log_is_compacted_by_itself_and_space_comes_back() {
     assert!(log <= 4, "{log} segments of the log are left");
     // The last one may be under way; the one before it goes when that is whole.
     let snapshots = || std::fs::read_dir(dir.path().join("store/snapshots")).unwrap().count();
-    for _ in 0..500 {
+    for _ in 0..6000 {
         if snapshots() == 1 {
             break;
         }

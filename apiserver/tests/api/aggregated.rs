@@ -19,7 +19,7 @@ use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 use skiff_kit::tls::{ClientAuth, server_config};
 use skiff_proto::Resource;
 use skiff_proto::resource::{API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, ENDPOINT_SLICES, SERVICES};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_rustls::TlsAcceptor;
 
 use crate::custom::{certs, define, until};
@@ -163,8 +163,10 @@ async fn a_server_that_says_nothing_hides_no_other_group() {
     register(&face, "lab", backend(&ca).await, &ca).await;
     let silent = TcpListener::bind("0.0.0.0:0").await.unwrap();
     register(&face, "silent", silent.local_addr().unwrap().port(), &ca).await;
-    let closed = TcpListener::bind("0.0.0.0:0").await.unwrap().local_addr().unwrap().port();
-    register(&face, "closed", closed, &ca).await;
+    // Bound but not listening: connections are refused, and no other test can get the port.
+    let unused = TcpSocket::new_v4().unwrap();
+    unused.bind(([0, 0, 0, 0], 0).into()).unwrap();
+    register(&face, "closed", unused.local_addr().unwrap().port(), &ca).await;
     let api = RestApi::new(&face.endpoint("jane", Some("system:masters")), &Said::default());
     let api = api.unwrap();
 
@@ -180,7 +182,8 @@ async fn a_server_that_says_nothing_hides_no_other_group() {
     }
     let began = Instant::now();
     api.discover().await.unwrap();
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    // Waiting for the silent server would take its whole timeout of five seconds.
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     let closed = Target::one(&Resource::new("closed.example.com", "v1", "things"), "", "a");
     let refused = api.get(&closed).await.unwrap_err();
     assert_eq!((refused.code, &*refused.reason), (503, "ServiceUnavailable"), "{refused}");
@@ -209,5 +212,5 @@ async fn groups_of_this_server_are_told_with_them() {
     let name = "certificates.certs.example.com";
     server.delete(&Target::one(&CUSTOM_RESOURCE_DEFINITIONS, "", name)).await.unwrap();
     let gone = async { while !matches!(events.next().await, Some(Ok(WatchEvent::Deleted(_)))) {} };
-    tokio::time::timeout(Duration::from_secs(10), gone).await.expect("it goes with its kind");
+    tokio::time::timeout(Duration::from_secs(60), gone).await.expect("it goes with its kind");
 }

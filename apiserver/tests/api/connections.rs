@@ -19,7 +19,8 @@ use tokio_rustls::client::TlsStream;
 
 use crate::grpc::TlsServer;
 
-const SILENCE: Duration = Duration::from_secs(2);
+/// Long enough to distinguish a client that waits for the flood to expire from a busy machine.
+const SILENCE: Duration = Duration::from_secs(12);
 const STRANGERS: usize = 64;
 
 async fn silent(from: &str, server: SocketAddr) -> std::io::Result<TcpStream> {
@@ -49,7 +50,7 @@ async fn a_flood_that_says_nothing_starves_nobody() {
             let asked = Instant::now();
             let new = face.api("admin", Some("system:masters")).await;
             new.list(&pods, &ListOptions::default()).await.unwrap();
-            assert!(asked.elapsed() < Duration::from_secs(1), "{n} silent connections delay it");
+            assert!(asked.elapsed() < SILENCE / 2, "{n} silent connections delay it");
         }
     }
     old.list(&pods, &ListOptions::default()).await.unwrap();

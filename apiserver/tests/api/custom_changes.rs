@@ -10,7 +10,7 @@ use skiff_proto::{Resource, Status};
 use skiff_store::kv::{Op, PutRequest, TxnRequest};
 
 use crate::custom::{CERTS, certificate, certs, define, plain, served, stored, until};
-use crate::support::{Server, next, one, value};
+use crate::support::{Server, next, one, passed_in_child, value};
 
 const CERTS_CRD: &str = "certificates.certs.example.com";
 
@@ -370,8 +370,12 @@ fn memory_kib() -> u64 {
 
 /// A definition costs its own object, as any object does, and the types that are made of it.
 #[tokio::test]
-#[ignore = "measures the whole process: run it alone"]
+#[ignore = "long: run ./dev test --all"]
 async fn five_hundred_definitions_are_small() {
+    // It measures the whole process.
+    if passed_in_child("SKIFF_TEST_CHILD", "1") {
+        return;
+    }
     let server = Server::start().await;
     let start = memory_kib();
     let size = certs().to_string().len();
@@ -396,7 +400,8 @@ async fn five_hundred_definitions_are_small() {
         };
         server.names(&resource, "", &ListOptions::default()).await;
     }
-    let (objects, definitions) = (before - start, memory_kib() - before);
+    let (objects, definitions) =
+        (before.saturating_sub(start), memory_kib().saturating_sub(before));
     eprintln!("500 definitions: {definitions} KiB; 500 ConfigMaps of their size: {objects} KiB");
     assert!(definitions < objects + 10 * 1024);
 }

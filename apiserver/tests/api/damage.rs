@@ -7,7 +7,7 @@ use skiff_client::{DeleteOptions, Deleted, ListOptions, Target, WatchOptions};
 use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS, NAMESPACES, SERVICES};
 use skiff_store::kv::{Op, PutRequest, TxnRequest};
 
-use crate::support::{Server, next, one, value};
+use crate::support::{Server, next, one, passed_in_child, value};
 
 /// Past the API, as a fault of the disk or another program would.
 async fn put(server: &Server, key: &str, value: &'static [u8]) {
@@ -141,29 +141,11 @@ async fn damaged_endpoints_go_as_well() {
     assert!(server.api.get(&one(&ENDPOINTS, "bad")).await.unwrap_err().is_not_found());
 }
 
-/// Runs one of the drills below in a process of its own, since the drill is set for all of it.
-fn drill(name: &str, wanted: &str) {
-    let program = std::env::current_exe().unwrap();
-    let arguments = [&format!("damage::{name}"), "--exact", "--ignored", "--nocapture"];
-    let ran = std::process::Command::new(program)
-        .args(arguments)
-        .env("SKIFF_DRILL_PANIC", wanted)
-        .output()
-        .unwrap();
-    let told = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
-    assert!(ran.status.success() && told.contains("1 passed"), "{told}");
-}
-
-#[test]
-fn a_panic_at_each_edge_is_one_objects_alone() {
-    drill("in_a_request", "apiserver:configmaps/default/bad");
-    drill("in_the_watch_cache", "apiserver-cache:configmaps/default/bad");
-    drill("in_a_watch", "apiserver-watch:configmaps/default/bad");
-}
-
 #[tokio::test]
-#[ignore = "a drill, run in a process of its own"]
-async fn in_a_request() {
+async fn a_panic_in_a_request_affects_one_object() {
+    if passed_in_child("SKIFF_DRILL_PANIC", "apiserver:configmaps/default/bad") {
+        return;
+    }
     let server = Server::start().await;
     server.config_map("good", "1").await;
     let before = skiff_kit::panics::count();
@@ -186,8 +168,10 @@ async fn in_a_request() {
 }
 
 #[tokio::test]
-#[ignore = "a drill, run in a process of its own"]
-async fn in_the_watch_cache() {
+async fn a_panic_in_the_watch_cache_affects_one_object() {
+    if passed_in_child("SKIFF_DRILL_PANIC", "apiserver-cache:configmaps/default/bad") {
+        return;
+    }
     let server = Server::start().await;
     const OBJECT: &[u8] =
         b"{\"kind\":\"ConfigMap\",\"metadata\":{\"name\":\"bad\",\"namespace\":\"default\"}}";
@@ -203,8 +187,10 @@ async fn in_the_watch_cache() {
 }
 
 #[tokio::test]
-#[ignore = "a drill, run in a process of its own"]
-async fn in_a_watch() {
+async fn a_panic_in_a_watch_affects_one_object() {
+    if passed_in_child("SKIFF_DRILL_PANIC", "apiserver-watch:configmaps/default/bad") {
+        return;
+    }
     let server = Server::start().await;
     let mut watch = server.watch(&CONFIG_MAPS, WatchOptions::default()).await.unwrap();
     server.config_map("good", "1").await;

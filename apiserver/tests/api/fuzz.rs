@@ -1,7 +1,7 @@
 //! Valid requests, damaged at random where a decoder reads them: selectors, continue tokens, patches, protobuf and
 //! bearer tokens. Each is served or refused in words; a panic would be an InternalError. A failure names its seed.
 //!
-//! `SKIFF_FUZZ_SEEDS=100000 cargo test -p skiff-apiserver --test api fuzz` runs longer.
+//! `SKIFF_FUZZ_SEEDS=100000 cargo test -p skiff-apiserver --test integration fuzz::` runs longer.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
@@ -68,42 +68,61 @@ fn damaged(valid: &[u8]) -> impl Iterator<Item = (u64, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn selectors_and_continue_tokens() {
+async fn continue_tokens() {
     let fuzzer = Fuzzer::start().await;
     let page = fuzzer.rest.get(&format!("{NAMESPACE}/services?limit=1")).await.unwrap();
     let page: Value = serde_json::from_slice(&page).unwrap();
-    for (option, valid) in [
-        ("limit=1&continue", page["metadata"]["continue"].as_str().unwrap()),
-        ("labelSelector", "app in (web, db),a.b/c!=d,!old,tier notin (x),n>1"),
-        ("fieldSelector", r"metadata.name!=a\,b,metadata.namespace==default"),
-    ] {
-        fuzzer.check("GET", &format!("services?{option}="), "", valid.as_bytes()).await;
-    }
+    let valid = page["metadata"]["continue"].as_str().unwrap();
+    fuzzer.check("GET", "services?limit=1&continue=", "", valid.as_bytes()).await;
 }
 
 #[tokio::test]
-async fn patches_of_every_kind() {
-    let fuzzer = Fuzzer::start().await;
+async fn label_selectors() {
+    let valid = b"app in (web, db),a.b/c!=d,!old,tier notin (x),n>1";
+    Fuzzer::start().await.check("GET", "services?labelSelector=", "", valid).await;
+}
+
+#[tokio::test]
+async fn field_selectors() {
+    let valid = br"metadata.name!=a\,b,metadata.namespace==default";
+    Fuzzer::start().await.check("GET", "services?fieldSelector=", "", valid).await;
+}
+
+async fn check_patch(kind: &str, valid: &str) {
+    let (path, content_type) =
+        ("services/a?dryRun=All&fieldManager=fuzz", format!("application/{kind}"));
+    Fuzzer::start().await.check("PATCH", path, &content_type, valid.as_bytes()).await;
+}
+
+#[tokio::test]
+async fn json_patches() {
     let operations = json!([
         {"op": "move", "from": "/spec/ports/0", "path": "/spec/ports/-"},
         {"op": "copy", "from": "/metadata/labels", "path": "/spec/selector"},
         {"op": "add", "path": "/metadata/labels/a~1b", "value": "c"}]);
+    check_patch("json-patch+json", &operations.to_string()).await;
+}
+
+#[tokio::test]
+async fn merge_patches() {
     let merge = json!({"metadata": {"labels": {"app": null}}, "spec": {"ports": [{"port": 8}]}});
+    check_patch("merge-patch+json", &merge.to_string()).await;
+}
+
+#[tokio::test]
+async fn strategic_merge_patches() {
     let strategic = json!({
         "metadata": {"$deleteFromPrimitiveList/finalizers": ["a.b/c"]},
         "spec": {"$setElementOrder/ports": [{"port": 82}, {"port": 80}],
             "ports": [{"port": 82, "name": "c"}, {"port": 81, "$patch": "delete"}]}});
+    check_patch("strategic-merge-patch+json", &strategic.to_string()).await;
+}
+
+#[tokio::test]
+async fn apply_patches() {
     let apply = "apiVersion: v1\nkind: Service\nmetadata: {name: a, labels: &l {x: z}}\n\
         spec:\n  selector: *l\n  ports:\n  - {name: c, port: 82}\n";
-    for (kind, valid) in [
-        ("json-patch+json", operations.to_string()),
-        ("merge-patch+json", merge.to_string()),
-        ("strategic-merge-patch+json", strategic.to_string()),
-        ("apply-patch+yaml", apply.to_owned()),
-    ] {
-        let path = "services/a?dryRun=All&fieldManager=fuzz";
-        fuzzer.check("PATCH", path, &format!("application/{kind}"), valid.as_bytes()).await;
-    }
+    check_patch("apply-patch+yaml", apply).await;
 }
 
 #[tokio::test]

@@ -208,7 +208,7 @@ async fn a_server_that_stops_drains() {
     face.shutdown.cancel();
     use futures_util::StreamExt;
     assert!(watch.next().await.is_none());
-    tokio::time::timeout(std::time::Duration::from_secs(10), face.running).await.unwrap().unwrap();
+    tokio::time::timeout(std::time::Duration::from_secs(60), face.running).await.unwrap().unwrap();
 }
 
 #[tokio::test]

@@ -125,10 +125,28 @@ pub fn one(r: &Resource, name: &str) -> Target {
     Target::one(r, "default", name)
 }
 
+/// Runs the calling test again in a process of its own, with this environment variable. Returns true
+/// in the parent, once the child has passed, and false in the child, which runs the test's body.
+pub fn passed_in_child(variable: &str, value: &str) -> bool {
+    if std::env::var(variable).is_ok_and(|set| set == value) {
+        return false;
+    }
+    let child = std::process::Command::new(std::env::current_exe().unwrap())
+        // The test harness names each thread after its test.
+        .arg(std::thread::current().name().expect("the test's own thread"))
+        .args(["--exact", "--include-ignored", "--nocapture"])
+        .env(variable, value)
+        .output()
+        .unwrap();
+    let output = String::from_utf8_lossy(&child.stdout) + String::from_utf8_lossy(&child.stderr);
+    assert!(child.status.success() && output.contains(" 1 passed"), "{output}");
+    true
+}
+
 /// The next event, as `ADDED name version`.
 pub async fn next(stream: &mut WatchStream) -> String {
-    let next = tokio::time::timeout(std::time::Duration::from_secs(10), stream.next()).await;
-    match next.expect("an event within 10 s").expect("the watch goes on") {
+    let next = tokio::time::timeout(std::time::Duration::from_secs(60), stream.next()).await;
+    match next.expect("an event within 60 s").expect("the watch goes on") {
         Ok(WatchEvent::Added(o)) => format!("ADDED {}", o.name()),
         Ok(WatchEvent::Modified(o)) => format!("MODIFIED {}", o.name()),
         Ok(WatchEvent::Deleted(o)) => format!("DELETED {}", o.name()),

@@ -48,18 +48,24 @@ const REWORDED: [(&str, &str); 6] = [
     ("spec.selectableFields", "spec.versions[0].selectableFields"),
 ];
 
+const MANIFEST_DIFFERENCES: [Difference; 4] = [
+    differs("deprecated.daemonset.template.generation", ONLY_EXTENSIONS),
+    differs("skiff-local", "every cluster has a default class"),
+    differs(": null", "an empty list is one"),
+    differs(": []", "the same"),
+];
+
 #[tokio::test]
 async fn manifests_become_the_same_objects() {
-    let differences = [
-        differs("deprecated.daemonset.template.generation", ONLY_EXTENSIONS),
-        differs("skiff-local", "every cluster has a default class"),
-        differs(": null", "an empty list is one"),
-        differs(": []", "the same"),
-    ];
-    play("manifests.txt", &differences).await;
-    if let Some(data) = std::env::var_os("SKIFF_TEST_DATA").map(PathBuf::from) {
-        replay(&data, "manifests-recorded.txt", &data.join("manifests"), &differences).await;
-    }
+    play("manifests.txt", &MANIFEST_DIFFERENCES).await;
+}
+
+#[tokio::test]
+#[ignore = "needs SKIFF_TEST_DATA: run ./dev test --all"]
+async fn third_party_manifests_become_the_same_objects() {
+    let data = std::env::var_os("SKIFF_TEST_DATA").map(PathBuf::from);
+    let data = data.expect("set SKIFF_TEST_DATA to the directory with manifests-recorded.txt");
+    replay(&data, "manifests-recorded.txt", &data.join("manifests"), &MANIFEST_DIFFERENCES).await;
 }
 
 #[tokio::test]

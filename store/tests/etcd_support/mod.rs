@@ -1,5 +1,4 @@
 //! A store with its etcd face on a port of its own, and Debian's `etcdctl` to talk to it.
-#![allow(dead_code, clippy::unwrap_used)]
 
 pub mod stream;
 
@@ -15,6 +14,8 @@ use skiff_store::{Config, Store};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
+
+use crate::support::address::reserve;
 
 /// Far longer than anything here takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -85,6 +86,8 @@ impl Served {
     /// `etcdctl` with this endpoint and, if it needs them, certificates.
     pub fn etcdctl(&self, args: &[&str]) -> Command {
         let mut command = etcdctl(&self.url());
+        // The defaults, 2 s and 5 s, are too short for a busy machine.
+        command.args(["--dial-timeout=30s", "--command-timeout=30s"]);
         if self.secure {
             command.arg("--cacert").arg(self.path("ca.crt"));
             command.arg("--cert").arg(self.path("client.crt"));
@@ -173,8 +176,6 @@ pub enum Release {
 }
 
 impl Release {
-    pub const ALL: [Self; 2] = [Self::Debian, Self::Distro];
-
     fn binary(self) -> PathBuf {
         if self == Self::Debian {
             return "etcd".into();
@@ -207,12 +208,7 @@ impl Etcd {
     }
 
     pub async fn of(release: Release, more: &[&str]) -> Self {
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (clients, peers) = (free(), free());
-        let url =
-            |listener: &std::net::TcpListener| format!("http://{}", listener.local_addr().unwrap());
-        let (url, peer_url) = (url(&clients), url(&peers));
-        drop((clients, peers));
+        let [url, peer_url] = [reserve(), reserve()].map(|address| format!("http://{address}"));
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data").display().to_string();
         let cluster = format!("default={peer_url}");

@@ -59,6 +59,7 @@ impl Cluster {
         witness: Option<At>,
         bug: Option<Bug>,
     ) -> Self {
+        super::entropy::make_constant();
         let all = members + spares;
         let mut random = Random::new(seed);
         skiff_store::raft::runtime::seed_randomness(random.next());

@@ -196,9 +196,9 @@ impl Past {
 
 /// Crashes at any operation: batches are there whole or not at all, from the front, and those
 /// that were synced are. Killed, it has all that it took. `SKIFF_SIM_ENGINE_SEEDS` runs so many.
-#[test]
-fn an_engine_that_crashes_has_its_first_batches() {
-    for seed in 1..=number("SKIFF_SIM_ENGINE_SEEDS").unwrap_or(1000) {
+fn an_engine_that_crashes_has_its_first_batches(shard: u64, shards: u64) {
+    let seeds = 1..=number("SKIFF_SIM_ENGINE_SEEDS").unwrap_or(1000);
+    for seed in seeds.filter(|seed| seed % shards == shard) {
         let mut random = Random::new(seed);
         let mut past =
             Past { disk: SimDisk::default(), after: vec![Content::default()], synced: 0, kept: 0 };
@@ -220,6 +220,11 @@ fn an_engine_that_crashes_has_its_first_batches() {
         }
     }
 }
+
+cases!(an_engine_that_crashes_has_its_first_batches:
+    shard_0(0, 10), shard_1(1, 10), shard_2(2, 10), shard_3(3, 10), shard_4(4, 10), shard_5(5, 10),
+    shard_6(6, 10), shard_7(7, 10), shard_8(8, 10), shard_9(9, 10),
+);
 
 /// Whatever is changed in its files: it does not open, its meta does not fit its records, or it
 /// is as it was at some time.

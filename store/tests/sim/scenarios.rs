@@ -99,17 +99,20 @@ fn little_life(cluster: &mut Cluster, at: At) {
 /// etcd #14370, #13766, #14685, #17780: an answer comes after the sync, data and applied index
 /// come back together, and a crash inside of a compaction neither replays nor goes back. The
 /// power goes at every single operation of the disk.
-fn crash_at_every_operation(members: usize, step: u64) {
+fn crash_at_every_operation(members: usize, step: usize, shard: usize, shards: usize) {
     let operations = {
         let (mut cluster, leader) = cluster(1, members);
         let before = cluster.hosts[leader].disk.state().operations;
         little_life(&mut cluster, leader);
         let after = cluster.hosts[leader].disk.state().operations;
-        sound(cluster);
+        if shard == 0 {
+            sound(cluster);
+        }
         after - before
     };
     assert!(operations > 20, "only {operations} operations");
-    for operation in (1..=operations).step_by(step as usize) {
+    for operation in (1..=operations).step_by(step).skip(shard).step_by(shards) {
+        println!("the power fails at operation {operation}");
         let (mut cluster, leader) = cluster(operation, members);
         cluster.inflict(Fault::CrashAtOperation { member: leader, operations: operation });
         little_life(&mut cluster, leader);
@@ -117,108 +120,113 @@ fn crash_at_every_operation(members: usize, step: u64) {
     }
 }
 
-#[test]
-fn one_node_loses_nothing_wherever_the_power_goes() {
-    crash_at_every_operation(1, 1);
+fn one_node_loses_nothing_wherever_the_power_goes(shard: usize, shards: usize) {
+    crash_at_every_operation(1, 1, shard, shards);
 }
 
-#[test]
-fn three_nodes_lose_nothing_wherever_the_leaders_power_goes() {
-    crash_at_every_operation(3, 3);
+cases!(one_node_loses_nothing_wherever_the_power_goes:
+    shard_0(0, 4), shard_1(1, 4), shard_2(2, 4), shard_3(3, 4),
+);
+
+fn three_nodes_lose_nothing_wherever_the_leaders_power_goes(shard: usize, shards: usize) {
+    crash_at_every_operation(3, 3, shard, shards);
 }
+
+cases!(three_nodes_lose_nothing_wherever_the_leaders_power_goes:
+    shard_0(0, 6), shard_1(1, 6), shard_2(2, 6), shard_3(3, 6), shard_4(4, 6), shard_5(5, 6),
+);
 
 /// Also when the power goes while it starts.
-#[test]
-fn a_start_can_be_cut_off_anywhere() {
-    for operation in 1..=12 {
-        let (mut cluster, _) = cluster(operation, 1);
-        little_life(&mut cluster, 0);
-        cluster.end(0, true);
-        cluster.hosts[0].disk.state().crash_in = Some(operation);
-        cluster.start(0);
-        cluster.run_for(300);
-        sound(cluster);
-    }
+fn a_start_can_be_cut_off_anywhere(operation: u64) {
+    let (mut cluster, _) = cluster(operation, 1);
+    little_life(&mut cluster, 0);
+    cluster.end(0, true);
+    cluster.hosts[0].disk.state().crash_in = Some(operation);
+    cluster.start(0);
+    cluster.run_for(300);
+    sound(cluster);
 }
+
+cases!(a_start_can_be_cut_off_anywhere:
+    operation_1(1), operation_2(2), operation_3(3), operation_4(4), operation_5(5), operation_6(6),
+    operation_7(7), operation_8(8), operation_9(9), operation_10(10), operation_11(11),
+    operation_12(12),
+);
 
 /// etcd #15271: who was cut off shows nothing older than what was acknowledged since.
-#[test]
-fn no_member_goes_back_in_time_after_a_partition() {
-    for seed in 1..=3 {
-        let (mut cluster, _) = cluster(seed, 3);
-        must_write(&mut cluster, None, "a/1", "before");
-        let leader = until_led(&mut cluster, None);
-        let cut = (0..3).filter(|at| *at != leader).flat_map(|at| [(at, leader), (leader, at)]);
-        cluster.inflict(Fault::Block { pairs: cut.collect(), ms: 4_000 });
-        let acknowledged = must_write(&mut cluster, Some(leader), "a/1", "after");
-        let answer = read(&mut cluster, leader, "a/1");
-        assert!(!matches!(answer, Told::Range(_)), "a member without a majority said {answer:?}");
-        cluster.run_for(5_000);
-        for at in 0..3 {
-            if let Told::Range(response) = read(&mut cluster, at, "a/1") {
-                assert!(response.revision >= acknowledged);
-            }
+fn no_member_goes_back_in_time_after_a_partition(seed: u64) {
+    let (mut cluster, _) = cluster(seed, 3);
+    must_write(&mut cluster, None, "a/1", "before");
+    let leader = until_led(&mut cluster, None);
+    let cut = (0..3).filter(|at| *at != leader).flat_map(|at| [(at, leader), (leader, at)]);
+    cluster.inflict(Fault::Block { pairs: cut.collect(), ms: 4_000 });
+    let acknowledged = must_write(&mut cluster, Some(leader), "a/1", "after");
+    let answer = read(&mut cluster, leader, "a/1");
+    assert!(!matches!(answer, Told::Range(_)), "a member without a majority said {answer:?}");
+    cluster.run_for(5_000);
+    for at in 0..3 {
+        if let Told::Range(response) = read(&mut cluster, at, "a/1") {
+            assert!(response.revision >= acknowledged);
         }
-        sound(cluster);
     }
+    sound(cluster);
 }
+
+cases!(no_member_goes_back_in_time_after_a_partition: seed_1(1), seed_2(2), seed_3(3));
 
 /// etcd #20418: a leader that slept does not answer from what it dreamt.
-#[test]
-fn no_stale_read_after_a_process_pause() {
-    for seed in 1..=3 {
-        let (mut cluster, _) = cluster(seed, 3);
-        must_write(&mut cluster, None, "a/1", "before");
-        let leader = until_led(&mut cluster, None);
-        cluster.inflict(Fault::Pause { member: leader, ms: 3_000 });
-        let acknowledged = must_write(&mut cluster, Some(leader), "a/1", "after");
-        // Asked while it sleeps, answered as soon as it wakes.
-        for _ in 0..20 {
-            cluster.run_for(100);
-            if let Told::Range(response) = read(&mut cluster, leader, "a/1") {
-                assert!(response.revision >= acknowledged, "stale: {response:?}");
-            }
+fn no_stale_read_after_a_process_pause(seed: u64) {
+    let (mut cluster, _) = cluster(seed, 3);
+    must_write(&mut cluster, None, "a/1", "before");
+    let leader = until_led(&mut cluster, None);
+    cluster.inflict(Fault::Pause { member: leader, ms: 3_000 });
+    let acknowledged = must_write(&mut cluster, Some(leader), "a/1", "after");
+    // Asked while it sleeps, answered as soon as it wakes.
+    for _ in 0..20 {
+        cluster.run_for(100);
+        if let Told::Range(response) = read(&mut cluster, leader, "a/1") {
+            assert!(response.revision >= acknowledged, "stale: {response:?}");
         }
-        sound(cluster);
     }
+    sound(cluster);
 }
 
+cases!(no_stale_read_after_a_process_pause: seed_1(1), seed_2(2), seed_3(3));
+
 /// etcd #17529, #15220: who reads slowly loses no event, and progress never overtakes one.
-#[test]
-fn no_event_is_lost_under_starvation_and_progress_is_in_order() {
-    for seed in 1..=2 {
-        let (mut cluster, _) = cluster(seed, 3);
-        cluster.traffic(6, 12);
-        cluster.run_for(2_500);
-        sound(cluster);
-    }
+fn no_event_is_lost_under_starvation_and_progress_is_in_order(seed: u64) {
+    let (mut cluster, _) = cluster(seed, 3);
+    cluster.traffic(6, 12);
+    cluster.run_for(2_500);
+    sound(cluster);
 }
+
+cases!(no_event_is_lost_under_starvation_and_progress_is_in_order: seed_1(1), seed_2(2));
 
 /// etcd #18089, #19179: a delete at the very revision of a compaction is still told, on every
 /// member, whatever it was rebuilt from.
-#[test]
-fn a_delete_at_the_compaction_boundary_is_told() {
-    for seed in 1..=4 {
-        let (mut cluster, _) = cluster(seed, 3);
-        must_write(&mut cluster, None, "a/1", "1");
-        let leader = until_led(&mut cluster, None);
-        let Told::Txn(deleted) = tell(&mut cluster, leader, txn(vec![delete("a/1".into())])) else {
-            panic!("the delete was not acknowledged")
-        };
-        must_write(&mut cluster, None, "a/2", "2");
-        let compacted = tell(&mut cluster, leader, Asked::Compact(deleted.revision));
-        assert!(matches!(compacted, Told::Compacted(_)), "{compacted:?}");
-        cluster.run_for(300);
-        cluster.inflict(Fault::PowerLossEverywhere);
-        cluster.run_for(2_500);
-        for at in 0..3 {
-            let first = first_event(&mut cluster, at, deleted.revision);
-            assert_eq!(first.kind, EventType::Delete, "member {at}: {first:?}");
-            assert_eq!(first.kv.mod_revision, deleted.revision, "member {at}");
-        }
-        sound(cluster);
+fn a_delete_at_the_compaction_boundary_is_told(seed: u64) {
+    let (mut cluster, _) = cluster(seed, 3);
+    must_write(&mut cluster, None, "a/1", "1");
+    let leader = until_led(&mut cluster, None);
+    let Told::Txn(deleted) = tell(&mut cluster, leader, txn(vec![delete("a/1".into())])) else {
+        panic!("the delete was not acknowledged")
+    };
+    must_write(&mut cluster, None, "a/2", "2");
+    let compacted = tell(&mut cluster, leader, Asked::Compact(deleted.revision));
+    assert!(matches!(compacted, Told::Compacted(_)), "{compacted:?}");
+    cluster.run_for(300);
+    cluster.inflict(Fault::PowerLossEverywhere);
+    cluster.run_for(2_500);
+    for at in 0..3 {
+        let first = first_event(&mut cluster, at, deleted.revision);
+        assert_eq!(first.kind, EventType::Delete, "member {at}: {first:?}");
+        assert_eq!(first.kv.mod_revision, deleted.revision, "member {at}");
     }
+    sound(cluster);
 }
+
+cases!(a_delete_at_the_compaction_boundary_is_told: seed_1(1), seed_2(2), seed_3(3), seed_4(4));
 
 fn first_event(cluster: &mut Cluster, at: At, from: Revision) -> Event {
     let endpoint = cluster.endpoints.get(at).expect("all members are back");
@@ -281,41 +289,40 @@ fn a_vote_that_was_promised_is_not_forgotten() {
 
 /// With one of three away, dead or cut off, the others' logs are compacted all the same; one
 /// that was dead comes back from a snapshot.
-#[test]
-fn the_log_stays_small_while_a_member_is_away() {
+fn the_log_stays_small_while_a_member_is_away(dead: bool) {
     const WRITES: usize = 400;
-    for dead in [true, false] {
-        let (mut cluster, _) = cluster(1, 3);
-        must_write(&mut cluster, None, "a/1", "before");
-        let leader = until_led(&mut cluster, None);
-        let away = (leader + 1) % 3;
-        if dead {
-            cluster.end(away, false);
-        } else {
-            let cut = (0..3).filter(|at| *at != away).flat_map(|at| [(at, away), (away, at)]);
-            cluster.inflict(Fault::Block { pairs: cut.collect(), ms: 600_000 });
-        }
-        let value = "x".repeat(1_000);
-        for n in 0..WRITES {
-            let written = write(&mut cluster, leader, "a/2", &format!("{n} {value}"));
-            // The log may grow as large as the state, so that has to stay small too.
-            if let Some(revision) = written.filter(|_| n % 20 == 19) {
-                tell(&mut cluster, leader, Asked::Compact(revision));
-            }
-        }
-        cluster.run_for(1_000);
-        for at in [leader, (leader + 2) % 3] {
-            let folder = std::path::Path::new("/data/store/log");
-            let segments = cluster.hosts[at].disk.list(folder).unwrap().len();
-            // Some thirty writes at most between two compactions, sixteen in a segment.
-            assert!(segments <= 8, "member {at} has {segments} segments of the log, dead: {dead}");
-        }
-        if dead {
-            // One that was cut off waits for a snapshot that was lost on its way, a minute here.
-            sound(cluster);
+    let (mut cluster, _) = cluster(1, 3);
+    must_write(&mut cluster, None, "a/1", "before");
+    let leader = until_led(&mut cluster, None);
+    let away = (leader + 1) % 3;
+    if dead {
+        cluster.end(away, false);
+    } else {
+        let cut = (0..3).filter(|at| *at != away).flat_map(|at| [(at, away), (away, at)]);
+        cluster.inflict(Fault::Block { pairs: cut.collect(), ms: 600_000 });
+    }
+    let value = "x".repeat(1_000);
+    for n in 0..WRITES {
+        let written = write(&mut cluster, leader, "a/2", &format!("{n} {value}"));
+        // The log may grow as large as the state, so that has to stay small too.
+        if let Some(revision) = written.filter(|_| n % 20 == 19) {
+            tell(&mut cluster, leader, Asked::Compact(revision));
         }
     }
+    cluster.run_for(1_000);
+    for at in [leader, (leader + 2) % 3] {
+        let folder = std::path::Path::new("/data/store/log");
+        let segments = cluster.hosts[at].disk.list(folder).unwrap().len();
+        // Some thirty writes at most between two compactions, sixteen in a segment.
+        assert!(segments <= 8, "member {at} has {segments} segments of the log, dead: {dead}");
+    }
+    if dead {
+        // One that was cut off waits for a snapshot that was lost on its way, a minute here.
+        sound(cluster);
+    }
 }
+
+cases!(the_log_stays_small_while_a_member_is_away: dead(true), cut_off(false));
 
 /// Two members with data and a witness, which is the last.
 fn with_witness(seed: u64) -> Cluster {
@@ -324,63 +331,64 @@ fn with_witness(seed: u64) -> Cluster {
     cluster
 }
 
-#[test]
-fn with_a_witness_any_of_the_three_may_be_lost() {
-    for seed in 1..=3 {
-        let mut cluster = with_witness(seed);
-        for (time, lost) in [2, 1, 0, 1].into_iter().enumerate() {
-            let before = must_write(&mut cluster, Some(2), "a/1", &format!("{time} before"));
-            cluster.end(lost, true);
-            let after = must_write(&mut cluster, Some(lost), "a/2", &format!("{time} without"));
-            assert!(after > before);
-            cluster.start(lost);
-            cluster.run_for(1_500);
-        }
-        sound(cluster);
+fn with_a_witness_any_of_the_three_may_be_lost(seed: u64) {
+    let mut cluster = with_witness(seed);
+    for (time, lost) in [2, 1, 0, 1].into_iter().enumerate() {
+        let before = must_write(&mut cluster, Some(2), "a/1", &format!("{time} before"));
+        cluster.end(lost, true);
+        let after = must_write(&mut cluster, Some(lost), "a/2", &format!("{time} without"));
+        assert!(after > before);
+        cluster.start(lost);
+        cluster.run_for(1_500);
     }
+    sound(cluster);
 }
+
+cases!(with_a_witness_any_of_the_three_may_be_lost: seed_1(1), seed_2(2), seed_3(3));
 
 /// The one that leads is lost with entries that, besides it, only the witness has.
-#[test]
-fn what_only_the_witness_has_is_not_lost() {
-    for seed in 1..=6 {
-        let mut cluster = with_witness(seed);
-        must_write(&mut cluster, Some(2), "a/1", "known to all");
-        let leader = until_led(&mut cluster, Some(2));
-        let other = 1 - leader;
-        let cut = vec![(leader, other), (other, leader), (2, other), (other, 2)];
-        cluster.inflict(Fault::Block { pairs: cut, ms: 1_000 });
-        let last = must_write(&mut cluster, Some(other), "a/1", "known to the witness");
-        cluster.end(leader, true);
-        cluster.run_for(1_500);
-        must_write(&mut cluster, Some(leader), "a/2", "goes on");
-        let Told::Range(found) = read(&mut cluster, other, "a/1") else { panic!("it answers") };
-        assert_eq!(found.kvs[0].mod_revision, last, "seed {seed}");
-        sound(cluster);
-    }
+fn what_only_the_witness_has_is_not_lost(seed: u64) {
+    let mut cluster = with_witness(seed);
+    must_write(&mut cluster, Some(2), "a/1", "known to all");
+    let leader = until_led(&mut cluster, Some(2));
+    let other = 1 - leader;
+    let cut = vec![(leader, other), (other, leader), (2, other), (other, 2)];
+    cluster.inflict(Fault::Block { pairs: cut, ms: 1_000 });
+    let last = must_write(&mut cluster, Some(other), "a/1", "known to the witness");
+    cluster.end(leader, true);
+    cluster.run_for(1_500);
+    must_write(&mut cluster, Some(leader), "a/2", "goes on");
+    let Told::Range(found) = read(&mut cluster, other, "a/1") else { panic!("it answers") };
+    assert_eq!(found.kvs[0].mod_revision, last, "seed {seed}");
+    sound(cluster);
 }
 
+cases!(what_only_the_witness_has_is_not_lost:
+    seed_1(1), seed_2(2), seed_3(3), seed_4(4), seed_5(5), seed_6(6),
+);
+
 /// An all-in-one that becomes three servers, the last of them with data or without, under load and faults.
-#[test]
-fn one_member_grows_to_three_while_clients_write() {
-    for seed in 1..=6_u64 {
-        let witness = seed.is_multiple_of(2).then_some(2);
-        let mut cluster = Cluster::with_witness(seed, 1, 2, witness, None);
-        until_led(&mut cluster, None);
-        cluster.traffic(3, 2);
-        for _ in 0..2 {
-            cluster.run_for(300);
-            cluster.inflict(Fault::AddMember { learner: false });
-            cluster.run_for(2_000);
-        }
-        let members = cluster.current().expect("a leader");
-        assert_eq!(members.len(), 3, "seed {seed}");
-        let leader = until_led(&mut cluster, witness);
-        cluster.inflict(Fault::PowerLoss { member: leader });
-        cluster.run_for(1_000);
-        sound(cluster);
+fn one_member_grows_to_three_while_clients_write(seed: u64) {
+    let witness = seed.is_multiple_of(2).then_some(2);
+    let mut cluster = Cluster::with_witness(seed, 1, 2, witness, None);
+    until_led(&mut cluster, None);
+    cluster.traffic(3, 2);
+    for _ in 0..2 {
+        cluster.run_for(300);
+        cluster.inflict(Fault::AddMember { learner: false });
+        cluster.run_for(2_000);
     }
+    let members = cluster.current().expect("a leader");
+    assert_eq!(members.len(), 3, "seed {seed}");
+    let leader = until_led(&mut cluster, witness);
+    cluster.inflict(Fault::PowerLoss { member: leader });
+    cluster.run_for(1_000);
+    sound(cluster);
 }
+
+cases!(one_member_grows_to_three_while_clients_write:
+    seed_1(1), seed_2(2), seed_3(3), seed_4(4), seed_5(5), seed_6(6),
+);
 
 /// Three members, of which two are gone for good. What the third has seen goes on with it alone, wherever the power goes
 /// while it leaves them behind.
@@ -401,41 +409,45 @@ fn left_alone(seed: u64, crash_at: u64) -> (Cluster, At, Revision) {
     (cluster, left, acknowledged)
 }
 
-#[test]
-fn one_of_three_goes_on_alone_wherever_the_power_goes() {
-    for operation in 1..=24 {
-        let (mut cluster, left, acknowledged) = left_alone(operation, operation);
-        let next = must_write(&mut cluster, None, "a/2", "alone");
-        cluster.hosts[left].disk.state().crash_in = None;
-        assert!(next > acknowledged, "{next} after {acknowledged}");
-        let Told::Range(found) = read(&mut cluster, left, "a/1") else { panic!("it answers") };
-        assert_eq!(found.kvs[0].mod_revision, acknowledged, "operation {operation}");
-        // It has acted once: new members join as they joined the first one.
-        for _ in 0..2 {
-            cluster.inflict(Fault::AddMember { learner: false });
-            cluster.run_for(2_000);
-        }
-        assert_eq!(cluster.current().map(|members| members.len()), Some(3), "{operation}");
-        sound(cluster);
+fn one_of_three_goes_on_alone_wherever_the_power_goes(operation: u64) {
+    let (mut cluster, left, acknowledged) = left_alone(operation, operation);
+    let next = must_write(&mut cluster, None, "a/2", "alone");
+    cluster.hosts[left].disk.state().crash_in = None;
+    assert!(next > acknowledged, "{next} after {acknowledged}");
+    let Told::Range(found) = read(&mut cluster, left, "a/1") else { panic!("it answers") };
+    assert_eq!(found.kvs[0].mod_revision, acknowledged, "operation {operation}");
+    // It has acted once: new members join as they joined the first one.
+    for _ in 0..2 {
+        cluster.inflict(Fault::AddMember { learner: false });
+        cluster.run_for(2_000);
     }
+    assert_eq!(cluster.current().map(|members| members.len()), Some(3), "{operation}");
+    sound(cluster);
 }
 
+cases!(one_of_three_goes_on_alone_wherever_the_power_goes:
+    operation_1(1), operation_2(2), operation_3(3), operation_4(4), operation_5(5), operation_6(6),
+    operation_7(7), operation_8(8), operation_9(9), operation_10(10), operation_11(11),
+    operation_12(12), operation_13(13), operation_14(14), operation_15(15), operation_16(16),
+    operation_17(17), operation_18(18), operation_19(19), operation_20(20), operation_21(21),
+    operation_22(22), operation_23(23), operation_24(24),
+);
+
 /// One that was thought lost comes back, and is of another cluster.
-#[test]
-fn who_was_left_behind_disturbs_nobody() {
-    for seed in 1..=4 {
-        let (mut cluster, left, _) = left_alone(seed, u64::MAX);
-        must_write(&mut cluster, None, "a/2", "alone");
-        let back = (left + 1) % 3;
-        cluster.hosts[back].stage = Stage::Member;
-        cluster.start(back);
-        cluster.run_for(3_000);
-        assert_eq!(until_led(&mut cluster, None), left);
-        assert!(write(&mut cluster, left, "a/2", "goes on").is_some());
-        assert!(write(&mut cluster, back, "a/2", "elsewhere").is_none());
-        sound(cluster);
-    }
+fn who_was_left_behind_disturbs_nobody(seed: u64) {
+    let (mut cluster, left, _) = left_alone(seed, u64::MAX);
+    must_write(&mut cluster, None, "a/2", "alone");
+    let back = (left + 1) % 3;
+    cluster.hosts[back].stage = Stage::Member;
+    cluster.start(back);
+    cluster.run_for(3_000);
+    assert_eq!(until_led(&mut cluster, None), left);
+    assert!(write(&mut cluster, left, "a/2", "goes on").is_some());
+    assert!(write(&mut cluster, back, "a/2", "elsewhere").is_none());
+    sound(cluster);
 }
+
+cases!(who_was_left_behind_disturbs_nobody: seed_1(1), seed_2(2), seed_3(3), seed_4(4));
 
 /// Two parts of a cluster that both went on would each have writes of their own.
 #[test]

@@ -10,19 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::bugs::Bug;
 use super::run;
 
-const SEEDS: u64 = 48;
-
-/// The standard library takes the keys of its hash maps from here, and tokio its seeds. With
-/// the same bytes every time, nothing in this process is left to chance.
-///
-/// # Safety
-/// As getrandom(2): `buffer` has room for `len` bytes.
-#[unsafe(no_mangle)]
-unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, _flags: u32) -> isize {
-    // SAFETY: the caller says that there is room.
-    unsafe { std::ptr::write_bytes(buffer, 0x5a, len) };
-    len as isize
-}
+/// The default tests cover the seeds before this one.
+const FIRST_SWEEP_SEED: u64 = 13;
+const SWEEP_SEEDS: u64 = 36;
 
 pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -36,10 +26,9 @@ pub struct Told {
 }
 
 impl Told {
-    fn numbers(&self) -> (u64, u64) {
+    fn outcome(&self) -> &str {
         let line = self.output.lines().find(|line| line.starts_with("outcome:"));
-        let mut words = line.unwrap_or_default().split(' ').filter_map(|word| word.parse().ok());
-        (words.next().unwrap_or(0), words.next().unwrap_or(0))
+        line.filter(|_| !self.failed).unwrap_or_else(|| panic!("{}", self.end()))
     }
 
     /// The last of it.
@@ -51,11 +40,12 @@ impl Told {
 
 pub fn in_process(seed: u64, bug: Option<Bug>) -> Told {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["seeds::one_seed", "--exact", "--nocapture"]);
+    command.args(["sim::seeds::one_seed", "--exact", "--nocapture"]);
     command.env("SKIFF_SIM_SEED", seed.to_string()).env("RUST_BACKTRACE", "0");
     command.env("SKIFF_SIM_BUG", bug.map_or(String::new(), |bug| format!("{bug:?}")));
     let ended = command.output().unwrap();
     let output = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
+    assert!(output.contains("running 1 test"), "the child ran no test: {output}");
     Told { failed: !ended.status.success(), output: output.into_owned() }
 }
 
@@ -81,7 +71,7 @@ pub fn for_seeds(seeds: RangeInclusive<u64>, each: impl Fn(u64) -> bool + Sync) 
 /// The seed in `SKIFF_SIM_SEED`, with the fault in `SKIFF_SIM_BUG` put back.
 #[test]
 fn one_seed() {
-    let seed = number("SKIFF_SIM_SEED").unwrap_or(1);
+    let seed = number("SKIFF_SIM_SEED").unwrap_or(5);
     let bug = std::env::var("SKIFF_SIM_BUG").unwrap_or_default();
     let outcome = run::seed(seed, Bug::named(&bug));
     let (operations, revisions) = (outcome.operations, outcome.revisions);
@@ -89,55 +79,39 @@ fn one_seed() {
         println!("{}", outcome.story.join("\n"));
         let with = if bug.is_empty() { bug } else { format!("SKIFF_SIM_BUG={bug} ") };
         panic!(
-            "seed {seed}: {fault}\n\nreplay it with\n    SKIFF_SIM_SEED={seed} {with}cargo test --workspace --test sim -- seeds::one_seed --exact --nocapture"
+            "seed {seed}: {fault}\n\nreplay it with\n    SKIFF_SIM_SEED={seed} {with}./dev test sim::seeds::one_seed"
         );
     }
-    println!("outcome: {operations} operations, {revisions} revisions, {:?}", outcome.digest);
+    // With one test thread, the harness has already begun a line.
+    println!("\noutcome: {operations} operations, {revisions} revisions, {:?}", outcome.digest);
 }
 
-#[test]
-fn every_seed_keeps_the_promise() {
-    let count = number("SKIFF_SIM_SEEDS").unwrap_or(SEEDS);
-    let first = number("SKIFF_SIM_FIRST").unwrap_or(1);
-    let started = std::time::Instant::now();
-    let sums = Mutex::new((0, 0));
-    let failed: Mutex<Vec<String>> = Mutex::default();
-    for_seeds(first..=first + count - 1, |seed| {
-        if seed.is_multiple_of(500) {
-            println!("seed {seed}, {} s", started.elapsed().as_secs());
-        }
-        let told = in_process(seed, None);
-        if told.failed {
-            failed.lock().unwrap().push(told.end());
-            return false;
-        }
-        let (operations, revisions) = told.numbers();
-        let mut sums = sums.lock().unwrap();
-        *sums = (sums.0 + operations, sums.1 + revisions);
-        true
-    });
-    if let Some(failed) = failed.lock().unwrap().first() {
-        panic!("{failed}");
-    }
-    let minutes = started.elapsed().as_secs_f64() / 60.0;
-    let (operations, revisions) = *sums.lock().unwrap();
-    println!(
-        "{count} seeds from {first} on, {operations} operations, {revisions} revisions, {:.0} seeds a minute",
-        count as f64 / minutes
-    );
+fn replays_to_the_last_byte(seed: u64) {
+    assert_eq!(in_process(seed, None).outcome(), in_process(seed, None).outcome());
 }
 
-#[test]
-fn a_seed_replays_to_the_last_byte() {
-    for seed in 1..=4 {
-        let (once, again) = (in_process(seed, None), in_process(seed, None));
-        let outcome = |output: &str| {
-            output.lines().find(|line| line.starts_with("outcome:")).map(str::to_owned)
-        };
-        assert!(!once.failed, "{}", once.end());
-        assert_eq!(outcome(&once.output), outcome(&again.output), "seed {seed}");
-    }
+cases!(replays_to_the_last_byte: seed_1(1), seed_2(2), seed_3(3), seed_4(4));
+
+fn passes_the_checker(seed: u64) {
+    println!("seed {seed}, {}", in_process(seed, None).outcome());
 }
+
+cases!(passes_the_checker:
+    seed_6(6), seed_7(7), seed_8(8), seed_9(9), seed_10(10), seed_11(11), seed_12(12),
+);
+
+fn sweep(shard: u64, shards: u64) {
+    let count = number("SKIFF_SIM_SEEDS").unwrap_or(SWEEP_SEEDS);
+    let first = number("SKIFF_SIM_FIRST").unwrap_or(FIRST_SWEEP_SEED);
+    (first..first + count).filter(|seed| seed % shards == shard).for_each(passes_the_checker);
+}
+
+cases!(long sweep:
+    shard_0(0, 18), shard_1(1, 18), shard_2(2, 18), shard_3(3, 18), shard_4(4, 18), shard_5(5, 18),
+    shard_6(6, 18), shard_7(7, 18), shard_8(8, 18), shard_9(9, 18), shard_10(10, 18),
+    shard_11(11, 18), shard_12(12, 18), shard_13(13, 18), shard_14(14, 18), shard_15(15, 18),
+    shard_16(16, 18), shard_17(17, 18),
+);
 
 /// A harness that finds nothing proves nothing: each fault has to be found in so many seeds.
 fn finds(bug: Bug, seeds: u64) {

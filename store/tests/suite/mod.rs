@@ -224,7 +224,7 @@ async fn leases(kv: &dyn Kv) {
     assert_eq!(long, Err(KvError::LeaseTtlTooLarge(10_000_000_000)));
 
     // One that nobody renews takes its keys with it.
-    let (id, _) = kv.lease_grant(0, 1).await.unwrap();
+    let (id, _) = kv.lease_grant(0, 5).await.unwrap();
     run(kv, vec![with(put_op("s/b", "v"), |put| put.lease = id)]).await.unwrap();
     let mut watch = watch(kv, "s/", 0, true).await;
     if kv.range(one("s/b")).await.unwrap().count == 1 {

@@ -10,6 +10,7 @@ use skiff_store::{Config, InitialMember, Store};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
+use super::address::reserve;
 use super::{config, one};
 
 pub struct Member {
@@ -47,7 +48,7 @@ impl Member {
 }
 
 pub async fn listen() -> (TcpListener, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(reserve()).await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     (listener, url)
 }
@@ -56,7 +57,15 @@ pub fn member_config(dir: &Path, name: &str, url: &str) -> Config {
     let mut config = config(&dir.join(name));
     config.name = name.into();
     config.peer_urls = vec![url.into()];
+    slow_elections(&mut config);
     config
+}
+
+/// With the default timing, a stall of half a second on a busy machine causes an election, and one
+/// of 150 ms fails a leadership transfer. An election still fits within a request's timeout.
+pub fn slow_elections(config: &mut Config) {
+    config.heartbeat_ms *= 4;
+    config.election_timeout_ms *= 4;
 }
 
 pub async fn three(dir: &Path) -> Vec<Member> {
@@ -84,28 +93,30 @@ pub async fn three_with(dir: &Path, change: impl Fn(&mut Config)) -> Vec<Member>
     members
 }
 
-/// Until one of them answers a linearizable read.
+/// Waits until a member leads and serves a linearizable read, and returns its index.
 pub async fn leader(members: &[Member]) -> usize {
-    for _ in 0..300 {
-        for (at, member) in members.iter().enumerate() {
-            if member.store.range(one("any")).await.is_ok() {
-                return at;
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    panic!("no leader in 15 s");
+    let mut leader = None;
+    eventually("a leader", async || {
+        leader = members.iter().position(|member| {
+            let status = member.store.status();
+            status.leader == status.member_id
+        });
+        let Some(at) = leader else { return false };
+        members[at].store.range(one("any")).await.is_ok()
+    })
+    .await;
+    leader.unwrap()
 }
 
 /// Until it holds.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    for _ in 0..600 {
+    for _ in 0..1200 {
         if holds().await {
             return;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    panic!("{what}: not in 30 s");
+    panic!("{what}: not in 60 s");
 }
 
 pub async fn wait_for(store: &Store, key: &str, expected: &str) {

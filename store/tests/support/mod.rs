@@ -1,8 +1,9 @@
 //! A store in a folder of its own, and short words for requests.
-#![allow(dead_code, clippy::unwrap_used)]
 
+pub mod address;
 pub mod hooked;
 pub mod members;
+pub mod process;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ pub async fn value(store: &Store, key: &str) -> Option<String> {
 pub async fn events(watch: &mut Watch, count: usize) -> Vec<String> {
     let mut got = Vec::new();
     while got.len() < count {
-        let next = tokio::time::timeout(std::time::Duration::from_secs(20), watch.messages.recv());
+        let next = tokio::time::timeout(std::time::Duration::from_secs(60), watch.messages.recv());
         match next.await.expect("the watch delivers in time") {
             Some(WatchMessage::Events { events, .. }) => got.extend(events.iter().map(show)),
             Some(WatchMessage::Progress { .. }) => {}

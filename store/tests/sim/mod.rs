@@ -10,15 +10,15 @@
 //!            └──▶ faults    what goes wrong, and when
 //! ```
 //!
-//! `SKIFF_SIM_SEEDS=10000` runs so many seeds, from `SKIFF_SIM_FIRST` on; `SKIFF_SIM_SEED=n`
-//! replays one and tells its story.
-#![allow(clippy::unwrap_used)]
+//! `SKIFF_SIM_SEEDS=10000` makes `seeds::sweep` run so many seeds, from `SKIFF_SIM_FIRST` on.
+//! `SKIFF_SIM_SEED=n` makes `seeds::one_seed` replay one and tells its story.
 
 mod bugs;
 mod checker;
 mod cluster;
 mod disk;
 mod engine;
+mod entropy;
 mod faults;
 mod history;
 mod host;

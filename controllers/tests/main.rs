@@ -1,0 +1,6 @@
+//! The controllers against an API server in memory.
+
+mod controllers;
+mod job_histories;
+mod sets;
+mod support;

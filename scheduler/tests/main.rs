@@ -1,0 +1,8 @@
+//! The scheduler: its plugins, its state and its driver.
+
+mod driver;
+mod fixture;
+mod lifecycle;
+mod panics;
+mod plugins;
+mod volumes;
