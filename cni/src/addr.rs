@@ -1,18 +1,17 @@
 //! Addresses with a prefix, for both families.
-//!
-//! Everything the plugin computes (first, last and next address of a range, the gateway, broadcast) is integer
-//! arithmetic on the address. Both families go through `u128`, so that IPv6 needs no second code path.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Deref;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// An address and the length of its network prefix, as in `10.42.0.5/24`.
+///
+/// Wraps [`IpNet`] to parse as Go does: `IpNet::from_str` accepts octets with leading zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Cidr {
-    pub addr: IpAddr,
-    pub prefix: u8,
-}
+pub struct Cidr(IpNet);
 
 /// Why a text is not an address with a prefix.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -20,57 +19,41 @@ pub struct Cidr {
 pub struct BadCidr(String);
 
 impl Cidr {
+    /// A prefix that is too long for the address family is capped at 32 or 128.
     pub fn new(addr: IpAddr, prefix: u8) -> Cidr {
-        Cidr { addr, prefix }
+        Cidr(IpNet::new(addr, prefix).unwrap_or(addr.into()))
     }
 
     /// The prefix that covers every address of the family of `like`: `0.0.0.0/0` or `::/0`.
     pub fn default_route(like: IpAddr) -> Cidr {
-        Cidr::new(from_bits(0, like.is_ipv4()), 0)
+        Cidr::new(like, 0).truncated()
     }
 
     pub fn is_ipv4(&self) -> bool {
-        self.addr.is_ipv4()
-    }
-
-    /// Bits of an address of this family: 32 or 128.
-    pub fn width(&self) -> u8 {
-        if self.is_ipv4() { 32 } else { 128 }
-    }
-
-    fn host_mask(&self) -> u128 {
-        let host_bits = u32::from(self.width() - self.prefix);
-        1u128.checked_shl(host_bits).map_or(u128::MAX, |bit| bit - 1)
-    }
-
-    /// The lowest address: the host bits are zero.
-    pub fn network(&self) -> IpAddr {
-        from_bits(to_bits(self.addr) & !self.host_mask(), self.is_ipv4())
-    }
-
-    /// The highest address: the host bits are one. IPv4 broadcasts to it.
-    pub fn highest(&self) -> IpAddr {
-        from_bits(to_bits(self.addr) | self.host_mask(), self.is_ipv4())
-    }
-
-    pub fn contains(&self, addr: IpAddr) -> bool {
-        self.is_ipv4() == addr.is_ipv4()
-            && to_bits(addr) & !self.host_mask() == to_bits(self.network())
+        self.addr().is_ipv4()
     }
 
     pub fn overlaps(&self, other: &Cidr) -> bool {
-        self.contains(other.network()) || other.contains(self.network())
+        self.contains(&other.0) || other.contains(&self.0)
     }
 
     /// The same prefix without host bits: `10.42.0.5/24` becomes `10.42.0.0/24`.
     pub fn truncated(&self) -> Cidr {
-        Cidr::new(self.network(), self.prefix)
+        Cidr(self.trunc())
+    }
+}
+
+impl Deref for Cidr {
+    type Target = IpNet;
+
+    fn deref(&self) -> &IpNet {
+        &self.0
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.addr, self.prefix)
+        self.0.fmt(f)
     }
 }
 
@@ -84,11 +67,8 @@ impl FromStr for Cidr {
         if !prefix.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(bad());
         }
-        let cidr = Cidr::new(addr.parse().map_err(|_| bad())?, prefix.parse().map_err(|_| bad())?);
-        if cidr.prefix > cidr.width() {
-            return Err(bad());
-        }
-        Ok(cidr)
+        let net = IpNet::new(addr.parse().map_err(|_| bad())?, prefix.parse().map_err(|_| bad())?);
+        net.map(Cidr).map_err(|_| bad())
     }
 }
 
@@ -134,16 +114,16 @@ mod tests {
     fn edges_of_a_prefix() {
         let subnet = cidr("10.42.3.9/24");
         assert_eq!(subnet.network().to_string(), "10.42.3.0");
-        assert_eq!(subnet.highest().to_string(), "10.42.3.255");
+        assert_eq!(subnet.broadcast().to_string(), "10.42.3.255");
         assert_eq!(subnet.truncated().to_string(), "10.42.3.0/24");
-        assert_eq!(cidr("fd00::5/64").highest().to_string(), "fd00::ffff:ffff:ffff:ffff");
-        assert_eq!(cidr("::/0").highest().to_string(), "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff");
-        assert_eq!(cidr("10.0.0.1/32").network(), cidr("10.0.0.1/32").highest());
+        assert_eq!(cidr("fd00::5/64").broadcast().to_string(), "fd00::ffff:ffff:ffff:ffff");
+        assert_eq!(cidr("::/0").broadcast().to_string(), "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff");
+        assert_eq!(cidr("10.0.0.1/32").network(), cidr("10.0.0.1/32").broadcast());
     }
 
     #[test]
     fn families_never_mix() {
-        assert!(!cidr("0.0.0.0/0").contains("::1".parse().unwrap()));
+        assert!(!cidr("0.0.0.0/0").contains(&"::1".parse::<IpAddr>().unwrap()));
         assert!(cidr("10.42.0.0/16").overlaps(&cidr("10.42.7.0/24")));
         assert!(!cidr("10.42.0.0/16").overlaps(&cidr("10.43.0.0/16")));
     }
@@ -160,6 +140,7 @@ mod tests {
             "",
             "10.0.0.0/+8",
             "10.0.0.0/",
+            "010.0.0.0/8",
         ] {
             assert!(text.parse::<Cidr>().is_err(), "{text}");
         }

@@ -368,12 +368,12 @@ fn end_of_pair(end: &PairEnd, mtu: u32) -> LinkMessage {
 pub(crate) fn address_message(link: u32, address: Cidr) -> AddressMessage {
     let mut message = AddressMessage::default();
     message.header.family = family(address);
-    message.header.prefix_len = address.prefix;
+    message.header.prefix_len = address.prefix_len();
     message.header.index = link;
-    message.attributes.push(AddressAttribute::Local(address.addr));
-    message.attributes.push(AddressAttribute::Address(address.addr));
-    if let IpAddr::V4(broadcast) = address.highest()
-        && address.prefix < 31
+    message.attributes.push(AddressAttribute::Local(address.addr()));
+    message.attributes.push(AddressAttribute::Address(address.addr()));
+    if let IpAddr::V4(broadcast) = address.broadcast()
+        && address.prefix_len() < 31
     {
         message.attributes.push(AddressAttribute::Broadcast(broadcast));
     }
@@ -396,7 +396,7 @@ fn vlan_message(port: u32, vlan: u16, native: bool) -> LinkMessage {
 fn route_message(link: u32, route: &RouteConf) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(route.dst);
-    message.header.destination_prefix_length = route.dst.prefix;
+    message.header.destination_prefix_length = route.dst.prefix_len();
     message.header.protocol = RouteProtocol::Boot;
     message.header.kind = RouteType::Unicast;
     let usual = if route.gw.is_some() { RouteScope::Universe } else { RouteScope::Link };
@@ -406,7 +406,7 @@ fn route_message(link: u32, route: &RouteConf) -> RouteMessage {
     message.header.table = u8::try_from(table).unwrap_or(RouteHeader::RT_TABLE_UNSPEC);
     let attributes = &mut message.attributes;
     attributes.push(RouteAttribute::Table(table));
-    if route.dst.prefix > 0 {
+    if route.dst.prefix_len() > 0 {
         attributes.push(RouteAttribute::Destination(route.dst.network().into()));
     }
     attributes.extend(route.gw.map(|gateway| RouteAttribute::Gateway(gateway.into())));

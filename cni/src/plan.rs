@@ -308,7 +308,7 @@ fn plan_gateway(
     links: &Links,
     operations: &mut Vec<Operation>,
 ) -> Result<(), CniError> {
-    let address = Cidr::new(lease.range.gateway, lease.range.subnet.prefix);
+    let address = Cidr::new(lease.range.gateway, lease.range.subnet.prefix_len());
     let holder = if conf.vlans.id.is_some() { &links.vlan_gateway } else { &links.bridge };
     let held: &[Cidr] = holder.as_ref().map_or(&[], |link| &link.addresses);
     let link = gateway_link(conf);
@@ -316,7 +316,7 @@ fn plan_gateway(
         return Ok(());
     }
     let link_local =
-        |cidr: &Cidr| matches!(cidr.addr, IpAddr::V6(v6) if v6.is_unicast_link_local());
+        |cidr: &Cidr| matches!(cidr.addr(), IpAddr::V6(v6) if v6.is_unicast_link_local());
     // IPv4: one address a bridge, as upstream; IPv6: several, as long as their prefixes are apart.
     let in_the_way = |cidr: &&Cidr| {
         cidr.is_ipv4() == address.is_ipv4()
@@ -396,7 +396,7 @@ fn plan_container(
         }
     }
     for lease in leases {
-        let address = Cidr::new(lease.address, lease.range.subnet.prefix);
+        let address = Cidr::new(lease.address, lease.range.subnet.prefix_len());
         operations.push(Operation::AddAddress { space, link: who.ifname.clone(), address });
     }
     if !conf.leave_interface_down {

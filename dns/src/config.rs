@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use skiff_kit::cidr::{self, IpNet};
+
 use crate::error::DnsError;
 use crate::wire::Name;
-use crate::zone::Prefix;
 
 /// More only wait for each other.
 const MAX_THREADS: usize = 64;
@@ -47,7 +48,7 @@ impl Config {
     }
 
     /// The domain and the ranges. Reports every fault at once.
-    pub fn read(&self) -> Result<(Name, Vec<Prefix>), DnsError> {
+    pub fn read(&self) -> Result<(Name, Vec<IpNet>), DnsError> {
         let mut faults = Vec::new();
         let domain = Name::from_text(&self.domain).filter(|name| name.labels() > 0);
         if domain.is_none() {
@@ -57,8 +58,11 @@ impl Config {
             ));
         }
         let mut ranges = Vec::new();
-        for cidr in &self.cluster_cidrs {
-            cidr.parse().map_or_else(|fault| faults.push(fault), |range| ranges.push(range));
+        for text in &self.cluster_cidrs {
+            match cidr::parse(text) {
+                Ok(range) => ranges.push(range),
+                Err(_) => faults.push(format!("{text:?} is not a CIDR such as 10.42.0.0/16")),
+            }
         }
         if self.listen.is_empty() {
             faults.push("no listen address is set".to_owned());

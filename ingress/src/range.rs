@@ -2,21 +2,20 @@
 
 use std::net::IpAddr;
 
-/// Addresses with the same beginning. IPv4 addresses count as those that IPv6 has for them.
+use skiff_kit::cidr::{self, IpNet};
+
+/// A CIDR or a single address. An IPv4-mapped IPv6 address is treated as its IPv4 address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Range {
-    address: u128,
-    /// Bits that must agree, of 128.
-    prefix: u32,
-}
+pub struct Range(IpNet);
 
 impl Range {
     pub fn parse(text: &str) -> Option<Self> {
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(a, p)| (a, Some(p)));
-        let address: IpAddr = address.parse().ok()?;
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Some(bits), |prefix| prefix.parse().ok())?;
-        (prefix <= bits).then(|| Self { address: number(address), prefix: prefix + 128 - bits })
+        let net = cidr::parse_cidr_or_address(text).ok()?;
+        // Only a range within ::ffff:0:0/96 matches IPv4 clients. A wider one such as ::/0 does not.
+        match (net.addr().to_canonical(), net.prefix_len().checked_sub(96)) {
+            (mapped @ IpAddr::V4(_), Some(prefix)) => IpNet::new(mapped, prefix).ok().map(Self),
+            _ => Some(Self(net)),
+        }
     }
 
     /// With commas between them; `None` if one of them is no range.
@@ -25,19 +24,7 @@ impl Range {
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        // A wide IPv6 range such as ::/0 does not include IPv4 clients.
-        if address.to_canonical().is_ipv4() && self.prefix < 96 {
-            return false;
-        }
-        let differs = self.address ^ number(address);
-        differs.checked_shr(128 - self.prefix).unwrap_or(0) == 0
-    }
-}
-
-fn number(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(v4) => v4.to_ipv6_mapped().into(),
-        IpAddr::V6(v6) => v6.into(),
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -55,6 +42,12 @@ mod tests {
             ("0.0.0.0/0", "203.0.113.9", true),
             ("0.0.0.0/0", "2001:db8::1", false),
             ("::/0", "2001:db8::1", true),
+            ("::/0", "10.0.0.1", false),
+            ("::/0", "::ffff:10.0.0.1", false),
+            ("10.9.9.9/8", "::ffff:10.0.0.1", true),
+            ("::ffff:10.0.0.0/104", "10.0.0.1", true),
+            ("::ffff:10.0.0.0/104", "11.0.0.1", false),
+            ("::ffff:10.0.0.0/95", "10.0.0.1", false),
             ("2001:db8::/32", "2001:db9::1", false),
         ] {
             let range_read = Range::parse(range).expect("a range");

@@ -5,74 +5,103 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// A network such as `10.42.0.0/16` or `fd42::/56`; the bits behind the prefix are zero.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Cidr {
-    base: IpAddr,
-    prefix: u8,
+pub use ipnet::IpNet;
+
+/// Why a string is not a CIDR.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error("expected a form such as 10.42.0.0/16 or fd42::/56")]
+    Syntax,
+    #[error("the prefix must be at most {max}")]
+    PrefixTooLong { max: u8 },
 }
+
+/// Parses `ADDRESS/LENGTH` and keeps any host bits.
+///
+/// Use this instead of `IpNet::from_str`, which accepts octets with leading zeros (`010.0.0.0/8`).
+/// Go rejects those, and other programs read them as octal.
+pub fn parse(text: &str) -> Result<IpNet, ParseError> {
+    let (address, prefix) = text.split_once('/').ok_or(ParseError::Syntax)?;
+    let address: IpAddr = address.parse().map_err(|_| ParseError::Syntax)?;
+    let prefix = prefix.parse().map_err(|_| ParseError::Syntax)?;
+    IpNet::new(address, prefix)
+        .map_err(|_| ParseError::PrefixTooLong { max: IpNet::from(address).max_prefix_len() })
+}
+
+/// Like [`parse`], but also accepts a bare address as a network of that one address.
+pub fn parse_cidr_or_address(text: &str) -> Result<IpNet, ParseError> {
+    text.parse::<IpAddr>().map(IpNet::from).or_else(|_| parse(text))
+}
+
+/// An [`IpNet`] without host bits, such as `10.42.0.0/16` or `fd42::/56`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Cidr(IpNet);
 
 impl Cidr {
     pub const fn v4(octets: [u8; 4], prefix: u8) -> Self {
         let [a, b, c, d] = octets;
-        Self { base: IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix }
+        Self(IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(a, b, c, d)), prefix))
     }
 
     /// By the first four groups of its address.
     pub const fn v6(groups: [u16; 4], prefix: u8) -> Self {
         let [a, b, c, d] = groups;
-        Self { base: IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0)), prefix }
+        Self(IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0)), prefix))
+    }
+
+    /// The network of this prefix length that contains `address`. `None` if the prefix is too long.
+    pub fn containing(address: IpAddr, prefix: u8) -> Option<Self> {
+        IpNet::new(address, prefix).ok().map(|net| Self(net.trunc()))
     }
 
     /// The lowest address.
     pub fn base(&self) -> IpAddr {
-        self.base
+        self.0.addr()
     }
 
     pub fn prefix(&self) -> u8 {
-        self.prefix
+        self.0.prefix_len()
     }
 
     pub fn is_ipv4(&self) -> bool {
-        self.base.is_ipv4()
+        self.base().is_ipv4()
     }
 
     /// Bits of an address of this family: 32 or 128.
     pub fn width(&self) -> u8 {
-        if self.is_ipv4() { 32 } else { 128 }
+        self.0.max_prefix_len()
     }
 
     /// Which of its addresses this is: the lowest one is number 0. None: it is not inside.
     pub fn number(&self, address: IpAddr) -> Option<u128> {
-        let number = bits(address).wrapping_sub(bits(self.base));
-        let inside = self.size().is_none_or(|size| number < size);
-        (address.is_ipv4() == self.is_ipv4() && inside).then_some(number)
+        self.contains(address).then(|| bits(address) - bits(self.base()))
     }
 
     /// How many addresses it has; none for `::/0`, which has more than can be counted.
     pub fn size(&self) -> Option<u128> {
-        1u128.checked_shl(u32::from(self.width() - self.prefix))
+        bits(self.0.hostmask()).checked_add(1)
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.number(address).is_some()
+        self.0.contains(&address)
     }
 
     pub fn overlaps(&self, other: &Self) -> bool {
-        self.contains(other.base) || other.contains(self.base)
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// The `n`th address; the lowest one is number 0.
     pub fn address(&self, n: u128) -> IpAddr {
-        of_bits(bits(self.base).wrapping_add(n), self.is_ipv4())
+        let bits = bits(self.base()).wrapping_add(n);
+        match self.0 {
+            IpNet::V4(_) => Ipv4Addr::from_bits(bits as u32).into(),
+            IpNet::V6(_) => Ipv6Addr::from_bits(bits).into(),
+        }
     }
 
     /// Its parts with this prefix, in order; itself if the prefix is shorter than its own.
     pub fn parts(self, prefix: u8) -> impl Iterator<Item = Cidr> {
-        let prefix = prefix.clamp(self.prefix, self.width());
-        let size = 1u128.checked_shl(u32::from(self.width() - prefix)).unwrap_or(0);
-        let count = 1u128.checked_shl(u32::from(prefix - self.prefix)).unwrap_or(u128::MAX);
-        (0..count).map(move |n| Cidr { base: self.address(n.wrapping_mul(size)), prefix })
+        self.0.subnets(prefix.clamp(self.prefix(), self.width())).into_iter().flatten().map(Self)
     }
 }
 
@@ -83,38 +112,21 @@ fn bits(address: IpAddr) -> u128 {
     }
 }
 
-fn of_bits(bits: u128, is_ipv4: bool) -> IpAddr {
-    match is_ipv4 {
-        true => Ipv4Addr::from_bits(bits as u32).into(),
-        false => Ipv6Addr::from_bits(bits).into(),
-    }
-}
-
 impl FromStr for Cidr {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fault = || "expected a form such as 10.42.0.0/16 or fd42::/56".to_owned();
-        let (base, prefix) = text.split_once('/').ok_or_else(fault)?;
-        let base: IpAddr = base.parse().map_err(|_| fault())?;
-        let prefix: u8 = prefix.parse().map_err(|_| fault())?;
-        let is_ipv4 = base.is_ipv4();
-        let width = if is_ipv4 { 32 } else { 128 };
-        if prefix > width {
-            return Err(format!("the prefix must be at most {width}"));
+        let net = parse(text).map_err(|error| error.to_string())?;
+        if net != net.trunc() {
+            return Err(format!("host bits are set; did you mean {}", net.trunc()));
         }
-        let behind = 1u128.checked_shl((width - prefix).into()).map_or(u128::MAX, |bit| bit - 1);
-        if bits(base) & behind != 0 {
-            let meant = of_bits(bits(base) & !behind, is_ipv4);
-            return Err(format!("host bits are set; did you mean {meant}/{prefix}"));
-        }
-        Ok(Self { base, prefix })
+        Ok(Self(net))
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix)
+        self.0.fmt(f)
     }
 }
 
@@ -218,6 +230,38 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Cidr>().expect_err(text), why);
         }
+    }
+
+    #[test]
+    fn parse_keeps_host_bits_and_the_address_family() {
+        for (text, expected) in [
+            ("10.1.2.3/8", "10.1.2.3/8"),
+            ("10.0.0.0/008", "10.0.0.0/8"),
+            ("::ffff:10.0.0.0/104", "::ffff:10.0.0.0/104"),
+        ] {
+            assert_eq!(parse(text).expect(text).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn parse_rejects_addresses_that_go_rejects() {
+        for text in ["010.0.0.0/8", "::ffff:10.0.0.01/128", "1:2:3:4::5:6:7:8/64"] {
+            assert_eq!(parse(text), Err(ParseError::Syntax), "{text}");
+            assert_eq!(parse_cidr_or_address(text), Err(ParseError::Syntax), "{text}");
+        }
+        assert_eq!(parse("::/129"), Err(ParseError::PrefixTooLong { max: 128 }));
+    }
+
+    #[test]
+    fn a_bare_address_is_accepted_only_on_request() {
+        assert_eq!(parse("fd42::1"), Err(ParseError::Syntax));
+        assert_eq!(parse_cidr_or_address("fd42::1"), parse("fd42::1/128"));
+    }
+
+    #[test]
+    fn size_counts_every_address() {
+        let sizes = ["10.0.0.1/32", "0.0.0.0/0", "::/1", "::/0"].map(|text| cidr(text).size());
+        assert_eq!(sizes, [Some(1), Some(1 << 32), Some(1 << 127), None]);
     }
 
     #[test]

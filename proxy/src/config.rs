@@ -163,12 +163,8 @@ impl Config {
 }
 
 fn family_of(cidr: &str) -> Option<Family> {
-    let (address, prefix) = cidr.split_once('/')?;
-    let prefix: u8 = prefix.parse().ok()?;
-    match address.parse().ok()? {
-        IpAddr::V4(_) => (prefix <= 32).then_some(Family::Ipv4),
-        IpAddr::V6(_) => (prefix <= 128).then_some(Family::Ipv6),
-    }
+    let net = skiff_kit::cidr::parse(cidr).ok()?;
+    Some(if net.addr().is_ipv4() { Family::Ipv4 } else { Family::Ipv6 })
 }
 
 #[cfg(test)]

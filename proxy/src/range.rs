@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use skiff_kit::cidr;
+
 /// A range of addresses, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Range {
@@ -13,27 +15,8 @@ pub struct Range {
 impl Range {
     /// Reads `ADDRESS/LENGTH`; what is not a prefix is none.
     pub fn of_prefix(text: &str) -> Option<Range> {
-        let (address, length) = text.trim().split_once('/')?;
-        let length: u32 = length.parse().ok()?;
-        match address.parse().ok()? {
-            IpAddr::V4(address) if length <= 32 => {
-                let host = u32::MAX.checked_shr(length).unwrap_or(0);
-                let first = address.to_bits() & !host;
-                Some(Range {
-                    first: IpAddr::V4(first.into()),
-                    last: IpAddr::V4((first | host).into()),
-                })
-            }
-            IpAddr::V6(address) if length <= 128 => {
-                let host = u128::MAX.checked_shr(length).unwrap_or(0);
-                let first = address.to_bits() & !host;
-                Some(Range {
-                    first: IpAddr::V6(first.into()),
-                    last: IpAddr::V6((first | host).into()),
-                })
-            }
-            _ => None,
-        }
+        let net = cidr::parse(text.trim()).ok()?;
+        Some(Range { first: net.network(), last: net.broadcast() })
     }
 
     pub fn has(&self, address: IpAddr) -> bool {

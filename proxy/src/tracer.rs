@@ -78,20 +78,5 @@ impl Node {
 
 /// Whether an address is in a prefix; an address alone is a prefix of its full length.
 pub fn within(address: IpAddr, prefix: &str) -> Option<bool> {
-    let (network, length) = match prefix.split_once('/') {
-        Some((network, length)) => (network, length.parse::<u32>().ok()?),
-        None => (prefix, if address.is_ipv4() { 32 } else { 128 }),
-    };
-    let network: IpAddr = network.parse().ok()?;
-    Some(match (address, network) {
-        (IpAddr::V4(address), IpAddr::V4(network)) => {
-            let mask = u32::MAX.checked_shl(32 - length).unwrap_or(0);
-            address.to_bits() & mask == network.to_bits() & mask
-        }
-        (IpAddr::V6(address), IpAddr::V6(network)) => {
-            let mask = u128::MAX.checked_shl(128 - length).unwrap_or(0);
-            address.to_bits() & mask == network.to_bits() & mask
-        }
-        _ => false,
-    })
+    skiff_kit::cidr::parse_cidr_or_address(prefix).ok().map(|net| net.contains(&address))
 }

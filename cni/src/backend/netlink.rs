@@ -65,7 +65,7 @@ impl Netlink {
         let Some(message) = found else { return Ok(None) };
         let index = message.header.index;
         // The kernel gives each link one of its own, which is no end.
-        let is_given = |cidr: &Cidr| !is_link_local(cidr.addr);
+        let is_given = |cidr: &Cidr| !is_link_local(cidr.addr());
         let addresses = self.addresses(index)?.into_iter().filter(is_given).collect();
         Ok(Some((index, read_tunnel(&message, addresses))))
     }
@@ -267,8 +267,8 @@ fn read_tunnel(message: &LinkMessage, addresses: BTreeSet<Cidr>) -> Tunnel {
 
 fn route(pods: Cidr) -> RouteMessage {
     let mut message = RouteMessage::default();
-    message.header.address_family = family(pods.addr);
-    message.header.destination_prefix_length = pods.prefix;
+    message.header.address_family = family(pods.addr());
+    message.header.destination_prefix_length = pods.prefix_len();
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = PROTOCOL;
     message.header.scope = RouteScope::Universe;

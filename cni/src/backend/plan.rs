@@ -143,7 +143,7 @@ pub fn wanted_on(
     }
     let shares_link = |peer: &&Peer| {
         let mut ways = peer.pods.iter().map(|pods| peer.address(pods.is_ipv4()));
-        ways.all(|way| way.is_some_and(|way| networks.iter().any(|network| network.contains(way))))
+        ways.all(|way| way.is_some_and(|way| networks.iter().any(|network| network.contains(&way))))
     };
     let near: Vec<Peer> = peers.iter().filter(shares_link).cloned().collect();
     let mut state = wanted(Backend::Vxlan, node, mtu, peers);
@@ -173,7 +173,7 @@ fn wanted(backend: Backend, node: &Node, mtu: u32, peers: &[Peer]) -> State {
         }
     }
     if !state.forwards.is_empty() {
-        let end = |pods: &Cidr| Cidr::new(pods.network(), pods.width());
+        let end = |pods: &Cidr| Cidr::new(pods.network(), pods.max_prefix_len());
         state.tunnel = Some(Tunnel {
             vni: VNI,
             port: PORT,
@@ -187,7 +187,7 @@ fn wanted(backend: Backend, node: &Node, mtu: u32, peers: &[Peer]) -> State {
 }
 
 fn is_sound(node: &Node, pods: &Cidr) -> bool {
-    let within = |cluster: &Cidr| pods.prefix >= cluster.prefix && cluster.contains(pods.network());
+    let within = |cluster: &Cidr| cluster.contains(&pods.trunc());
     node.cluster.iter().any(within) && !node.pods.iter().any(|own| own.overlaps(pods))
 }
 
@@ -197,7 +197,7 @@ fn mac(pods: &[Cidr]) -> [u8; 6] {
     let number = pods.first().map_or(0, |pods| match pods.network() {
         IpAddr::V4(address) => address.to_bits(),
         IpAddr::V6(address) => {
-            address.to_bits().checked_shr(128 - u32::from(pods.prefix)).unwrap_or(0) as u32
+            address.to_bits().checked_shr(128 - u32::from(pods.prefix_len())).unwrap_or(0) as u32
         }
     });
     let [a, b, c, d] = number.to_be_bytes();

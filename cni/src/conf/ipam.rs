@@ -214,7 +214,7 @@ fn requested_addresses(
     let mut addresses = Vec::new();
     for text in texts {
         let parsed = match text.contains('/') {
-            true => text.parse::<Cidr>().ok().map(|cidr| cidr.addr.to_canonical()),
+            true => text.parse::<Cidr>().ok().map(|cidr| cidr.addr().to_canonical()),
             false => parse_ip(&text),
         };
         match parsed {

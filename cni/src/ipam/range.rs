@@ -31,12 +31,13 @@ impl Range {
                 subnet.truncated()
             ));
         }
-        if subnet.width() - subnet.prefix < 2 {
+        if subnet.max_prefix_len() - subnet.prefix_len() < 2 {
             return Err(format!("{subnet} is too small to allocate from"));
         }
         let lowest = offset(subnet.network(), 1);
         // IPv4 keeps the highest address for broadcast; IPv6 has none.
-        let highest = if subnet.is_ipv4() { previous(subnet.highest()) } else { subnet.highest() };
+        let highest =
+            if subnet.is_ipv4() { previous(subnet.broadcast()) } else { subnet.broadcast() };
         let range = Range {
             subnet,
             first: first.unwrap_or(lowest),
@@ -44,7 +45,7 @@ impl Range {
             gateway: gateway.unwrap_or(lowest),
         };
         for (what, address) in [("rangeStart", range.first), ("rangeEnd", range.last)] {
-            if !subnet.contains(address) {
+            if !subnet.contains(&address) {
                 return Err(format!("{what} {address} is not in {subnet}"));
             }
         }
@@ -61,7 +62,7 @@ impl Range {
     }
 
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.subnet.contains(address) && self.first <= address && address <= self.last
+        self.subnet.contains(&address) && self.first <= address && address <= self.last
     }
 
     pub fn overlaps(&self, other: &Range) -> bool {

@@ -134,7 +134,7 @@ fn result(
         })?;
         interfaces.push((link.name, link.mac.try_into().ok(), sandbox.to_owned()));
     }
-    let address = |lease: &Lease| Cidr::new(lease.address, lease.range.subnet.prefix);
+    let address = |lease: &Lease| Cidr::new(lease.address, lease.range.subnet.prefix_len());
     let ip = |lease: &Lease| (address(lease), Some(lease.range.gateway), Some(2));
     let routes: Vec<RouteConf> = plan::routes(conf, leases);
     build_result(ResultParts { interfaces, ips: leases.iter().map(ip).collect(), routes, dns })

@@ -135,10 +135,10 @@ fn check_gateway(
         let sets = conf.ipam.iter().flat_map(|ipam| &ipam.sets);
         let ranges: Vec<&Range> = sets.flat_map(|set| &set.ranges).collect();
         for address in addresses(previous) {
-            let Some(range) = ranges.iter().find(|range| range.contains(address.addr)) else {
+            let Some(range) = ranges.iter().find(|range| range.contains(address.addr())) else {
                 continue;
             };
-            let gateway = Cidr::new(range.gateway, range.subnet.prefix);
+            let gateway = Cidr::new(range.gateway, range.subnet.prefix_len());
             if !holder.addresses.contains(&gateway) {
                 faults.push(format!("bridge {} lacks the gateway address {gateway}", holder.name));
             }
@@ -228,8 +228,8 @@ fn check_leases(
         return Ok(());
     };
     for address in addresses(previous) {
-        if store.holder(address.addr)?.as_ref() != Some(&holder) {
-            faults.push(format!("address {} is not leased to this container", address.addr));
+        if store.holder(address.addr())?.as_ref() != Some(&holder) {
+            faults.push(format!("address {} is not leased to this container", address.addr()));
         }
     }
     Ok(())

@@ -50,10 +50,7 @@ fn free(pods: &[IpAddr], taken: &[Cidr], divided: Divided) -> Option<Cidr> {
 
 /// `None` for an address outside the range, as that of a pod in the host's network.
 fn share_of(address: IpAddr, Divided { range, bits }: Divided) -> Option<Cidr> {
-    let bits = bits.max(range.prefix());
-    let size = 1_u128.checked_shl(range.width().checked_sub(bits)?.into())?;
-    let base = range.address(range.number(address)? / size * size);
-    format!("{base}/{bits}").parse().ok()
+    Cidr::containing(address, bits.max(range.prefix())).filter(|_| range.contains(address))
 }
 
 #[cfg(test)]

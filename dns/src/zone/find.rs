@@ -121,8 +121,8 @@ impl Zone {
     }
 
     fn of_address<'a>(&'a self, name: &'a Name, address: IpAddr) -> Node<'a> {
-        let own = self.own.iter().find(|range| range.contains(address));
-        let apex = own.map_or(0, |range| name.labels().saturating_sub(range.labels()));
+        let own = self.own.iter().find(|range| range.contains(&address));
+        let apex = own.map_or(0, |range| name.labels().saturating_sub(reverse::zone_labels(range)));
         let owners = self.owners(address);
         if !owners.is_empty() {
             Node::Found { apex, what: What::Owners(owners) }

@@ -22,12 +22,12 @@ pub mod reverse;
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
+use skiff_kit::cidr::IpNet;
 use skiff_proto::{ObjectKey, model};
 
 use crate::wire::Name;
 pub use find::{Node, What};
 use objects::{Addresses, Service, Slice};
-pub use reverse::Prefix;
 
 /// The labels of a Service's name and namespace, as they stand in a name on the wire.
 type Key = Box<[u8]>;
@@ -38,7 +38,7 @@ pub struct Zone {
     /// The addresses of the server itself.
     servers: Vec<IpAddr>,
     /// Addresses that are the cluster's own: nobody outside knows whose they are.
-    own: Vec<Prefix>,
+    own: Vec<IpNet>,
     serial: u32,
     namespaces: HashSet<Box<[u8]>>,
     entries: HashMap<Key, Entry>,
@@ -57,7 +57,7 @@ pub struct Entry {
 
 impl Zone {
     /// `serial` begins the count of changes: a later one for each start, such as the time.
-    pub fn new(domain: Name, servers: Vec<IpAddr>, own: Vec<Prefix>, serial: u32) -> Self {
+    pub fn new(domain: Name, servers: Vec<IpAddr>, own: Vec<IpNet>, serial: u32) -> Self {
         Self {
             domain,
             servers,

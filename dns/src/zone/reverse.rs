@@ -1,48 +1,16 @@
 //! Addresses in names: `10.0.43.10.in-addr.arpa` and `10-43-0-10`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::str::FromStr;
+
+use skiff_kit::cidr::IpNet;
 
 use crate::wire::Name;
 
-/// A range of addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Prefix {
-    base: IpAddr,
-    bits: u8,
-}
-
-impl FromStr for Prefix {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let read = || {
-            let (base, bits) = text.split_once('/')?;
-            let (base, bits): (IpAddr, u8) = (base.parse().ok()?, bits.parse().ok()?);
-            (bits <= if base.is_ipv4() { 32 } else { 128 }).then_some(Self { base, bits })
-        };
-        read().ok_or_else(|| format!("{text:?} is not a CIDR such as 10.42.0.0/16"))
-    }
-}
-
-impl Prefix {
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let same = |a: u128, b: u128, width: u32| {
-            let rest = width - u32::from(self.bits);
-            a.checked_shr(rest).unwrap_or(0) == b.checked_shr(rest).unwrap_or(0)
-        };
-        match (self.base, address) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => same(u32::from(a).into(), u32::from(b).into(), 32),
-            (IpAddr::V6(a), IpAddr::V6(b)) => same(a.into(), b.into(), 128),
-            _ => false,
-        }
-    }
-
-    /// The labels of its reverse zone: whole ones, so that a zone has no more than the range.
-    pub fn labels(&self) -> usize {
-        let bits_a_label = if self.base.is_ipv4() { 8 } else { 4 };
-        2 + usize::from(self.bits).div_ceil(bits_a_label)
-    }
+/// The number of labels in a network's reverse zone. Rounds up, so that the zone never covers more
+/// than the network.
+pub fn zone_labels(network: &IpNet) -> usize {
+    let bits_per_label = if network.addr().is_ipv4() { 8 } else { 4 };
+    2 + usize::from(network.prefix_len()).div_ceil(bits_per_label)
 }
 
 /// The address that a name below `in-addr.arpa` or `ip6.arpa` is about.
@@ -115,12 +83,11 @@ mod tests {
     }
 
     #[test]
-    fn ranges() {
-        let range: Prefix = "10.42.0.0/16".parse().expect("a range");
-        assert!(range.contains([10, 42, 9, 9].into()) && !range.contains([10, 43, 0, 0].into()));
-        assert_eq!(range.labels(), 4);
-        let all: Prefix = "0.0.0.0/0".parse().expect("a range");
-        assert!(all.contains([9, 9, 9, 9].into()) && !all.contains(Ipv6Addr::LOCALHOST.into()));
-        assert!("10.42.0.0/33".parse::<Prefix>().is_err());
+    fn reverse_zones_have_whole_labels() {
+        for (text, labels) in
+            [("10.42.0.0/16", 4), ("10.42.0.0/17", 5), ("0.0.0.0/0", 2), ("fd42::/56", 16)]
+        {
+            assert_eq!(zone_labels(&text.parse().expect(text)), labels, "{text}");
+        }
     }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use skiff_kit::cidr::IpNet;
+
 /// From the first to the last address, both of one family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Range {
@@ -85,20 +87,8 @@ impl FromStr for Range {
                 let first = address(text)?;
                 return Some(Range { first, last: first });
             };
-            let (base, prefix) = (address(base)?, prefix.trim().parse::<u32>().ok()?);
-            let bits: u32 = if base.is_ipv4() { 32 } else { 128 };
-            let hosts =
-                (1_u128.checked_shl(bits.checked_sub(prefix)?).unwrap_or(0)).wrapping_sub(1);
-            let (first, last) = (number(base) & !hosts, number(base) | hosts);
-            Some(match base {
-                IpAddr::V4(_) => Range {
-                    first: Ipv4Addr::from(first as u32).into(),
-                    last: Ipv4Addr::from(last as u32).into(),
-                },
-                IpAddr::V6(_) => {
-                    Range { first: Ipv6Addr::from(first).into(), last: Ipv6Addr::from(last).into() }
-                }
-            })
+            let net = IpNet::new(address(base)?, prefix.trim().parse().ok()?).ok()?;
+            Some(Range { first: net.network(), last: net.broadcast() })
         };
         let range = read().filter(|range| {
             range.first.is_ipv4() == range.last.is_ipv4()

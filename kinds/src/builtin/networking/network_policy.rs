@@ -1,12 +1,10 @@
 //! NetworkPolicies: which connections pods may have.
 
-use std::net::IpAddr;
-
 use serde_json::{Value, json};
 
 use crate::builtin::shared::enums::PROTOCOL;
 use crate::builtin::shared::meta::OBJECT_META;
-use crate::builtin::shared::names::{cidr, port_name, port_number};
+use crate::builtin::shared::names::{cidr, parse_cidr, port_name, port_number};
 use crate::builtin::shared::selector;
 use crate::builtin::shared::selector::LABEL_SELECTOR;
 use crate::columns::{Column, Columns, age, name, selector};
@@ -210,34 +208,15 @@ fn validate_block(errors: &mut Errors, path: &Path<'_>, block: &Value) {
         return errors.required(&path.field("cidr"), "");
     }
     errors.faults(&path.field("cidr"), range, cidr(range));
-    let Some(whole) = prefix(range) else { return };
+    let Some(whole) = parse_cidr(range) else { return };
     let path = path.field("except");
     for (at, range) in list(block, "except").iter().filter_map(Value::as_str).enumerate() {
         errors.faults(&path.index(at), range, cidr(range));
-        let Some(part) = prefix(range) else { continue };
-        if !is_strictly_within(part, whole) {
+        let Some(part) = parse_cidr(range) else { continue };
+        if !whole.contains(&part) || part.prefix_len() == whole.prefix_len() {
             errors.invalid(&path.index(at), range, "must be a strict subset of `cidr`");
         }
     }
-}
-
-fn prefix(range: &str) -> Option<(IpAddr, u32)> {
-    let (address, bits) = range.split_once('/').filter(|_| cidr(range).is_empty())?;
-    Some((address.parse().ok()?, bits.parse().ok()?))
-}
-
-fn is_strictly_within(part: (IpAddr, u32), whole: (IpAddr, u32)) -> bool {
-    let ((address, bits), (network, of)) = (part, whole);
-    let same = match (address, network) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => {
-            (one.to_bits() ^ other.to_bits()).checked_shr(32 - of).unwrap_or(0) == 0
-        }
-        (IpAddr::V6(one), IpAddr::V6(other)) => {
-            (one.to_bits() ^ other.to_bits()).checked_shr(128 - of).unwrap_or(0) == 0
-        }
-        _ => false,
-    };
-    same && bits > of
 }
 
 static COLUMNS: Columns = Columns {

@@ -175,16 +175,14 @@ pub(crate) fn ip(text: &str) -> Faults {
     }
 }
 
+/// Does not use `IpNet::from_str`, which accepts octets with leading zeros.
+pub(crate) fn parse_cidr(text: &str) -> Option<ipnet::IpNet> {
+    let (address, prefix) = text.split_once('/')?;
+    ipnet::IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()
+}
+
 pub(crate) fn cidr(text: &str) -> Faults {
-    let valid = text.split_once('/').is_some_and(|(address, bits)| {
-        let most = match address.parse::<std::net::IpAddr>() {
-            Ok(std::net::IpAddr::V4(_)) => 32,
-            Ok(std::net::IpAddr::V6(_)) => 128,
-            Err(_) => return false,
-        };
-        bits.parse::<u8>().is_ok_and(|bits| bits <= most)
-    });
-    if valid {
+    if parse_cidr(text).is_some() {
         Faults::new()
     } else {
         vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()]
