@@ -85,28 +85,33 @@ mod tests {
 
     use super::*;
 
-    /// The comment must come back whole, with its digest, for every network name that the plugin accepts.
-    #[test]
-    fn any_accepted_network_name_is_safe_in_a_comment() {
-        let env = |key: &str| (key == "CNI_COMMAND").then(|| "STATUS".to_owned());
-        let check = move || {
-            unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
-            let odd = (0..=255u8).map(|code| format!("a{}b", char::from(code)));
-            let mut accepted = 0;
-            for name in odd.chain((220..=240).map(|length| "n".repeat(length))) {
-                let config = serde_json::json!({"cniVersion": "1.1.0", "name": name});
-                if crate::request::read(&env, config.to_string().as_bytes()).is_err() {
-                    continue;
+    mod as_root {
+        use super::*;
+
+        /// The comment must come back whole, with its digest, for every network name that the plugin accepts.
+        #[test]
+        fn any_accepted_network_name_is_safe_in_a_comment() {
+            let env = |key: &str| (key == "CNI_COMMAND").then(|| "STATUS".to_owned());
+            let check = move || {
+                unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
+                let odd = (0..=255u8).map(|code| format!("a{}b", char::from(code)));
+                let mut accepted = 0;
+                for name in odd.chain((220..=240).map(|length| "n".repeat(length))) {
+                    let config = serde_json::json!({"cniVersion": "1.1.0", "name": name});
+                    if crate::request::read(&env, config.to_string().as_bytes()).is_err() {
+                        continue;
+                    }
+                    accepted += 1;
+                    let comment = comment(&name, &[]);
+                    let rule =
+                        format!("-A POSTROUTING -m comment --comment \"{comment}\" -j RETURN");
+                    restore(true, &format!("*nat\n-F POSTROUTING\n{rule}\nCOMMIT\n")).unwrap();
+                    assert_eq!(jumps_to(true, "POSTROUTING", "RETURN").unwrap(), [rule]);
                 }
-                accepted += 1;
-                let comment = comment(&name, &[]);
-                let rule = format!("-A POSTROUTING -m comment --comment \"{comment}\" -j RETURN");
-                restore(true, &format!("*nat\n-F POSTROUTING\n{rule}\nCOMMIT\n")).unwrap();
-                assert_eq!(jumps_to(true, "POSTROUTING", "RETURN").unwrap(), [rule]);
-            }
-            accepted
-        };
-        // Letters, digits, '.', '_' and '-', and the long names.
-        assert_eq!(std::thread::spawn(check).join().unwrap(), 65 + 21);
+                accepted
+            };
+            // Letters, digits, '.', '_' and '-', and the long names.
+            assert_eq!(std::thread::spawn(check).join().unwrap(), 65 + 21);
+        }
     }
 }

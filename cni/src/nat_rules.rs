@@ -83,27 +83,31 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_rule_of_iptables_is_found() {
-        let looked = std::thread::spawn(|| {
-            unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
-            let iptables = |words: &str| {
-                let mut program = Command::new("iptables");
-                let ran = program.args(["-t", "nat"]).args(words.split(' ')).status();
-                assert!(ran.expect("iptables").success(), "{words}");
-            };
-            let look = |comment: &str, chain: &str| {
-                has_rule(true, "POSTROUTING", &[comment, chain]).expect("the kernel answers")
-            };
-            assert!(!look("ours", "MASQ"));
-            iptables("-N MASQ");
-            iptables("-A POSTROUTING -m comment --comment other -j MASQ");
-            iptables("-A POSTROUTING -m comment --comment ours -j MASQ");
-            assert!(look("ours", "MASQ"));
-            assert!(!look("our", "MASQ") && !look("ours", "MAS") && !look("ours", "OTHER"));
-            iptables("-F POSTROUTING");
-            assert!(!look("ours", "MASQ"));
-        });
-        looked.join().expect("holds");
+    mod as_root {
+        use super::*;
+
+        #[test]
+        fn a_rule_of_iptables_is_found() {
+            let looked = std::thread::spawn(|| {
+                unshare(CloneFlags::CLONE_NEWNET).expect("needs root");
+                let iptables = |words: &str| {
+                    let mut program = Command::new("iptables");
+                    let ran = program.args(["-t", "nat"]).args(words.split(' ')).status();
+                    assert!(ran.expect("iptables").success(), "{words}");
+                };
+                let look = |comment: &str, chain: &str| {
+                    has_rule(true, "POSTROUTING", &[comment, chain]).expect("the kernel answers")
+                };
+                assert!(!look("ours", "MASQ"));
+                iptables("-N MASQ");
+                iptables("-A POSTROUTING -m comment --comment other -j MASQ");
+                iptables("-A POSTROUTING -m comment --comment ours -j MASQ");
+                assert!(look("ours", "MASQ"));
+                assert!(!look("our", "MASQ") && !look("ours", "MAS") && !look("ours", "OTHER"));
+                iptables("-F POSTROUTING");
+                assert!(!look("ours", "MASQ"));
+            });
+            looked.join().expect("holds");
+        }
     }
 }

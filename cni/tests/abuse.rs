@@ -3,18 +3,15 @@
 //!
 //! Needs root, iptables, iproute2 and mount.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use lab::{Lab, OURS, Space};
 use serde_json::{Value, json};
 use skiff_cni::conf::BridgeConf;
 use skiff_cni::gojson::Node;
+
+use crate::lab::{Lab, OURS, Space};
 
 /// A small generator (xorshift), so that a failure's seed gives the same document again.
 struct Random(u64);

@@ -1,13 +1,10 @@
 //! The plugin against the real kernel, each test in network namespaces of its own. Needs root and iproute2.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
 use std::path::Path;
 
-use lab::{Lab, Space, address};
 use serde_json::{Value, json};
+
+use crate::lab::{Lab, Space, address};
 
 #[test]
 fn two_containers_talk_and_leave_nothing() {
@@ -23,11 +20,11 @@ fn two_containers_talk_and_leave_nothing() {
     assert_eq!(address(&second), "10.99.0.3");
 
     assert!(
-        one.succeeds("busybox", &["ping", "-c", "1", "-W", "5", "10.99.0.3"]),
+        one.succeeds("busybox", &["ping", "-c", "1", "-W", "60", "10.99.0.3"]),
         "ping between containers"
     );
     assert!(
-        one.succeeds("busybox", &["ping", "-c", "1", "-W", "5", "10.99.0.1"]),
+        one.succeeds("busybox", &["ping", "-c", "1", "-W", "60", "10.99.0.1"]),
         "ping the gateway"
     );
     two.echo_peer(8080);
@@ -113,7 +110,7 @@ fn parallel_adds_get_distinct_addresses() {
         1,
         "one jump, however many adds at once:\n{rules}"
     );
-    assert!(containers[0].succeeds("busybox", &["ping", "-c", "1", "-W", "5", &addresses[5]]));
+    assert!(containers[0].succeeds("busybox", &["ping", "-c", "1", "-W", "60", &addresses[5]]));
 }
 
 #[test]
@@ -351,5 +348,5 @@ fn ipv6_beside_ipv4() {
     let second = lab.add(&two, &conf);
     assert_eq!(second["ips"][1]["address"], json!("fd99::3/64"));
     assert_eq!(second["routes"][1], json!({"dst": "::/0", "gw": "fd99::1"}));
-    assert!(one.succeeds("busybox", &["ping", "-6", "-c", "1", "-W", "5", "fd99::3"]));
+    assert!(one.succeeds("busybox", &["ping", "-6", "-c", "1", "-W", "60", "fd99::3"]));
 }

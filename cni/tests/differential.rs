@@ -3,14 +3,11 @@
 //!
 //! Needs root, iproute2 and Debian's containernetworking-plugins; without them it fails.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
 use std::collections::BTreeMap;
 
-use lab::{Lab, OURS, Space, debian};
 use serde_json::{Value, json};
+
+use crate::lab::{Lab, OURS, Space, debian};
 
 /// What both are asked, and how ours may differ.
 struct Case {

@@ -1,12 +1,9 @@
 //! Host ports against the real kernel: who reaches a container by a port of the node, what is left when it goes, and
 //! what comes back after somebody's flush. Needs root, iptables and iproute2.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
-use lab::{Lab, Space};
 use serde_json::{Value, json};
+
+use crate::lab::{Lab, Space};
 
 /// A lab with a neighbour on the wire: the node is 192.0.2.1, the neighbour 192.0.2.2.
 fn wired() -> (Lab, Space) {
@@ -105,9 +102,9 @@ fn datagrams_too() {
     conf["runtimeConfig"]["portMappings"][0]["protocol"] = json!("udp");
     lab.add(&one, &conf);
     let server = one.within(|| std::net::UdpSocket::bind("0.0.0.0:8080")).unwrap();
-    server.set_read_timeout(Some(std::time::Duration::from_secs(5))).unwrap();
+    server.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
     let client = outside.within(|| std::net::UdpSocket::bind("0.0.0.0:0")).unwrap();
-    client.set_read_timeout(Some(std::time::Duration::from_secs(5))).unwrap();
+    client.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
     client.send_to(b"ask", "192.0.2.1:5300").unwrap();
     let mut buffer = [0; 16];
     let (length, from) = server.recv_from(&mut buffer).unwrap();

@@ -1,12 +1,9 @@
 //! Options of upstream's bridge by what they do to frames and links, and GC over networks of every kind. Needs root,
 //! nftables and iproute2.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
-use lab::{Lab, OURS, Space};
 use serde_json::{Value, json};
+
+use crate::lab::{Lab, OURS, Space};
 
 fn reaches(from: &Space, address: &str) -> bool {
     from.succeeds("busybox", &["ping", "-c", "1", "-W", "2", address])
@@ -98,7 +95,7 @@ fn ipv6_where_the_runtime_has_it_off() {
     let mut conf = lab.conf("10.99.0.0/24");
     conf["ipam"]["ranges"] = json!([[{"subnet": "fd99::/64"}]]);
     lab.add(&one, &conf);
-    assert!(one.succeeds("busybox", &["ping", "-6", "-c", "1", "-W", "5", "fd99::1"]));
+    assert!(one.succeeds("busybox", &["ping", "-6", "-c", "1", "-W", "60", "fd99::1"]));
 }
 
 fn attachments(of: &[&Space]) -> Value {

@@ -1,7 +1,5 @@
 //! Golden plans: exactly which steps follow from a configuration and what is there. No root, no kernel.
 
-#![allow(clippy::unwrap_used)]
-
 use serde_json::{Value, json};
 use skiff_cni::addr::Cidr;
 use skiff_cni::conf::BridgeConf;

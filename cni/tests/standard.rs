@@ -1,11 +1,8 @@
 //! Beside the plugins of Debian's containernetworking-plugins: same shape of result, and in one chain with them.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-
-use lab::{Lab, Space, address, debian};
 use serde_json::{Value, json};
+
+use crate::lab::{Lab, Space, address, debian};
 
 /// What may differ between two plugins, made equal: hardware addresses, the random name of the host end, paths.
 fn masked(mut result: Value) -> Value {

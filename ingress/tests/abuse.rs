@@ -1,9 +1,7 @@
 //! Clients that mean no good: floods of slow ones, and of odd requests made from a seed.
 //!
-//! `SKIFF_INGRESS_SEEDS=2000 cargo test -p skiff-ingress --test abuse odd` runs more seeds,
+//! `SKIFF_INGRESS_SEEDS=2000 ./dev test abuse::odd` runs more seeds,
 //! `SKIFF_INGRESS_FIRST` says from which on. A failure names its seed.
-
-mod fixture;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -12,7 +10,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use fixture::*;
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper::body::Incoming;
@@ -21,6 +18,9 @@ use hyper_util::rt::TokioIo;
 use skiff_ingress::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::fixture::*;
+use crate::rerun;
 
 /// Open sockets of both ends are in this process; the usual limit is 1024.
 const SLOW_CLIENTS: usize = 300;
@@ -314,13 +314,9 @@ async fn a_request_does_not_go_round_for_ever() {
 /// In a process of its own, which may have 256 files open.
 #[tokio::test]
 async fn the_last_descriptors_are_left_to_others() {
-    const INSIDE: &str = "SKIFF_INGRESS_FEW_FILES";
-    if std::env::var_os(INSIDE).is_none() {
-        let script = "ulimit -n 256; exec $0 --exact the_last_descriptors_are_left_to_others";
-        let mut again = std::process::Command::new("sh");
-        again.args(["-c", script]).arg(std::env::current_exe().expect("this program"));
-        let done = again.env(INSIDE, "1").output().expect("runs");
-        return assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+    if !rerun::is_child() {
+        let limited = ["sh", "-c", r#"ulimit -n 256; exec "$0" "$@""#];
+        return rerun::assert_passes(&mut rerun::command(&limited));
     }
     let upstream = Upstream::saying("ok").await;
     let mut ingress = Ingress::start(Limits::default());

@@ -1,34 +1,29 @@
 //! A panic over one object or one request costs that one and nothing else.
 
-mod fixture;
-
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
-use fixture::*;
 use serde_json::json;
 use skiff_ingress::Limits;
 use skiff_ingress::settings::Settings;
 
+use crate::fixture::*;
+use crate::rerun;
+
 const DRILL: &str = "SKIFF_DRILL_PANIC";
 
-/// Runs the named test once more in a process that panics at `drill`; true within that one.
-fn within(test: &str, drill: &str) -> bool {
-    if std::env::var(DRILL).is_ok_and(|wanted| wanted == drill) {
-        return true;
+/// Runs the current test again in a process that panics at `drill`. Returns true in that process.
+fn within(drill: &str) -> bool {
+    if !rerun::is_child() {
+        rerun::assert_passes(rerun::command(&[]).env(DRILL, drill));
     }
-    let program = std::env::current_exe().expect("this program");
-    let ran = Command::new(program).args([test, "--exact"]).env(DRILL, drill).output();
-    let ran = ran.expect("starts");
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stdout));
-    false
+    rerun::is_child()
 }
 
 #[test]
 fn a_request_that_panics_is_an_internal_error_of_its_connection() {
-    let name = "a_request_that_panics_is_an_internal_error_of_its_connection";
-    if !within(name, "ingress:/boom") {
+    if !within("ingress:/boom") {
         return;
     }
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -52,12 +47,8 @@ fn a_request_that_panics_is_an_internal_error_of_its_connection() {
 /// The log is the process' own standard output, so the requests are made in one of their own.
 #[test]
 fn requests_are_logged_on_standard_output() {
-    const WITHIN: &str = "SKIFF_TEST_ACCESS_LOG";
-    if std::env::var(WITHIN).is_err() {
-        let program = std::env::current_exe().expect("this program");
-        let mut command = Command::new(program);
-        command.args(["requests_are_logged_on_standard_output", "--exact", "--nocapture"]);
-        let mut child = command.env(WITHIN, "1").stdout(Stdio::piped()).spawn().expect("starts");
+    if !rerun::is_child() {
+        let mut child = rerun::command(&[]).stdout(Stdio::piped()).spawn().expect("starts");
         let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let lines = lines.map_while(Result::ok).filter(|line| line.contains("127.0.0.1 - - ["));
         let lines: Vec<String> = lines.take(2).collect();
@@ -85,7 +76,7 @@ fn requests_are_logged_on_standard_output() {
 
 #[test]
 fn an_ingress_that_panics_costs_its_own_routes() {
-    if !within("an_ingress_that_panics_costs_its_own_routes", "ingress:default/bad") {
+    if !within("ingress:default/bad") {
         return;
     }
     let addr = "10.0.0.1:80".parse().expect("an address");

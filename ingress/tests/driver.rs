@@ -1,13 +1,12 @@
 //! The whole ingress against an API: class, routes, status.
 
-mod fixture;
-
-use fixture::*;
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_ingress::{Config, Server, run, run_on};
 use skiff_proto::resource;
 use tokio_util::sync::CancellationToken;
+
+use crate::fixture::*;
 
 fn named(name: &str, kind: &str, more: Value) -> Value {
     let mut value = json!({
@@ -128,7 +127,7 @@ async fn nothing_is_sent_to_the_nodes_own_loopback() {
 
 #[tokio::test]
 async fn a_port_of_another_program_is_waited_for() {
-    let other = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let other = std::net::TcpListener::bind(private_loopback()).expect("a free port");
     let addr = other.local_addr().expect("it listens");
     let config = Config { listen: vec![addr], workers: 1, ..Config::default() };
     let shutdown = CancellationToken::new();

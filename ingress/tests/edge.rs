@@ -2,17 +2,16 @@
 //! RFC 9110 and 9112 (nginx' where these leave a choice), is told in words, and ends the
 //! connection; and nothing of it reaches a pod.
 
-mod fixture;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use fixture::*;
 use skiff_ingress::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use crate::fixture::*;
 
 const HOST: &str = "Host: web.example\r\n";
 
@@ -189,13 +188,13 @@ async fn a_refusal_waits_for_the_answers_before_it() {
 }
 
 #[tokio::test]
-async fn who_is_slow_or_leaves_early_is_let_go() {
+async fn a_slow_request_head_times_out() {
     let (pod, heads) = pod().await;
-    let limits = Limits { header_timeout: Duration::from_millis(200), ..Limits::default() };
+    let limits = Limits { header_timeout: Duration::from_secs(1), ..Limits::default() };
     let mut ingress = Ingress::start(limits);
     ingress.route(&[pod]);
     let slow = ask(ingress.addr, "GET / HTTP/1.1\r\nHost: web").await;
-    assert_eq!(said(&slow), (408, "the request headers did not arrive within 200ms"));
+    assert_eq!(said(&slow), (408, "the request headers did not arrive within 1s"));
     assert!(slow.head.contains("connection: close"), "{slow:?}");
     // One byte now and then does not help.
     let mut dripping = TcpStream::connect(ingress.addr).await.expect("listens");
@@ -205,12 +204,21 @@ async fn who_is_slow_or_leaves_early_is_let_go() {
             if write.write_all(&[byte]).await.is_err() {
                 return;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(Duration::from_millis(60)).await;
         }
     };
     let mut answer = Vec::new();
     tokio::join!(drip, async { read.read_to_end(&mut answer).await.expect("an answer") });
     assert!(answer.starts_with(b"HTTP/1.1 408 "), "{}", String::from_utf8_lossy(&answer));
+    assert_eq!(heads.load(Ordering::SeqCst), 0);
+    ingress.stop().await;
+}
+
+#[tokio::test]
+async fn a_client_that_closes_early_gets_no_response() {
+    let (pod, heads) = pod().await;
+    let mut ingress = Ingress::start(Limits::default());
+    ingress.route(&[pod]);
     for part in ["", "G", "GET / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: web.example\r\n"] {
         let mut stream = TcpStream::connect(ingress.addr).await.expect("listens");
         stream.write_all(part.as_bytes()).await.expect("takes it");
@@ -228,15 +236,15 @@ async fn who_is_slow_or_leaves_early_is_let_go() {
 async fn an_idle_connection_is_closed_without_a_word() {
     let (pod, _) = pod().await;
     let limits = Limits {
-        header_timeout: Duration::from_millis(50),
-        keep_alive_timeout: Duration::from_millis(300),
+        header_timeout: Duration::from_millis(500),
+        keep_alive_timeout: Duration::from_secs(5),
         ..Limits::default()
     };
     let mut ingress = Ingress::start(limits);
     ingress.route(&[pod]);
     let mut stream = TcpStream::connect(ingress.addr).await.expect("listens");
     for _ in 0..3 {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(Duration::from_millis(700)).await;
         let request = format!("GET / HTTP/1.1\r\n{HOST}\r\n");
         stream.write_all(request.as_bytes()).await.expect("takes it");
         assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 200 "));
@@ -432,11 +440,12 @@ async fn tunnels_are_bounded_in_number_and_in_idle_time() {
     };
     let mut ingress = Ingress::start(limits);
     ingress.route(&[pod]);
+    let began = tokio::time::Instant::now();
     let mut tunnel = TcpStream::connect(ingress.addr).await.expect("listens");
     let request = format!("GET / HTTP/1.1\r\n{HOST}Connection: upgrade\r\nUpgrade: x\r\n\r\n");
     tunnel.write_all(request.as_bytes()).await.expect("takes it");
     assert!(read_head(&mut tunnel).await.starts_with("HTTP/1.1 101 "));
-    let began = tokio::time::Instant::now();
+
     // The second client is served once the first one's tunnel has been idle for long enough.
     let answer = ingress.get("/").await;
     assert_eq!(said(&answer), (200, "ok"));

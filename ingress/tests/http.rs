@@ -1,14 +1,11 @@
 //! Real requests over loopback: routing, headers, what clients are told, failures of pods,
 //! upgrades, changes under load, slow sides, shutdown.
 
-mod fixture;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fixture::*;
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper_util::rt::TokioIo;
@@ -16,6 +13,8 @@ use serde_json::json;
 use skiff_ingress::{Config, Limits, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use crate::fixture::*;
 
 #[tokio::test]
 async fn a_request_reaches_the_pod_with_forwarded_headers() {
@@ -320,7 +319,7 @@ async fn a_client_that_reads_nothing_holds_the_pod_back_and_is_cut_off() {
         }
     })
     .await;
-    let limits = Limits { idle_timeout: Duration::from_millis(300), ..Limits::default() };
+    let limits = Limits { idle_timeout: Duration::from_secs(2), ..Limits::default() };
     let mut ingress = Ingress::start(limits);
     ingress.route(&[addr]);
     let mut stream = TcpStream::connect(ingress.addr).await.expect("listens");
@@ -345,11 +344,7 @@ async fn a_client_that_sends_too_slowly_is_cut_off() {
         Response::new(Full::from(if whole.is_ok() { "whole" } else { "broken" }))
     })
     .await;
-    let limits = Limits {
-        idle_timeout: Duration::from_millis(100),
-        header_timeout: Duration::from_millis(100),
-        ..Limits::default()
-    };
+    let limits = Limits { idle_timeout: Duration::from_secs(1), ..Limits::default() };
     let mut ingress = Ingress::start(limits);
     ingress.route(&[upstream.addr]);
     let stalled = "POST / HTTP/1.1\r\nHost: web.example\r\nContent-Length: 10\r\n\r\nhalf";
@@ -405,15 +400,17 @@ async fn changes_under_load_drop_no_request() {
     let mut ingress = Ingress::start(Limits::default());
     ingress.route(&[pods[0].addr]);
     let stop = Arc::new(AtomicBool::new(false));
+    let (responses, mut progress) = tokio::sync::watch::channel(());
     let mut clients = Vec::new();
     for _ in 0..8 {
-        let (addr, stop) = (ingress.addr, stop.clone());
+        let (addr, stop, responses) = (ingress.addr, stop.clone(), responses.clone());
         clients.push(tokio::spawn(async move {
             let (mut client, mut answers) = (client(addr).await, 0);
             while !stop.load(Ordering::SeqCst) {
                 let answer = client.get("/").await.expect("no request is dropped");
                 assert!(["a", "b", "c"].contains(&answer.as_str()), "{answer}");
                 answers += 1;
+                responses.send_replace(());
             }
             answers
         }));
@@ -427,7 +424,9 @@ async fn changes_under_load_drop_no_request() {
             2 => ingress.route(&[other, gone]),
             _ => ingress.route(&[pods[0].addr, pods[1].addr, pods[2].addr]),
         }
-        tokio::time::sleep(Duration::from_millis(3)).await;
+        progress.mark_unchanged();
+        let response = tokio::time::timeout(PATIENCE, progress.changed()).await;
+        response.expect("a client gets a response").expect("the channel is open");
     }
     stop.store(true, Ordering::SeqCst);
     let mut answers = 0;

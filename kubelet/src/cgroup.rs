@@ -270,22 +270,26 @@ mod tests {
         assert_eq!(amount("-1\n"), amount("max 100000"));
     }
 
-    #[test]
-    fn a_real_group_comes_and_goes() {
-        let cgroups = Cgroups::of_host();
-        let root = format!("/skiff-test-{}", std::process::id());
-        let group = format!("{root}/burstable/pod1");
-        cgroups
-            .create(&group, &Resources { cpu_shares: Some(512), ..Default::default() })
-            .expect("creates: needs root");
-        let shares = cgroups
-            .hierarchies
-            .iter()
-            .map(|h| below(&h.path, &group))
-            .find(|p| p.join("cpu.shares").exists() || p.join("cpu.weight").exists());
-        assert!(shares.is_some(), "no cpu controller for {group}");
-        cgroups.remove(&root).expect("removes");
-        assert!(cgroups.hierarchies.iter().all(|h| !below(&h.path, &root).exists()));
-        cgroups.remove(&root).expect("removes nothing");
+    mod as_root {
+        use super::*;
+
+        #[test]
+        fn a_real_group_comes_and_goes() {
+            let cgroups = Cgroups::of_host();
+            let root = format!("/skiff-test-{}", std::process::id());
+            let group = format!("{root}/burstable/pod1");
+            cgroups
+                .create(&group, &Resources { cpu_shares: Some(512), ..Default::default() })
+                .expect("creates: needs root");
+            let shares = cgroups
+                .hierarchies
+                .iter()
+                .map(|h| below(&h.path, &group))
+                .find(|p| p.join("cpu.shares").exists() || p.join("cpu.weight").exists());
+            assert!(shares.is_some(), "no cpu controller for {group}");
+            cgroups.remove(&root).expect("removes");
+            assert!(cgroups.hierarchies.iter().all(|h| !below(&h.path, &root).exists()));
+            cgroups.remove(&root).expect("removes nothing");
+        }
     }
 }

@@ -2,7 +2,6 @@
 //! in a virtual machine: this one's may lack both, and its exports are nobody's to touch. That needs
 //! kmod and cpio.
 
-#[path = "nfs/daemons.rs"]
 mod daemons;
 
 use std::collections::BTreeMap;
@@ -20,34 +19,34 @@ use skiff_kubelet::volume::claims::Claimed;
 use skiff_kubelet::volume::{self, MountedVolumes, Sources};
 use skiff_proto::model::{NfsVolume, Pod};
 
-/// As `run.sh` puts it into the machine.
-const PROGRAM: &str = "/program";
+use crate::rerun;
+
 const EXPORT: &str = "/tmp/export";
 /// What does not touch the server takes no time; the test fails when it waits for it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// The scenarios share one virtual machine, because it is slow to boot.
 #[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
 fn nfs() {
-    let program = std::env::current_exe().expect("a program");
-    if program != Path::new(PROGRAM) {
-        let machine = concat!(env!("CARGO_MANIFEST_DIR"), "/../proxy/tests/vm/run.sh");
-        let ran = Command::new(machine)
-            .env("SKIFF_VM_MODULES", "nfsd nfs nfsv3 nfsv4 veth")
-            .env("SKIFF_VM_FOLDERS", "fs")
-            .arg(program)
-            .args(["nfs", "--exact", "--nocapture"])
-            .output()
-            .expect("a machine");
-        let told = [ran.stdout, ran.stderr].concat();
-        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&told));
-        return;
+    if !rerun::is_child() {
+        let mut vm =
+            rerun::command(&[concat!(env!("CARGO_MANIFEST_DIR"), "/../proxy/tests/vm/run.sh")]);
+        vm.env("SKIFF_VM_MODULES", "nfsd nfs nfsv3 nfsv4 veth").env("SKIFF_VM_FOLDERS", "fs");
+        return rerun::assert_passes(&mut vm);
     }
     serve();
-    a_share_is_a_folder();
-    version_3_serves_what_version_4_does_not();
-    a_dead_server_holds_up_nobody();
-    a_pod_finds_its_data_on_another_node();
-    a_share_is_emptied_for_the_next_claim();
+    let scenarios: [(&str, fn()); 5] = [
+        ("mount and unmount", a_share_is_a_folder),
+        ("NFS version 3", version_3_serves_what_version_4_does_not),
+        ("an unreachable server", a_dead_server_holds_up_nobody),
+        ("a pod moves to another node", a_pod_finds_its_data_on_another_node),
+        ("recycling", a_share_is_emptied_for_the_next_claim),
+    ];
+    for (name, scenario) in scenarios {
+        eprintln!("scenario: {name}");
+        scenario();
+    }
 }
 
 fn tell(path: &str, text: &str) {

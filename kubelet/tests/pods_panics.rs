@@ -1,10 +1,8 @@
-//! A panic ends the work on one pod alone. This is a program of its own, since panics are counted
-//! for the whole process, and `pods_worker` asserts that there are none. Needs root.
+//! A panic ends the work on one pod alone. Needs root.
 
-mod fakes;
-
-use fakes::{Node, container, one};
 use serde_json::json;
+
+use crate::fakes::{Node, container, one};
 
 #[tokio::test]
 async fn a_worker_that_panics_takes_nobody_with_it() {

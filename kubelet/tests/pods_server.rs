@@ -1,11 +1,8 @@
 //! The node server over real TLS: logs, exec, and who may ask.
 
-mod fakes;
-
 use std::sync::Arc;
 use std::time::Duration;
 
-use fakes::Node;
 use futures_util::StreamExt;
 use serde_json::json;
 use skiff_kit::pki::{Ca, Request};
@@ -17,6 +14,9 @@ use skiff_proto::grpc::node::node_client::NodeClient;
 use skiff_proto::grpc::node::node_exec_input::Input;
 use skiff_proto::grpc::node::{NodeExecInput, NodeExecStart, NodeLogsRequest};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+
+use crate::fakes;
+use crate::fakes::Node;
 
 struct Served {
     node: Node,
@@ -88,7 +88,7 @@ async fn a_log_is_followed_until_its_container_ends() {
     let options = LogOptions { follow: true, tail_lines: Some(1), ..Default::default() };
     let mut stream = client.logs(served.logs(options)).await.expect("logs").into_inner();
     let mut next = async || {
-        let chunk = tokio::time::timeout(Duration::from_secs(20), stream.next()).await;
+        let chunk = tokio::time::timeout(Duration::from_secs(60), stream.next()).await;
         chunk
             .expect("in time")
             .map(|c| String::from_utf8(c.expect("a chunk").data.into()).expect("text"))

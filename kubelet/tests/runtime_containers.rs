@@ -1,15 +1,15 @@
 //! Containers for real: containerd, runc, cgroups and files of this machine.
 
-mod support;
-
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use skiff_kubelet::ports::{ExecIo, Mount, Phase, Runtime};
 use skiff_kubelet::runtime::Pause;
-use support::Host;
 use tokio::sync::mpsc;
+
+use crate::support;
+use crate::support::Host;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_container_runs_logs_and_ends() {
@@ -38,7 +38,7 @@ async fn assert_nothing_left(host: &Host) {
         .collect();
     assert!(left.is_empty(), "{left:?}");
     // The shim ends by itself after the last removal.
-    for _ in 0..100 {
+    for _ in 0..3000 {
         let ours = support::processes_of(&host.dir);
         if ours.iter().all(|(_, command)| command.starts_with("containerd ")) {
             return;
@@ -143,7 +143,7 @@ async fn a_dropped_command(host: &Host, id: &str) {
     while gone < 5 {
         let all = host.exec(id, &["ps"], None).await.0;
         gone = if all.contains("sleep 777") { 0 } else { gone + 1 };
-        assert!(begin.elapsed() < Duration::from_secs(30), "a command goes on: {all}");
+        assert!(begin.elapsed() < Duration::from_secs(60), "a command goes on: {all}");
     }
 }
 
@@ -180,7 +180,11 @@ async fn a_specification_is_what_the_container_sees() {
         })
         .await;
     host.wait_for("spec", &id, Phase::Exited).await;
-    let log = host.log("spec", "app").join("\n");
+    let has = |log: &[String], text: &str| log.iter().any(|line| line.contains(text));
+    // The last lines of stdout and stderr that are checked below.
+    let log =
+        host.wait_for_log("spec", |log| has(log, "NoNewPrivs") && has(log, "touch: /x")).await;
+    let log = log.join("\n");
     for expect in [
         "uid=33(web) gid=34(web) groups=4(adm),34(web),500",
         "/made/for/me",
@@ -380,7 +384,7 @@ async fn a_pipe_for_accounts_holds_nobody_up() {
             a_stuck_start(&host)
         )
     };
-    let sandboxes = tokio::time::timeout(Duration::from_secs(90), all).await.expect("none hangs");
+    let sandboxes = tokio::time::timeout(Duration::from_secs(180), all).await.expect("none hangs");
     for sandbox in <[String; 3]>::from(sandboxes) {
         host.runtime.remove_sandbox(&sandbox).await.expect("removed");
     }

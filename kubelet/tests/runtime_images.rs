@@ -1,13 +1,12 @@
 //! Images for real: archives of all kinds, and pulls from a registry on loopback.
 
-mod support;
-
 use futures_util::future::join_all;
 use serde_json::json;
 use skiff_kubelet::ports::{Phase, RegistryAuth, Runtime, RuntimeError};
-use support::Host;
-use support::archive::{self, digest};
-use support::registry::Registry;
+
+use crate::support::Host;
+use crate::support::archive::{self, digest};
+use crate::support::registry::Registry;
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 

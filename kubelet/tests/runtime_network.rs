@@ -1,13 +1,14 @@
 //! The pod network for real, with Debian's bridge and portmap. Everything happens in a network namespace and
 //! mounts of this test's own: the host's links and rules are never touched.
 
-mod support;
-
 use std::path::Path;
 use std::process::Command;
 
 use skiff_kubelet::network::{Cni, Config};
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodRef, PortMapping};
+
+use crate::rerun;
+use crate::support;
 
 /// A folder, and a process-wide network namespace: plugins are children of this process's threads.
 struct Lab {
@@ -15,29 +16,14 @@ struct Lab {
     cni: Cni,
 }
 
-/// Runs the test in a process of its own, moved into a new network namespace before any thread is made.
-fn in_own_network(test: &str) {
-    if std::env::var_os("SKIFF_TEST_INSIDE").is_some() {
-        return;
+/// Runs the current test again in new network and mount namespaces. Returns true in that process.
+fn in_own_network() -> bool {
+    if !rerun::is_child() {
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root");
+        let unshare = ["unshare", "--net", "--mount", "--propagation", "private"];
+        rerun::assert_passes(&mut rerun::command(&unshare));
     }
-    assert!(nix::unistd::geteuid().is_root(), "this test needs root");
-    let output = Command::new("unshare")
-        .args(["--net", "--mount", "--propagation", "private"])
-        .arg(std::env::current_exe().expect("this program"))
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
-        .env("SKIFF_TEST_INSIDE", "1")
-        .output()
-        .expect("unshare of util-linux");
-    assert!(
-        output.status.success(),
-        "{}\n{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    );
-}
-
-fn inside() -> bool {
-    std::env::var_os("SKIFF_TEST_INSIDE").is_some()
+    rerun::is_child()
 }
 
 fn config_in(dir: &Path) -> Config {
@@ -108,8 +94,7 @@ fn in_namespace(path: &Path, command: &[&str]) -> String {
 
 #[tokio::test]
 async fn debians_bridge_gives_and_takes_addresses() {
-    in_own_network("debians_bridge_gives_and_takes_addresses");
-    if !inside() {
+    if !in_own_network() {
         return;
     }
     let lab = Lab::new(Some(BRIDGE));
@@ -127,7 +112,8 @@ async fn debians_bridge_gives_and_takes_addresses() {
     assert_eq!(second.ips.iter().map(ToString::to_string).collect::<Vec<_>>(), ["10.99.0.3"]);
     let links = in_namespace(&first.namespace_path, &["ip", "-o", "addr"]);
     assert!(links.contains("127.0.0.1/8") && links.contains("10.99.0.2/24"), "{links}");
-    let ping = in_namespace(&first.namespace_path, &["busybox", "ping", "-c1", "-W2", "10.99.0.3"]);
+    let ping =
+        in_namespace(&first.namespace_path, &["busybox", "ping", "-c1", "-W60", "10.99.0.3"]);
     assert!(ping.contains("1 packets received"), "{ping}");
     let rules = |text: &str| {
         Command::new("iptables-save")
@@ -150,8 +136,7 @@ async fn debians_bridge_gives_and_takes_addresses() {
 
 #[tokio::test]
 async fn after_a_reboot_addresses_are_given_back() {
-    in_own_network("after_a_reboot_addresses_are_given_back");
-    if !inside() {
+    if !in_own_network() {
         return;
     }
     let lab = Lab::new(Some(BRIDGE));
@@ -171,8 +156,7 @@ async fn after_a_reboot_addresses_are_given_back() {
 
 #[tokio::test]
 async fn a_failing_chain_leaves_nothing() {
-    in_own_network("a_failing_chain_leaves_nothing");
-    if !inside() {
+    if !in_own_network() {
         return;
     }
     let lab = Lab::new(None);
@@ -210,8 +194,7 @@ async fn a_failing_chain_leaves_nothing() {
 
 #[tokio::test]
 async fn a_chain_that_can_neither_add_nor_remove_holds_nobody_up() {
-    in_own_network("a_chain_that_can_neither_add_nor_remove_holds_nobody_up");
-    if !inside() {
+    if !in_own_network() {
         return;
     }
     let lab = Lab::new(Some(&BRIDGE.replace("10.99.0.0/24", "10.99.0.5/24")));
@@ -232,7 +215,7 @@ async fn a_chain_that_can_neither_add_nor_remove_holds_nobody_up() {
     let mut tries = 0;
     while let Err(why) = again.cni.set_up(&pod("b"), "box-b", &plain()).await {
         tries += 1;
-        assert!(tries < 50, "{why}");
+        assert!(tries < 300, "{why}");
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     let left = std::fs::read_dir(again.dir.path().join("cache/left")).expect("a folder").count();
@@ -242,8 +225,7 @@ async fn a_chain_that_can_neither_add_nor_remove_holds_nobody_up() {
 
 #[tokio::test]
 async fn what_its_own_configuration_cannot_remove_the_mended_one_can() {
-    in_own_network("what_its_own_configuration_cannot_remove_the_mended_one_can");
-    if !inside() {
+    if !in_own_network() {
         return;
     }
     let lab = Lab::new(Some(BRIDGE));

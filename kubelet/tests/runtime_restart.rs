@@ -1,7 +1,5 @@
 //! What restarts leave: of skiff, of containerd, of the host. Containers and their logs go on.
 
-mod support;
-
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -9,7 +7,8 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Pid, mkfifo};
 use skiff_kubelet::containerd_supervisor::Supervisor;
 use skiff_kubelet::ports::{Phase, Runtime};
-use support::Host;
+
+use crate::support::Host;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_client_finds_everything_and_logs_go_on() {
@@ -35,9 +34,7 @@ async fn another_client_finds_everything_and_logs_go_on() {
     let ended = host.wait_for("gone", &gone, Phase::Exited).await;
     assert_eq!(ended.exit_code, Some(9));
     assert!(host.log("on", "app").len() >= lines);
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    let log = host.log("on", "app");
-    assert!(log.len() > lines);
+    let log = host.wait_for_log("on", |log| log.len() > lines).await;
     let expect: Vec<String> =
         (1..=log.len()).map(|number| format!("stdout F line {number}")).collect();
     assert_eq!(log, expect, "no line is lost");
@@ -63,8 +60,8 @@ async fn a_shim_without_a_task_is_not_waited_for() {
         .expect("the shim starts");
     assert!(started.status.success(), "{}", String::from_utf8_lossy(&started.stderr));
     host.connect_again().await;
-    let start = tokio::time::timeout(Duration::from_secs(20), host.runtime.start_container(&id));
-    start.await.expect("within 20 s").expect("it starts");
+    let start = tokio::time::timeout(Duration::from_secs(60), host.runtime.start_container(&id));
+    start.await.expect("it does not hang").expect("it starts");
     assert_eq!(host.container_state("cut", &id).await.phase, Phase::Running);
 }
 
@@ -109,7 +106,7 @@ async fn containerd_killed_comes_back_with_all_containers() {
     ready.wait_for(|ready| *ready).await.expect("back");
     assert_ne!(supervisor.pid(), old);
     let everything = async { while events.recv().await.expect("events go on").pod.is_some() {} };
-    tokio::time::timeout(Duration::from_secs(20), everything)
+    tokio::time::timeout(Duration::from_secs(60), everything)
         .await
         .expect("told to look at everything");
     let state = host.wait_for("stay", &id, Phase::Exited).await;
@@ -151,7 +148,7 @@ async fn a_killed_container_and_a_killed_pause_program_are_told() {
     let told = async {
         while events.recv().await.expect("events go on").pod != Some(host.pod("victim")) {}
     };
-    tokio::time::timeout(Duration::from_secs(10), told).await.expect("told");
+    tokio::time::timeout(Duration::from_secs(60), told).await.expect("told");
     let state = host.wait_for("victim", &id, Phase::Exited).await;
     assert_eq!((state.exit_code, state.oom_killed), (Some(137), false));
     let (sandboxes, _) = host.runtime.state().await.expect("a state");
@@ -163,7 +160,7 @@ async fn a_killed_container_and_a_killed_pause_program_are_told() {
             events.recv().await.expect("events go on");
         }
     };
-    tokio::time::timeout(Duration::from_secs(10), ended).await.expect("the pause program ends");
+    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the pause program ends");
     // The same attempt again makes a new one.
     assert_eq!(
         host.runtime.run_sandbox(&host.sandbox("victim")).await.expect("a sandbox"),

@@ -1,18 +1,17 @@
 //! The node's own persistent volumes, over honest fakes of runtime, network and API. Needs root.
 
-mod fakes;
-
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fakes::Node;
 use serde_json::{Value, json};
 use skiff_client::{Api, Target};
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS};
 use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, RECYCLING};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::fakes::Node;
+
+const PATIENCE: Duration = Duration::from_secs(50);
 
 /// A bound claim and its volume of `skiff-local`. Returns where the folder will be.
 fn claim(node: &Node, name: &str) -> PathBuf {

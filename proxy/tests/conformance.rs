@@ -1,21 +1,12 @@
 //! Upstream's conformance suite for NetworkPolicies, once against the rules and once with real packets between nine
 //! pods, each a network namespace. The latter needs root, iproute2 and nftables.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-mod plan;
-mod policies;
-
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lab::{Lab, Space, eventually};
-use policies::cases::{PORTS, Peer, Step, cases, meets, objects, peers};
-use policies::{agreed, apply, cluster, plans_of, policy, tracers};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
@@ -23,10 +14,15 @@ use skiff_proxy::model::Protocol;
 use skiff_proxy::policy::verdict::Connection;
 use skiff_proxy::settings::Family;
 
+use crate::lab::{Lab, Space, eventually};
+use crate::policies;
+use crate::policies::cases::{self, Case, PORTS, Peer, Step, meets, objects, peers};
+use crate::policies::{agreed, apply, cluster, plans_of, policy, tracers};
+
 #[test]
 fn the_rules_say_so() {
     let peers = peers();
-    for case in cases() {
+    for case in cases::cases() {
         let mut cluster = cluster(&objects(|number| policies::NODES[number % 3]));
         for (number, step) in case.steps.iter().enumerate() {
             step.changes.iter().for_each(|change| apply(&mut cluster, change));
@@ -242,13 +238,42 @@ fn in_force(lab: &Lab, api: &FakeApi, number: usize) {
 }
 
 #[test]
-fn packets_do_so() {
+fn packets_follow_peers() {
+    check_packets(cases::of_peers());
+}
+
+#[test]
+fn packets_follow_ports() {
+    check_packets(cases::of_ports());
+}
+
+#[test]
+fn packets_follow_policy_changes() {
+    check_packets(cases::of_changes());
+}
+
+#[test]
+fn packets_follow_egress_rules() {
+    check_packets(cases::of_egress());
+}
+
+#[test]
+fn packets_follow_ip_blocks() {
+    check_packets(cases::of_blocks());
+}
+
+#[test]
+fn packets_follow_protocols() {
+    check_packets(cases::of_protocols());
+}
+
+fn check_packets(cases: Vec<Case>) {
     let (lab, api) = (Lab::new(), FakeApi::new());
     let pods = Pods::new(&lab);
     let (_policies, _gate, ready) = lab.enforce(&api);
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
     let mut number = 0;
-    for case in cases() {
+    for case in cases {
         objects(|_| "n1").iter().for_each(|object| put(&api, object));
         let mut applied = Vec::new();
         for step in &case.steps {

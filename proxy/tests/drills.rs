@@ -1,33 +1,26 @@
 //! A panic over one Service leaves that one out and nothing else.
 
-#![allow(clippy::unwrap_used)]
-
-mod plan;
-
-use std::process::Command;
-
-use plan::{apply, node, send, service, settings, slice, story, table, web};
 use serde_json::json;
 use skiff_proxy::conntrack::{Flow, stale};
 use skiff_proxy::iptables::render::render_all;
 use skiff_proxy::table::Retired;
 
+use crate::plan::{apply, node, send, service, settings, slice, story, table, web};
+use crate::rerun;
+
 const DRILL: &str = "SKIFF_DRILL_PANIC";
 
-/// Runs the named test once more in a process that panics at `drill`; true within that one.
-fn within(test: &str, drill: &str) -> bool {
-    if std::env::var(DRILL).is_ok_and(|wanted| wanted == drill) {
-        return true;
+/// Runs the current test again in a process that panics at `drill`. Returns true in that process.
+fn within(drill: &str) -> bool {
+    if !rerun::is_child() {
+        rerun::assert_passes(rerun::command(&[]).env(DRILL, drill));
     }
-    let program = std::env::current_exe().unwrap();
-    let ran = Command::new(program).args([test, "--exact"]).env(DRILL, drill).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stdout));
-    false
+    rerun::is_child()
 }
 
 #[test]
 fn a_service_that_panics_is_left_out_whole() {
-    if !within("a_service_that_panics_is_left_out_whole", "proxy:shop/bad") {
+    if !within("proxy:shop/bad") {
         return;
     }
     let mut objects = web(json!({}));

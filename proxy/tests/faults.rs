@@ -1,32 +1,33 @@
 //! Bad input: a clear error, or the others go on. Needs root, iproute2, nftables and iptables.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-mod plan;
-mod policies;
-mod ways;
-
 use std::io;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lab::{Lab, eventually};
-use plan::{service, slice};
-use policies::services::{deny, is_open, one_and_two, put};
-use policies::{pod, policy};
 use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proxy::backend::Backend;
 use skiff_proxy::iptables::Iptables;
 use skiff_proxy::{Config, Mode, backend};
 use tokio_util::sync::CancellationToken;
-use ways::{TARGET, apply};
 
-/// Set where a test runs once more as a process of its own, as with other programs on its path.
-const INSIDE: &str = "SKIFF_TEST_INSIDE";
+use crate::lab::{Lab, eventually};
+use crate::plan;
+use crate::plan::{service, slice};
+use crate::policies::services::{deny, is_open, one_and_two, put, responds};
+use crate::policies::{pod, policy};
+use crate::rerun;
+use crate::ways;
+use crate::ways::{TARGET, apply};
+
+with_rules!(
+    services_that_make_no_sense_hold_up_no_other,
+    a_restart_repairs_an_interrupted_write,
+    rules_of_other_firewalls_stay_as_they_are
+);
+in_mode!(Userspace, userspace, [services_that_make_no_sense_hold_up_no_other]);
 
 /// Why a mode cannot begin here.
 fn refusal(mode: Mode) -> Option<String> {
@@ -46,7 +47,7 @@ fn refusal(mode: Mode) -> Option<String> {
 
 #[test]
 fn a_missing_program_is_named_with_its_package() {
-    if std::env::var_os(INSIDE).is_some() {
+    if rerun::is_child() {
         for (mode, package) in
             [(Mode::Nftables, "nftables"), (Mode::Iptables, "iptables"), (Mode::Auto, "iptables")]
         {
@@ -56,39 +57,25 @@ fn a_missing_program_is_named_with_its_package() {
         return;
     }
     let lab = Lab::new();
-    let test = "a_missing_program_is_named_with_its_package";
-    let ran = Command::new("ip")
-        .args(["netns", "exec", &lab.node.name, "env", "PATH=/nowhere", &format!("{INSIDE}=1")])
-        .arg(std::env::current_exe().unwrap())
-        .args([test, "--exact", "--nocapture"])
-        .output()
-        .unwrap();
-    let told = [ran.stdout, ran.stderr].concat();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&told));
+    let wrapper = ["ip", "netns", "exec", &lab.node.name, "env", "PATH=/nowhere"];
+    rerun::assert_passes(&mut rerun::command(&wrapper));
 }
 
 /// Older hosts have iptables' legacy variant, of whose changes the kernel announces nothing.
 #[test]
 fn legacy_iptables_serves_and_a_flush_is_found_by_the_clock() {
-    if std::env::var_os(INSIDE).is_some() {
+    if rerun::is_child() {
         return with_legacy_iptables();
     }
-    let programs = std::env::temp_dir().join(format!("skiff-legacy-{}", std::process::id()));
-    std::fs::create_dir_all(&programs).unwrap();
+    let programs = tempfile::tempdir().unwrap();
     for family in ["iptables", "ip6tables"] {
         for verb in ["", "-save", "-restore"] {
-            let link = programs.join(format!("{family}{verb}"));
+            let link = programs.path().join(format!("{family}{verb}"));
             std::os::unix::fs::symlink("/usr/sbin/xtables-legacy-multi", link).unwrap();
         }
     }
-    let ran = Command::new(std::env::current_exe().unwrap())
-        .args(["legacy_iptables_serves_and_a_flush_is_found_by_the_clock", "--exact"])
-        .env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()))
-        .env(INSIDE, "1")
-        .output()
-        .unwrap();
-    std::fs::remove_dir_all(&programs).unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stdout));
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH").unwrap());
+    rerun::assert_passes(rerun::command(&[]).env("PATH", path));
 }
 
 fn with_legacy_iptables() {
@@ -167,44 +154,42 @@ fn policies_that_make_no_sense_hold_up_no_other() {
     eventually("a list without anything that can be read allows nothing", || {
         !is_open(&lab.one, "10.42.0.6:8080")
     });
-    assert!(is_open(&lab.two, "10.42.0.5:8080"));
+    assert!(responds(&lab.two, "10.42.0.5:8080"));
     put(&api, &[deny("shop/deny")]);
     eventually("others are in force", || !is_open(&lab.two, "10.42.0.5:8080"));
 }
 
-#[test]
-fn services_that_make_no_sense_hold_up_no_other() {
-    for mode in [Mode::Nftables, Mode::Iptables, Mode::Userspace] {
-        let (lab, api) = (Lab::new(), FakeApi::new());
-        let ports = |port: u16, node_port: u16| json!([{"name": "http", "port": port, "nodePort": node_port}]);
-        apply(
-            &api,
-            &[
-                service("away", json!({"clusterIP": "203.0.113.77", "ports": ports(80, 0)})),
-                slice("away", TARGET, &["203.0.113.78@n1"]),
-                service(
-                    "none",
-                    json!({"clusterIP": "nowhere", "type": "NodePort", "ports": ports(0, 30099)}),
-                ),
-                slice("none", TARGET, &["10.42.0.5@n1"]),
-                service("six", json!({"clusterIP": "10.43.0.66", "ports": ports(80, 0)})),
-                slice("six", TARGET, &["fd42::5@n1"]),
-                service("twice", json!({"clusterIP": "10.43.0.10", "ports": ports(80, 0)})),
-                slice("twice", TARGET, &[]),
-                service(
-                    "lost",
-                    json!({"clusterIP": "10.43.0.67", "loadBalancerSourceRanges": ["10.0.0.0/99", "x"],
+fn services_that_make_no_sense_hold_up_no_other(mode: Mode) {
+    let (lab, api) = (Lab::new(), FakeApi::new());
+    let ports =
+        |port: u16, node_port: u16| json!([{"name": "http", "port": port, "nodePort": node_port}]);
+    apply(
+        &api,
+        &[
+            service("away", json!({"clusterIP": "203.0.113.77", "ports": ports(80, 0)})),
+            slice("away", TARGET, &["203.0.113.78@n1"]),
+            service(
+                "none",
+                json!({"clusterIP": "nowhere", "type": "NodePort", "ports": ports(0, 30099)}),
+            ),
+            slice("none", TARGET, &["10.42.0.5@n1"]),
+            service("six", json!({"clusterIP": "10.43.0.66", "ports": ports(80, 0)})),
+            slice("six", TARGET, &["fd42::5@n1"]),
+            service("twice", json!({"clusterIP": "10.43.0.10", "ports": ports(80, 0)})),
+            slice("twice", TARGET, &[]),
+            service(
+                "lost",
+                json!({"clusterIP": "10.43.0.67", "loadBalancerSourceRanges": ["10.0.0.0/99", "x"],
                     "externalIPs": ["127.0.0.1", "0.0.0.0"], "ports": ports(80, 0)}),
-                ),
-                slice("lost", ("http", "TCP", 0), &["10.42.0.5@n1"]),
-                service("web", json!({"clusterIP": "10.43.0.11", "ports": ports(80, 0)})),
-                slice("web", TARGET, &["10.42.0.5@n1"]),
-            ],
-        );
-        let _proxy = lab.start(&api, mode);
-        let answer = lab.two.ask("10.43.0.11:80").unwrap();
-        assert!(answer.starts_with("one"), "{mode}: {answer}");
-    }
+            ),
+            slice("lost", ("http", "TCP", 0), &["10.42.0.5@n1"]),
+            service("web", json!({"clusterIP": "10.43.0.11", "ports": ports(80, 0)})),
+            slice("web", TARGET, &["10.42.0.5@n1"]),
+        ],
+    );
+    let _proxy = lab.start(&api, mode);
+    let answer = lab.two.ask("10.43.0.11:80").unwrap();
+    assert!(answer.starts_with("one"), "{mode}: {answer}");
 }
 
 /// More than one transaction holds.
@@ -241,37 +226,30 @@ impl Drop for Victim {
     }
 }
 
-#[test]
-fn who_is_killed_while_writing_leaves_nothing_that_the_next_one_does_not_mend() {
-    if let Ok(mode) = std::env::var(INSIDE) {
+fn a_restart_repairs_an_interrupted_write(mode: Mode) {
+    if rerun::is_child() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let config = Config::new("10.42.0.0/16", "192.0.2.1".parse().unwrap(), "n1");
-        let config = Config { mode: mode.parse().unwrap(), ..config };
+        let config = Config { mode, ..config };
         let proxy = skiff_proxy::run(many(), config, CancellationToken::new(), Box::new(|| ()));
         return runtime.block_on(proxy).unwrap();
     }
-    let test = "who_is_killed_while_writing_leaves_nothing_that_the_next_one_does_not_mend";
-    for mode in [Mode::Nftables, Mode::Iptables] {
-        let (lab, api) = (Lab::new(), many());
-        lab.start(&api, mode).stop();
-        let whole = lab.rules();
-        lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();
-        let killed = Command::new("ip")
-            .args(["netns", "exec", &lab.node.name, "env", &format!("{INSIDE}={mode}")])
-            .arg(std::env::current_exe().unwrap())
-            .args([test, "--exact"])
-            .stdout(Stdio::null())
-            .spawn();
-        let killed = Victim(killed.unwrap());
-        eventually("it writes", || match mode {
-            Mode::Nftables => lab.node.run("nft list tables").contains("table ip skiff-proxy"),
-            _ => killed.has_child(),
-        });
-        drop(killed);
-        let _proxy = lab.start(&api, mode);
-        eventually("all is there", || lab.rules() == whole);
-        assert!(lab.client.ask("10.43.0.10:80").unwrap().starts_with("one"), "{mode}");
-    }
+
+    let (lab, api) = (Lab::new(), many());
+    lab.start(&api, mode).stop();
+    let whole = lab.rules();
+    lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();
+    let killed =
+        rerun::command(&["ip", "netns", "exec", &lab.node.name]).stdout(Stdio::null()).spawn();
+    let killed = Victim(killed.unwrap());
+    eventually("it writes", || match mode {
+        Mode::Nftables => lab.node.run("nft list tables").contains("table ip skiff-proxy"),
+        _ => killed.has_child(),
+    });
+    drop(killed);
+    let _proxy = lab.start(&api, mode);
+    eventually("all is there", || lab.rules() == whole);
+    assert!(lab.client.ask("10.43.0.10:80").unwrap().starts_with("one"), "{mode}");
 }
 
 /// What Docker, ufw and firewalld write, in short.
@@ -326,48 +304,44 @@ const FIREWALLD: &str = "table inet firewalld {
 ";
 
 /// Ours are whole beside them, theirs stay as they are, and go on to decide what they decide.
-#[test]
-fn rules_of_other_firewalls_stay_as_they_are() {
-    for mode in [Mode::Nftables, Mode::Iptables] {
-        for (firewall, program, text) in [
-            ("docker", "iptables-restore --noflush", DOCKER),
-            ("ufw", "iptables-restore --noflush", UFW),
-            ("firewalld", "nft -f", FIREWALLD),
-        ] {
-            let (lab, api) = (Lab::new(), FakeApi::new());
-            let file = std::env::temp_dir().join(format!("{}-rules", lab.node.name));
-            std::fs::write(&file, text).unwrap();
-            lab.node.run(&format!("{program} {}", file.display()));
-            std::fs::remove_file(&file).unwrap();
-            let theirs = || {
-                let tables = lab.node.run("nft list tables");
-                let has = tables.contains("inet firewalld");
-                let own =
-                    if has { lab.node.run("nft -s list table inet firewalld") } else { tables };
-                let saved = lab.node.run("iptables-save");
-                let saved = saved.lines().filter(|line| !line.starts_with('#'));
-                saved.chain(own.lines()).map(str::to_owned).collect::<Vec<String>>()
-            };
-            // The tables with their own chains are there before and after.
-            for line in ["-t nat -N empty", "-t nat -X empty", "-N empty", "-X empty"] {
-                lab.node.run(&format!("iptables {line}"));
-            }
-            let before = theirs();
-            apply(&api, &ways::services()[..2]);
-            let proxy = lab.start(&api, mode);
-            let answer = lab.node.ask("10.43.0.10:80").unwrap();
-            assert!(answer.starts_with("one"), "{mode}, {firewall}: {answer}");
-            // A chain that drops is passed by a rule in its own table alone.
-            if mode == Mode::Iptables || firewall == "firewalld" {
-                let answer = lab.client.ask("192.0.2.1:30080").unwrap();
-                assert!(answer.starts_with("one"), "{mode}, {firewall}: {answer}");
-            }
-            let mut now = theirs().into_iter();
-            let kept = before.iter().all(|line| now.any(|rule| rule == *line));
-            assert!(kept, "{mode}, {firewall}: not all of {before:#?} is there in its order");
-            proxy.stop();
-            lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();
-            assert_eq!(theirs(), before, "{mode}, {firewall}");
+fn rules_of_other_firewalls_stay_as_they_are(mode: Mode) {
+    for (firewall, program, text) in [
+        ("docker", "iptables-restore --noflush", DOCKER),
+        ("ufw", "iptables-restore --noflush", UFW),
+        ("firewalld", "nft -f", FIREWALLD),
+    ] {
+        let (lab, api) = (Lab::new(), FakeApi::new());
+        let file = std::env::temp_dir().join(format!("{}-rules", lab.node.name));
+        std::fs::write(&file, text).unwrap();
+        lab.node.run(&format!("{program} {}", file.display()));
+        std::fs::remove_file(&file).unwrap();
+        let theirs = || {
+            let tables = lab.node.run("nft list tables");
+            let has = tables.contains("inet firewalld");
+            let own = if has { lab.node.run("nft -s list table inet firewalld") } else { tables };
+            let saved = lab.node.run("iptables-save");
+            let saved = saved.lines().filter(|line| !line.starts_with('#'));
+            saved.chain(own.lines()).map(str::to_owned).collect::<Vec<String>>()
+        };
+        // The tables with their own chains are there before and after.
+        for line in ["-t nat -N empty", "-t nat -X empty", "-N empty", "-X empty"] {
+            lab.node.run(&format!("iptables {line}"));
         }
+        let before = theirs();
+        apply(&api, &ways::services()[..2]);
+        let proxy = lab.start(&api, mode);
+        let answer = lab.node.ask("10.43.0.10:80").unwrap();
+        assert!(answer.starts_with("one"), "{mode}, {firewall}: {answer}");
+        // A chain that drops is passed by a rule in its own table alone.
+        if mode == Mode::Iptables || firewall == "firewalld" {
+            let answer = lab.client.ask("192.0.2.1:30080").unwrap();
+            assert!(answer.starts_with("one"), "{mode}, {firewall}: {answer}");
+        }
+        let mut now = theirs().into_iter();
+        let kept = before.iter().all(|line| now.any(|rule| rule == *line));
+        assert!(kept, "{mode}, {firewall}: not all of {before:#?} is there in its order");
+        proxy.stop();
+        lab.node.within(|| skiff_proxy::cleanup().map_err(io::Error::other)).unwrap();
+        assert_eq!(theirs(), before, "{mode}, {firewall}");
     }
 }

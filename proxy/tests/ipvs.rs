@@ -1,70 +1,79 @@
 //! The IPVS mode against a kernel that has IPVS. Where this one has none, the test runs itself in a virtual machine with
 //! Debian's kernel; that needs kmod and cpio.
 
-#![allow(clippy::unwrap_used)]
-
-mod agree;
-mod lab;
-mod plan;
-mod policies;
-mod ways;
-
 use std::io;
 use std::path::Path;
-use std::process::Command;
 
-use agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
-use lab::{Lab, eventually};
-use plan::{service, slice, web};
-use policies::builtins::egress_policies_cover_dns_and_ingress;
-use policies::services::services_lead_to_pods_under_policies;
 use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::SERVICES;
 use skiff_proxy::Mode;
-use ways::{
+
+use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
+use crate::lab::{Lab, eventually};
+use crate::plan::{service, slice, web};
+use crate::policies::builtins::egress_policies_cover_dns_and_ingress;
+use crate::policies::services::services_lead_to_pods_under_policies;
+use crate::rerun;
+use crate::ways::{
     TARGET, apply, connections_are_counted, every_way_over_ipv6, every_way_to_a_service,
     no_request_is_lost_while_endpoints_change,
 };
 
 type Part = (&'static str, fn(Mode));
 
-#[test]
-fn ipvs() {
-    if !Path::new("/sys/module/ip_vs").exists() {
-        let machine = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vm/run.sh");
-        let program = std::env::current_exe().unwrap();
-        let ran =
-            Command::new(machine).arg(program).args(["ipvs", "--exact", "--nocapture"]).output();
-        let ran = ran.unwrap();
-        let told = [ran.stdout, ran.stderr].concat();
-        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&told));
-        return;
+/// Runs the scenarios in one virtual machine, because it is slow to boot.
+fn with_ipvs(scenarios: &[Part]) {
+    if !rerun::is_child() && !Path::new("/sys/module/ip_vs").exists() {
+        let vm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vm/run.sh");
+        return rerun::assert_passes(&mut rerun::command(&[vm]));
     }
-    // Each is named as it begins: the machine is slow, and its output all that is seen of it.
-    let parts: [Part; 8] = [
-        ("the tracer and the kernel agree", the_tracer_and_the_kernel_agree),
-        ("they agree over IPv6", they_agree_over_ipv6),
-        ("every way to a Service", every_way_to_a_service),
-        ("every way over IPv6", every_way_over_ipv6),
-        ("connections are counted", connections_are_counted),
-        ("no request is lost", no_request_is_lost_while_endpoints_change),
-        ("Services under policies", services_lead_to_pods_under_policies),
-        ("DNS and ingress under egress policies", egress_policies_cover_dns_and_ingress),
-    ];
-    for (name, part) in parts {
-        eprintln!("{name}");
-        part(Mode::Ipvs);
+    for (name, scenario) in scenarios {
+        eprintln!("scenario: {name}");
+        scenario(Mode::Ipvs);
     }
-    endpoints_change_and_nothing_stays();
 }
 
-fn endpoints_change_and_nothing_stays() {
+#[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
+fn traces_match_the_kernel() {
+    with_ipvs(&[("IPv4", the_tracer_and_the_kernel_agree), ("IPv6", they_agree_over_ipv6)]);
+}
+
+#[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
+fn services_are_reachable() {
+    with_ipvs(&[
+        ("IPv4", every_way_to_a_service),
+        ("IPv6", every_way_over_ipv6),
+        ("connection counters", connections_are_counted),
+    ]);
+}
+
+#[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
+fn endpoints_change() {
+    with_ipvs(&[
+        ("under load", no_request_is_lost_while_endpoints_change),
+        ("removal and cleanup", endpoints_change_and_nothing_stays),
+    ]);
+}
+
+#[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
+fn policies_apply() {
+    with_ipvs(&[
+        ("Services", services_lead_to_pods_under_policies),
+        ("DNS and ingress", egress_policies_cover_dns_and_ingress),
+    ]);
+}
+
+fn endpoints_change_and_nothing_stays(mode: Mode) {
     let (lab, api) = (Lab::new(), FakeApi::new());
     let mut objects = web(json!({}));
     objects[1] = slice("web", TARGET, &["10.42.0.5@n1", "10.42.0.6@n1"]);
     apply(&api, &objects);
-    let proxy = lab.start(&api, Mode::Ipvs);
+    let proxy = lab.start(&api, mode);
     let ask = || lab.client.ask("192.0.2.1:30080").unwrap();
     let seen = [ask(), ask()].map(|answer| answer[..3].to_owned());
     assert!(seen.contains(&"one".to_owned()) && seen.contains(&"two".to_owned()), "{seen:?}");

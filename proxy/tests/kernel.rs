@@ -1,22 +1,10 @@
 //! The proxy against the real kernel: packets through the rules it wrote. Needs root, iproute2 and iptables.
 
-#![allow(clippy::unwrap_used)]
-
-mod agree;
-mod announcer;
-mod lab;
-mod plan;
-mod policies;
-mod ways;
-
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
-use lab::{Lab, ask_udp, eventually};
-use plan::{planned, service, slice, web};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{ENDPOINT_SLICES, NODES, SERVICES};
@@ -26,9 +14,15 @@ use skiff_proxy::monitor::Monitor;
 use skiff_proxy::nftables::element::text;
 use skiff_proxy::nftables::ruleset::{self, Balancing, Ruleset, TABLE, remembering};
 use skiff_proxy::settings::Family;
-use ways::{
-    TARGET, apply, connections_are_counted, every_way_over_ipv6, every_way_to_a_service,
-    no_request_is_lost_while_endpoints_change, services,
+
+use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
+use crate::lab;
+use crate::lab::{Lab, ask_udp, eventually};
+use crate::plan;
+use crate::plan::{planned, service, slice, web};
+use crate::ways::{
+    StopOnDrop, TARGET, apply, connections_are_counted, every_way_over_ipv6,
+    every_way_to_a_service, no_request_is_lost_while_endpoints_change, services,
 };
 
 /// The Service of the plan, with the lab's pods behind it.
@@ -46,25 +40,6 @@ fn is_refused(answer: io::Result<String>) -> bool {
             false
         }
     }
-}
-
-/// The tests here run once a mode.
-macro_rules! in_mode {
-    ($mode:ident, $name:ident, [$($test:ident),+ $(,)?]) => {
-        mod $name {
-            $(#[test]
-            fn $test() {
-                super::$test(skiff_proxy::Mode::$mode);
-            })+
-        }
-    };
-}
-
-macro_rules! with_rules {
-    ($($test:ident),+ $(,)?) => {
-        in_mode!(Iptables, iptables, [$($test),+]);
-        in_mode!(Nftables, nftables, [$($test),+]);
-    };
 }
 
 in_mode!(
@@ -324,12 +299,6 @@ fn elements_are_as_nft_writes_them() {
 /// The new mode's rules are there before the old one's go: who asks all the while is always answered.
 #[test]
 fn another_mode_takes_over() {
-    struct Ends<'a>(&'a AtomicBool);
-    impl Drop for Ends<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let (lab, api) = (Lab::new(), FakeApi::new());
     apply(&api, &web_on(&["10.42.0.5@n1"], json!({})));
     lab.start(&api, Mode::Iptables).stop();
@@ -339,7 +308,7 @@ fn another_mode_takes_over() {
         let asking = scope.spawn(|| {
             std::iter::repeat_with(ask).take_while(|_| !over.load(Ordering::Relaxed)).collect()
         });
-        let ends = Ends(&over);
+        let ends = StopOnDrop(&over);
         for (mode, ours, theirs) in
             [(Mode::Nftables, "endpoint-ips", "SKIFF-"), (Mode::Iptables, "SKIFF-", "endpoint-ips")]
                 .repeat(2)
@@ -369,9 +338,9 @@ fn services_at_the_ingress_port_outlive_the_relay() {
     }
 }
 
-/// A change of one Service costs among a thousand what it costs among few: a few elements, and no program that runs.
+/// A change of one Service among a thousand updates map elements and reloads no rules.
 #[test]
-fn a_change_among_many_services_is_quick() {
+fn a_change_among_many_services_reloads_nothing() {
     let (lab, api) = (Lab::new(), FakeApi::new());
     for number in 0..1000 {
         let address = format!("10.43.{}.{}", 1 + number / 250, number % 250);
@@ -384,16 +353,19 @@ fn a_change_among_many_services_is_quick() {
     apply(&api, &web_on(&["10.42.0.5@n1"], json!({})));
     let _proxy = lab.start(&api, Mode::Nftables);
     assert!(lab.client.ask("10.43.0.10:80").unwrap().starts_with("one"));
-    let mut moves = Vec::new();
+    // Reloading the table or its rules would give them new handles.
+    let handles = || {
+        ["nft -j list tables", "nft -a list chain ip skiff-proxy all-1"]
+            .map(|line| lab.node.run(line))
+    };
+    let before = handles();
     for (endpoint, name) in [("10.42.0.6@n1", "two"), ("10.42.0.5@n1", "one")].repeat(5) {
-        let begin = Instant::now();
         apply(&api, &[slice("web", TARGET, &[endpoint])]);
-        while !lab.client.ask("10.43.0.10:80").unwrap().starts_with(name) {}
-        moves.push(begin.elapsed());
+        eventually("the endpoint has moved", || {
+            lab.client.ask("10.43.0.10:80").unwrap().starts_with(name)
+        });
     }
-    moves.sort();
-    eprintln!("API write to first packet, with the pause between two writes: {moves:?}");
-    assert!(moves[0] < Duration::from_secs(1), "{moves:?}");
+    assert_eq!(handles(), before);
 }
 
 /// Whatever text a Service holds, iptables loads exactly the rules that a Service with plain text gets.

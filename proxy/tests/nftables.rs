@@ -1,16 +1,8 @@
 //! The nftables mode: what its rules and elements say (golden text, a script that nft reads), and which elements a
 //! change touches. What they mean is in `rules`, for all modes at once. Pure.
 
-#![allow(clippy::unwrap_used)]
-
-mod plan;
-
 use std::collections::BTreeMap;
 
-use plan::{
-    Dice, apply, check_meaning, node, packet, planned, send_nft, service, settings, slice, step,
-    story, table, web,
-};
 use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
 use skiff_proxy::nftables::element::text;
@@ -19,6 +11,11 @@ use skiff_proxy::nftables::ruleset::{Balancing, Ruleset, TABLE, remembering, scr
 use skiff_proxy::nftables::tracer;
 use skiff_proxy::settings::{Family, Settings};
 use skiff_proxy::table::Table;
+
+use crate::plan::{
+    Dice, apply, check_meaning, node, packet, planned, send_nft, service, settings, slice, step,
+    story, table, web,
+};
 
 const TARGET: (&str, &str, u16) = ("http", "TCP", 8080);
 

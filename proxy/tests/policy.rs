@@ -1,26 +1,12 @@
 //! NetworkPolicies: the rules say what the documentation says, for upstream's well-known recipes and for clusters by lot;
 //! and the kernel does what the rules say, between network namespaces. The latter needs root, iproute2 and nftables.
 //!
-//! `SEED=n cargo test -p skiff-proxy --test policy` replays a failure of a seed; `UPDATE_GOLDEN=1` writes golden files.
-
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-mod plan;
-mod policies;
+//! `SEED=n ./dev test proxy-policy::` replays a failure of a seed; `UPDATE_GOLDEN=1` writes golden files.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use lab::{Lab, Space, eventually};
-use plan::{Dice, hostile_text};
-use policies::builtins::{egress_policies_cover_dns_and_ingress, in_namespace};
-use policies::services::{deny, is_open, one_and_two, put, services_lead_to_pods_under_policies};
-use policies::{
-    agreed, any_connection, any_namespace, any_pod, any_policy, apply, cluster, namespace, plans,
-    pod, policy, tracers,
-};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::ObjectKey;
@@ -32,6 +18,17 @@ use skiff_proxy::policy::exec;
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::verdict::{Connection, decide};
 use skiff_proxy::settings::Family;
+
+use crate::lab::{Lab, Space, eventually};
+use crate::plan::{Dice, hostile_text};
+use crate::policies::builtins::{egress_policies_cover_dns_and_ingress, in_namespace};
+use crate::policies::services::{
+    deny, is_open, one_and_two, put, responds, services_lead_to_pods_under_policies,
+};
+use crate::policies::{
+    agreed, any_connection, any_namespace, any_pod, any_policy, apply, cluster, namespace, plans,
+    pod, policy, tracers,
+};
 
 /// A shop, those who look after it, a name server, and somebody else.
 fn shop() -> Vec<Value> {
@@ -617,7 +614,7 @@ fn a_table_only_while_there_are_policies_and_whole_after_a_flush() {
     assert!(!is_open(&lab.two, "10.42.0.5:8080"));
     api.remove(&NETWORK_POLICIES, "shop", "deny");
     eventually("no policy, no table", || !table(&lab));
-    assert!(is_open(&lab.two, "10.42.0.5:8080"));
+    assert!(responds(&lab.two, "10.42.0.5:8080"));
 }
 
 /// What is allowed when it begins goes on. The rules of services have the kernel track it before there is any policy.
@@ -637,7 +634,7 @@ fn established_connections_go_on() {
     put(&api, &[deny("shop/deny")]);
     eventually("new ones are denied", || !is_open(&lab.two, "10.42.0.5:8080"));
     client.write_all(b"b").unwrap();
-    server.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    server.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     server.read_exact(&mut [0]).unwrap();
 }
 

@@ -1,24 +1,18 @@
 //! A probe of `skiff trace --live` against the real kernel: what it tells, and that nothing of it stays. Needs root,
 //! iproute2, nftables and iptables.
 
-#![allow(clippy::unwrap_used)]
-
-mod lab;
-mod plan;
-mod policies;
-mod ways;
-
 use std::time::Duration;
 
-use lab::{Lab, Space, eventually};
-use policies::policy;
 use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proto::model::{NodeTraceSpec, TracedProbe};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
 use skiff_proxy::live::{Sandbox, look};
-use ways::{apply, services};
+
+use crate::lab::{Lab, Space, eventually};
+use crate::policies::policy;
+use crate::ways::{apply, services};
 
 /// Sends a probe from a pod, from the node (an empty source) or from outside.
 fn probe(lab: &Lab, pod: Option<&Space>, source: &str, to: &str) -> TracedProbe {
@@ -46,29 +40,28 @@ fn left(lab: &Lab) -> [String; 2] {
     ["nft list tables", "ip -o link show"].map(|line| lab.node.run(line))
 }
 
-#[test]
-fn the_kernel_tells_the_way_of_a_probe_in_each_mode() {
-    for mode in [Mode::Nftables, Mode::Iptables] {
-        let (lab, api) = (Lab::new(), FakeApi::new());
-        apply(&api, &services());
-        let _proxy = lab.start(&api, mode);
-        for (pod, source, to, sees) in [
-            (Some(&lab.two), "10.42.0.6", "10.43.0.10:80", "10.42.0.6"),
-            (None, "", "10.43.0.10:80", "10.42.0.1"),
-            (None, "203.0.113.1", "192.0.2.1:30080", "10.42.0.1"),
-        ] {
-            let found = probe(&lab, pod, source, to);
-            assert_eq!(found.answer, "connected", "{mode}: {found:?}");
-            assert_eq!(found.endpoint, "10.42.0.5:8080");
-            assert_eq!(found.seen_as.split(':').next(), Some(sees), "{mode}: {found:?}");
-            assert!(found.flow.contains(" -> 10.42.0.5:8080, "), "{found:?}");
-            assert_eq!(found.counted.len(), 1, "{found:?}");
-            let translates = found.steps.iter().any(|step| step.rule.contains("dnat"));
-            assert!(translates, "{mode}: {:#?}", found.steps);
-        }
-        let refused = probe(&lab, Some(&lab.two), "10.42.0.6", "10.43.0.14:80");
-        assert_eq!(refused.answer, "refused", "{refused:?}");
+with_rules!(the_kernel_reports_the_path_of_a_probe);
+
+fn the_kernel_reports_the_path_of_a_probe(mode: Mode) {
+    let (lab, api) = (Lab::new(), FakeApi::new());
+    apply(&api, &services());
+    let _proxy = lab.start(&api, mode);
+    for (pod, source, to, sees) in [
+        (Some(&lab.two), "10.42.0.6", "10.43.0.10:80", "10.42.0.6"),
+        (None, "", "10.43.0.10:80", "10.42.0.1"),
+        (None, "203.0.113.1", "192.0.2.1:30080", "10.42.0.1"),
+    ] {
+        let found = probe(&lab, pod, source, to);
+        assert_eq!(found.answer, "connected", "{mode}: {found:?}");
+        assert_eq!(found.endpoint, "10.42.0.5:8080");
+        assert_eq!(found.seen_as.split(':').next(), Some(sees), "{mode}: {found:?}");
+        assert!(found.flow.contains(" -> 10.42.0.5:8080, "), "{found:?}");
+        assert_eq!(found.counted.len(), 1, "{found:?}");
+        let translates = found.steps.iter().any(|step| step.rule.contains("dnat"));
+        assert!(translates, "{mode}: {:#?}", found.steps);
     }
+    let refused = probe(&lab, Some(&lab.two), "10.42.0.6", "10.43.0.14:80");
+    assert_eq!(refused.answer, "refused", "{refused:?}");
 }
 
 #[test]

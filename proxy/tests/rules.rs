@@ -3,13 +3,6 @@
 //!
 //! `UPDATE_GOLDEN=1 cargo test -p skiff-proxy` writes the golden files anew.
 
-#![allow(clippy::unwrap_used)]
-
-mod plan;
-
-use plan::{
-    apply, node, packet, rendered, send, sent, service, settings, slice, story, table, web,
-};
 use serde_json::{Value, json};
 use skiff_proxy::conntrack::{Flow, stale};
 use skiff_proxy::iptables::render::{JUMPS, render, render_all};
@@ -17,6 +10,10 @@ use skiff_proxy::iptables::transaction::{Observed, State, delta, full, removal};
 use skiff_proxy::settings::MASQUERADE_MARK;
 use skiff_proxy::table::{Retired, Table};
 use skiff_proxy::tracer::Node;
+
+use crate::plan::{
+    apply, node, packet, rendered, send, sent, service, settings, slice, story, table, web,
+};
 
 #[track_caller]
 fn golden(name: &str, objects: &[Value]) {

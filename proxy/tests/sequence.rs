@@ -1,18 +1,15 @@
 //! Random histories of Services and endpoints: after each step the differences written so far must add up to what
 //! rendering from nothing gives, every text must be one that iptables-restore accepts, and every packet must go where
-//! the table says. A failure prints its seed; `SEED=n cargo test -p skiff-proxy --test sequence` replays it.
-
-#![allow(clippy::unwrap_used)]
-
-mod plan;
+//! the table says. A failure prints its seed; `SEED=n ./dev test proxy-sequence::` replays it.
 
 use std::collections::BTreeMap;
 
-use plan::{Dice, apply, check_meaning, node, settings, step};
 use skiff_proxy::iptables::render::{Chains, Outcome, Rendered, render, render_all};
 use skiff_proxy::iptables::tracer::trace;
 use skiff_proxy::iptables::transaction::{Observed, State, delta, full, patch};
 use skiff_proxy::table::Table;
+
+use crate::plan::{Dice, apply, check_meaning, node, settings, step};
 
 const SEEDS: u64 = 30;
 const STEPS: usize = 40;
@@ -109,7 +106,7 @@ fn differences_add_up() {
         match std::panic::catch_unwind(|| play(seed)) {
             Ok(steps) => quick += steps,
             Err(_) => {
-                panic!("seed {seed} failed; SEED={seed} cargo test -p skiff-proxy --test sequence")
+                panic!("seed {seed} failed; SEED={seed} ./dev test proxy-sequence::")
             }
         }
     }

@@ -212,33 +212,6 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_a_disk_of_its_own_is_emptied() {
-        use nix::mount::{MsFlags, mount};
-        // The mounts end with the thread.
-        let thread = std::thread::spawn(|| {
-            let dir = tempfile::tempdir().expect("a folder");
-            let (none, tmpfs) = (None::<&str>, Some("tmpfs"));
-            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).expect("this test needs root");
-            let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-            mount(none, "/", none, private, none).expect("private mounts");
-            mount(tmpfs, dir.path(), tmpfs, MsFlags::empty(), none).expect("a disk");
-            std::fs::create_dir_all(dir.path().join("store/log")).expect("a folder in it");
-            remove_dir(dir.path()).expect("emptied");
-            assert!(is_empty(dir.path()));
-            // Another disk within it is not looked into.
-            let inner = dir.path().join("inner");
-            std::fs::create_dir(&inner).expect("a folder in it");
-            mount(tmpfs, &inner, tmpfs, MsFlags::empty(), none).expect("a disk");
-            std::fs::write(inner.join("kept"), "").expect("a file on it");
-            remove_dir(dir.path()).expect_err("something is still mounted");
-            assert!(inner.join("kept").exists());
-            nix::mount::umount(&inner).expect("unmounted");
-            nix::mount::umount(dir.path()).expect("unmounted");
-        });
-        thread.join().expect("passes");
-    }
-
-    #[test]
     fn folders_may_be_deeper_than_files_can_be_open() {
         use nix::fcntl::{OFlag, open, openat};
         use nix::sys::stat::{Mode, mkdirat};
@@ -252,5 +225,37 @@ mod tests {
         remove_dir(dir.path()).expect("removed");
         remove_dir(dir.path()).expect("nothing is fine");
         assert!(!dir.path().exists());
+    }
+
+    mod as_root {
+        use super::*;
+
+        #[test]
+        fn a_folder_that_is_a_disk_of_its_own_is_emptied() {
+            use nix::mount::{MsFlags, mount};
+            // The mounts end with the thread.
+            let thread = std::thread::spawn(|| {
+                let dir = tempfile::tempdir().expect("a folder");
+                let (none, tmpfs) = (None::<&str>, Some("tmpfs"));
+                nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)
+                    .expect("this test needs root");
+                let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
+                mount(none, "/", none, private, none).expect("private mounts");
+                mount(tmpfs, dir.path(), tmpfs, MsFlags::empty(), none).expect("a disk");
+                std::fs::create_dir_all(dir.path().join("store/log")).expect("a folder in it");
+                remove_dir(dir.path()).expect("emptied");
+                assert!(is_empty(dir.path()));
+                // Another disk within it is not looked into.
+                let inner = dir.path().join("inner");
+                std::fs::create_dir(&inner).expect("a folder in it");
+                mount(tmpfs, &inner, tmpfs, MsFlags::empty(), none).expect("a disk");
+                std::fs::write(inner.join("kept"), "").expect("a file on it");
+                remove_dir(dir.path()).expect_err("something is still mounted");
+                assert!(inner.join("kept").exists());
+                nix::mount::umount(&inner).expect("unmounted");
+                nix::mount::umount(dir.path()).expect("unmounted");
+            });
+            thread.join().expect("passes");
+        }
     }
 }

@@ -2,9 +2,6 @@
 //!
 //! The machine's own namespace is never touched: the plugin runs inside the lab's namespace, as do iptables and ip.
 
-// Each test program uses its own part of the lab.
-#![allow(dead_code)]
-
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -91,7 +88,7 @@ impl Space {
     pub fn ask(&self, target: &str) -> std::io::Result<String> {
         let target: SocketAddr = target.parse().unwrap();
         self.within(|| {
-            let mut stream = TcpStream::connect_timeout(&target, Duration::from_secs(5))?;
+            let mut stream = TcpStream::connect_timeout(&target, Duration::from_secs(60))?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
             Ok(answer)

@@ -48,7 +48,7 @@ impl Server {
             "status": {"podIPs": [{"ip": "127.0.0.1"}]}}),
         );
         configure(&api, settings);
-        let mut config = Config::new(([127, 0, 0, 1], 0).into(), "n1");
+        let mut config = Config::new(private_loopback(), "n1");
         config.resolv_conf = "/nowhere/resolv.conf".into();
         let sockets = Sockets::bind(&config).await.expect("sockets");
         let at = sockets.addresses()[0];
@@ -103,6 +103,13 @@ impl Server {
     }
 }
 
+/// Port 0 on a loopback address that only this process uses. The server needs the same port for UDP
+/// and TCP, and on 127.0.0.1 another test may have one of the two.
+fn private_loopback() -> SocketAddr {
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    ([127, high + 1, middle, low], 0).into()
+}
+
 fn configure(api: &FakeApi, data: Value) {
     api.put(
         &CONFIG_MAPS,
@@ -115,7 +122,7 @@ const WWW: &str = "NOERROR\nwww.example.org. A 192.0.2.1";
 
 #[tokio::test]
 async fn a_port_that_another_program_has_is_waited_for() {
-    let held = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let held = std::net::UdpSocket::bind(private_loopback()).expect("a port");
     let mut config = Config::new(held.local_addr().expect("an address"), "n1");
     (config.own_addresses, config.resolv_conf) = (false, "/nowhere/resolv.conf".into());
     let (shutdown, (ready, mut is_ready)) = (CancellationToken::new(), oneshot::channel());
@@ -155,10 +162,10 @@ async fn cluster_names_follow_the_objects_and_the_server_stops() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dnsperf_loses_no_answer() {
     let server = Server::start(json!({})).await;
-    let port = server.at.port().to_string();
+    let (ip, port) = (server.at.ip().to_string(), server.at.port().to_string());
     let said = tokio::task::spawn_blocking(move || {
         let mut command = Command::new("dnsperf");
-        command.args(["-s", "127.0.0.1", "-p", &port, "-c", "4", "-q", "100", "-t", "60"]);
+        command.args(["-s", &ip, "-p", &port, "-c", "4", "-q", "100", "-t", "60"]);
         let mut program =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("starts");
         let questions = "web.default.svc.cluster.local A\nnothing.default.svc.cluster.local AAAA\n";
@@ -345,15 +352,28 @@ async fn each_domain_has_its_upstreams_and_the_next_one_helps_out() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_circle_of_resolvers_is_noticed() {
     let server = Server::start(json!({})).await;
-    let itself = json!([server.at.to_string()]).to_string();
+    // An upstream that forwards every query back to the server.
+    let relay = UdpSocket::bind(("127.0.0.1", 0)).await.expect("a port");
+    let itself = json!([relay.local_addr().expect("an address").to_string()]).to_string();
+    let (at, (seen, mut forwarded)) = (server.at, tokio::sync::mpsc::unbounded_channel());
+    tokio::spawn(async move {
+        let mut message = [0; 1500];
+        while let Ok((length, from)) = relay.recv_from(&mut message).await {
+            if from != at {
+                let query = skiff_dns::wire::Query::read(&message[..length]).expect("a query");
+                let _ = seen.send(query.name.to_string());
+                relay.send_to(&message[..length], at).await.expect("sends");
+            }
+        }
+    });
     configure(&server.api, json!({"upstreamNameservers": itself, "hosts": "192.0.2.9 done"}));
     server.until("done A", "NOERROR\ndone. A 192.0.2.9").await;
-    let begin = Instant::now();
     assert_eq!(server.ask("www.example.org A").await, "SERVFAIL");
-    // Known by now: without a wait.
-    let again = Instant::now();
+    // The loop is known by now, so the next query is not forwarded.
     assert_eq!(server.ask("www.example.net A").await, "SERVFAIL");
-    assert!(again.elapsed() < Duration::from_secs(3), "{:?}", begin.elapsed());
+    let names: Vec<String> = std::iter::from_fn(|| forwarded.try_recv().ok()).collect();
+    assert!(names.iter().any(|name| name.ends_with(".skiff-loop-check.")), "{names:?}");
+    assert!(!names.iter().any(|name| name == "www.example.net."), "{names:?}");
     server.stop().await;
 }
 

@@ -3,18 +3,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use skiff_client::testing::random::Random;
 use skiff_ingress::settings::Settings;
 use skiff_ingress::template::Variables;
 
-use super::world::World;
+use crate::fixture::world::World;
 
-const SEEDS: u64 = 3000;
-/// For one table, on a machine that does other things as well.
-const LONG: Duration = Duration::from_secs(5);
+const SEEDS_PER_TEST: u64 = 1000;
+/// The CPU time that one table may take in an unoptimized build, in hundredths of a second.
+const MAX_CPU_TICKS: u64 = 2000;
 
 const ANNOTATIONS: [&str; 34] = [
     "affinity",
@@ -154,8 +153,29 @@ fn ingress(random: &mut Random, number: u64) -> Value {
     })
 }
 
+/// This thread's user CPU time. Unlike wall-clock time, it does not depend on the host's load.
+fn cpu_ticks() -> u64 {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("procfs is mounted");
+    let fields = stat.rsplit_once(") ").expect("the thread's name").1;
+    fields.split(' ').nth(11).and_then(|utime| utime.parse().ok()).expect("utime")
+}
+
 #[test]
-fn whatever_stands_in_an_ingress_others_are_served() {
+fn random_ingresses_leave_others_served_1() {
+    check_seeds(0);
+}
+
+#[test]
+fn random_ingresses_leave_others_served_2() {
+    check_seeds(1);
+}
+
+#[test]
+fn random_ingresses_leave_others_served_3() {
+    check_seeds(2);
+}
+
+fn check_seeds(batch: u64) {
     let mut world = World::new();
     world.ingress(json!({
         "metadata": {"namespace": "good", "name": "web", "creationTimestamp": "2026-01-01T00:00:00Z"},
@@ -164,14 +184,14 @@ fn whatever_stands_in_an_ingress_others_are_served() {
         ]}}]},
     }));
     let mut router = world.router();
-    for seed in 0..SEEDS {
+    for seed in batch * SEEDS_PER_TEST..(batch + 1) * SEEDS_PER_TEST {
         let mut random = Random::new(seed);
         let data = (0..random.below(3))
             .map(|_| (one(&mut random, &SETTINGS), one(&mut random, &VALUES)))
             .collect();
         world.settings = Arc::new(Settings::read(&data).0);
         (0..3).for_each(|number| world.ingress(ingress(&mut random, number)));
-        let begin = Instant::now();
+        let begin = cpu_ticks();
         world.tell(&mut router);
         let table = router.table();
         for _ in 0..20 {
@@ -183,7 +203,8 @@ fn whatever_stands_in_an_ingress_others_are_served() {
                 rewrite.expand(&Variables { route, uri: &uri, host: &host, is_secure: false });
             }
         }
-        assert!(begin.elapsed() < LONG, "seed {seed} took {:?}", begin.elapsed());
+        let ticks = cpu_ticks() - begin;
+        assert!(ticks < MAX_CPU_TICKS, "seed {seed} took {ticks} CPU ticks");
         assert_eq!(skiff_kit::panics::count(), 0, "seed {seed}");
         let good = table.find("good.example", "/x").map(|route| route.ingress.to_string());
         assert_eq!(good.as_deref(), Some("good/web"), "seed {seed}");

@@ -14,7 +14,7 @@ use skiff_ingress::settings::Settings;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::Ingress;
 
-use super::world::{World, read};
+use crate::fixture::world::{World, read};
 
 const STEPS: usize = 25;
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];

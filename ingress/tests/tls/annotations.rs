@@ -11,7 +11,7 @@ use skiff_client::testing::random::Random;
 use skiff_proto::resource;
 use tokio::io::AsyncWriteExt;
 
-use crate::edge::*;
+use super::edge::*;
 use crate::fixture::*;
 
 /// A path with its type, and annotations. A name without a `/` gets ingress-nginx's prefix.

@@ -9,8 +9,8 @@ use skiff_ingress::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::edge::Edge;
-use crate::run;
+use super::edge::Edge;
+use super::run;
 
 #[tokio::test]
 async fn old_versions_and_weak_ciphers_get_an_alert() {

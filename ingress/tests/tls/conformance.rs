@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 use skiff_proto::resource;
 
-use crate::edge::*;
+use super::edge::*;
 use crate::fixture::*;
 
 fn path(path: &str, path_type: &str, service: &str) -> Value {

@@ -23,7 +23,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::fixture::{Answer, PATIENCE, parse};
+use crate::fixture::{Answer, PATIENCE, parse, private_loopback};
 
 pub struct Edge {
     pub api: Arc<FakeApi>,
@@ -55,7 +55,8 @@ impl Edge {
             Authority::new(cluster, vec!["node-1".into()], vec![[127, 0, 0, 1].into()], reserved);
         let own = Own::Issued(Arc::new(own));
         // Let go again: the ingress takes it in a moment.
-        let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|port| port.local_addr());
+        let free =
+            std::net::TcpListener::bind(private_loopback()).and_then(|port| port.local_addr());
         let health = free.expect("a free port");
         let config = Config {
             listen: any(),

@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::edge::*;
+use super::edge::*;
 use crate::fixture::*;
 
 static PIECE: [u8; 64 << 10] = [b'x'; 64 << 10];
@@ -202,7 +202,9 @@ async fn pods_may_speak_grpc_or_https() {
     edge.ingress("told", &["told.example"], "/", json!([]), told);
     edge.service("secure", "https", &[https_pod(&edge).await]);
     edge.ingress("secure", &["secure.example"], "/", json!([]), json!({}));
-    until("the route", async || edge.get(false, "told.example", "/", "").await.status == 200).await;
+    for host in ["port.example", "told.example", "secure.example"] {
+        until(host, async || edge.get(false, host, "/", "").await.status == 200).await;
+    }
     for host in ["port.example", "told.example"] {
         let mut sender = client(&edge, host).await;
         let answer = sender.send_request(get(host, "/echo.Echo/Say")).await.expect("an answer");

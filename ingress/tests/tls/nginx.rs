@@ -7,7 +7,7 @@ use skiff_proto::resource;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use crate::edge::*;
+use super::edge::*;
 use crate::fixture::*;
 
 fn annotations(pairs: &[(&str, &str)]) -> Value {

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::edge::*;
+use super::edge::*;
+use super::run;
 use crate::fixture::*;
-use crate::run;
 
 #[tokio::test]
 async fn h2load_loses_no_request() {

@@ -169,21 +169,25 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).expect("lists").count(), 0);
     }
 
-    /// What a driver mounts a moment too late is somebody's data.
-    #[test]
-    fn what_is_mounted_is_not_removed() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let (data, place) = (dir.path().join("data"), dir.path().join("pod/volume"));
-        fs::create_dir_all(&place).expect("creates");
-        fs::create_dir(&data).expect("creates");
-        fs::write(data.join("kept"), "x").expect("writes");
-        let none: Option<&str> = None;
-        mount(Some(&data), &place, none, MsFlags::MS_BIND, none).expect("mounts: needs root");
-        let why = empty(&dir.path().join("pod")).expect_err("it is mounted").to_string();
-        let itself = remove(&place).expect_err("it is mounted").to_string();
-        mounts::unmount_below(dir.path()).expect("unmounts");
-        assert_eq!(why, "it contains the mount point volume");
-        assert_eq!(itself, "something is mounted on it");
-        assert!(data.join("kept").exists());
+    mod as_root {
+        use super::*;
+
+        /// What a driver mounts a moment too late is somebody's data.
+        #[test]
+        fn what_is_mounted_is_not_removed() {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (data, place) = (dir.path().join("data"), dir.path().join("pod/volume"));
+            fs::create_dir_all(&place).expect("creates");
+            fs::create_dir(&data).expect("creates");
+            fs::write(data.join("kept"), "x").expect("writes");
+            let none: Option<&str> = None;
+            mount(Some(&data), &place, none, MsFlags::MS_BIND, none).expect("mounts: needs root");
+            let why = empty(&dir.path().join("pod")).expect_err("it is mounted").to_string();
+            let itself = remove(&place).expect_err("it is mounted").to_string();
+            mounts::unmount_below(dir.path()).expect("unmounts");
+            assert_eq!(why, "it contains the mount point volume");
+            assert_eq!(itself, "something is mounted on it");
+            assert!(data.join("kept").exists());
+        }
     }
 }

@@ -78,33 +78,37 @@ fn common(paths: &[PathBuf]) -> PathBuf {
 mod tests {
     use super::*;
 
-    #[test]
-    fn many_layers_are_one_folder() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let above = dir.path().join("long-".repeat(20));
-        let layers: Vec<PathBuf> = (0..60)
-            .map(|at| {
-                let layer = above.join(format!("{at}/fs"));
-                fs::create_dir_all(&layer).expect("creates");
-                fs::write(layer.join("same"), at.to_string()).expect("writes");
-                fs::write(layer.join(format!("of-{at}")), "").expect("writes");
-                layer
-            })
-            .collect();
-        let target = dir.path().join("target");
-        fs::create_dir(&target).expect("creates");
-        let mount = |layers: &[PathBuf]| {
-            let (layers, target) = (layers.to_vec(), target.clone());
-            thread::spawn(move || lay_over(&layers, &target)).join().expect("no panic")
-        };
-        mount(&layers).expect("mounts: needs root");
-        assert_eq!(fs::read_to_string(target.join("same")).expect("reads"), "0");
-        assert!(target.join("of-59").exists());
-        assert!(fs::write(target.join("new"), "").is_err(), "it is read-only");
-        mounts::unmount_below(&target).expect("unmounts");
-        mount(&layers[5..6]).expect("mounts");
-        assert_eq!(fs::read_to_string(target.join("same")).expect("reads"), "5");
-        assert!(fs::write(target.join("new"), "").is_err(), "it is read-only");
-        mounts::unmount_below(&target).expect("unmounts");
+    mod as_root {
+        use super::*;
+
+        #[test]
+        fn many_layers_are_one_folder() {
+            let dir = tempfile::tempdir().expect("a folder");
+            let above = dir.path().join("long-".repeat(20));
+            let layers: Vec<PathBuf> = (0..60)
+                .map(|at| {
+                    let layer = above.join(format!("{at}/fs"));
+                    fs::create_dir_all(&layer).expect("creates");
+                    fs::write(layer.join("same"), at.to_string()).expect("writes");
+                    fs::write(layer.join(format!("of-{at}")), "").expect("writes");
+                    layer
+                })
+                .collect();
+            let target = dir.path().join("target");
+            fs::create_dir(&target).expect("creates");
+            let mount = |layers: &[PathBuf]| {
+                let (layers, target) = (layers.to_vec(), target.clone());
+                thread::spawn(move || lay_over(&layers, &target)).join().expect("no panic")
+            };
+            mount(&layers).expect("mounts: needs root");
+            assert_eq!(fs::read_to_string(target.join("same")).expect("reads"), "0");
+            assert!(target.join("of-59").exists());
+            assert!(fs::write(target.join("new"), "").is_err(), "it is read-only");
+            mounts::unmount_below(&target).expect("unmounts");
+            mount(&layers[5..6]).expect("mounts");
+            assert_eq!(fs::read_to_string(target.join("same")).expect("reads"), "5");
+            assert!(fs::write(target.join("new"), "").is_err(), "it is read-only");
+            mounts::unmount_below(&target).expect("unmounts");
+        }
     }
 }

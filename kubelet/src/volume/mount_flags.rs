@@ -87,13 +87,17 @@ mod tests {
         assert_eq!(check(&options("ro,discard")), Err(FolderError::MountOption("discard".into())));
     }
 
-    #[test]
-    fn no_option_allows_what_the_host_forbids() {
-        let dir = tempfile::tempdir().expect("a folder");
-        mounts::tmpfs(dir.path(), None, 0o755, None).expect("mounts: needs root");
-        let found = mounted(dir.path().to_owned(), &options("ro noatime suid"));
-        mounts::unmount_below(dir.path()).expect("unmounts");
-        let found = found.expect("has flags");
-        assert_eq!((found.read_only, found.flags), (true, vec!["noatime", "nodev", "nosuid"]));
+    mod as_root {
+        use super::*;
+
+        #[test]
+        fn no_option_allows_what_the_host_forbids() {
+            let dir = tempfile::tempdir().expect("a folder");
+            mounts::tmpfs(dir.path(), None, 0o755, None).expect("mounts: needs root");
+            let found = mounted(dir.path().to_owned(), &options("ro noatime suid"));
+            mounts::unmount_below(dir.path()).expect("unmounts");
+            let found = found.expect("has flags");
+            assert_eq!((found.read_only, found.flags), (true, vec!["noatime", "nodev", "nosuid"]));
+        }
     }
 }

@@ -276,50 +276,59 @@ mod tests {
         check(3, "/c", false, false);
     }
 
-    #[test]
-    fn sub_paths_go_and_the_hosts_mounts_stay() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let at = |name: &str| dir.path().join(name);
-        for folder in ["host", "host/a/disk"] {
-            fs::create_dir_all(at(folder)).expect("creates");
-            tmpfs(&at(folder), None, 0o755, None).expect("mounts: needs root");
-            mount(None::<&str>, &at(folder), None::<&str>, MsFlags::MS_SHARED, None::<&str>)
-                .expect("shares");
-        }
-        std::os::unix::net::UnixListener::bind(at("host/socket")).expect("a socket");
-        std::os::unix::fs::symlink(dir.path(), at("link")).expect("links");
-        // Twice, as for a container that starts again.
-        let bound = ["a", "socket", "a", "socket"].map(|sub| {
-            bind_sub_path(&at("host"), Path::new(sub), &at("link/pod").join(sub), false).is_ok()
-        });
-        unmount_below(&at("link/pod")).expect("unmounts");
-        let mounted = ["pod/a", "pod/socket", "host/a/disk"].map(|name| is_mounted(&at(name)));
-        unmount_below(dir.path()).expect("unmounts");
-        assert_eq!((bound, mounted), ([true; 4], [false, false, true]));
-    }
+    mod as_root {
+        use super::*;
 
-    #[test]
-    fn a_sub_path_cannot_leave_its_volume() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let (volume, target) = (dir.path().join("v"), dir.path().join("t"));
-        fs::create_dir(&volume).expect("creates");
-        fs::write(dir.path().join("secret"), "x").expect("writes");
-        std::os::unix::fs::symlink("../secret", volume.join("link")).expect("links");
-        let why = bind_sub_path(&volume, Path::new("link"), &target, false).expect_err("refused");
-        assert!(why.to_string().starts_with("subPath link leads out of the volume by a"), "{why}");
-        assert!(bind_sub_path(&volume, Path::new("../secret"), &target, false).is_err());
-        std::os::unix::fs::chown(&volume, Some(999), Some(998)).expect("gives: needs root");
-        fs::set_permissions(&volume, fs::Permissions::from_mode(0o2750)).expect("sets the mode");
-        bind_sub_path(&volume, Path::new("a/b"), &target, false).expect("binds: needs root");
-        for made in ["a", "a/b"] {
-            let found = fs::metadata(volume.join(made)).expect("there");
-            let found = (found.uid(), found.gid(), found.mode() & 0o7777);
-            assert_eq!(found, (999, 998, 0o2750), "{made} is for whom the volume is for");
+        #[test]
+        fn sub_paths_go_and_the_hosts_mounts_stay() {
+            let dir = tempfile::tempdir().expect("a folder");
+            let at = |name: &str| dir.path().join(name);
+            for folder in ["host", "host/a/disk"] {
+                fs::create_dir_all(at(folder)).expect("creates");
+                tmpfs(&at(folder), None, 0o755, None).expect("mounts: needs root");
+                mount(None::<&str>, &at(folder), None::<&str>, MsFlags::MS_SHARED, None::<&str>)
+                    .expect("shares");
+            }
+            std::os::unix::net::UnixListener::bind(at("host/socket")).expect("a socket");
+            std::os::unix::fs::symlink(dir.path(), at("link")).expect("links");
+            // Twice, as for a container that starts again.
+            let bound = ["a", "socket", "a", "socket"].map(|sub| {
+                bind_sub_path(&at("host"), Path::new(sub), &at("link/pod").join(sub), false).is_ok()
+            });
+            unmount_below(&at("link/pod")).expect("unmounts");
+            let mounted = ["pod/a", "pod/socket", "host/a/disk"].map(|name| is_mounted(&at(name)));
+            unmount_below(dir.path()).expect("unmounts");
+            assert_eq!((bound, mounted), ([true; 4], [false, false, true]));
         }
-        assert!(is_mounted(&target) && !is_mounted(&volume));
-        fs::write(target.join("f"), "y").expect("writes");
-        assert!(volume.join("a/b/f").exists());
-        unmount_below(dir.path()).expect("unmounts");
-        assert!(!target.join("f").exists());
+
+        #[test]
+        fn a_sub_path_cannot_leave_its_volume() {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (volume, target) = (dir.path().join("v"), dir.path().join("t"));
+            fs::create_dir(&volume).expect("creates");
+            fs::write(dir.path().join("secret"), "x").expect("writes");
+            std::os::unix::fs::symlink("../secret", volume.join("link")).expect("links");
+            let why =
+                bind_sub_path(&volume, Path::new("link"), &target, false).expect_err("refused");
+            assert!(
+                why.to_string().starts_with("subPath link leads out of the volume by a"),
+                "{why}"
+            );
+            assert!(bind_sub_path(&volume, Path::new("../secret"), &target, false).is_err());
+            std::os::unix::fs::chown(&volume, Some(999), Some(998)).expect("gives: needs root");
+            fs::set_permissions(&volume, fs::Permissions::from_mode(0o2750))
+                .expect("sets the mode");
+            bind_sub_path(&volume, Path::new("a/b"), &target, false).expect("binds: needs root");
+            for made in ["a", "a/b"] {
+                let found = fs::metadata(volume.join(made)).expect("there");
+                let found = (found.uid(), found.gid(), found.mode() & 0o7777);
+                assert_eq!(found, (999, 998, 0o2750), "{made} is for whom the volume is for");
+            }
+            assert!(is_mounted(&target) && !is_mounted(&volume));
+            fs::write(target.join("f"), "y").expect("writes");
+            assert!(volume.join("a/b/f").exists());
+            unmount_below(dir.path()).expect("unmounts");
+            assert!(!target.join("f").exists());
+        }
     }
 }

@@ -53,31 +53,35 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn all_of_a_volume_is_given_and_nothing_else() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let (root, other) = (dir.path().join("volume"), dir.path().join("other"));
-        fs::create_dir_all(root.join("a")).expect("creates");
-        fs::write(root.join("a/file"), "x").expect("writes");
-        fs::write(&other, "x").expect("writes");
-        symlink(&other, root.join("link")).expect("links");
-        fs::set_permissions(root.join("a/file"), Permissions::from_mode(0o600)).expect("sets");
-        let look = |path: &Path| {
-            let metadata = fs::symlink_metadata(path).expect("there");
-            (metadata.gid(), metadata.mode() & 0o7777)
-        };
-        let before = look(&other);
-        give(&root, 1234, false).expect("gives: needs root");
-        assert_eq!(look(&root.join("a/file")), (1234, 0o660));
-        assert_eq!(look(&root.join("a")), (1234, 0o2775));
-        assert_eq!(look(&root.join("link")).0, 1234);
-        assert_eq!(look(&other), before);
+    mod as_root {
+        use super::*;
 
-        fs::write(root.join("new"), "x").expect("writes");
-        fs::set_permissions(root.join("new"), Permissions::from_mode(0o600)).expect("sets");
-        give(&root, 1234, true).expect("gives");
-        assert_eq!(look(&root.join("new")).1, 0o600, "the top folder was right");
-        give(&root, 1234, false).expect("gives");
-        assert_eq!(look(&root.join("new")).1, 0o660);
+        #[test]
+        fn all_of_a_volume_is_given_and_nothing_else() {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (root, other) = (dir.path().join("volume"), dir.path().join("other"));
+            fs::create_dir_all(root.join("a")).expect("creates");
+            fs::write(root.join("a/file"), "x").expect("writes");
+            fs::write(&other, "x").expect("writes");
+            symlink(&other, root.join("link")).expect("links");
+            fs::set_permissions(root.join("a/file"), Permissions::from_mode(0o600)).expect("sets");
+            let look = |path: &Path| {
+                let metadata = fs::symlink_metadata(path).expect("there");
+                (metadata.gid(), metadata.mode() & 0o7777)
+            };
+            let before = look(&other);
+            give(&root, 1234, false).expect("gives: needs root");
+            assert_eq!(look(&root.join("a/file")), (1234, 0o660));
+            assert_eq!(look(&root.join("a")), (1234, 0o2775));
+            assert_eq!(look(&root.join("link")).0, 1234);
+            assert_eq!(look(&other), before);
+
+            fs::write(root.join("new"), "x").expect("writes");
+            fs::set_permissions(root.join("new"), Permissions::from_mode(0o600)).expect("sets");
+            give(&root, 1234, true).expect("gives");
+            assert_eq!(look(&root.join("new")).1, 0o600, "the top folder was right");
+            give(&root, 1234, false).expect("gives");
+            assert_eq!(look(&root.join("new")).1, 0o660);
+        }
     }
 }

@@ -172,6 +172,10 @@ fn quota_call(
 }
 
 #[cfg(test)]
+#[path = "../../../kit/tests/support/rerun.rs"]
+mod rerun;
+
+#[cfg(test)]
 mod tests {
     use std::fs;
     use std::io::Write;
@@ -185,8 +189,7 @@ mod tests {
     struct Disk(tempfile::TempDir);
 
     impl Disk {
-        /// `None`: this machine's kernel has no loop devices or no quota, and it is said.
-        fn new() -> Option<Self> {
+        fn new() -> Self {
             let dir = tempfile::tempdir().expect("a folder");
             let (image, mount) = (dir.path().join("image"), dir.path().join("mount"));
             fs::create_dir(&mount).expect("creates");
@@ -199,13 +202,8 @@ mod tests {
             let (image, mount) = (image.display().to_string(), mount.display().to_string());
             let features = ["-q", "-O", "quota,project", "-E", "quotatype=prjquota", &image];
             run("mkfs.ext4", &features).expect("package e2fsprogs");
-            match run("mount", &["-o", "loop,prjquota", &image, &mount]) {
-                Ok(()) => Some(Self(dir)),
-                Err(why) => {
-                    eprintln!("NOT TESTED: this kernel mounts no ext4 with prjquota: {why}");
-                    None
-                }
-            }
+            run("mount", &["-o", "loop,prjquota", &image, &mount]).expect("mounts with prjquota");
+            Self(dir)
         }
 
         fn folder(&self, name: &str) -> std::path::PathBuf {
@@ -220,47 +218,65 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_holds_what_it_may_and_grows() {
-        let Some(disk) = Disk::new() else { return };
-        let (one, other) = (disk.folder("one"), disk.folder("other"));
-        fs::create_dir(&one).expect("creates");
-        fs::create_dir(&other).expect("creates");
-        fs::write(one.join("before"), vec![1; 1 << 19]).expect("writes");
-        assert!(is_kept(&one));
-        assert!(limit(&one, 1 << 20).expect("limits") && limit(&other, 1 << 20).expect("limits"));
-        assert_ne!(project(&one), project(&other));
-        // As a container writes: whoever has CAP_SYS_RESOURCE goes beyond any quota.
-        let write = |folder: &Path, bytes: usize| {
-            fs::set_permissions(folder, fs::Permissions::from_mode(0o777)).expect("sets the mode");
-            let script = format!("cat >{}", folder.join("much").display());
-            let mut writer = Command::new("sh")
-                .args(["-c", &script])
-                .uid(65534)
-                .stdin(Stdio::piped())
-                .stderr(Stdio::piped())
-                .spawn()
-                .expect("starts");
-            // It may end before it has all.
-            let _ = writer.stdin.take().expect("piped").write_all(&vec![1; bytes]);
-            let done = writer.wait_with_output().expect("ends");
-            (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
-        };
-        let (done, said) = write(&one, 1 << 20);
-        assert!(!done && said.contains("quota exceeded"), "{said}");
-        assert!(write(&other, 1 << 19).0, "the other one is not full");
-        assert!(limit(&one, 4 << 20).expect("grows"));
-        assert!(write(&one, 1 << 20).0, "it has room now");
-        let number = project(&one);
-        fs::remove_dir_all(&one).expect("removes");
-        free(&other, number).expect("frees");
-        let left = quota(&open(&other).expect("opens"), number).expect("asks").expect("counts");
-        assert_eq!((left.dqb_bhardlimit, left.dqb_curinodes), (0, 0));
-    }
-
-    #[test]
     fn where_nobody_counts_a_folder_is_as_large_as_its_disk() {
         let dir = Path::new("/proc/sys");
         assert!(!is_kept(dir));
         assert!(!limit(dir, 1).expect("no failure"));
+    }
+
+    mod as_root {
+        use super::*;
+
+        /// Runs in a virtual machine, because many kernels lack the quota format that ext4 uses.
+        #[test]
+        #[ignore = "needs QEMU: run ./dev test --all"]
+        fn a_folder_holds_what_it_may_and_grows() {
+            if !rerun::is_child() {
+                let mut vm = rerun::command(&[concat!(
+                    env!("CARGO_MANIFEST_DIR"),
+                    "/../proxy/tests/vm/run.sh"
+                )]);
+                vm.env("SKIFF_VM_MODULES", "loop quota_v2")
+                    .env("SKIFF_VM_FOLDERS", "fs drivers/block");
+                return rerun::assert_passes(vm.env("SKIFF_VM_PROGRAMS", "mkfs.ext4"));
+            }
+            let disk = Disk::new();
+            let (one, other) = (disk.folder("one"), disk.folder("other"));
+            fs::create_dir(&one).expect("creates");
+            fs::create_dir(&other).expect("creates");
+            fs::write(one.join("before"), vec![1; 1 << 19]).expect("writes");
+            assert!(is_kept(&one));
+            assert!(
+                limit(&one, 1 << 20).expect("limits") && limit(&other, 1 << 20).expect("limits")
+            );
+            assert_ne!(project(&one), project(&other));
+            // As a container writes: whoever has CAP_SYS_RESOURCE goes beyond any quota.
+            let write = |folder: &Path, bytes: usize| {
+                fs::set_permissions(folder, fs::Permissions::from_mode(0o777))
+                    .expect("sets the mode");
+                let script = format!("cat >{}", folder.join("much").display());
+                let mut writer = Command::new("sh")
+                    .args(["-c", &script])
+                    .uid(65534)
+                    .stdin(Stdio::piped())
+                    .stderr(Stdio::piped())
+                    .spawn()
+                    .expect("starts");
+                // It may end before it has all.
+                let _ = writer.stdin.take().expect("piped").write_all(&vec![1; bytes]);
+                let done = writer.wait_with_output().expect("ends");
+                (done.status.success(), String::from_utf8_lossy(&done.stderr).into_owned())
+            };
+            let (done, said) = write(&one, 1 << 20);
+            assert!(!done && said.contains("quota exceeded"), "{said}");
+            assert!(write(&other, 1 << 19).0, "the other one is not full");
+            assert!(limit(&one, 4 << 20).expect("grows"));
+            assert!(write(&one, 1 << 20).0, "it has room now");
+            let number = project(&one);
+            fs::remove_dir_all(&one).expect("removes");
+            free(&other, number).expect("frees");
+            let left = quota(&open(&other).expect("opens"), number).expect("asks").expect("counts");
+            assert_eq!((left.dqb_bhardlimit, left.dqb_curinodes), (0, 0));
+        }
     }
 }

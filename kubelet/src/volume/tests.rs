@@ -37,192 +37,201 @@ fn set_up_in(
     Ok(mounted.into_iter().map(|(name, mounted)| (name, mounted.path)).collect())
 }
 
-#[test]
-fn real_volumes_come_and_go() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let pod_dir = dir.path().join("pod");
-    let pod = pod(json!([
-        {"name": "disk", "emptyDir": {}},
-        {"name": "mem", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}},
-        {"name": "cfg", "configMap": {"name": "m", "items": [{"key": "a.conf", "path": "etc/a.conf", "mode": 256}]}},
-        {"name": "sec", "secret": {"secretName": "s", "defaultMode": 256}},
-        {"name": "down", "downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
-        {"name": "all", "projected": {"sources": [
-            {"configMap": {"name": "m"}}, {"secret": {"name": "s"}},
-            {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}}]}}
-    ]));
-    let paths = set_up_in(dir.path(), &pod, &lookups()).expect("sets up: needs root");
-    let read = |volume: &str, file: &str| {
-        fs::read_to_string(paths[volume].join(file)).unwrap_or_else(|why| why.to_string())
-    };
-    assert_eq!(read("cfg", "etc/a.conf"), "one");
-    assert!(!paths["cfg"].join("b").exists());
-    assert_eq!(read("sec", "key"), "secret");
-    let file = fs::metadata(paths["sec"].join("key")).expect("there");
-    assert_eq!((file.permissions().mode() & 0o777, file.gid()), (0o440, 1234));
-    assert_eq!(read("down", "labels"), "app=\"x\"");
-    assert_eq!(
-        (read("all", "name"), read("all", "b"), read("all", "key")),
-        ("p".into(), "two".into(), "secret".into())
-    );
-    for volume in ["disk", "mem"] {
-        let folder = fs::metadata(&paths[volume]).expect("there");
-        assert_eq!((folder.gid(), folder.mode() & 0o7777), (1234, 0o2777), "{volume}");
-    }
-    assert!(mounts::is_mounted(&paths["mem"]) && mounts::is_mounted(&paths["sec"]));
-    assert!(!mounts::is_mounted(&paths["disk"]));
+mod as_root {
+    use super::*;
 
-    // As after a restart of the kubelet: what containers have mounted is the very same.
-    let inode = |volume: &str| {
-        let folder = fs::metadata(&paths[volume]).expect("there");
-        (folder.dev(), folder.ino())
-    };
-    let before: Vec<_> = paths.keys().map(|volume| inode(volume)).collect();
-    fs::write(paths["disk"].join("kept"), "x").expect("writes");
-    fs::write(paths["mem"].join("kept"), "x").expect("writes");
-    assert_eq!(set_up_in(dir.path(), &pod, &lookups()).expect("again"), paths);
-    assert_eq!(paths.keys().map(|volume| inode(volume)).collect::<Vec<_>>(), before);
-    assert!(paths["disk"].join("kept").exists() && paths["mem"].join("kept").exists());
-
-    tear_down(&pod_dir).expect("tears down");
-    assert_eq!(fs::read_dir(&pod_dir).expect("lists").count(), 0);
-    tear_down(&pod_dir).expect("nothing is fine");
-}
-
-#[test]
-fn what_a_claim_has_outlives_the_pod() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let disk = dir.path().join("disk");
-    fs::create_dir(&disk).expect("creates");
-    fs::write(disk.join("data"), "x").expect("writes");
-    let persistent = |spec: Value| Claimed {
-        volume: serde_json::from_value(
-            json!({"metadata": {"name": "v", "labels": {LOCAL_NODE: "n1"}}, "spec": spec}),
-        )
-        .expect("a volume"),
-        read_only: false,
-        is_first: true,
-    };
-    let claim = |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
-    let pod = pod(json!([claim("made"), claim("prepared"), claim("of-the-host")]));
-    let mut lookups = lookups();
-    let volumes = [
-        (
-            "made",
-            json!({"csi": {"driver": LOCAL, "volumeHandle": "pvc-1",
-                                "volumeAttributes": {"mode": "0751", "owner": "42:43"}}}),
-        ),
-        ("prepared", json!({"local": {"path": disk}})),
-        ("of-the-host", json!({"hostPath": {"path": "/tmp"}})),
-    ];
-    lookups.claims =
-        volumes.into_iter().map(|(name, spec)| (name.to_owned(), persistent(spec))).collect();
-    let paths = set_up_in(dir.path(), &pod, &lookups).expect("sets up: needs root");
-    let expected = [
-        ("made".to_owned(), dir.path().join("volumes/pvc-1")),
-        ("of-the-host".to_owned(), "/tmp".into()),
-        ("prepared".to_owned(), disk.clone()),
-    ];
-    assert_eq!(paths, BTreeMap::from(expected));
-    let given = fs::metadata(disk.join("data")).expect("there");
-    assert_eq!((given.gid(), given.mode() & 0o777), (1234, 0o664));
-    assert_eq!(set_up_in(dir.path(), &pod, &lookups).expect("again"), paths);
-    let made = fs::metadata(&paths["made"]).expect("there");
-    assert_eq!((made.uid(), made.mode() & 0o751), (42, 0o751));
-
-    fs::write(paths["made"].join("data"), "y").expect("writes");
-    tear_down(&dir.path().join("pod")).expect("tears down");
-    assert!(disk.join("data").exists() && paths["made"].join("data").exists());
-
-    fs::remove_dir_all(&paths["made"]).expect("by hand");
-    let lost = set_up_in(dir.path(), &pod, &lookups).expect_err("it is gone").to_string();
-    assert!(lost.contains("pvc-1 is missing on this node: restore it"), "{lost}");
-}
-
-/// The names of claims may have dots, and any ending.
-#[test]
-fn a_new_folder_takes_nobodys_place() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let (new, old) = (dir.path().join("db.new"), dir.path().join("db.old"));
-    make_dir(&new, 0o750, None).expect("makes");
-    fs::write(new.join("data"), "x").expect("writes");
-    make_dir(&old, 0o2770, Some(1234)).expect("makes: needs root");
-    assert!(new.join("data").exists() && !old.join("data").exists());
-    let made = fs::metadata(&old).expect("there");
-    assert_eq!((made.mode() & 0o7777, made.gid()), (0o2770, 1234));
-    // As by somebody who was killed.
-    fs::set_permissions(&old, fs::Permissions::from_mode(0o0)).expect("sets the mode");
-    make_dir(&old, 0o2770, Some(1234)).expect("goes on");
-    assert_eq!(fs::metadata(&old).expect("there").mode() & 0o7777, 0o2770);
-    fs::write(dir.path().join("file"), "").expect("writes");
-    assert!(make_dir(&dir.path().join("file"), 0o750, None).is_err());
-}
-
-#[test]
-fn what_is_missing_is_named() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let fails = |volume: Value| {
-        let failed = set_up_in(dir.path(), &pod(json!([volume])), &lookups());
-        failed.expect_err("fails").to_string()
-    };
-    assert_eq!(
-        fails(json!({"name": "v", "configMap": {"name": "no"}})),
-        "MountVolume.SetUp failed for volume \"v\" : configmap \"no\" not found"
-    );
-    assert_eq!(
-        fails(
-            json!({"name": "v", "secret": {"secretName": "s", "items": [{"key": "no", "path": "x"}]}})
-        ),
-        "MountVolume.SetUp failed for volume \"v\" : references non-existent secret key: no"
-    );
-    assert!(
-        fails(
-            json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}})
-        )
-        .ends_with("failed to fetch token: the service account has none")
-    );
-    assert!(
-        fails(json!({"name": "v", "emptyDir": {"medium": "HugePages"}}))
-            .ends_with("emptyDir medium HugePages is not supported by this node")
-    );
-    assert!(fails(json!({"name": "v", "iscsi": {}})).contains("no volume plugin matched"));
-    let escape = json!([{"key": "b", "path": "../x"}]);
-    assert!(
-        fails(json!({"name": "v", "configMap": {"name": "m", "items": escape}}))
-            .ends_with("invalid path \"../x\": must be relative and must not contain ..")
-    );
-    let optional = pod(json!([{"name": "v", "configMap": {"name": "no", "optional": true}}]));
-    assert!(set_up_in(dir.path(), &optional, &lookups()).is_ok());
-}
-
-#[test]
-fn an_item_may_begin_with_a_dot() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let items = json!([{"key": "b", "path": "./name"}]);
-    let pod = pod(json!([{"name": "v", "configMap": {"name": "m", "items": items}}]));
-    let paths = set_up_in(dir.path(), &pod, &lookups()).expect("sets up");
-    assert_eq!(fs::read_to_string(paths["v"].join("name")).expect("reads"), "two");
-}
-
-#[test]
-fn a_small_pod_does_not_ask_for_endless_files() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let mut lookups = lookups();
-    lookups.config_maps.get_mut("m").expect("there").data.insert("b".into(), "x".repeat(1 << 20));
-    let item = |n: usize| json!({"key": "b", "path": format!("f{n}")});
-    let map = |items: Vec<Value>| json!({"name": "m", "items": items});
-    let of =
-        |name: &str, count| json!({"name": name, "configMap": map((0..count).map(item).collect())});
-    let sources: Vec<_> = (0..100).map(|n| json!({"configMap": map(vec![item(n)])})).collect();
-    for volumes in [
-        json!([of("v", 100)]),
-        json!([{"name": "v", "projected": {"sources": sources}}]),
-        json!([of("fits", 5), of("v", 60)]),
-    ] {
-        let why = set_up_in(dir.path(), &pod(volumes), &lookups).expect_err("too much");
-        assert!(
-            why.volume == "v" && why.to_string().contains("limited to 64 MiB in total"),
-            "{why}"
+    #[test]
+    fn real_volumes_come_and_go() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let pod_dir = dir.path().join("pod");
+        let pod = pod(json!([
+            {"name": "disk", "emptyDir": {}},
+            {"name": "mem", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}},
+            {"name": "cfg", "configMap": {"name": "m", "items": [{"key": "a.conf", "path": "etc/a.conf", "mode": 256}]}},
+            {"name": "sec", "secret": {"secretName": "s", "defaultMode": 256}},
+            {"name": "down", "downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
+            {"name": "all", "projected": {"sources": [
+                {"configMap": {"name": "m"}}, {"secret": {"name": "s"}},
+                {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}}]}}
+        ]));
+        let paths = set_up_in(dir.path(), &pod, &lookups()).expect("sets up: needs root");
+        let read = |volume: &str, file: &str| {
+            fs::read_to_string(paths[volume].join(file)).unwrap_or_else(|why| why.to_string())
+        };
+        assert_eq!(read("cfg", "etc/a.conf"), "one");
+        assert!(!paths["cfg"].join("b").exists());
+        assert_eq!(read("sec", "key"), "secret");
+        let file = fs::metadata(paths["sec"].join("key")).expect("there");
+        assert_eq!((file.permissions().mode() & 0o777, file.gid()), (0o440, 1234));
+        assert_eq!(read("down", "labels"), "app=\"x\"");
+        assert_eq!(
+            (read("all", "name"), read("all", "b"), read("all", "key")),
+            ("p".into(), "two".into(), "secret".into())
         );
+        for volume in ["disk", "mem"] {
+            let folder = fs::metadata(&paths[volume]).expect("there");
+            assert_eq!((folder.gid(), folder.mode() & 0o7777), (1234, 0o2777), "{volume}");
+        }
+        assert!(mounts::is_mounted(&paths["mem"]) && mounts::is_mounted(&paths["sec"]));
+        assert!(!mounts::is_mounted(&paths["disk"]));
+
+        // As after a restart of the kubelet: what containers have mounted is the very same.
+        let inode = |volume: &str| {
+            let folder = fs::metadata(&paths[volume]).expect("there");
+            (folder.dev(), folder.ino())
+        };
+        let before: Vec<_> = paths.keys().map(|volume| inode(volume)).collect();
+        fs::write(paths["disk"].join("kept"), "x").expect("writes");
+        fs::write(paths["mem"].join("kept"), "x").expect("writes");
+        assert_eq!(set_up_in(dir.path(), &pod, &lookups()).expect("again"), paths);
+        assert_eq!(paths.keys().map(|volume| inode(volume)).collect::<Vec<_>>(), before);
+        assert!(paths["disk"].join("kept").exists() && paths["mem"].join("kept").exists());
+
+        tear_down(&pod_dir).expect("tears down");
+        assert_eq!(fs::read_dir(&pod_dir).expect("lists").count(), 0);
+        tear_down(&pod_dir).expect("nothing is fine");
+    }
+
+    #[test]
+    fn what_a_claim_has_outlives_the_pod() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let disk = dir.path().join("disk");
+        fs::create_dir(&disk).expect("creates");
+        fs::write(disk.join("data"), "x").expect("writes");
+        let persistent = |spec: Value| Claimed {
+            volume: serde_json::from_value(
+                json!({"metadata": {"name": "v", "labels": {LOCAL_NODE: "n1"}}, "spec": spec}),
+            )
+            .expect("a volume"),
+            read_only: false,
+            is_first: true,
+        };
+        let claim =
+            |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+        let pod = pod(json!([claim("made"), claim("prepared"), claim("of-the-host")]));
+        let mut lookups = lookups();
+        let volumes = [
+            (
+                "made",
+                json!({"csi": {"driver": LOCAL, "volumeHandle": "pvc-1",
+                                    "volumeAttributes": {"mode": "0751", "owner": "42:43"}}}),
+            ),
+            ("prepared", json!({"local": {"path": disk}})),
+            ("of-the-host", json!({"hostPath": {"path": "/tmp"}})),
+        ];
+        lookups.claims =
+            volumes.into_iter().map(|(name, spec)| (name.to_owned(), persistent(spec))).collect();
+        let paths = set_up_in(dir.path(), &pod, &lookups).expect("sets up: needs root");
+        let expected = [
+            ("made".to_owned(), dir.path().join("volumes/pvc-1")),
+            ("of-the-host".to_owned(), "/tmp".into()),
+            ("prepared".to_owned(), disk.clone()),
+        ];
+        assert_eq!(paths, BTreeMap::from(expected));
+        let given = fs::metadata(disk.join("data")).expect("there");
+        assert_eq!((given.gid(), given.mode() & 0o777), (1234, 0o664));
+        assert_eq!(set_up_in(dir.path(), &pod, &lookups).expect("again"), paths);
+        let made = fs::metadata(&paths["made"]).expect("there");
+        assert_eq!((made.uid(), made.mode() & 0o751), (42, 0o751));
+
+        fs::write(paths["made"].join("data"), "y").expect("writes");
+        tear_down(&dir.path().join("pod")).expect("tears down");
+        assert!(disk.join("data").exists() && paths["made"].join("data").exists());
+
+        fs::remove_dir_all(&paths["made"]).expect("by hand");
+        let lost = set_up_in(dir.path(), &pod, &lookups).expect_err("it is gone").to_string();
+        assert!(lost.contains("pvc-1 is missing on this node: restore it"), "{lost}");
+    }
+
+    /// The names of claims may have dots, and any ending.
+    #[test]
+    fn a_new_folder_takes_nobodys_place() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (new, old) = (dir.path().join("db.new"), dir.path().join("db.old"));
+        make_dir(&new, 0o750, None).expect("makes");
+        fs::write(new.join("data"), "x").expect("writes");
+        make_dir(&old, 0o2770, Some(1234)).expect("makes: needs root");
+        assert!(new.join("data").exists() && !old.join("data").exists());
+        let made = fs::metadata(&old).expect("there");
+        assert_eq!((made.mode() & 0o7777, made.gid()), (0o2770, 1234));
+        // As by somebody who was killed.
+        fs::set_permissions(&old, fs::Permissions::from_mode(0o0)).expect("sets the mode");
+        make_dir(&old, 0o2770, Some(1234)).expect("goes on");
+        assert_eq!(fs::metadata(&old).expect("there").mode() & 0o7777, 0o2770);
+        fs::write(dir.path().join("file"), "").expect("writes");
+        assert!(make_dir(&dir.path().join("file"), 0o750, None).is_err());
+    }
+
+    #[test]
+    fn what_is_missing_is_named() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let fails = |volume: Value| {
+            let failed = set_up_in(dir.path(), &pod(json!([volume])), &lookups());
+            failed.expect_err("fails").to_string()
+        };
+        assert_eq!(
+            fails(json!({"name": "v", "configMap": {"name": "no"}})),
+            "MountVolume.SetUp failed for volume \"v\" : configmap \"no\" not found"
+        );
+        assert_eq!(
+            fails(
+                json!({"name": "v", "secret": {"secretName": "s", "items": [{"key": "no", "path": "x"}]}})
+            ),
+            "MountVolume.SetUp failed for volume \"v\" : references non-existent secret key: no"
+        );
+        assert!(
+            fails(
+                json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}})
+            )
+            .ends_with("failed to fetch token: the service account has none")
+        );
+        assert!(
+            fails(json!({"name": "v", "emptyDir": {"medium": "HugePages"}}))
+                .ends_with("emptyDir medium HugePages is not supported by this node")
+        );
+        assert!(fails(json!({"name": "v", "iscsi": {}})).contains("no volume plugin matched"));
+        let escape = json!([{"key": "b", "path": "../x"}]);
+        assert!(
+            fails(json!({"name": "v", "configMap": {"name": "m", "items": escape}}))
+                .ends_with("invalid path \"../x\": must be relative and must not contain ..")
+        );
+        let optional = pod(json!([{"name": "v", "configMap": {"name": "no", "optional": true}}]));
+        assert!(set_up_in(dir.path(), &optional, &lookups()).is_ok());
+    }
+
+    #[test]
+    fn an_item_may_begin_with_a_dot() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let items = json!([{"key": "b", "path": "./name"}]);
+        let pod = pod(json!([{"name": "v", "configMap": {"name": "m", "items": items}}]));
+        let paths = set_up_in(dir.path(), &pod, &lookups()).expect("sets up");
+        assert_eq!(fs::read_to_string(paths["v"].join("name")).expect("reads"), "two");
+    }
+
+    #[test]
+    fn a_small_pod_does_not_ask_for_endless_files() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut lookups = lookups();
+        lookups
+            .config_maps
+            .get_mut("m")
+            .expect("there")
+            .data
+            .insert("b".into(), "x".repeat(1 << 20));
+        let item = |n: usize| json!({"key": "b", "path": format!("f{n}")});
+        let map = |items: Vec<Value>| json!({"name": "m", "items": items});
+        let of = |name: &str, count| json!({"name": name, "configMap": map((0..count).map(item).collect())});
+        let sources: Vec<_> = (0..100).map(|n| json!({"configMap": map(vec![item(n)])})).collect();
+        for volumes in [
+            json!([of("v", 100)]),
+            json!([{"name": "v", "projected": {"sources": sources}}]),
+            json!([of("fits", 5), of("v", 60)]),
+        ] {
+            let why = set_up_in(dir.path(), &pod(volumes), &lookups).expect_err("too much");
+            assert!(
+                why.volume == "v" && why.to_string().contains("limited to 64 MiB in total"),
+                "{why}"
+            );
+        }
     }
 }

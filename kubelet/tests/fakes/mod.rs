@@ -1,9 +1,6 @@
 //! A kubelet among honest fakes: the exported API server in memory; a runtime whose sandboxes
 //! and containers have real phases; a network that hands out addresses.
 
-// Each test program uses its own part.
-#![allow(dead_code)]
-
 pub mod runtime;
 
 use std::path::PathBuf;
@@ -20,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::runtime::{FakeNetwork, FakeRuntime};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(50);
 
 /// A node with its neighbours; the kubelet on it can be stopped and started again.
 pub struct Node {
@@ -181,4 +178,17 @@ pub fn container(pod: &Value, place: usize) -> &Value {
 /// The spec of a pod with one container.
 pub fn one(args: Value) -> Value {
     json!({"containers": [{"name": "c", "image": "app:1", "args": args}], "terminationGracePeriodSeconds": 1})
+}
+
+/// Waits for a condition outside the API, such as a file on disk.
+#[track_caller]
+pub fn eventually(holds: impl Fn() -> bool) -> impl Future<Output = ()> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let start = std::time::Instant::now();
+        while !holds() {
+            assert!(start.elapsed() < PATIENCE, "timed out waiting for the condition at {caller}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
 }

@@ -31,6 +31,8 @@ struct State {
 
 pub struct FakeRuntime {
     state: Mutex<State>,
+    /// The only layer of every image.
+    pub layer: tempfile::TempDir,
 }
 
 fn not_found(kind: &'static str, id: &str) -> RuntimeError {
@@ -49,7 +51,7 @@ fn image(reference: &str) -> Image {
 
 impl FakeRuntime {
     pub fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default() })
+        Arc::new(Self { state: Mutex::default(), layer: tempfile::tempdir().expect("a directory") })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -282,8 +284,7 @@ impl Runtime for FakeRuntime {
     /// One folder stands for the layers of every image.
     async fn image_layers(&self, _: &Image, holder: &str) -> Result<Vec<PathBuf>, RuntimeError> {
         self.lock().calls.push(format!("hold image for {holder}"));
-        let layer = std::env::temp_dir().join("skiff-fake-image");
-        std::fs::create_dir_all(&layer).expect("creates");
+        let layer = self.layer.path().to_owned();
         std::fs::write(layer.join("file"), "of the image").expect("writes");
         Ok(vec![layer])
     }

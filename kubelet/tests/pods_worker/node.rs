@@ -76,13 +76,19 @@ async fn a_pod_that_has_ended_leaves_its_place_before_it_says_so() {
 
 #[tokio::test]
 async fn a_deleted_node_and_its_lease_come_back_at_once() {
-    let node = Node::start().await;
+    // Only the watches can restore them in time: the periodic Node check runs every 30 s.
+    let timeout = std::time::Duration::from_secs(25);
+    let mut node = Node::start().await;
+    node.stop_kubelet().await;
+    node.api.remove(&LEASES, "kube-node-lease", "node-1");
+    node.config.lease_renew_interval = std::time::Duration::from_secs(3600);
+    node.start_kubelet().await;
     let uid = |value: serde_json::Value| value["metadata"]["uid"].as_str().map(str::to_owned);
     for (resource, namespace) in [(&LEASES, "kube-node-lease"), (&NODES, "")] {
         let there = || uid(node.api.value(resource, namespace, "node-1"));
         let back = async |than: Option<String>| {
             let back = node.api.until("back", |_| there().is_some() && there() != than);
-            tokio::time::timeout(std::time::Duration::from_secs(3), back).await.expect("at once");
+            tokio::time::timeout(timeout, back).await.expect("at once");
         };
         back(None).await;
         let before = there();
@@ -91,7 +97,7 @@ async fn a_deleted_node_and_its_lease_come_back_at_once() {
     }
     let ready = || condition(&node.api.value(&NODES, "", "node-1"), "Ready") == "True";
     let told = node.api.until("ready", |_| ready());
-    tokio::time::timeout(std::time::Duration::from_secs(3), told).await.expect("ready, too");
+    tokio::time::timeout(timeout, told).await.expect("ready, too");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use serde_json::json;
 use skiff_proto::resource::{CONFIG_MAPS, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 
-use crate::fakes::{Node, condition, container, one};
+use crate::fakes::{Node, condition, container, eventually, one};
 
 #[tokio::test]
 async fn a_deleted_config_map_holds_up_no_restart_and_no_other_volume() {
@@ -69,12 +69,7 @@ async fn a_pod_that_fills_its_volume_is_evicted() {
     .await;
     node.until_event(&format!("Evicted {why}")).await;
     // What it wrote goes with it, though the pod is still in the API.
-    for _ in 0..1000 {
-        if !folder("greedy").exists() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    eventually(|| !folder("greedy").exists()).await;
     assert!(!folder("greedy").exists() && folder("modest").exists());
     assert_eq!(node.pod("modest").expect("the pod")["status"]["phase"], "Running");
 }
@@ -146,12 +141,6 @@ async fn an_image_is_a_volume_for_as_long_as_its_pod() {
     node.delete("web", 1).await;
     node.until_gone("web").await;
     let released = format!("release images of {uid}");
-    for _ in 0..1000 {
-        if node.runtime.calls().contains(&released) && !node.pod_dir(uid).exists() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    assert!(node.runtime.calls().contains(&released) && !node.pod_dir(uid).exists());
-    assert!(std::env::temp_dir().join("skiff-fake-image/file").exists());
+    eventually(|| node.runtime.calls().contains(&released) && !node.pod_dir(uid).exists()).await;
+    assert!(node.runtime.layer.path().join("file").exists());
 }

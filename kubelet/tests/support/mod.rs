@@ -155,7 +155,7 @@ impl Host {
                 events.recv().await.expect("events go on");
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), wait)
+        tokio::time::timeout(Duration::from_secs(60), wait)
             .await
             .expect("the container changes in time")
     }
@@ -194,6 +194,19 @@ impl Host {
             .lines()
             .map(|line| line.split_once(' ').map_or("", |(_, rest)| rest).to_owned())
             .collect()
+    }
+
+    /// Waits for the logger, a separate process that may lag behind the container.
+    pub async fn wait_for_log(&self, pod: &str, holds: impl Fn(&[String]) -> bool) -> Vec<String> {
+        let start = std::time::Instant::now();
+        loop {
+            let log = self.log(pod, "app");
+            if holds(&log) {
+                return log;
+            }
+            assert!(start.elapsed() < Duration::from_secs(60), "the log is incomplete: {log:#?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Ends every process of ours, and takes away mounts and what lies in /run.

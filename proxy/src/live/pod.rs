@@ -141,8 +141,7 @@ mod tests {
 
     #[test]
     fn who_listens_here_is_seen() {
-        let here = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let listener = std::net::TcpListener::bind(here).unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         assert!(sockets(Protocol::Tcp).unwrap().contains(&listener.local_addr().unwrap()));
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         assert!(sockets(Protocol::Udp).unwrap().contains(&socket.local_addr().unwrap()));

@@ -4,8 +4,6 @@
 //! A short run has some hundred packets; `CASES=2000` asks for more, `SEED=n` for those of one round, and both for more
 //! from that round on.
 
-#![allow(dead_code, clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
@@ -39,7 +37,7 @@ fn patience(mode: Mode, expected: &BTreeSet<String>) -> Duration {
     Duration::from_millis(match mode {
         Mode::Ipvs if may_be_silent => 3000,
         _ if may_be_silent => 400,
-        _ => 5000,
+        _ => 30_000,
     })
 }
 

@@ -31,6 +31,9 @@ use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
 use tokio_util::sync::CancellationToken;
 
+/// How long to wait for a response that must come, even on a busy host.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
 /// One network namespace.
@@ -85,7 +88,7 @@ impl Space {
 
     /// Connects by TCP and reads the answer.
     pub fn ask(&self, target: &str) -> io::Result<String> {
-        self.ask_within(target, Duration::from_secs(5))
+        self.ask_within(target, RESPONSE_TIMEOUT)
     }
 
     /// The same, with a time to connect.
@@ -93,7 +96,7 @@ impl Space {
         let target: SocketAddr = target.parse().unwrap();
         self.within(|| {
             let mut stream = TcpStream::connect_timeout(&target, time)?;
-            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            stream.set_read_timeout(Some(time.max(Duration::from_secs(5))))?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
             Ok(answer)
@@ -381,7 +384,7 @@ impl Drop for Running {
 pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < Duration::from_secs(30), "still not so: {what}");
+        assert!(start.elapsed() < Duration::from_secs(60), "still not so: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

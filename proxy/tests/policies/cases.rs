@@ -118,7 +118,7 @@ pub fn cases() -> Vec<Case> {
         .collect()
 }
 
-fn of_peers() -> Vec<Case> {
+pub fn of_peers() -> Vec<Case> {
     let (pod_b, space_y) = (labels("pod", "b"), labels("ns", "y"));
     let not_x = expression("ns", "NotIn", &["x"]);
     let only_b: &[&str] = &["- * x/a", "+ x/b x/a"];
@@ -191,7 +191,7 @@ fn of_peers() -> Vec<Case> {
     ]
 }
 
-fn of_ports() -> Vec<Case> {
+pub fn of_ports() -> Vec<Case> {
     let to = |name: &str, port: Value| {
         let rule = json!({"from": [{"namespaceSelector": labels("ns", "y")}],
             "ports": [{"protocol": "TCP", "port": port}]});
@@ -260,7 +260,7 @@ fn of_ports() -> Vec<Case> {
     ]
 }
 
-fn of_changes() -> Vec<Case> {
+pub fn of_changes() -> Vec<Case> {
     let deny = |pods| vec![ingress("x/policy", pods, json!([]))];
     let relabelled = |key: &str, labels: Value| {
         let mut all = objects(|_| "n1").into_iter();
@@ -319,7 +319,7 @@ fn of_changes() -> Vec<Case> {
     ]
 }
 
-fn of_egress() -> Vec<Case> {
+pub fn of_egress() -> Vec<Case> {
     let pod_a = labels("pod", "a");
     let a_of =
         |space: &str| json!([{"namespaceSelector": labels("ns", space), "podSelector": pod_a}]);
@@ -387,7 +387,7 @@ fn of_egress() -> Vec<Case> {
 }
 
 /// Each block once a family.
-fn of_blocks() -> Vec<Case> {
+pub fn of_blocks() -> Vec<Case> {
     let peers = peers();
     let at = |key: &str| peers.iter().find(|peer| peer.key == key).unwrap();
     let only = |key: &str| {
@@ -414,7 +414,7 @@ fn of_blocks() -> Vec<Case> {
     ]
 }
 
-fn of_protocols() -> Vec<Case> {
+pub fn of_protocols() -> Vec<Case> {
     let to_a = |protocol: &str, port: Option<u16>| {
         let mut allowed = json!({"protocol": protocol});
         port.into_iter().for_each(|port| allowed["port"] = json!(port));

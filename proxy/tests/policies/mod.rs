@@ -1,7 +1,5 @@
 //! Clusters for the tests of policies: one that is fixed, and any number of others by lot.
 
-#![allow(dead_code, clippy::unwrap_used)]
-
 pub mod builtins;
 pub mod cases;
 pub mod services;

@@ -39,6 +39,11 @@ pub fn one_and_two() -> Vec<Value> {
     ]
 }
 
+/// For a connection that must succeed: waits much longer than [`is_open`].
+pub fn responds(space: &Space, target: &str) -> bool {
+    space.ask(target).is_ok_and(|answer| !answer.is_empty())
+}
+
 pub fn is_open(space: &Space, target: &str) -> bool {
     // A relay may accept before it knows that it must not.
     space.ask_within(target, Duration::from_millis(400)).is_ok_and(|answer| !answer.is_empty())
@@ -63,12 +68,12 @@ pub fn services_lead_to_pods_under_policies(mode: Mode) {
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
     let (_proxy, ready) = lab.launch_under(&api, mode, Some(gate));
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
-    assert!(is_open(&lab.two, "10.43.0.10:80") && is_open(&lab.client, "192.0.2.1:30080"));
+    assert!(responds(&lab.two, "10.43.0.10:80") && responds(&lab.client, "192.0.2.1:30080"));
     put(&api, &[deny("shop/deny")]);
     eventually("nobody gets through", || {
         !is_open(&lab.two, "10.43.0.10:80") && !is_open(&lab.client, "192.0.2.1:30080")
     });
-    assert!(is_open(&lab.one, "10.43.0.10:80"), "a pod reaches itself through its service");
+    assert!(responds(&lab.one, "10.43.0.10:80"), "a pod reaches itself through its service");
     let two = json!([{"podSelector": {"matchLabels": {"app": "two"}}}]);
     let one = json!([{"podSelector": {"matchLabels": {"app": "one"}}}]);
     let allow = json!({"podSelector": {}, "ingress": [{"from": two}], "egress": [{"to": one}]});

@@ -3,6 +3,7 @@
 # lacks (IPVS), and to see that the rules are read by an older one. Needs root, kmod and cpio.
 # The machine has the programs below, the kernel's network modules, and nothing of this host; it ends with the program.
 # SKIFF_VM_MODULES are loaded in place of those for services; SKIFF_VM_FOLDERS, as fs/nfs, are more of them to take along.
+# SKIFF_VM_PROGRAMS names more programs to copy into the machine.
 set -euo pipefail
 
 programs=(nft iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore ip bridge sysctl)
@@ -32,17 +33,24 @@ put() { # copies a program with the libraries that it loads
     done
 }
 
+# Tests run in parallel, and only one of them may download the kernel and QEMU.
+mkdir -p "$cache"
+exec 9>"$cache/lock"
+flock 9
 kernel
+qemu=$("$(dirname "$0")/../../../deploy/programs.sh" qemu)
+exec 9>&-
 root=$(mktemp -d "$cache/root.XXXXXX")
 trap 'rm -rf "$root" "$root.cpio"' EXIT
+chmod 755 "$root"
 mkdir -p "$root"/{dev,proc,sys,tmp,run,etc,bin,sbin,var}
 ln -s /run "$root/var/run"
 put "$(command -v busybox)" /bin/busybox
-for applet in sh mount modprobe poweroff cat ls ps sleep; do ln -s /bin/busybox "$root/bin/$applet"; done
+for applet in sh mount umount modprobe poweroff cat ls ps sleep; do ln -s /bin/busybox "$root/bin/$applet"; done
 ln -s /bin/busybox "$root/sbin/modprobe"
 # To measure beside it.
 ! command -v ipvsadm >/dev/null || programs+=(ipvsadm)
-for program in "${programs[@]}"; do
+for program in "${programs[@]}" ${SKIFF_VM_PROGRAMS:-}; do
     put "$(command -v "$program")" "/usr/sbin/$program"
 done
 plugins=$(dirname "$(find /usr/lib -name libxt_conntrack.so | head -1)")
@@ -62,7 +70,7 @@ put "$program" /program
 strip "$root/program" 2>/dev/null || true
 printf '%q ' "$@" > "$root/arguments"
 # What tests are told by the environment: how much is drawn by lot, and from which seed.
-env | grep -E '^(CASES|CHANGES|SEED)=' > "$root/environment" || true
+env | grep -E '^(CASES|CHANGES|SEED|SKIFF_TEST_CHILD)=' > "$root/environment" || true
 echo "${SKIFF_VM_MODULES:-br_netfilter veth dummy ip_vs}" > "$root/modules"
 cat > "$root/init" <<'INIT'
 #!/bin/sh
@@ -79,7 +87,6 @@ chmod +x "$root/init"
 (cd "$root" && find . | cpio -o -H newc --quiet) > "$root.cpio"
 # A host may offer KVM within a machine of its own, where a guest then hangs: so it is not taken unasked.
 accel=${SKIFF_VM_ACCEL:-tcg}
-qemu=$("$(dirname "$0")/../../../deploy/programs.sh" qemu)
 timeout 900 "$qemu" -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
     -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$root.cpio" \
     -append "console=ttyS0 quiet panic=-1" < /dev/null | tee "$root/output"

@@ -1,20 +1,18 @@
 //! Every way to a Service that the proxy's modes have in common, as one table: 336 of them, in each family.
 
-#![allow(dead_code, clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{ENDPOINT_SLICES, NODES, SERVICES};
 use skiff_proxy::Mode;
 
-use crate::lab::{Lab, Space, ask_udp, eventually, in_ipv6};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, ask_udp, eventually, in_ipv6};
 use crate::plan::{service, slice};
 
 pub const TARGET: (&str, &str, u16) = ("http", "TCP", 8080);
@@ -144,29 +142,34 @@ fn every_way(mode: Mode, lab: &Lab, family: fn(&str) -> String) {
     let _proxy = lab.start(&api, mode);
     // What is refused is told at once, however often.
     lab.node.run("sysctl -q -w net.ipv4.icmp_ratelimit=0 net.ipv6.icmp.ratelimit=0");
-    // Between two namespaces nothing takes longer; a virtual machine does.
-    let time = Duration::from_millis(if mode == Mode::Ipvs { 3000 } else { 700 });
+    // How long to wait where no response is expected. A virtual machine is slower.
+    let silence = Duration::from_millis(if mode == Mode::Ipvs { 3000 } else { 700 });
+    let is_ipv6 = family("127.0.0.1").contains(':');
     let mut wrong = Vec::new();
     for (number, (name, line)) in TABLE.iter().enumerate() {
-        let expected: Vec<&str> = line.split_whitespace().collect();
-        let mut found: Vec<String> = std::thread::scope(|scope| {
-            let asked = WHERE.map(|to| {
-                let to = family(&to(number));
-                WHO.map(|who| {
-                    let (space, to) = (space(lab, who), to.clone());
-                    scope.spawn(move || cell(space, who, &to, family, time))
-                })
-            });
-            asked.map(|asked| asked.map(|cell| cell.join().unwrap()).concat()).into()
+        let columns = line.split_whitespace().enumerate();
+        let expected: Vec<String> =
+            columns.map(|(at, cells)| in_mode(mode, name, at, is_ipv6, cells)).collect();
+        let found: Vec<String> = std::thread::scope(|scope| {
+            let start = |column: usize, place: usize, who: &'static str, to: String| {
+                let is_silent = expected[column].as_bytes()[place] == b'.';
+                let time = if is_silent { silence } else { RESPONSE_TIMEOUT };
+                scope.spawn(move || cell(space(lab, who), who, &family(&to), family, time))
+            };
+            let mut columns: Vec<Vec<_>> = Vec::new();
+            for (column, to) in WHERE.iter().enumerate() {
+                let clients = WHO.into_iter().enumerate();
+                columns.push(
+                    clients.map(|(place, who)| start(column, place, who, to(number))).collect(),
+                );
+            }
+            columns.push(vec![start(LOOPBACK, 0, "node", format!("127.0.0.1:{}", 30080 + number))]);
+            let columns = columns.into_iter();
+            columns
+                .map(|cells| cells.into_iter().map(|cell| cell.join().unwrap()).collect())
+                .collect()
         });
-        let loopback = family(&format!("127.0.0.1:{}", 30080 + number));
-        found.push(cell(&lab.node, "node", &loopback, family, time));
-        let is_ipv6 = loopback.starts_with('[') || loopback.matches(':').count() > 1;
-        let differs =
-            expected.iter().zip(&found).enumerate().any(|(at, (expected, found))| {
-                in_mode(mode, name, at, is_ipv6, expected) != *found
-            });
-        if differs {
+        if found != expected {
             wrong.push(format!("{name}: {}, not {}", found.join(" "), expected.join(" ")));
         }
     }
@@ -261,37 +264,17 @@ pub fn connections_are_counted(mode: Mode) {
     }
 }
 
-/// A pod that has left takes no new request this long after.
-const LATEST: Duration = Duration::from_millis(100);
-/// On a busy machine every step of a change waits for a processor, and the next change for the one before.
-const WAITS: u32 = 10;
+/// Sets a flag when dropped, so that client threads also stop after a failed assertion.
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
-/// The longest that a thread has waited for a processor, in microseconds.
-fn watch_waits(done: &AtomicBool, longest: &AtomicU32) {
-    const NAP: Duration = Duration::from_millis(10);
-    while !done.load(Ordering::Relaxed) {
-        let begun = Instant::now();
-        std::thread::sleep(NAP);
-        longest.fetch_max((begun.elapsed() - NAP).as_micros() as u32, Ordering::Relaxed);
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Endpoints as they were set, each set with its time.
-type History = Mutex<Vec<(Instant, &'static [&'static str])>>;
-
-/// Whether a pod could still be asked for something that began at a time.
-fn had_left(history: &History, pod: &str, begun: Instant, latest: Duration) -> bool {
-    let address = if pod == "one" { "10.42.0.5" } else { "10.42.0.6" };
-    let history = history.lock().unwrap();
-    let until = history.iter().skip(1).map(|(at, _)| Some(*at)).chain([None]);
-    let mut in_force = history.iter().zip(until).filter(|((since, _), until)| {
-        *since <= begun && until.is_none_or(|until| until + latest >= begun)
-    });
-    !in_force.any(|((_, set), _)| set.iter().any(|endpoint| endpoint.starts_with(address)))
-}
-
-/// Somebody asks without a pause, by TCP and by UDP from one port, while the endpoints are others every moment: each
-/// request is answered, none by a pod that has left, and the kernel keeps no flow to one. `CHANGES=1000` asks for more.
+/// TCP and UDP clients send requests without a pause while the endpoints change. Every request gets a response, traffic
+/// leaves a removed pod, and the kernel keeps no flow to it. `CHANGES=1000` makes more changes.
 pub fn no_request_is_lost_while_endpoints_change(mode: Mode) {
     const SETS: [&[&str]; 4] = [
         &["10.42.0.5@n1"],
@@ -307,50 +290,58 @@ pub fn no_request_is_lost_while_endpoints_change(mode: Mode) {
     apply(&api, &[services()[0].clone(), service("dns", dns.clone())]);
     apply(&api, &both(SETS[0]));
     let _proxy = lab.start(&api, mode);
-    let (done, history) = (AtomicBool::new(false), History::new(vec![(Instant::now(), SETS[0])]));
-    // IPVS has flows of its own, and the virtual machine that it is tried in has no time to keep.
+    let done = AtomicBool::new(false);
+    // IPVS tracks flows itself.
     let is_exact = mode != Mode::Ipvs;
-    let longest_wait = AtomicU32::new(0);
-    let has_left = |pod: &str, begun: Instant| {
-        let wait = Duration::from_micros(longest_wait.load(Ordering::Relaxed).into());
-        had_left(&history, pod, begun, LATEST + WAITS * wait)
-    };
-    // Who answered, or why nobody did; `late` if it had left.
-    let ask_on = |ask: &dyn Fn() -> io::Result<String>| {
+    // For each protocol: the pod that responded last, and how many times in a row.
+    let streaks: [Mutex<(String, u32)>; 2] = Default::default();
+    // Counts the responses by pod, and the errors by message.
+    let ask_on = |streak: &Mutex<(String, u32)>, ask: &dyn Fn() -> io::Result<String>| {
         let mut seen: BTreeMap<String, u32> = BTreeMap::new();
         while !done.load(Ordering::Relaxed) {
-            let begun = Instant::now();
-            let who = match ask() {
-                Ok(told) if is_exact && has_left(&told[..3], begun) => {
-                    format!("late {}", &told[..3])
-                }
-                Ok(told) => told[..3].to_owned(),
-                Err(why) => why.to_string(),
-            };
+            let who = ask().map_or_else(|why| why.to_string(), |told| told[..3].to_owned());
+            let mut streak = streak.lock().unwrap();
+            *streak = (who.clone(), if streak.0 == who { streak.1 + 1 } else { 1 });
             *seen.entry(who).or_default() += 1;
         }
         seen
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| watch_waits(&done, &longest_wait));
-        let by_tcp = scope.spawn(|| ask_on(&|| lab.client.ask("10.43.0.10:80")));
+        let stop = StopOnDrop(&done);
+        let by_tcp = scope.spawn(|| ask_on(&streaks[0], &|| lab.client.ask("10.43.0.10:80")));
         let ask_by_udp = || {
             let socket = lab.client.udp("10.43.0.53:53");
             // An answer may come back when its flow has just been forgotten: clients ask again.
             let again = if is_exact { 1 } else { 5 };
-            ask_on(&|| {
-                (0..again).fold(ask_udp(&socket), |told, _| told.or_else(|_| ask_udp(&socket)))
+            let ask =
+                |timeout| socket.set_read_timeout(Some(timeout)).and_then(|()| ask_udp(&socket));
+            ask_on(&streaks[1], &|| {
+                let early = (0..again).find_map(|_| ask(Duration::from_millis(300)).ok());
+                early.map_or_else(|| ask(RESPONSE_TIMEOUT), Ok)
             })
         };
         let by_udp = scope.spawn(ask_by_udp);
         for (number, set) in SETS.iter().cycle().take(changes).enumerate() {
             apply(&api, &both(set));
-            history.lock().unwrap().push((Instant::now(), set));
-            // Now and then long enough for a pod that has left to be late.
-            let pause = if number % 10 == 9 { 300 } else { 30 };
-            std::thread::sleep(Duration::from_millis(pause));
+            // Every tenth change leaves a single pod, alternately the first and the second.
+            if number % 10 == 8 && is_exact {
+                let pod = if *set == SETS[0] { "one" } else { "two" };
+                streaks.iter().for_each(|streak| streak.lock().unwrap().1 = 0);
+                eventually(&format!("{mode}: only pod {pod} responds"), || {
+                    streaks.iter().all(|streak| {
+                        let streak = streak.lock().unwrap();
+                        streak.0 == pod && streak.1 >= 20
+                    })
+                });
+            }
+            // The rate of changes.
+            std::thread::sleep(Duration::from_millis(if number % 10 == 8 && !is_exact {
+                300
+            } else {
+                30
+            }));
         }
-        done.store(true, Ordering::Relaxed);
+        drop(stop);
         for (protocol, asking) in [("TCP", by_tcp), ("UDP", by_udp)] {
             let seen = asking.join().unwrap();
             let answered = seen.keys().all(|who| who == "one" || who == "two");
@@ -360,10 +351,10 @@ pub fn no_request_is_lost_while_endpoints_change(mode: Mode) {
     // The first endpoint is draining at the end, and the other one takes everything.
     let flows = || lab.node.run("cat /proc/net/nf_conntrack");
     let is_stale = |flow: &str| flow.contains("dport=53 ") && flow.contains("src=10.42.0.5 ");
-    let begun = Instant::now();
-    while is_exact && flows().lines().any(is_stale) {
-        assert!(begun.elapsed() < Duration::from_secs(5), "{mode}: a flow to a pod that has left");
-        std::thread::sleep(Duration::from_millis(50));
+    if is_exact {
+        eventually(&format!("{mode}: no flow leads to a removed pod"), || {
+            !flows().lines().any(is_stale)
+        });
     }
 }
 

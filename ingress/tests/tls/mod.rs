@@ -5,8 +5,6 @@ mod annotations;
 mod checklist;
 mod conformance;
 mod edge;
-#[path = "../fixture/mod.rs"]
-mod fixture;
 mod http2;
 mod nginx;
 mod strangers;
@@ -15,9 +13,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use edge::*;
-use fixture::*;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::fixture::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -1,14 +1,13 @@
 //! Pods from binding to removal, over honest fakes of runtime, network and API. Needs root:
 //! volumes and cgroups are real.
 
-#[path = "../fakes/mod.rs"]
-mod fakes;
 mod node;
 mod volumes;
 
-use fakes::{Node, condition, container, one};
 use serde_json::json;
 use skiff_proto::resource::PODS;
+
+use crate::fakes::{Node, condition, container, eventually, one};
 
 #[tokio::test]
 async fn a_bound_pod_runs_and_a_deleted_one_leaves_nothing() {
@@ -49,25 +48,14 @@ async fn a_bound_pod_runs_and_a_deleted_one_leaves_nothing() {
     let file = config.mounts[0].host_path.join("mode");
     assert_eq!(std::fs::read_to_string(&file).expect("reads"), "fast");
     node.configure("settings", ("mode", "slow"));
-    for _ in 0..1000 {
-        if std::fs::read_to_string(&file).is_ok_and(|text| text == "slow") {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    eventually(|| std::fs::read_to_string(&file).is_ok_and(|text| text == "slow")).await;
     assert_eq!(std::fs::read_to_string(&file).expect("reads"), "slow");
 
     node.delete("web", 1).await;
     node.until_gone("web").await;
     assert!(node.runtime.is_empty() && node.network.is_empty());
     node.until_event("Killing Stopping container c").await;
-    for _ in 0..1000 {
-        if !node.pod_dir(&uid).exists() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    assert!(!node.pod_dir(&uid).exists());
+    eventually(|| !node.pod_dir(&uid).exists()).await;
 }
 
 #[tokio::test]
@@ -144,12 +132,7 @@ async fn a_restarted_kubelet_takes_up_what_runs_and_removes_what_was_deleted() {
     node.api.remove(&PODS, "default", "goes");
     node.start_kubelet().await;
     // The stranger goes, the other is left alone.
-    for _ in 0..1000 {
-        if node.runtime.running().len() == 1 {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
+    eventually(|| node.runtime.running().len() == 1).await;
     assert_eq!(node.runtime.running(), ["c#0"]);
     assert_eq!(container(&node.pod("keeps").expect("the pod"), 0)["restartCount"], 0);
     assert_eq!(node.runtime.configs("c").len(), 2);
@@ -272,13 +255,7 @@ async fn the_longest_name_lives_and_goes() {
     let uid = pod["metadata"]["uid"].as_str().expect("a uid").to_owned();
     node.delete(&name, 1).await;
     node.until_gone(&name).await;
-    for _ in 0..1000 {
-        if !node.pod_dir(&uid).exists() {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-    }
-    assert!(!node.pod_dir(&uid).exists());
+    eventually(|| !node.pod_dir(&uid).exists()).await;
     let logs = std::fs::read_dir(&node.config.log_dir).expect("the logs' folder").count();
     assert_eq!(logs, 0);
 }
@@ -292,5 +269,6 @@ async fn a_grace_period_that_no_clock_can_add_is_a_long_one() {
     node.until_ready("web").await;
     node.delete("web", i64::MAX).await;
     node.until_gone("web").await;
+    // The counter is per process, and nextest runs each test in its own.
     assert_eq!(skiff_kit::panics::count(), 0);
 }

@@ -2,13 +2,12 @@
 
 mod odd;
 mod steps;
-#[path = "../fixture/world.rs"]
-mod world;
 
 use serde_json::{Value, json};
 use skiff_ingress::route::RouteTable;
 use skiff_ingress::status;
-use world::*;
+
+use crate::fixture::world::*;
 
 fn ingress(name: &str, changes: Value) -> Value {
     let mut ingress = json!({"metadata": {"namespace": "default", "name": name}});

@@ -1,0 +1,12 @@
+//! The integration tests of this crate, in one program.
+
+mod abuse;
+mod drills;
+mod driver;
+mod edge;
+mod fixture;
+mod http;
+#[path = "../../kit/tests/support/rerun.rs"]
+mod rerun;
+mod route;
+mod tls;

@@ -1,0 +1,32 @@
+//! Runs the current test again in a child process, for tests that need a different environment,
+//! namespace or kernel. The test programs of other crates include this file by its path.
+
+use std::process::Command;
+
+const CHILD: &str = "SKIFF_TEST_CHILD";
+
+/// True in a process that [`command`] started.
+pub fn is_child() -> bool {
+    std::env::var_os(CHILD).is_some()
+}
+
+/// A command that runs only the current test. `wrapper` is empty, or a program and its arguments,
+/// such as `unshare --net`. Call this on the test's own thread, which has the test's full name.
+pub fn command(wrapper: &[&str]) -> Command {
+    let program = std::env::current_exe().expect("the path of the test program");
+    let mut words = wrapper.iter().map(Into::into).chain([program.into_os_string()]);
+    let mut command = Command::new(words.next().expect("a program"));
+    command.args(words).env(CHILD, "1");
+    command.arg(std::thread::current().name().expect("the test's thread has a name"));
+    command.args(["--exact", "--include-ignored", "--nocapture", "--color=never"]);
+    command
+}
+
+/// Fails unless the child runs exactly one test, and that test passes.
+#[track_caller]
+pub fn assert_passes(command: &mut Command) {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
+    assert!(output.status.success() && text.contains(" 1 passed; 0 failed"), "{text}");
+}

@@ -1,0 +1,16 @@
+//! The integration tests of this crate, in one program.
+
+mod fakes;
+mod nfs;
+mod pod_fields;
+mod pods_panics;
+mod pods_server;
+mod pods_worker;
+#[path = "../../kit/tests/support/rerun.rs"]
+mod rerun;
+mod runtime_containers;
+mod runtime_images;
+mod runtime_network;
+mod runtime_restart;
+mod support;
+mod volumes;

@@ -1,0 +1,25 @@
+//! The integration tests of this crate, in one program.
+
+#![allow(clippy::unwrap_used)]
+
+#[macro_use]
+mod modes;
+
+mod agree;
+mod announcer;
+mod conformance;
+mod drills;
+mod faults;
+mod ipvs;
+mod kernel;
+mod lab;
+mod nftables;
+mod plan;
+mod policies;
+mod policy;
+mod probe;
+#[path = "../../kit/tests/support/rerun.rs"]
+mod rerun;
+mod rules;
+mod sequence;
+mod ways;
