@@ -1,10 +1,11 @@
-//! Domain-free parts: addresses and their ranges, service graph, backoff, caught panics, tasks, PKI and TLS, corked streams, metrics, telemetry, text decoding, versions.
+//! Domain-free parts: addresses and their ranges, service graph, backoff, caught panics, tasks, PKI and TLS, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
 
 pub mod address;
 pub mod backoff;
 pub mod cidr;
 pub mod cork;
 pub mod graph;
+pub mod http;
 pub mod memory;
 pub mod metrics;
 pub mod panics;

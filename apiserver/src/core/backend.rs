@@ -10,10 +10,9 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use rand::seq::IndexedRandom;
 use skiff_client::{ListOptions, Target};
+use skiff_kit::http::{ConnectionOptions, handshake};
 use skiff_kit::panics;
 use skiff_proto::endpoints::{Readiness, taking_traffic};
 use skiff_proto::model::{EndpointSlice, Pod, SERVICE_NAME_LABEL, Service};
@@ -116,12 +115,12 @@ impl Core {
         room: OwnedSemaphorePermit,
     ) -> Result<Response<Incoming>, Status> {
         let (mut sender, connection) =
-            http1::handshake(TokioIo::new(io)).await.map_err(unreachable)?;
+            handshake(io, ConnectionOptions::new()).await.map_err(unreachable)?;
         let path = request.uri().path().to_owned();
         let shutdown = self.config.shutdown.clone();
         skiff_kit::spawn(shutdown.run_until_cancelled_owned(async move {
             let _held = room;
-            match panics::caught(connection.with_upgrades()).await {
+            match panics::caught(connection).await {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => tracing::debug!("a connection to a pod broke: {why}"),
                 Err(panicked) => panicked.tell("apiserver", format_args!("the proxied {path}")),

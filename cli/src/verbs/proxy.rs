@@ -16,12 +16,12 @@ use http::{Request, Response, StatusCode, Uri};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use nix::sys::socket::{setsockopt, sockopt};
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::dialer_speaking;
+use skiff_kit::http::SendRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Mutex;
@@ -233,12 +233,7 @@ impl Gate {
             setsockopt(socket, sockopt::TcpKeepIdle, &seconds)?;
             setsockopt(socket, sockopt::TcpKeepInterval, &seconds)?;
         }
-        let (sender, connection) = handshake(stream).await?;
-        skiff_kit::spawn(async move {
-            // What breaks it the request that is under way tells.
-            let _ = connection.with_upgrades().await;
-        });
-        Ok(sender)
+        Ok(skiff_kit::http::connect(stream.into_inner()).await?)
     }
 }
 

@@ -12,7 +12,7 @@ use http::header::{
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -79,12 +79,8 @@ impl Streams {
             Status::unavailable(skiff_proto::status::with_causes(&why.to_string(), why.source()))
         };
         let stream = self.dialer.dial().await.map_err(|why| lost(&why))?;
-        let (mut requests, connection) =
-            hyper::client::conn::http1::handshake(stream).await.map_err(|why| lost(&why))?;
-        skiff_kit::spawn(async move {
-            // What breaks it the request tells.
-            let _ = connection.with_upgrades().await;
-        });
+        let mut requests =
+            skiff_kit::http::connect(stream.into_inner()).await.map_err(|why| lost(&why))?;
         let answer = requests.send_request(request).await.map_err(|why| lost(&why))?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(refusal(answer).await);
@@ -206,8 +202,8 @@ fn ended(status: &Value) -> Result<ExecOutput> {
 /// Why the protocol stays what it is.
 async fn refusal(answer: Response<Incoming>) -> Status {
     let code = answer.status().as_u16();
-    let body = Limited::new(answer.into_body(), MAX_REFUSAL_BYTES).collect().await;
-    read::failure(code, &body.map(|body| body.to_bytes()).unwrap_or_default())
+    let body = skiff_kit::http::read_body(answer.into_body(), MAX_REFUSAL_BYTES).await;
+    read::failure(code, &body.unwrap_or_default())
 }
 
 #[cfg(test)]

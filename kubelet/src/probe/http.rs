@@ -8,12 +8,11 @@ use std::sync::{Arc, OnceLock};
 use http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use skiff_kit::http::{ConnectionOptions, handshake};
 use skiff_proto::model::HttpHeader;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -81,9 +80,9 @@ async fn exchange<S>(stream: S, get: &Get<'_>) -> Result<StatusCode, GetError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut http = http1::Builder::new();
-    http.title_case_headers(true).max_buf_size(HEADERS_MAX_BYTES).max_headers(HEADERS_MAX);
-    let (mut sender, connection) = http.handshake(TokioIo::new(stream)).await?;
+    let mut options = ConnectionOptions::new();
+    options.title_case_headers(true).max_buf_size(HEADERS_MAX_BYTES).max_headers(HEADERS_MAX);
+    let (mut sender, connection) = handshake(stream, options).await?;
     let response = sender.send_request(request(get)?);
     tokio::pin!(response);
     // Given up together: nothing is left that could go on reading.

@@ -9,21 +9,19 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
-use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client as Pool;
-use hyper_util::rt::TokioExecutor;
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use rustls::ClientConfig;
+use skiff_kit::http::{
+    ClientOptions, MAX_REDIRECTS, RedirectError, read_body, redirect_location, resolve_redirect,
+};
 
 use super::challenge::{Challenge, token_url};
-use super::dial::Dialer;
 use crate::ports::RegistryAuth;
 
 /// No byte for so long: the registry is gone.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// As Go's client, which upstream's runtimes use.
-const REDIRECTS_MAX: usize = 10;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// As containerd's limit on a manifest.
 const DOCUMENT_MAX_BYTES: usize = 4 << 20;
 /// What of an error's body is looked at.
@@ -40,7 +38,7 @@ pub enum HttpError {
     Send { url: String, fault: String },
     #[error("Get \"{url}\": no data received for {} s", READ_TIMEOUT.as_secs())]
     Silent { url: String },
-    #[error("Get \"{url}\": stopped after {REDIRECTS_MAX} redirects")]
+    #[error("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects")]
     Redirects { url: String },
     #[error("unexpected status from GET request to {url}: {status}{}", said(message))]
     Status { url: String, status: StatusCode, message: String },
@@ -63,11 +61,9 @@ fn said(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {message}") }
 }
 
-type Body = Empty<Bytes>;
-
 /// One registry, as one user sees it.
 pub struct Client {
-    pool: Pool<HttpsConnector<Dialer>, Body>,
+    pool: skiff_kit::http::Client,
     /// `https://HOST`, or `http://` on loopback.
     base: String,
     repository: String,
@@ -85,13 +81,10 @@ impl Client {
         login: Option<RegistryAuth>,
     ) -> Client {
         let plain = tls.is_none();
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls.unwrap_or_else(trusts_nobody))
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(Dialer::new(plain));
+        let options =
+            ClientOptions { tls, use_proxy: !plain, connect_timeout: Some(CONNECT_TIMEOUT) };
         Client {
-            pool: Pool::builder(TokioExecutor::new()).build(connector),
+            pool: skiff_kit::http::client(options),
             base: format!("{}://{host}", if plain { "http" } else { "https" }),
             repository: repository.to_owned(),
             login,
@@ -201,13 +194,10 @@ impl Client {
     ) -> Result<Response<Incoming>, HttpError> {
         let mut at = parse(url)?;
         let home = at.authority().cloned();
-        for _ in 0..=REDIRECTS_MAX {
+        for _ in 0..=MAX_REDIRECTS {
             let ours = at.authority() == home.as_ref();
             let answer = self.send(&at, accept, authorization.clone().filter(|_| ours)).await?;
-            let location = answer.headers().get(header::LOCATION).and_then(|l| l.to_str().ok());
-            let Some(location) = location.filter(|_| answer.status().is_redirection()) else {
-                return Ok(answer);
-            };
+            let Some(location) = redirect_location(&answer) else { return Ok(answer) };
             at = next(&at, location)?;
         }
         Err(HttpError::Redirects { url: url.to_owned() })
@@ -237,17 +227,7 @@ impl Client {
 
 /// TLS with who this machine trusts, as it is now: an authority that is added counts at the next pull.
 pub fn host_tls() -> Result<ClientConfig, HttpError> {
-    let config = builder().with_native_roots().map_err(HttpError::Authorities)?;
-    Ok(config.with_no_client_auth())
-}
-
-fn trusts_nobody() -> ClientConfig {
-    builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
-}
-
-fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    skiff_kit::tls::install_provider();
-    ClientConfig::builder()
+    skiff_kit::http::host_tls().map_err(HttpError::Authorities)
 }
 
 fn secret(text: &str) -> Option<HeaderValue> {
@@ -267,23 +247,18 @@ fn parse(url: &str) -> Result<Uri, HttpError> {
 
 /// Where a redirect leads: another address, or another path of the same.
 fn next(at: &Uri, location: &str) -> Result<Uri, HttpError> {
-    let absolute = match location.starts_with('/') {
-        true => {
-            let (scheme, host) = (at.scheme_str(), at.authority());
-            format!(
-                "{}://{}{location}",
-                scheme.unwrap_or_default(),
-                host.map_or("", |h| h.as_str())
-            )
+    match resolve_redirect(at, location) {
+        Ok(to) => parse(&to.to_string()),
+        Err(RedirectError::Invalid { url, error }) => {
+            Err(HttpError::Url { url, fault: error.to_string() })
         }
-        false => location.to_owned(),
-    };
-    let to = parse(&absolute)?;
-    if at.scheme_str() == Some("https") && to.scheme_str() != Some("https") {
-        let fault = format!("redirects to {absolute}, which is not encrypted");
-        return Err(HttpError::Url { url: at.to_string(), fault });
+        Err(RedirectError::Insecure { url }) => {
+            // A scheme other than http has its own error.
+            parse(&url)?;
+            let fault = format!("redirects to {url}, which is not encrypted");
+            Err(HttpError::Url { url: at.to_string(), fault })
+        }
     }
-    Ok(to)
 }
 
 /// Turns an answer that says no into an error with the registry's own words.
@@ -315,8 +290,8 @@ fn message(body: &[u8]) -> String {
 }
 
 async fn read(url: &str, body: Incoming, max_bytes: usize) -> Result<Bytes, HttpError> {
-    match tokio::time::timeout(READ_TIMEOUT, Limited::new(body, max_bytes).collect()).await {
-        Ok(Ok(whole)) => Ok(whole.to_bytes()),
+    match tokio::time::timeout(READ_TIMEOUT, read_body(body, max_bytes)).await {
+        Ok(Ok(whole)) => Ok(whole),
         Ok(Err(error)) => {
             let fault = format!("{error} (at most {max_bytes} bytes)");
             Err(HttpError::Body { url: url.to_owned(), fault })
@@ -358,6 +333,7 @@ fn chain(error: &dyn std::error::Error) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use rustls::RootCertStore;
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     use skiff_kit::pki::Ca;
@@ -426,12 +402,16 @@ mod tests {
         let address = server(&ca).await;
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(ca.cert_pem.as_bytes()).unwrap()).unwrap();
-        let trusting = builder().with_root_certificates(roots).with_no_client_auth();
-        let client = Client::new(&address, "team/web", Some(trusting), None);
+        skiff_kit::tls::install_provider();
+        let trusting = |roots: RootCertStore| {
+            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
+        };
+        let client = Client::new(&address, "team/web", Some(trusting(roots)), None);
         let (_, body) = client.document("manifests/v1", &["*/*"]).await.unwrap();
         assert_eq!(body, "you asked for /v2/team/web/manifests/v1");
 
-        let client = Client::new(&address, "team/web", Some(trusts_nobody()), None);
+        let client =
+            Client::new(&address, "team/web", Some(trusting(RootCertStore::empty())), None);
         let error = client.document("manifests/v1", &["*/*"]).await.unwrap_err().to_string();
         let expect =
             format!("failed to do request: Get \"https://{address}/v2/team/web/manifests/v1\"");

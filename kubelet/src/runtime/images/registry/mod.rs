@@ -1,7 +1,6 @@
 //! Pulls: the documents of an image from its registry into the content store, then its blobs, several at once.
 
 mod challenge;
-mod dial;
 mod http;
 
 use futures_util::{StreamExt, TryStreamExt, stream};

@@ -1,0 +1,81 @@
+//! The pooled client for `http` and `https` URLs.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Uri;
+use http_body_util::Empty;
+use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
+use tower::{BoxError, Service, ServiceExt};
+
+/// Sends requests that have no body, and reuses connections. It does not follow redirects.
+pub type Client = legacy::Client<HttpsConnector<Dialer>, Empty<Bytes>>;
+
+pub struct ClientOptions {
+    /// Usually [`host_tls`]. With `None`, no server certificate is trusted.
+    pub tls: Option<ClientConfig>,
+    /// Tunnel through the proxy that `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY` select.
+    pub use_proxy: bool,
+    pub connect_timeout: Option<Duration>,
+}
+
+pub fn client(options: ClientOptions) -> Client {
+    crate::tls::install_provider();
+    let tls = options.tls.unwrap_or_else(|| {
+        ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+    });
+    let mut direct = HttpConnector::new();
+    direct.enforce_http(false);
+    direct.set_nodelay(true);
+    direct.set_connect_timeout(options.connect_timeout);
+    let dialer = Dialer { direct, proxies: options.use_proxy.then(|| Matcher::from_env().into()) };
+    let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+    legacy::Client::builder(TokioExecutor::new()).build(https.wrap_connector(dialer))
+}
+
+/// Trusts the host's CAs. Every call reads them again, so a new CA needs no restart.
+pub fn host_tls() -> io::Result<ClientConfig> {
+    crate::tls::install_provider();
+    Ok(ClientConfig::builder().with_native_roots()?.with_no_client_auth())
+}
+
+/// Opens TCP connections, directly or through a proxy's `CONNECT` tunnel.
+#[derive(Clone)]
+pub struct Dialer {
+    direct: HttpConnector,
+    proxies: Option<Arc<Matcher>>,
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<TcpStream>;
+    type Error = BoxError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, to: Uri) -> Self::Future {
+        let direct = self.direct.clone();
+        let proxy = self.proxies.as_ref().and_then(|proxies| proxies.intercept(&to));
+        Box::pin(async move {
+            let Some(proxy) = proxy else { return Ok(direct.oneshot(to).await?) };
+            let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
+            if let Some(login) = proxy.basic_auth() {
+                tunnel = tunnel.with_auth(login.clone());
+            }
+            Ok(tunnel.oneshot(to).await?)
+        })
+    }
+}
