@@ -1,19 +1,19 @@
 //! RFC 6455: the proof in a handshake's answer, and the frames of both sides. Pure.
+//!
+//! tungstenite parses and writes the frame headers. Its `WebSocket` type is not used, because it
+//! buffers whole messages, while [`Decoder`] passes payload on as it arrives.
+
+use std::io::Cursor;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use ring::digest;
 use ring::rand::{SecureRandom, SystemRandom};
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-const CONTINUATION: u8 = 0;
-const TEXT: u8 = 1;
-const BINARY: u8 = 2;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
-const PONG: u8 = 10;
-const FIN: u8 = 0x80;
-const MASKED: u8 = 0x80;
+const MAX_HEADER_BYTES: usize = 14;
 /// What a control frame may carry.
 const MAX_CONTROL_BYTES: u64 = 125;
 
@@ -69,15 +69,6 @@ struct Payload {
     first: bool,
 }
 
-/// The head of a frame, and how many bytes it takes.
-struct Head {
-    fin: bool,
-    code: u8,
-    length: u64,
-    mask: [u8; 4],
-    bytes: usize,
-}
-
 impl Decoder {
     /// Of the frames that `speaker` sends.
     pub fn new(speaker: Speaker) -> Self {
@@ -90,30 +81,32 @@ impl Decoder {
             if let Some(payload) = self.payload.take() {
                 return Ok(self.piece(payload, buffer));
             }
-            let Some(head) = head(buffer, self.speaker)? else { return Ok(None) };
-            if head.code < CLOSE {
-                let begins = head.code != CONTINUATION;
-                if begins == self.in_message {
+            let Some((header, length, header_bytes)) = peek_header(buffer, self.speaker)? else {
+                return Ok(None);
+            };
+            let key = header.mask.unwrap_or_default();
+            if let OpCode::Data(kind) = header.opcode {
+                let first = kind != Data::Continue;
+                if first == self.in_message {
                     return Err(Fault("the frames of two messages are mixed"));
                 }
-                buffer.advance(head.bytes);
-                self.in_message = !head.fin;
-                self.payload = Some(Payload { left: head.length, mask: head.mask, first: begins });
+                buffer.advance(header_bytes);
+                self.in_message = !header.is_final;
+                self.payload = Some(Payload { left: length, mask: key, first });
                 continue;
             }
-            if !head.fin || head.length > MAX_CONTROL_BYTES {
+            if !header.is_final || length > MAX_CONTROL_BYTES {
                 return Err(Fault("control frame is too large or in pieces"));
             }
-            let length = head.length as usize;
-            if buffer.len() < head.bytes + length {
+            if buffer.len() < header_bytes + length as usize {
                 return Ok(None);
             }
-            buffer.advance(head.bytes);
-            let mut data = buffer.split_to(length);
-            mask(&mut data, head.mask);
-            match head.code {
-                CLOSE => return Ok(Some(Event::Close)),
-                PING => return Ok(Some(Event::Ping(data.freeze()))),
+            buffer.advance(header_bytes);
+            let mut data = buffer.split_to(length as usize);
+            mask(&mut data, key);
+            match header.opcode {
+                OpCode::Control(Control::Close) => return Ok(Some(Event::Close)),
+                OpCode::Control(Control::Ping) => return Ok(Some(Event::Ping(data.freeze()))),
                 // An answer to a ping that nobody here sends.
                 _ => {}
             }
@@ -139,39 +132,29 @@ impl Decoder {
     }
 }
 
-fn head(buffer: &[u8], speaker: Speaker) -> Result<Option<Head>, Fault> {
-    let Some(&[first, second]) = buffer.first_chunk::<2>() else { return Ok(None) };
-    let code = first & 0x0f;
-    if first & 0x70 != 0 || !matches!(code, CONTINUATION | TEXT | BINARY | CLOSE | PING | PONG) {
-        return Err(Fault("a frame of an unknown kind"));
+/// The header at the start of `buffer`, its payload length and its own size, once it is complete.
+fn peek_header(
+    buffer: &[u8],
+    speaker: Speaker,
+) -> Result<Option<(FrameHeader, u64, usize)>, Fault> {
+    const UNKNOWN: Fault = Fault("a frame of an unknown kind");
+    if buffer.len() < 2 {
+        return Ok(None);
     }
-    let is_masked = second & MASKED != 0;
-    match speaker {
-        Speaker::Client if !is_masked => return Err(Fault("a client's frame is not masked")),
-        Speaker::Server if is_masked => return Err(Fault("a server's frame is masked")),
-        _ => {}
+    // With zero padding a partial header parses too, so bad flags are rejected without waiting.
+    let mut padded = Cursor::new([0; MAX_HEADER_BYTES]);
+    let available = buffer.len().min(MAX_HEADER_BYTES);
+    padded.get_mut()[..available].copy_from_slice(&buffer[..available]);
+    let (header, length) = FrameHeader::parse(&mut padded).ok().flatten().ok_or(UNKNOWN)?;
+    let header_bytes = padded.position() as usize;
+    match (speaker, header.mask) {
+        _ if header.rsv1 || header.rsv2 || header.rsv3 => Err(UNKNOWN),
+        (Speaker::Client, None) => Err(Fault("a client's frame is not masked")),
+        (Speaker::Server, Some(_)) => Err(Fault("a server's frame is masked")),
+        _ if header_bytes > available => Ok(None),
+        _ if length >> 63 != 0 => Err(Fault("a frame's length is out of range")),
+        _ => Ok(Some((header, length, header_bytes))),
     }
-    let rest = &buffer[2..];
-    let (length, wide) = match second & !MASKED {
-        126 => (rest.first_chunk().map(|bytes| u64::from(u16::from_be_bytes(*bytes))), 2),
-        127 => (rest.first_chunk().map(|bytes| u64::from_be_bytes(*bytes)), 8),
-        short => (Some(u64::from(short)), 0),
-    };
-    let mask = match is_masked {
-        true => rest.get(wide..).and_then(|rest| rest.first_chunk::<4>()).copied(),
-        false => Some([0; 4]),
-    };
-    let (Some(length), Some(mask)) = (length, mask) else { return Ok(None) };
-    if length >> 63 != 0 {
-        return Err(Fault("a frame's length is out of range"));
-    }
-    Ok(Some(Head {
-        fin: first & FIN != 0,
-        code,
-        length,
-        mask,
-        bytes: 2 + wide + if is_masked { 4 } else { 0 },
-    }))
 }
 
 /// The same masks and unmasks.
@@ -184,51 +167,34 @@ fn mask(data: &mut [u8], mask: [u8; 4]) {
 impl Speaker {
     /// One message whose payload is all `parts` in a row.
     pub fn message(self, parts: &[&[u8]]) -> Bytes {
-        self.frame(BINARY, parts)
+        self.frame(OpCode::Data(Data::Binary), parts)
     }
 
     /// One message of UTF-8, which a browser hands to its script as a string.
     pub fn text(self, text: &[u8]) -> Bytes {
-        self.frame(TEXT, &[text])
+        self.frame(OpCode::Data(Data::Text), &[text])
     }
 
     pub fn pong(self, data: &[u8]) -> Bytes {
-        self.frame(PONG, &[data])
+        self.frame(OpCode::Control(Control::Pong), &[data])
     }
 
     /// The end in good order.
     pub fn close(self) -> Bytes {
-        const NORMAL: u16 = 1000;
-        self.frame(CLOSE, &[&NORMAL.to_be_bytes()])
+        self.frame(OpCode::Control(Control::Close), &[&u16::from(CloseCode::Normal).to_be_bytes()])
     }
 
-    fn frame(self, code: u8, parts: &[&[u8]]) -> Bytes {
+    fn frame(self, opcode: OpCode, parts: &[&[u8]]) -> Bytes {
         let length: usize = parts.iter().map(|part| part.len()).sum();
-        let mut frame = BytesMut::with_capacity(14 + length);
-        let masked = if self == Self::Client { MASKED } else { 0 };
-        frame.put_u8(FIN | code);
-        match length {
-            0..=125 => frame.put_u8(masked | length as u8),
-            126..=0xffff => {
-                frame.put_u8(masked | 126);
-                frame.put_u16(length as u16);
-            }
-            _ => {
-                frame.put_u8(masked | 127);
-                frame.put_u64(length as u64);
-            }
-        }
-        let key = match self {
-            Self::Client => random(),
-            Self::Server => [0; 4],
-        };
-        if self == Self::Client {
-            frame.put_slice(&key);
-        }
-        let head = frame.len();
-        parts.iter().for_each(|part| frame.put_slice(part));
-        mask(&mut frame[head..], key);
-        frame.freeze()
+        let key = (self == Self::Client).then(random);
+        let header = FrameHeader { opcode, mask: key, ..FrameHeader::default() };
+        let mut frame = Vec::with_capacity(header.len(length as u64) + length);
+        // Writing to a `Vec` cannot fail.
+        let _ = header.format(length as u64, &mut frame);
+        let header_bytes = frame.len();
+        parts.iter().for_each(|part| frame.extend_from_slice(part));
+        mask(&mut frame[header_bytes..], key.unwrap_or_default());
+        frame.into()
     }
 }
 

@@ -5,6 +5,8 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
+const MASKED: u8 = 0x80;
+
 fn decode(sent: &[u8], size: usize) -> Vec<Event> {
     let (mut decoder, mut buffer) = (Decoder::new(Speaker::Client), BytesMut::new());
     let mut events = Vec::new();
@@ -66,6 +68,14 @@ fn a_clients_frames_in_pieces_of_any_size() {
 }
 
 #[test]
+fn payload_is_passed_on_before_its_frame_is_complete() {
+    let header = [0x82, 0xff, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let events = decode(&[&header[..], b"ab"].concat(), 1);
+    let piece = |data: &'static str, first| Event::Data { data: data.into(), first };
+    assert_eq!(events, [piece("a", true), piece("b", false)]);
+}
+
+#[test]
 fn a_servers_frames() {
     let server = Speaker::Server;
     assert_eq!(server.message(&[b"\x01", b"hi"])[..], *b"\x82\x03\x01hi");
@@ -102,6 +112,12 @@ fn what_no_client_may_send() {
     for (sent, why) in [
         (&[0x82, 0x01, 0][..], "a client's frame is not masked"),
         (&[0xc2, 0x80][..], "a frame of an unknown kind"),
+        (&[0x83, 0x80][..], "a frame of an unknown kind"),
+        (
+            &[0x82, 0xff, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0][..],
+            "a frame's length is out of range",
+        ),
+        (&[0x89, 0xfe, 0, 126, 0, 0, 0, 0][..], "control frame is too large or in pieces"),
         (&[0x80, 0x80, 0, 0, 0, 0][..], "the frames of two messages are mixed"),
         (&[0x09, 0x80, 0, 0, 0, 0][..], "control frame is too large or in pieces"),
     ] {
