@@ -26,7 +26,7 @@ run=(iptables nftables iproute2 conntrack ca-certificates)
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf cpio etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
+test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
 peers=(haproxy ipvsadm nginx unbound)
 # The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
 declare -A units=([etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
