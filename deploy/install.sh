@@ -104,6 +104,15 @@ service() { # ROLE FLAGS
             # Not where every user of the host can read it.
             --token) token=${2:?--token needs a value}; shift ;;
             --token=*) token=${1#--token=} ;;
+            --config=* | --*file=*) set -- "${1%%=*}" "${1#*=}" "${@:2}"; continue ;;
+            # The service runs in /, so a path relative to the current directory must become absolute.
+            --config | --*file)
+                file=${2:?$1 needs a value}
+                [ -e "/$file" ] || [ ! -e "$file" ] || file=$(realpath -s "$file")
+                args+=("$1")
+                set -- "$file" "${@:3}"
+                continue
+                ;;
             *[[:space:]]*) fail "the flag $1 contains a space: put it in a configuration file and pass that with --config" ;;
             *) args+=("$1"); [ "$1" != --disable-agent ] || alone=yes ;;
         esac
@@ -120,7 +129,7 @@ service() { # ROLE FLAGS
     if [ -n "$token" ]; then
         put "$conf/token" 600 <<<"$token"
     fi
-    [ ! -e "$conf/token" ] || args+=(--token-file "$conf/token")
+    [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file "* ]] || args+=(--token-file "$conf/token")
     put "$conf/service.env" 644 <<<"SKIFF_ARGS=$role ${args[*]}"
     put "$unit" 644 <"$here/systemd/skiff.service"
     if [ "$alone" = yes ]; then
@@ -163,6 +172,8 @@ uninstall() {
     systemctl disable --quiet --now skiff.service 2>/dev/null || true
     if [ -x "$program" ]; then
         "$program" cleanup "${data[@]}" "${flags[@]}" || fail "cleanup failed; fix the errors above and run this command again"
+    elif [ "${#data[@]}" -gt 0 ] && [ -e /var/lib/skiff ]; then
+        fail "skiff is not installed, so nothing was deleted: remove /var/lib/skiff and $conf yourself"
     fi
     rm -rf "$unit" /etc/systemd/system/skiff.service.d /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
     # With the data it knows the cluster without a token.

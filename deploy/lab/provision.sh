@@ -12,8 +12,9 @@ deploy=$(cd "$(dirname "$0")/.." && pwd)
 
 # A machine that was suspended, or has no network time, would find every certificate not yet valid.
 behind=$((LAB_NOW - $(date +%s)))
-if [ "${behind#-}" -gt 300 ]; then
-    echo "the clock was $behind seconds behind"
+# LAB_NOW is the time when vagrant started, so a correct clock is ahead of it by as long as the machines took to boot.
+if [ "$behind" -gt 300 ] || [ "$behind" -lt -3600 ]; then
+    echo "correcting the clock by $behind seconds"
     date -s "@$LAB_NOW" >/dev/null
 fi
 systemctl try-restart systemd-timesyncd 2>/dev/null || true

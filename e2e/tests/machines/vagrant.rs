@@ -147,6 +147,7 @@ fn the_vagrant_lab_and_skiff_as_a_service() {
     provision(&machines[1], agent);
     assert_eq!(agent.sh("systemctl show -P MainPID skiff"), pid, "nothing had changed");
     ready(2);
+    stored_flags_can_be_passed_again(agent);
     it_is_taken_away(agent);
     a_control_plane_is_confined(agent);
 }
@@ -202,6 +203,13 @@ fn pods_end_before_their_host(host: &Booted, client: &dyn Fn(&[&str]) -> String)
     client(&["delete", "pod", "leaving", "--wait=false"]);
 }
 
+/// The manual's upgrade procedure copies the flags from service.env.
+fn stored_flags_can_be_passed_again(host: &Booted) {
+    let before = host.sh("cat /etc/skiff/service.env");
+    host.sh("/opt/skiff/deploy/install.sh --$(sed s/SKIFF_ARGS=// /etc/skiff/service.env)");
+    assert_eq!(host.sh("cat /etc/skiff/service.env"), before);
+}
+
 fn it_is_taken_away(host: &Booted) {
     host.sh("/opt/skiff/deploy/install.sh --uninstall --data");
     let left = host.sh(
@@ -213,7 +221,8 @@ fn it_is_taken_away(host: &Booted) {
 
 fn a_control_plane_is_confined(host: &Booted) {
     host.sh(
-        "SKIFF_BINARY=$(ls /opt/skiff/bin/*) /opt/skiff/deploy/install.sh --server --disable-agent --node-ip 198.19.77.21",
+        "cd /opt/skiff && echo 'node-ip: 198.19.77.21' >relative.yaml && \
+         SKIFF_BINARY=$(ls /opt/skiff/bin/*) deploy/install.sh --server --disable-agent --config=relative.yaml",
     );
     eventually("the API", SOON, || {
         let said = host.sh("skiff get namespaces 2>&1 || true");
@@ -222,5 +231,7 @@ fn a_control_plane_is_confined(host: &Booted) {
     let rights = host.sh("grep CapEff /proc/$(systemctl show -P MainPID skiff)/status");
     // CAP_NET_BIND_SERVICE alone.
     assert!(rights.trim().ends_with("0000000000000400"), "{rights}");
-    host.sh("/opt/skiff/deploy/install.sh --uninstall --data");
+    host.sh("/opt/skiff/deploy/install.sh --uninstall");
+    let error = host.sh("! /opt/skiff/deploy/install.sh --uninstall --data 2>&1");
+    assert!(error.contains("nothing was deleted"), "{error}");
 }
