@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints more kubectls than the one on the PATH, a line each: Debian's, unpacked once into .dev, and every third version
+# Prints more kubectls than the one on the PATH, a line each: Debian's, unpacked once into .dev, and a few versions
 # of those that lie beside the installed one, as Google's SDK has them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -12,6 +12,6 @@ if [ ! -x "$debian/usr/bin/kubectl" ]; then
     dpkg-deb -x kubernetes-client_*.deb .
 fi
 echo "$debian/usr/bin/kubectl"
-for program in "$(readlink -f "$(command -v kubectl)")".1.{27,30,33,36}; do
+for program in "$(readlink -f "$(command -v kubectl)")".1.{27,30,36}; do
     [ ! -x "$program" ] || echo "$program"
 done

@@ -82,7 +82,17 @@ async fn a_deleted_node_and_its_lease_come_back_at_once() {
     node.stop_kubelet().await;
     node.api.remove(&LEASES, "kube-node-lease", "node-1");
     node.config.lease_renew_interval = std::time::Duration::from_secs(3600);
+    node.config.lease_duration = 2 * node.config.lease_renew_interval;
+    let watches = |node: &Node| [&LEASES, &NODES].map(|resource| node.api.calls("watch", resource));
+    let before = watches(&node);
     node.start_kubelet().await;
+    // A watch cannot report a deletion that happened before it started.
+    let watching = async {
+        while watches(&node).iter().zip(&before).any(|(now, before)| now == before) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(timeout, watching).await.expect("both watches start");
     let uid = |value: serde_json::Value| value["metadata"]["uid"].as_str().map(str::to_owned);
     for (resource, namespace) in [(&LEASES, "kube-node-lease"), (&NODES, "")] {
         let there = || uid(node.api.value(resource, namespace, "node-1"));
