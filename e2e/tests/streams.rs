@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::pty::{Winsize, openpty};
 use skiff_e2e::cluster::{Cluster, binary, root};
 use skiff_e2e::{eventually, images, kubectl};
@@ -147,6 +148,9 @@ impl Terminal {
     fn shows(&mut self, wanted: &str) {
         let mut piece = [0; 4096];
         while !self.seen.contains(wanted) {
+            let mut screen = [PollFd::new(self.screen.as_fd(), PollFlags::POLLIN)];
+            let ready = poll(&mut screen, PollTimeout::try_from(SOON).expect("a timeout"));
+            assert!(ready != Ok(0), "the terminal does not show {wanted:?}: {:?}", self.seen);
             match self.screen.read(&mut piece) {
                 Ok(count) if count > 0 => self.seen += &text(&piece[..count]),
                 Err(why) if why.kind() == ErrorKind::Interrupted => {}
@@ -165,7 +169,8 @@ impl Drop for Terminal {
 
 fn exec_on_a_terminal(client: &Client<'_>) {
     let mut terminal = Terminal::open(client.command("exec -it web -- sh"));
-    terminal.types("stty size; echo sum=$((40+2))\n");
+    // The size and the input travel on separate streams, so either may arrive first.
+    terminal.types("until stty size | grep ^33; do sleep 0.1; done; echo sum=$((40+2))\n");
     terminal.shows("33 101");
     terminal.shows("sum=42");
     terminal.types("exit 4\n");
