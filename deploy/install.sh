@@ -129,7 +129,7 @@ service() { # ROLE FLAGS
     if [ -n "$token" ]; then
         put "$conf/token" 600 <<<"$token"
     fi
-    [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file "* ]] || args+=(--token-file "$conf/token")
+    [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file $conf/token "* ]] || args+=(--token-file "$conf/token")
     put "$conf/service.env" 644 <<<"SKIFF_ARGS=$role ${args[*]}"
     put "$unit" 644 <"$here/systemd/skiff.service"
     if [ "$alone" = yes ]; then
