@@ -129,8 +129,9 @@ fn steps(session: &str) -> Vec<Step> {
 fn run(cluster: &Cluster, program: &Path, step: &Step) -> Result<(), String> {
     let script =
         format!("kubectl() {{ {} \"$@\"; }}\nexec 2>&1\n{}", program.display(), step.command);
-    let mut shell = cluster.host.command("bash");
-    shell.args(["-c", &script]).env("KUBECONFIG", cluster.path("kubeconfig"));
+    let mut shell = cluster.host.command("timeout");
+    // A command that hangs fails with exit code 124, and the test reports which one it was.
+    shell.args(["180", "bash", "-c", &script]).env("KUBECONFIG", cluster.path("kubeconfig"));
     shell.env("HOME", cluster.dir.path()).env("KUBECTL", program);
     let done = shell.output().map_err(|error| format!("bash does not start: {error}"))?;
     let text = String::from_utf8_lossy(&done.stdout);

@@ -11,16 +11,15 @@ use bytes::Bytes;
 use containerd_client::services::v1 as api;
 use nix::errno::Errno;
 use nix::sys::stat::Mode;
-use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::Inner;
 use super::exec::{AbortOnDrop, copy_out, resize};
 use super::record::Kind;
 use super::records::Kept;
 use super::task::make_private_dir;
+use super::{Inner, stdin};
 use crate::ports::{ExecIo, RuntimeError};
 
 /// As many as the logger looks for.
@@ -50,9 +49,7 @@ impl Inner {
         let mut output = vec![copy(stdout, io.stdout)];
         output.extend(stderr.map(|pipe| copy(pipe, io.stderr)));
         if let (Some(path), Some(from)) = (stdin_of(&dir), io.stdin) {
-            let pipe = pipe::OpenOptions::new().read_write(true).open_sender(path);
-            let pipe = pipe.map_err(|why| Inner::failed(operation.clone(), why))?;
-            skiff_kit::spawn(self.clone().feed(id.to_owned(), pipe, from, ended.clone()));
+            skiff_kit::spawn(self.clone().feed(id.to_owned(), path, from, ended.clone()));
         }
         let _resizing = io.resize.map(|sizes| {
             let resize = resize(self.connection.clone(), id.to_owned(), String::new(), sizes);
@@ -76,19 +73,13 @@ impl Inner {
     async fn feed(
         self: Arc<Self>,
         id: String,
-        mut pipe: pipe::Sender,
-        mut from: mpsc::Receiver<Bytes>,
+        path: PathBuf,
+        from: mpsc::Receiver<Bytes>,
         ended: CancellationToken,
     ) {
-        let copy = async {
-            while let Some(bytes) = from.recv().await {
-                if pipe.write_all(&bytes).await.is_err() {
-                    return;
-                }
-            }
-        };
-        ended.run_until_cancelled(copy).await;
-        drop(pipe);
+        if let Some(Err(error)) = ended.run_until_cancelled(stdin::copy(from, &path)).await {
+            tracing::debug!(container = id, %error, "failed to write to stdin");
+        }
         let kept = self.record(&id).await.ok().flatten();
         // A terminal has no end of its input.
         let is_once = |kept: &Kept| {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use containerd_client::services::v1 as api;
 use nix::sys::stat::Mode;
 use prost_types::Any;
-use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -18,7 +17,7 @@ use tonic::Status;
 use super::connection::{Connection, ignore_not_found};
 use super::record::nanos;
 use super::task::{KILL_PATIENCE, SIGKILL, make_private_dir};
-use super::{Inner, spec};
+use super::{Inner, spec, stdin};
 use crate::ports::{ExecIo, RuntimeError};
 
 const PROCESS_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Process";
@@ -59,9 +58,9 @@ impl Inner {
     }
 }
 
-/// Our ends. Opened for both directions, so that neither opening nor a late other side blocks.
+/// The output pipes are opened for both directions, so that neither opening nor a late other side blocks.
 struct Pipes {
-    stdin: Option<pipe::Sender>,
+    stdin: Option<PathBuf>,
     stdout: pipe::Receiver,
     stderr: Option<pipe::Receiver>,
 }
@@ -77,10 +76,7 @@ impl Pipes {
             Ok(path)
         };
         Ok(Pipes {
-            stdin: match io.stdin.is_some() {
-                true => Some(both_ways.open_sender(make("stdin")?)?),
-                false => None,
-            },
+            stdin: io.stdin.is_some().then(|| make("stdin")).transpose()?,
             stdout: both_ways.open_receiver(make("stdout")?)?,
             stderr: match io.tty {
                 true => None,
@@ -136,11 +132,11 @@ impl Command {
         self.starting = None;
         started.map_err(|why| Status::internal(why.to_string()))??;
         let mut input = Vec::new();
-        if let (Some(pipe), Some(from)) = (pipes.stdin, io.stdin) {
+        if let (Some(path), Some(from)) = (pipes.stdin, io.stdin) {
             input.push(AbortOnDrop(skiff_kit::spawn(copy_in(
                 connection.clone(),
                 self.close_request(),
-                pipe,
+                path,
                 from,
             ))));
         }
@@ -236,11 +232,17 @@ pub(super) async fn copy_out(
 ) {
     let mut buffer = vec![0u8; PIECE_BYTES];
     loop {
-        match pipe.try_read(&mut buffer) {
+        let has_ended = ended.is_cancelled();
+        // `try_read` reports an empty pipe until the reactor has seen the last write.
+        let read = match has_ended {
+            true => nix::unistd::read(&pipe, &mut buffer).map_err(std::io::Error::from),
+            false => pipe.try_read(&mut buffer),
+        };
+        match read {
             Ok(0) => return,
             Ok(count) => drop(to.send(Bytes::copy_from_slice(&buffer[..count])).await),
             Err(why) if why.kind() == std::io::ErrorKind::WouldBlock => {
-                if ended.is_cancelled() {
+                if has_ended {
                     return;
                 }
                 tokio::select! {
@@ -257,15 +259,12 @@ pub(super) async fn copy_out(
 async fn copy_in(
     connection: Connection,
     close: api::CloseIoRequest,
-    mut pipe: pipe::Sender,
-    mut from: mpsc::Receiver<Bytes>,
+    path: PathBuf,
+    from: mpsc::Receiver<Bytes>,
 ) {
-    while let Some(bytes) = from.recv().await {
-        if pipe.write_all(&bytes).await.is_err() {
-            break;
-        }
+    if let Err(error) = stdin::copy(from, &path).await {
+        tracing::debug!(container = close.container_id, %error, "failed to write to stdin");
     }
-    drop(pipe);
     let _ = connection.tasks().close_io(connection.request(close)).await;
 }
 

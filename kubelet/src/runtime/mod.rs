@@ -39,6 +39,7 @@ mod sandbox;
 mod spec;
 mod stalled_shim;
 mod state;
+mod stdin;
 mod sweep;
 mod task;
 mod users;
