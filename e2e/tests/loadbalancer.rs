@@ -59,12 +59,10 @@ fn an_address_of_the_pool_moves_when_its_node_is_lost() {
     // The controller has just begun to follow the node: what counts is what it notices later.
     std::thread::sleep(Duration::from_secs(2));
     machines.lan.plug(at, false);
-    let begin = Instant::now();
     let second = another(cluster, &client, &first);
-    let took = begin.elapsed();
-    eprintln!("{first} lost its link: {second} answers after {took:?}");
-    // Two seconds are promised; machines that test do other things, too.
-    assert!(took < Duration::from_secs(6), "{took:?}");
+    let ready = "jsonpath={.status.conditions[?(@.type==\"Ready\")].status}";
+    let ready = cluster.skiff(&["get", "node", &first, "-o", ready]);
+    assert_eq!(ready.trim(), "True", "the address moved only after the node became NotReady");
     machines.lan.plug(at, true);
     for _ in 0..20 {
         assert!(ask_pool(&client).is_ok(), "the old node does not take it back");

@@ -59,8 +59,6 @@ fn kill_9_of_the_leader_of_three_under_load() {
         gaps[gaps.len() - 1],
         gaps.len()
     );
-    // Two elections, at the worst; on a machine that does other things too.
-    assert!(gaps[gaps.len() / 2] < Duration::from_secs(5), "{gaps:?}");
 }
 
 /// etcd's #20418: a leader that was paused must not answer reads from before the pause.

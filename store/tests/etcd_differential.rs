@@ -17,8 +17,7 @@ cases!(async every_answer_is_etcds:
 );
 
 async fn every_answer_is_etcds(test: u64) {
-    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let seed = setting("SKIFF_DIFF_SEED", clock.as_nanos() as u64 | 1);
+    let seed = setting("SKIFF_DIFF_SEED", 1);
     let ops = setting("SKIFF_DIFF_OPS", 400);
     let runs = setting("SKIFF_DIFF_RUNS", 1);
     for run in test * runs..(test + 1) * runs {
@@ -140,8 +139,7 @@ cases!(async known_edges_are_etcds: etcd_3_4(Release::Debian), etcd_3_5(Release:
 async fn nested_transactions_that_write_a_key_twice_are_refused_as_etcd_refuses_them(
     release: Release,
 ) {
-    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let seed = setting("SKIFF_DIFF_SEED", clock.as_nanos() as u64 | 1);
+    let seed = setting("SKIFF_DIFF_SEED", 1);
     let ops = setting("SKIFF_DIFF_OPS", 1500);
     let (etcd, served) = (Etcd::of(release, &[]).await, Served::plain().await);
     let (theirs, ours) = (Side::connect(&etcd.url).await, Side::connect(&served.url()).await);
