@@ -24,6 +24,16 @@ use skiff_e2e::kubectl;
 /// that version and later, one after `@ -1.27` for older ones.
 const SESSION: &str = include_str!("kubectl/session.txt");
 
+/// Shell functions for the session. `start` runs kubectl in the background, `wait_lines` waits for
+/// its output, and `stop` prints that output and fails if kubectl had already exited.
+const PRELUDE: &str = r#"
+exec 2>&1
+kubectl() { "$KUBECTL" "$@"; }
+start() { : >"$HOME/out"; "$KUBECTL" "$@" >>"$HOME/out" 2>/dev/null & }
+wait_lines() { while sleep 0.2; kill -0 $! && [ "$(wc -l <"$HOME/out")" -lt "$1" ]; do :; done; }
+stop() { cat "$HOME/out"; kill $! && { wait; } 2>/dev/null; }
+"#;
+
 struct Step {
     line: usize,
     first: u32,
@@ -127,8 +137,7 @@ fn steps(session: &str) -> Vec<Step> {
 }
 
 fn run(cluster: &Cluster, program: &Path, step: &Step) -> Result<(), String> {
-    let script =
-        format!("kubectl() {{ {} \"$@\"; }}\nexec 2>&1\n{}", program.display(), step.command);
+    let script = format!("{PRELUDE}\n{}", step.command);
     let mut shell = cluster.host.command("timeout");
     // A command that hangs fails with exit code 124, and the test reports which one it was.
     shell.args(["180", "bash", "-c", &script]).env("KUBECONFIG", cluster.path("kubeconfig"));
