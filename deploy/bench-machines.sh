@@ -5,7 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-bin=$(readlink -f "${SKIFF_BIN:-${CARGO_TARGET_DIR:-target}/release/skiff}")
+bin=$(readlink -m "${SKIFF_BIN:-${CARGO_TARGET_DIR:-target}/release/skiff}")
 what=${1:-all}
 [ -n "${SKIFF_BIN:-}" ] || cargo build --release -p skiff
 work=$(mktemp -d) name=sb$$ net=198.19.123

@@ -4,8 +4,22 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-bin=$(readlink -f "${SKIFF_BIN:-${CARGO_TARGET_DIR:-target}/release/skiff}")
+bin=$(readlink -m "${SKIFF_BIN:-${CARGO_TARGET_DIR:-target}/release/skiff}")
 what=${1:-all}
+millis() { date +%s%3N; }
+row() { printf '%-58s %s\n' "$1" "$2"; }
+
+# This benchmark needs no existing binary and no network namespace.
+if [ "$what" = build ]; then
+    target=$(mktemp -d)
+    trap 'rm -rf "$target"' EXIT
+    begin=$(millis)
+    CARGO_TARGET_DIR=$target cargo build --release --quiet -p skiff
+    row "clean release build, s" "$((($(millis) - begin) / 1000))"
+    row "size of that binary, MB" "$(($(stat -c %s "$target/release/skiff") / 1000000))"
+    exit
+fi
+
 [ -n "${SKIFF_BIN:-}" ] || cargo build --release -p skiff
 work=$(mktemp -d) ns=skiff-bench-$$
 export KUBECONFIG=$work/kubeconfig
@@ -37,7 +51,6 @@ ip -n "$ns" link set inner up && ip -n "$ns" link set lo up
 ip -n "$ns" route add default via 198.18.255.1
 
 median() { sort -n | awk '{v[NR]=$1} END {print v[int((NR+1)/2)]}'; }
-millis() { date +%s%3N; }
 # Captured whole: a grep that leaves early would end the client with SIGPIPE, and with pipefail that is "no".
 ready() { [[ $(host "$bin" get nodes --no-headers 2>/dev/null) == *" Ready "* ]]; }
 # Taking down what ran before is not part of starting what comes next.
@@ -48,7 +61,6 @@ started() {
     done
 }
 settled() { until ! pgrep -f "containerd-shim.*$work/run" >/dev/null; do sleep 0.1; done; sleep 1; }
-row() { printf '%-58s %s\n' "$1" "$2"; }
 
 row "load average before" "$(cut -d' ' -f1-3 /proc/loadavg)"
 row "size of the binary, MB" "$(($(stat -c %s "$bin") / 1000000))"
@@ -232,18 +244,7 @@ bench_names() {
     stop; clean
 }
 
-bench_build() {
-    local target begin
-    target=$(mktemp -d)
-    begin=$(millis)
-    CARGO_TARGET_DIR=$target cargo build --release --quiet -p skiff
-    row "clean release build, s" "$((($(millis) - begin) / 1000))"
-    row "size of that binary, MB" "$(($(stat -c %s "$target/release/skiff") / 1000000))"
-    rm -rf "$target"
-}
-
 case "$what" in
-    build) bench_build ;;
     start) bench_start ;;
     idle) bench_idle ;;
     pods) bench_pods ;;
