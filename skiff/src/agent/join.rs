@@ -190,8 +190,10 @@ async fn join(
     request.taints = config.node_taints.iter().map(taint).collect();
     let answer = JoinClient::new(channel(dialer)).node(request).await;
     let answer = answer.map_err(|status| refused(status.into()))?.into_inner();
+    let member = Membership::keep(&config.data_dir, answer, SystemTime::now());
+    let member = member.map_err(Failure::Final)?;
     tracing::info!(node = name, %address, address_source = config.node_ip_choice.to_string(), "joined the cluster");
-    Membership::keep(&config.data_dir, answer, SystemTime::now()).map_err(Failure::Final)
+    Ok(member)
 }
 
 fn taint(taint: &Taint) -> String {
