@@ -79,7 +79,7 @@ fn kept_out(cluster_id: u64, own: &str, others: &[Other]) -> Option<String> {
     if let Some(Other { name, .. }) = others.iter().find(|other| other.cluster_id != cluster_id) {
         return Some(format!(
             "server {name} now belongs to another cluster: it was started with --force-new-cluster or recreated. To \
-             join it, run `skiff cleanup --data` here, then start this server with --server and a token"
+             join it, move store and tls out of the data directory, then start this server with --server and a token"
         ));
     }
     let too_far = |other: &&Other| !go_together(own, &other.version);

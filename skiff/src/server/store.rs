@@ -70,8 +70,8 @@ pub(super) fn add_store(graph: &mut Graph, wiring: Wiring, shows: Identities, se
         let served = tokio::select! {
             served = serving => served.map_err(anyhow::Error::from),
             () = store.removed() => Err(anyhow::anyhow!(
-                "this server has been removed from the cluster: to rejoin, run `skiff cleanup --data` and start it \
-                 with --server and a token"
+                "this server has been removed from the cluster: to rejoin, move store and tls out of the data \
+                 directory and start it with --server and a token"
             )),
             led = led => led,
         };
