@@ -240,9 +240,19 @@ shell() { # HOST [COMMAND]
     pid_of "$1" >/dev/null || fail "$1 is not running"
     terminal=$(grep -o '/dev/pts/[0-9]*' "$state/hosts/$1/qemu")
     if [ $# -gt 1 ]; then
-        # Ends after three seconds without output.
-        echo "${*:2}" | busybox microcom -t 3000 "$terminal"
-        echo
+        # A serial port has no end of output, so the shell prints the exit status after the command.
+        local line session
+        exec 3< <(exec busybox microcom -t $((patience * 1000)) "$terminal" <<<"{ ${*:2}"$'\n'"}; echo skiff-exit=\$?")
+        session=$!
+        while IFS= read -r line <&3; do
+            if [[ $line =~ ^(.*)skiff-exit=([0-9]+) ]]; then
+                kill "$session"
+                printf '%s' "${BASH_REMATCH[1]}"
+                return "${BASH_REMATCH[2]}"
+            fi
+            [[ $line == *skiff-exit=* || $line == *"{ ${*:2}"* ]] || printf '%s\n' "${line%$'\r'}"
+        done
+        fail "the command on $1 printed nothing for $patience s"
     else
         echo "Press Enter for a prompt, Ctrl-X to exit"
         busybox microcom "$terminal"
