@@ -4,11 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use skiff_kit::backoff::Backoff;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
-
-const MAX_OPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns when the input ends or the reader closes the pipe.
 ///
@@ -16,13 +15,12 @@ const MAX_OPEN_INTERVAL: Duration = Duration::from_secs(1);
 /// A pipe that is closed before then loses its contents, and the shim never sees the end of the
 /// input. So nothing is written or closed until the pipe has a reader.
 pub(super) async fn copy(mut from: mpsc::Receiver<Bytes>, path: &Path) -> std::io::Result<()> {
-    let mut interval = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_secs(1));
     let mut pipe = loop {
         match pipe::OpenOptions::new().open_sender(path) {
             // There is no notification of a reader, and a blocking open cannot be cancelled.
             Err(error) if error.raw_os_error() == Some(libc::ENXIO) => {
-                tokio::time::sleep(interval).await;
-                interval = (interval * 2).min(MAX_OPEN_INTERVAL);
+                tokio::time::sleep(backoff.next()).await;
             }
             opened => break opened?,
         }
