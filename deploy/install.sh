@@ -26,10 +26,10 @@ run=(iptables nftables iproute2 conntrack ca-certificates)
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
+test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
 peers=(haproxy ipvsadm nginx unbound)
 # The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
-declare -A units=([etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
+declare -A units=([docker-registry]=docker-registry [etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
 
 # A kubectl of another source owns the same file.
 command -v kubectl >/dev/null || test+=(kubernetes-client)
@@ -92,8 +92,10 @@ binary() {
     local file
     for file in "${SKIFF_BINARY:-}" "$here/../target/release/skiff" "$here/skiff" "$program"; do
         [ -x "$file" ] && [ -f "$file" ] && { echo "$file"; return; }
+        [ -z "${SKIFF_BINARY:-}" ] || fail "SKIFF_BINARY=$SKIFF_BINARY is not an executable file"
     done
-    fail "no skiff binary found: build it (cargo build --release -p skiff), or set \$SKIFF_BINARY"
+    fail "no skiff binary found: copy it from another host to $here/skiff, set \$SKIFF_BINARY," \
+        "or build it (cargo build --release -p skiff)"
 }
 
 service() { # ROLE FLAGS
@@ -104,9 +106,9 @@ service() { # ROLE FLAGS
             # Not where every user of the host can read it.
             --token) token=${2:?--token needs a value}; shift ;;
             --token=*) token=${1#--token=} ;;
-            --config=* | --*file=*) set -- "${1%%=*}" "${1#*=}" "${@:2}"; continue ;;
+            --config=* | --private-registry=* | --*file=*) set -- "${1%%=*}" "${1#*=}" "${@:2}"; continue ;;
             # The service runs in /, so a path relative to the current directory must become absolute.
-            --config | --*file)
+            --config | --private-registry | --*file)
                 file=${2:?$1 needs a value}
                 [ -e "/$file" ] || [ ! -e "$file" ] || file=$(realpath -s "$file")
                 args+=("$1")
@@ -120,8 +122,8 @@ service() { # ROLE FLAGS
     done
     [ "$(id -u)" -eq 0 ] || fail "installing a service requires root: run this command with sudo"
     command -v systemctl >/dev/null || fail "this host has no systemd: run \`skiff $role\` with its own init system"
-    packages "${run[@]}"
     file=$(binary)
+    packages "${run[@]}"
     [[ $(readlink -f "$file") != */debug/skiff ]] ||
         echo "install.sh: warning: $file is an unoptimized build. For real use, run: cargo build --release -p skiff" >&2
     mkdir -p "$conf" "$drop" "${program%/*}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
-#   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [qemu]
+#   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [prometheus] [qemu] [apparmor] [containerd-1.7] [containerd-2]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -38,25 +38,25 @@ from_conda_forge() { # PACKAGE=VERSION OLDEST PROGRAM ARGUMENTS-THAT-PRINT-ITS-V
     fi
 }
 
-# etcd 3.5 from Debian 13, unpacked. It uses the host's Debian mirror with package lists of its own.
-etcd() {
-    local root=$cache/etcd-3.5 mirror options
+# A package of a Debian release, unpacked. It uses the host's Debian mirror with package lists of its own.
+from_debian() { # RELEASE PACKAGE DIRECTORY PROGRAM
+    local release=$1 package=$2 root=$cache/$3 mirror options
     if [ ! -e "$root/complete" ]; then
-        echo "unpacking: Debian 13's etcd into $root" >&2
+        echo "unpacking: $package of Debian $release into $root" >&2
         rm -rf "$root"
         mkdir -p "$root/lists/partial"
         apt-get update -qq >&2
         mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | sed -n 1p)
-        [ -n "$mirror" ] || fail "etcd 3.5 comes from a Debian mirror, and apt has none"
-        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$root/sources.list"
+        [ -n "$mirror" ] || fail "$package comes from a Debian mirror, and apt has none"
+        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $release main" >"$root/sources.list"
         options=(-qq -o Dir::Etc::SourceList="$root/sources.list" -o Dir::Etc::SourceParts=- -o Dir::Cache="$root"
             -o Dir::State::Lists="$root/lists" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root)
-        (cd "$root" && apt-get "${options[@]}" update && apt-get "${options[@]}" download etcd-server) >&2
-        dpkg-deb -x "$root"/etcd-server_*.deb "$root"
+        (cd "$root" && apt-get "${options[@]}" update && apt-get "${options[@]}" download "$package") >&2
+        dpkg-deb -x "$root/$package"_*.deb "$root"
         rm -rf "$root"/*.deb "$root"/*.bin "$root/lists"
         touch "$root/complete"
     fi
-    echo "$root/usr/bin/etcd"
+    echo "$root/$4"
 }
 
 # The host's QEMU, or Debian's unpacked into the cache. Installing that one could replace other QEMU packages, such as a
@@ -94,8 +94,13 @@ for name in "$@"; do
         helm) from_conda_forge kubernetes-helm=4.2.0 4.0 helm version --short ;;
         kubectl) from_conda_forge kubernetes-client=1.34.3 1.32 kubectl version --client ;;
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
-        etcd) etcd ;;
+        etcd) from_debian trixie etcd-server etcd-3.5 usr/bin/etcd ;;
+        apparmor) from_debian bookworm apparmor apparmor sbin/apparmor_parser ;;
+        containerd-1.7) from_debian trixie containerd containerd-1.7 usr/bin/containerd ;;
+        containerd-2) from_debian forky containerd containerd-2 usr/bin/containerd ;;
+        # Debian 12 builds it without Kubernetes service discovery.
+        prometheus) from_debian trixie prometheus prometheus-2.53 usr/bin/prometheus ;;
         qemu) qemu ;;
-        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, qemu" ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2" ;;
     esac
 done

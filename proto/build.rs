@@ -9,6 +9,7 @@ const PROTOS: &[&str] = &[
     "skiff/raft/v1/raft.proto",
     "etcd/api/mvccpb/kv.proto",
     "etcd/api/etcdserverpb/rpc.proto",
+    "deviceplugin/v1beta1/api.proto",
     "csi/v1/csi.proto",
     "pluginregistration/v1/api.proto",
 ];

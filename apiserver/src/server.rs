@@ -1,7 +1,6 @@
 //! The API's one port: TLS, HTTP/1.1 and HTTP/2, gRPC and plain requests together. The
 //! connection says who speaks; a request says what to do.
 
-pub mod connections;
 pub mod fairness;
 pub mod metrics;
 
@@ -17,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+pub use skiff_kit::connections;
 use skiff_kit::cork::cork;
 use skiff_kit::{panics, tls};
 use skiff_proto::Status;
@@ -201,6 +201,7 @@ impl Server {
             // function, watches for its revocation.
             if let Some(shown) = &checked {
                 request.extensions_mut().insert(shown.clone());
+                faces.core.requests().observe_certificate(shown.not_after);
             }
             let counts =
                 checked.as_deref().map_or(Ok(()), |shown| faces.core.revoked().check(shown));
@@ -307,7 +308,10 @@ impl Faces {
             Seat::None => None,
             _ => match self.fairness.admit(&user, address).await {
                 Ok(admitted) => Some(admitted),
-                Err(status) => return (refuse(status, grpc), None),
+                Err(status) => {
+                    self.core.requests().count_termination();
+                    return (refuse(status, grpc), None);
+                }
             },
         };
         let response = match face {

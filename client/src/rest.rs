@@ -6,6 +6,7 @@ mod discovery;
 mod path;
 mod read;
 mod streams;
+mod upload;
 
 use std::time::Duration;
 

@@ -17,6 +17,9 @@ pub struct Config {
     pub workers: usize,
     /// How long a node may be silent before it counts as gone.
     pub node_monitor_grace: Duration,
+    /// The node whose kubelet runs in this process, if there is one. Only this node may be silent
+    /// for the duration of its Lease, because its kubelet cannot exit without the controllers.
+    pub in_process_node: Option<String>,
     /// How long pods of a removed node are kept, should the node come back.
     pub pod_gc_quarantine: Duration,
     /// Of more pods that have ended than this, the oldest are removed.
@@ -43,6 +46,7 @@ impl Default for Config {
         Self {
             workers: 4,
             node_monitor_grace: Duration::from_secs(40),
+            in_process_node: None,
             pod_gc_quarantine: Duration::from_secs(40),
             terminated_pod_gc_threshold: 12_500,
             cluster_cidr: Some(Cidr::v4([10, 42, 0, 0], 16).into()),

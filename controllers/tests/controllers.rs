@@ -264,14 +264,18 @@ async fn a_silent_node_loses_its_pods_to_another() {
     cluster.end().await;
 }
 
-/// An all-in-one's own node speaks rarely, and its Lease says so.
+/// A single server renews its Lease rarely. The Node that it had before a rename has such a Lease too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_lease_that_lasts_longer_than_the_grace_grants_its_node_as_much() {
-    let config = Config { node_monitor_grace: Duration::from_secs(5), ..Config::default() };
+async fn a_long_lease_extends_the_grace_of_the_in_process_node_only() {
+    let config = Config {
+        node_monitor_grace: Duration::from_secs(5),
+        in_process_node: Some("rare".into()),
+        ..Config::default()
+    };
     let cluster = Cluster::start(0, config).await;
     let api = &cluster.api;
     let now = json!(Timestamp::micros(std::time::SystemTime::now()));
-    for (name, seconds) in [("rare", 3600), ("silent", 1)] {
+    for (name, seconds) in [("rare", 3600), ("silent", 1), ("renamed", 3600)] {
         let mut lease = object("Lease", "kube-node-lease", name, json!({}));
         lease["spec"] = json!({"renewTime": now, "leaseDurationSeconds": seconds});
         api.put(&resource::LEASES, lease);
@@ -283,6 +287,7 @@ async fn a_lease_that_lasts_longer_than_the_grace_grants_its_node_as_much() {
         node["status"]["conditions"][0]["reason"].clone()
     };
     api.until("one is silent", |api| reason(api, "silent") == "NodeStatusUnknown").await;
+    api.until("the old Node is silent", |api| reason(api, "renamed") == "NodeStatusUnknown").await;
     assert_ne!(reason(api, "rare"), "NodeStatusUnknown");
     // It takes back what it said.
     let lease = Target::one(&resource::LEASES, "kube-node-lease", "rare");
@@ -352,7 +357,7 @@ async fn a_namespace_made_anew_has_its_account_and_ca_again() {
 }
 
 /// A Service without a selector, and Endpoints that somebody wrote.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test(start_paused = true)]
 async fn endpoints_by_hand_are_mirrored() {
     let cluster = Cluster::start(2, Config::default()).await;
     let api = &cluster.api;
@@ -405,7 +410,7 @@ async fn endpoints_by_hand_are_mirrored() {
 }
 
 /// A pod is seen not ready and ready soon after: the slice is written for the latter.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test(start_paused = true)]
 async fn endpoints_are_written_once_for_each_change_of_readiness() {
     let cluster = Cluster::start(0, Config::default()).await;
     let api = &cluster.api;
@@ -414,12 +419,16 @@ async fn endpoints_are_written_once_for_each_change_of_readiness() {
     api.put(&resource::SERVICES, object("Service", "shop", "web", service));
     api.until("an empty slice", |api| api.count(&resource::ENDPOINT_SLICES) == 1).await;
     api.until("empty endpoints", |api| api.count(&resource::ENDPOINTS) == 1).await;
+    // The clock is paused, so this returns only when the controllers are idle.
+    let settle = || tokio::time::sleep(Duration::from_millis(100));
+    settle().await;
     let state = |phase: &str, ready: &str| json!({"phase": phase, "podIP": "10.42.0.7", "conditions": [{"type": "Ready", "status": ready}]});
     let mut pod = object("Pod", "shop", "web", json!({"nodeName": "n1", "containers": []}));
     pod["metadata"]["labels"] = json!({"app": "web"});
     pod["metadata"]["finalizers"] = json!(["example.com/hold"]);
     pod["status"] = state("Running", "False");
     api.put(&resource::PODS, pod);
+    settle().await;
     let pod = Target::one(&resource::PODS, "shop", "web");
     let status = pod.clone().subresource("status");
     api.edit(&status, |pod| pod["status"] = state("Running", "True"));

@@ -169,9 +169,11 @@ start() { # HOST: emulated; a host may offer KVM within a machine of its own, wh
     qemu=$(deploy/programs.sh qemu)
     number=$(address "$1")
     number=${number##*.}
+    # no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
     setsid nsenter --net="/run/netns/$switch" -- "$qemu" -machine "q35,accel=${SKIFF_VM_ACCEL:-tcg}" -cpu max \
         -m "${SKIFF_VM_MEMORY:-1024}" -smp "${SKIFF_VM_CPUS:-2}" -display none -no-reboot -serial "file:$dir/console" -serial pty \
-        -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$state/initrd" -append "console=ttyS0 quiet panic=-1" \
+        -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$state/initrd" \
+        -append "console=ttyS0 quiet panic=-1 no_timer_check" \
         -drive "file=$dir/disk,if=virtio,format=raw,cache=unsafe" -device virtio-rng-pci \
         -netdev "tap,id=n,ifname=vm$number,script=no,downscript=no" \
         -device "virtio-net-pci,netdev=n,mac=52:54:00:00:00:$(printf %02x "$number")" </dev/null >"$dir/qemu" 2>&1 &

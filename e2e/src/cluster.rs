@@ -46,6 +46,8 @@ pub struct Cluster {
     server: Option<Child>,
     /// Flags of the server, from its next start on.
     pub extra: Vec<String>,
+    /// Default flags that the server does not get.
+    omitted: &'static [&'static str],
     /// Set for the server alone, from its next start on.
     pub env: Vec<(String, String)>,
     /// How often the host was booted again, and the file that says under which id.
@@ -72,8 +74,18 @@ impl Cluster {
 
     /// On a host and in a folder that have something already.
     pub fn start_on(host: Host, dir: tempfile::TempDir, extra: &[String]) -> Self {
-        let extra = extra.to_vec();
-        let mut cluster = Self { host, dir, server: None, extra, env: Vec::new(), boot: None };
+        Self::start_without(host, dir, extra, &[])
+    }
+
+    /// As `start_on`, but without some default flags, such as `--node-ip`.
+    pub fn start_without(
+        host: Host,
+        dir: tempfile::TempDir,
+        extra: &[String],
+        omitted: &'static [&'static str],
+    ) -> Self {
+        let (extra, env) = (extra.to_vec(), Vec::new());
+        let mut cluster = Self { host, dir, server: None, extra, omitted, env, boot: None };
         cluster.start_server();
         cluster.wait_ready();
         // Pods are rejected until the controllers have created the default service account.
@@ -122,6 +134,7 @@ impl Cluster {
             ("--eviction-hard", "nodefs.available<16Mi".to_owned()),
         ]
         .into_iter()
+        .filter(|(flag, _)| !self.omitted.contains(flag))
         // What a test says itself counts.
         .filter(|(flag, _)| !self.extra.iter().any(|given| given == flag))
         .flat_map(|(flag, value)| [flag.to_owned(), value])

@@ -10,6 +10,8 @@ use crate::store::lan::Lan;
 pub struct Host {
     pub name: String,
     pub address: String,
+    /// The hostname of the programs that start from now on. `None` is the machine's.
+    pub hostname: Option<String>,
     outside: String,
     /// Its /30 network and link name on the machine.
     _link: Option<Reservation>,
@@ -25,7 +27,7 @@ impl Host {
         let (outside, inside) = (format!("se{number}"), format!("si{number}"));
         let [third, fourth] = (number * 4).to_be_bytes();
         let [gateway, address] = [1, 2].map(|host| format!("198.18.{third}.{}", fourth + host));
-        let host = Self { name, address, outside, _link: Some(link) };
+        let host = Self { name, address, hostname: None, outside, _link: Some(link) };
         let name = &host.name;
         ip(&format!("netns add {name}"));
         ip(&format!("link add {} type veth peer name {inside} netns {name}", host.outside));
@@ -54,6 +56,7 @@ impl Host {
         Self {
             name: lan.hosts[at].clone(),
             address: lan.address(at),
+            hostname: None,
             outside: String::new(),
             _link: None,
         }
@@ -63,7 +66,18 @@ impl Host {
     /// since control groups would vanish with another /sys.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{}", self.name)).arg("--").arg(program);
+        command.arg(format!("--net=/run/netns/{}", self.name)).arg("--");
+        if let Some(hostname) = &self.hostname {
+            command.args([
+                "unshare",
+                "--uts",
+                "sh",
+                "-c",
+                r#"hostname "$0" && exec "$@""#,
+                hostname,
+            ]);
+        }
+        command.arg(program);
         command.stdin(Stdio::null());
         command
     }

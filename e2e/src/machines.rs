@@ -68,6 +68,7 @@ impl Machines {
 pub struct Agent {
     pub host: Host,
     pub dir: tempfile::TempDir,
+    /// If it is empty, the agent gets no `--node-name`.
     pub name: String,
     pub server: String,
     pub token: String,
@@ -89,7 +90,10 @@ impl Agent {
 
     fn flags(&self) -> Vec<String> {
         let folders = [("--data-dir", "data"), ("--run-dir", "run"), ("--log-dir", "pods")];
-        let mut flags = vec!["--node-name".to_owned(), self.name.clone()];
+        let mut flags = Vec::new();
+        if !self.name.is_empty() {
+            flags.extend(["--node-name".to_owned(), self.name.clone()]);
+        }
         for (flag, name) in folders {
             flags.extend([flag.to_owned(), self.path(name).display().to_string()]);
         }

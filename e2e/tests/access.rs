@@ -3,6 +3,7 @@
 
 mod lab;
 mod matrix;
+mod mirror_pods;
 mod nodes;
 mod probes;
 

@@ -112,7 +112,7 @@ fn damage_in_the_middle_stops_the_server(cluster: &mut Cluster) {
 }
 
 /// Takes the small disk away with the test, and the folder around it, which could not go with a disk in it.
-struct Mounted(PathBuf);
+pub struct Mounted(pub PathBuf);
 
 impl Drop for Mounted {
     fn drop(&mut self) {
@@ -163,6 +163,9 @@ fn a_full_disk_refuses_writes_and_nothing_else() {
     let report = String::from_utf8_lossy(&status.stdout);
     assert!(report.contains("The store rejects writes") && report.contains(&data), "{report}");
     assert!(!report.contains("Ready") && status.status.code() == Some(1), "{report}");
+    let readyz = cluster.fails(&["get", "--raw", "/readyz"]);
+    assert!(readyz.contains("[-]store-space failed") && !readyz.contains(&data), "{readyz}");
+    cluster.skiff(&["get", "--raw", "/livez"]);
     // Reads go on, and so does the pod.
     for name in &acknowledged {
         assert!(names(&cluster).contains(name), "{name} was acknowledged");
@@ -180,6 +183,7 @@ fn a_full_disk_refuses_writes_and_nothing_else() {
             Err(String::from_utf8_lossy(&done.stderr).into())
         }
     });
+    assert_eq!(cluster.skiff(&["get", "--raw", "/readyz"]).trim(), "ok");
     assert_eq!(
         cluster.skiff(&["get", "pod", "runs", "-o", started]),
         before,

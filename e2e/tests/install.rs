@@ -64,14 +64,18 @@ impl Debian {
         self.shell(&format!("dpkg --root=$PWD --log=/dev/null --install repo/{file}"));
     }
 
-    fn install_sh(&self) -> Output {
-        Command::new(root().join("deploy/install.sh"))
+    fn command(&self) -> Command {
+        let mut command = Command::new(root().join("deploy/install.sh"));
+        command
             .env("PATH", self.path("bin"))
             .env("APT_CONFIG", self.path("apt.conf"))
             .env("DPKG_ROOT", self.dir.path())
-            .env("DPKG_ADMINDIR", self.path("var/lib/dpkg"))
-            .output()
-            .unwrap()
+            .env("DPKG_ADMINDIR", self.path("var/lib/dpkg"));
+        command
+    }
+
+    fn install_sh(&self) -> Output {
+        self.command().output().unwrap()
     }
 
     fn installed(&self) -> String {
@@ -141,4 +145,17 @@ fn a_downgrade_stops_the_installation() {
     fs::write(debian.path("etc/apt/apt.conf.d/99"), "APT::Get::allow-downgrades \"true\";")
         .unwrap();
     assert_stops_for(&debian, "library");
+}
+
+#[test]
+fn a_wrong_binary_path_stops_the_installation_before_apt_runs() {
+    // The repository lacks conntrack, so apt fails before a service can be installed on this host.
+    let debian = Debian::new();
+    for path in [debian.path("missing"), debian.path("apt.conf"), debian.path("bin")] {
+        let output = debian.command().arg("--server").env("SKIFF_BINARY", &path).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        let expected = format!("SKIFF_BINARY={} is not an executable file", path.display());
+        assert!(error.contains(&expected), "{error}");
+        assert!(!output.status.success());
+    }
 }

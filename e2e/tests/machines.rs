@@ -4,10 +4,13 @@
 //! lab of five hosts, `parts` every part as its own process, `vagrant` the lab of virtual machines and what is a
 //! service, `witness` two servers and a third vote, `rejoin` a machine whose Node was deleted while it was off.
 
+mod address;
 mod authority;
 mod faults;
+mod firewall;
 mod lab;
 mod nat;
+mod node_name;
 mod parts;
 mod policies;
 mod quorum;

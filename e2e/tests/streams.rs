@@ -264,6 +264,15 @@ fn pages_of_the_node(cluster: &Cluster) {
     let page = |page: &str| cluster.skiff(&["get", "--raw", &format!("{place}{page}")]);
     let json = |name: &str| serde_json::from_str::<serde_json::Value>(&page(name)).expect("JSON");
     assert_eq!(page("/healthz"), "ok");
+    let node = field("{.spec.nodeName}");
+    let port = "jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}";
+    let port = cluster.skiff(&["get", "node", &node, "-o", port]);
+    let healthz = |name: String| format!("/api/v1/nodes/{name}/proxy/healthz");
+    for name in [format!("{node}:{port}"), format!("https:{node}:{port}")] {
+        assert_eq!(cluster.skiff(&["get", "--raw", &healthz(name)]), "ok");
+    }
+    let rejected = cluster.fails(&["get", "--raw", &healthz(format!("{node}:1"))]);
+    assert!(rejected.contains(&format!("only the kubelet's port {port}")), "{rejected}");
     assert_eq!(page("/healthz?verbose"), "[+]ping ok\nhealthz check passed\n");
     assert_eq!(json("/pods")["items"][1]["metadata"]["name"], "web");
     assert_eq!(json("/stats/summary")["pods"].as_array().map(Vec::len), Some(2));

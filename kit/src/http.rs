@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tower::BoxError;
 
-pub use self::pool::{Client, ClientOptions, client, host_tls};
+pub use self::pool::{Client, ClientOptions, client, client_with_body, host_tls};
 
 /// The same limit as in Go's client.
 pub const MAX_REDIRECTS: usize = 10;

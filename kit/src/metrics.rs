@@ -3,10 +3,15 @@
 //! A part registers a function that reads its numbers. The function is called only when somebody
 //! asks for `text`, so nothing ticks. Every `/metrics` page of the process ends with that text.
 
+mod labeled;
+pub mod process;
+
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+pub use labeled::{CounterVec, DEFAULT_BUCKETS, HistogramVec, Timer};
 
 type Source = dyn Fn(&mut Page) + Send + Sync;
 /// Label names and values. A value may be any text: `Page` escapes it.
@@ -44,6 +49,10 @@ pub fn text() -> String {
 pub struct Counter(AtomicU64);
 
 impl Counter {
+    pub const fn new() -> Self {
+        Self(AtomicU64::new(0))
+    }
+
     #[inline]
     pub fn increment(&self) {
         self.0.fetch_add(1, Relaxed);
@@ -145,8 +154,15 @@ impl Page {
         Family { name, lines, timestamp: &self.timestamp }
     }
 
+    /// One result for `/metrics/slis`. `endpoint` is `healthz`, `livez` or `readyz`.
+    pub fn health_check(&mut self, endpoint: &str, name: &str, passed: bool) {
+        let (help, labels) =
+            ("1 if the health check passes.", [("name", name), ("type", endpoint)]);
+        self.gauge("kubernetes_healthcheck", help, &labels, u8::from(passed));
+    }
+
     pub fn text(self) -> String {
-        self.families.into_values().collect()
+        self.families.into_values().collect::<Vec<_>>().concat()
     }
 }
 
@@ -174,12 +190,13 @@ impl Family<'_> {
         for (n, (label, text)) in labels.iter().enumerate() {
             lines.extend([if n == 0 { "{" } else { "," }, *label, "=\""]);
             // The format has exactly these three escapes. Prometheus rejects Rust's other ones.
-            for c in text.chars() {
-                match c {
-                    '\n' => lines.push_str("\\n"),
-                    '\\' | '"' => lines.extend(['\\', c]),
-                    _ => lines.push(c),
-                }
+            // Without an early exit the search is vectorized.
+            if text.bytes().fold(false, |found, b| found | matches!(b, b'\n' | b'\\' | b'"')) {
+                lines.push_str(
+                    &text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"),
+                );
+            } else {
+                lines.push_str(text);
             }
             lines.push('"');
         }

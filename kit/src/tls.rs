@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 pub use self::live::Live;
@@ -77,18 +78,7 @@ pub fn live_server_config(
 
 /// A client that trusts `ca_pem` and shows `identity` when asked.
 pub fn client_config(ca_pem: &str, identity: Option<&Identity>) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(config)?
-        .with_root_certificates(roots(ca_pem)?);
-    match identity {
-        None => Ok(builder.with_no_client_auth()),
-        Some(identity) => {
-            let (chain, key) = chain_and_key(identity)?;
-            builder.with_client_auth_cert(chain, key).map_err(config)
-        }
-    }
+    bundle::client(ca_pem, identity)
 }
 
 /// Lower case letters and digits that nobody can guess.
@@ -117,6 +107,12 @@ pub fn peer(certificate: &CertificateDer<'_>) -> Result<Peer, TlsError> {
     })
 }
 
+/// The end of a certificate's validity.
+pub fn not_after(certificate: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
+    let (_, cert) = x509_parser::parse_x509_certificate(certificate).map_err(config)?;
+    Ok(SystemTime::from(cert.validity().not_after.to_datetime()))
+}
+
 /// When a certificate of ours was made. It is valid from a little earlier, for clocks that are behind.
 pub fn made_at(certificate: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
     let (_, cert) = x509_parser::parse_x509_certificate(certificate).map_err(config)?;
@@ -132,7 +128,7 @@ pub(crate) fn believes(
     now: SystemTime,
 ) -> Result<(), String> {
     use rustls::client::danger::ServerCertVerifier;
-    let (chain, _) = chain_and_key(shown).map_err(|e| e.to_string())?;
+    let chain = certified_key(shown).map_err(|e| e.to_string())?.cert;
     let now = now.duration_since(SystemTime::UNIX_EPOCH).map_err(|e| e.to_string())?;
     let now = rustls_pki_types::UnixTime::since_unix_epoch(now);
     let name = name.try_into().map_err(|_| "invalid server name")?;
@@ -152,14 +148,31 @@ fn roots(ca_pem: &str) -> Result<RootCertStore, TlsError> {
     Ok(store)
 }
 
-type ChainAndKey = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-fn chain_and_key(identity: &Identity) -> Result<ChainAndKey, TlsError> {
+/// Parses a certificate chain and its key, and checks that they match. rustls's own check rejects
+/// X.509 version 1, which `openssl x509 -req` creates and other programs accept.
+fn certified_key(identity: &Identity) -> Result<CertifiedKey, TlsError> {
     let chain = CertificateDer::pem_slice_iter(identity.cert_pem.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .map_err(config)?;
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).map_err(config)?;
-    Ok((chain, key))
+    let leaf = chain.first().ok_or_else(|| config("no PEM certificate found"))?;
+    let (_, leaf) = x509_parser::parse_x509_certificate(leaf)
+        .map_err(|error| config(format!("invalid certificate: {error}")))?;
+    let key = match PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()) {
+        Err(pem::Error::NoItemsFound) => {
+            Err(config("no PEM private key found for the certificate"))
+        }
+        other => other.map_err(config),
+    }?;
+    let provider = rustls::crypto::ring::default_provider();
+    let key = provider.key_provider.load_private_key(key).map_err(config)?;
+    if key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
+        return Err(config("the private key does not match the certificate"));
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+fn client_certificate(identity: &Identity) -> Result<Arc<SingleCertAndKey>, TlsError> {
+    Ok(Arc::new(certified_key(identity)?.into()))
 }
 
 fn config(why: impl std::fmt::Display) -> TlsError {
@@ -189,5 +202,22 @@ mod tests {
         assert!(age.expect("not in the future").as_secs() < 60);
         server_config(&identity, &ca.cert_pem, ClientAuth::Required).expect("a server");
         client_config(&ca.cert_pem, Some(&identity)).expect("a client");
+    }
+
+    #[test]
+    fn an_incomplete_or_mismatched_identity_is_rejected() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let ca = Ca::load_or_create(dir.path(), "ca").expect("a CA");
+        let issue = || ca.issue(&Request::default(), LEAF_LIFETIME).expect("an identity");
+        let (own, other) = (issue(), issue());
+        for (cert_pem, key_pem, expected) in [
+            (&own.cert_pem, &other.key_pem, "does not match"),
+            (&own.cert_pem, &own.cert_pem, "no PEM private key"),
+            (&own.key_pem, &own.key_pem, "no PEM certificate"),
+        ] {
+            let identity = Identity { cert_pem: cert_pem.clone(), key_pem: key_pem.clone() };
+            let error = client_config(&ca.cert_pem, Some(&identity)).expect_err(expected);
+            assert!(error.to_string().contains(expected), "{error}");
+        }
     }
 }

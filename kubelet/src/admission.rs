@@ -33,6 +33,8 @@ struct State {
     taken: HashMap<String, Arc<Pod>>,
     /// Who waits for room to be resized, to be woken when there may be some.
     deferred: HashMap<String, Arc<Notify>>,
+    /// Notified when `taken` changes.
+    changed: Arc<Notify>,
 }
 
 impl Admission {
@@ -47,6 +49,7 @@ impl Admission {
         let mut state = self.state();
         check(pod, &state.others(pod), capacity, node_name, labels)?;
         state.taken.insert(pod.metadata.uid.clone(), pod.clone());
+        state.changed.notify_one();
         Ok(())
     }
 
@@ -81,6 +84,16 @@ impl Admission {
         Ok(())
     }
 
+    /// All pods that hold resources of the node.
+    pub fn allocations(&self) -> Vec<Arc<Pod>> {
+        self.state().taken.values().cloned().collect()
+    }
+
+    /// Wakes a single waiter after `allocations` has changed.
+    pub(crate) fn on_allocation_change(&self) -> Arc<Notify> {
+        self.state().changed.clone()
+    }
+
     /// A resize that waited is not wanted any more.
     pub fn give_up(&self, uid: &str) {
         self.state().deferred.remove(uid);
@@ -88,7 +101,9 @@ impl Admission {
 
     /// A pod that runs already, from before this process: it has its share, whatever the node has left.
     pub fn take_up(&self, pod: &Arc<Pod>) {
-        self.state().taken.insert(pod.metadata.uid.clone(), pod.clone());
+        let mut state = self.state();
+        state.taken.insert(pod.metadata.uid.clone(), pod.clone());
+        state.changed.notify_one();
     }
 
     /// The pod has ended or is gone.
@@ -108,6 +123,7 @@ impl State {
     }
 
     fn wake(&self) {
+        self.changed.notify_one();
         self.deferred.values().for_each(|wake| wake.notify_one());
     }
 }
@@ -188,7 +204,8 @@ fn check(
 }
 
 /// What the pod may need at one time: its containers and sidecars together, or its largest init container.
-fn request(spec: &PodSpec, name: &str, read: Read) -> i64 {
+/// A pod-level request replaces that amount.
+pub(crate) fn request(spec: &PodSpec, name: &str, read: Read) -> i64 {
     let of = |c: &Container| {
         let found = c.resources.requests.get(name).or_else(|| c.resources.limits.get(name));
         found.map_or(0, read)
@@ -204,6 +221,8 @@ fn request(spec: &PodSpec, name: &str, read: Read) -> i64 {
     }
     let main = total(spec.containers.iter().map(of));
     let at_once = total([main, beside].into_iter()).max(init);
+    let pod_level = spec.resources.as_ref().and_then(|pod| pod.requests.get(name));
+    let at_once = pod_level.map_or(at_once, read);
     total([at_once, spec.overhead.get(name).map_or(0, read)].into_iter())
 }
 
@@ -276,8 +295,10 @@ mod tests {
 
     use super::*;
 
-    const CAPACITY: Capacity =
-        Capacity { size: NodeSize { milli_cpu: 2000, memory_bytes: 1 << 30 }, pods: 3 };
+    const CAPACITY: Capacity = Capacity {
+        size: NodeSize { milli_cpu: 2000, memory_bytes: 1 << 30, storage_bytes: 0 },
+        pods: 3,
+    };
 
     fn pod(uid: &str, spec: Value) -> Arc<Pod> {
         let mut pod =

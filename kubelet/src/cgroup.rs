@@ -87,6 +87,7 @@ impl Cgroups {
 
     /// Makes the group where the runtime will look for it, and sets the pod's limits.
     pub fn create(&self, group: &str, resources: &Resources) -> Result<(), CgroupError> {
+        let _timer = crate::stats::metrics::CGROUP_OPERATIONS.timer(["create"]);
         for hierarchy in &self.hierarchies {
             let controls = hierarchy.version_2
                 || hierarchy.controllers.iter().any(|c| matches!(c.as_str(), "cpu" | "memory"));
@@ -112,6 +113,7 @@ impl Cgroups {
 
     /// Widens the limits of a group that is there; narrower ones stay for later.
     pub fn raise(&self, group: &str, resources: &Resources) {
+        let _timer = crate::stats::metrics::CGROUP_OPERATIONS.timer(["update"]);
         for hierarchy in &self.hierarchies {
             for (file, value) in settings(hierarchy, resources) {
                 let file = below(&hierarchy.path, group).join(file);
@@ -124,6 +126,7 @@ impl Cgroups {
 
     /// Removes the group with everything below; gathers what could not be.
     pub fn remove(&self, group: &str) -> Result<(), CgroupError> {
+        let _timer = crate::stats::metrics::CGROUP_OPERATIONS.timer(["destroy"]);
         let mut failed = Ok(());
         for hierarchy in &self.hierarchies {
             let path = below(&hierarchy.path, group);

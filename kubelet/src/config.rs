@@ -9,7 +9,7 @@ use std::time::Duration;
 use skiff_proto::model::Taint;
 
 use crate::bounded;
-use crate::node::pressure::Thresholds;
+use crate::eviction;
 use crate::shutdown::{Grace, NodeShutdown};
 
 /// The kernel's `NAME_MAX`.
@@ -25,6 +25,10 @@ pub struct Config {
     pub root_dir: PathBuf,
     /// Folders that outlive pods, one a PersistentVolume: `/var/lib/skiff/volumes`.
     pub volumes_dir: PathBuf,
+    /// Static pod manifests. The default is `pod-manifests` in `root_dir`.
+    pub pod_manifest_path: Option<PathBuf>,
+    /// Device plugin sockets. The default is `device-plugins` in `root_dir`.
+    pub device_plugin_path: Option<PathBuf>,
     /// Container logs: `/var/log/pods`.
     pub log_dir: PathBuf,
     /// The host's `/etc/hosts` and `/etc/resolv.conf` are read for pods that ask for them.
@@ -32,12 +36,13 @@ pub struct Config {
     pub cluster_dns: Vec<IpAddr>,
     pub cluster_domain: String,
     pub max_pods: u32,
+    pub image_gc: crate::image_gc::Policy,
     pub labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
     /// Where the ingress of this node listens, which the Node tells others.
     pub ingress_ports: Vec<u16>,
-    /// Below these the node is under pressure and gets no new pods.
-    pub eviction_hard: Thresholds,
+    /// Eviction thresholds and reserved resources.
+    pub eviction: eviction::Settings,
     /// What pods are given before their host goes down, and who tells of that.
     pub shutdown_grace: Grace,
     pub shutdown: Arc<NodeShutdown>,
@@ -52,7 +57,7 @@ pub struct Config {
     /// What an unchanged node status waits for at most.
     pub status_report_interval: Duration,
     pub version: String,
-    /// Common names of client certificates that may use the node server.
+    /// Common names of client certificates that may use the node server without a review.
     pub allowed_clients: Vec<String>,
     /// Container starts at the same time; each costs a shim process and several mounts.
     pub parallel_starts: usize,
@@ -73,15 +78,18 @@ impl Config {
             other_node_ip: None,
             root_dir: "/var/lib/skiff/kubelet".into(),
             volumes_dir: "/var/lib/skiff/volumes".into(),
+            pod_manifest_path: None,
+            device_plugin_path: None,
             log_dir: "/var/log/pods".into(),
             host_etc: "/etc".into(),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".into(),
             max_pods: 110,
+            image_gc: crate::image_gc::Policy::default(),
             labels: BTreeMap::new(),
             taints: Vec::new(),
             ingress_ports: Vec::new(),
-            eviction_hard: Thresholds::default(),
+            eviction: eviction::Settings::default(),
             shutdown_grace: Grace::default(),
             shutdown: Arc::default(),
             key: None,
@@ -120,6 +128,8 @@ impl Config {
         for (what, path) in [
             ("root directory", &self.root_dir),
             ("volumes directory", &self.volumes_dir),
+            ("static pod directory", &self.static_pod_dir()),
+            ("device plugin directory", &self.device_plugin_dir()),
             ("log directory", &self.log_dir),
         ] {
             if !path.is_absolute() {
@@ -139,6 +149,14 @@ impl Config {
             faults.push("parallel starts and pulls must be at least 1".into());
         }
         if faults.is_empty() { Ok(()) } else { Err(ConfigError(faults)) }
+    }
+
+    pub fn static_pod_dir(&self) -> PathBuf {
+        self.pod_manifest_path.clone().unwrap_or_else(|| self.root_dir.join("pod-manifests"))
+    }
+
+    pub fn device_plugin_dir(&self) -> PathBuf {
+        self.device_plugin_path.clone().unwrap_or_else(|| self.root_dir.join("device-plugins"))
     }
 
     pub fn pod_dir(&self, uid: &str) -> PathBuf {

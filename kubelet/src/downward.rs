@@ -15,6 +15,7 @@ pub struct Facts {
     /// What a container without a limit is told it has.
     pub allocatable_milli_cpu: i64,
     pub allocatable_memory_bytes: i64,
+    pub allocatable_storage_bytes: i64,
 }
 
 /// Upstream's words.
@@ -73,9 +74,16 @@ fn lines(map: &std::collections::BTreeMap<String, String>) -> String {
                 '\n' => line.push_str("\\n"),
                 '\r' => line.push_str("\\r"),
                 '\t' => line.push_str("\\t"),
-                c if c.is_control() => {
+                '\x07' => line.push_str("\\a"),
+                '\x08' => line.push_str("\\b"),
+                '\x0b' => line.push_str("\\v"),
+                '\x0c' => line.push_str("\\f"),
+                c if c.is_ascii_control() => {
                     // Writing to a String cannot fail.
                     let _ = write!(line, "\\x{:02x}", u32::from(c));
+                }
+                c if c.is_control() || (c.is_whitespace() && c != ' ') => {
+                    let _ = write!(line, "\\u{:04x}", u32::from(c));
                 }
                 c => line.push(c),
             }
@@ -94,22 +102,23 @@ pub fn resource(
     facts: &Facts,
 ) -> Result<String, FieldError> {
     let name = if selector.container_name.is_empty() { own } else { &selector.container_name };
-    let mut all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
-    let container = all.find(|c| c.name == name);
+    let all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+    let container = all.chain(&pod.spec.ephemeral_containers).find(|c| c.name == name);
     let container = container.ok_or_else(|| FieldError::Container(name.to_owned()))?;
     let unsupported = || FieldError::Resource(selector.resource.clone());
     let (list, resource) = selector.resource.split_once('.').ok_or_else(unsupported)?;
     let given = match list {
-        "limits" => container.resources.limits.get(resource),
+        "limits" => crate::resources::limit(&pod.spec, container, resource),
         "requests" => container.resources.requests.get(resource),
         _ => return Err(unsupported()),
     };
     let fallback = match (list, resource) {
         ("limits", "cpu") => Quantity::from_milli(facts.allocatable_milli_cpu),
         ("limits", "memory") => Quantity::from_value(facts.allocatable_memory_bytes),
+        ("limits", "ephemeral-storage") => Quantity::from_value(facts.allocatable_storage_bytes),
         _ => Quantity::from_value(0),
     };
-    let value = given.cloned().unwrap_or(fallback);
+    let value = given.filter(|given| !given.is_zero()).cloned().unwrap_or(fallback);
     let one = Quantity::from_value(1);
     let divisor = selector.divisor.as_ref().filter(|d| !d.is_zero()).unwrap_or(&one);
     let up = |a: i64, b: i64| a.div_euclid(b.max(1)) + i64::from(a.rem_euclid(b.max(1)) != 0);
@@ -163,6 +172,44 @@ mod tests {
         assert_eq!(get("limits.cpu", Some("1m")), "1500");
         assert_eq!(get("limits.memory", Some("1Mi")), "1024");
         assert_eq!(get("requests.cpu", None), "0");
+    }
+
+    #[test]
+    fn a_zero_limit_and_an_ephemeral_container_default_to_the_node() {
+        let mut pod = pod();
+        pod.spec.containers[0].resources.limits.insert("cpu".into(), Quantity::from_value(0));
+        pod.spec.ephemeral_containers.push(Default::default());
+        pod.spec.ephemeral_containers[0].name = "debug".into();
+        let facts = Facts { allocatable_milli_cpu: 4000, ..Default::default() };
+        let cpu = ResourceFieldSelector { resource: "limits.cpu".into(), ..Default::default() };
+        for container in ["c", "debug"] {
+            assert_eq!(resource(&pod, container, &cpu, &facts).as_deref(), Ok("4"));
+        }
+    }
+
+    #[test]
+    fn a_storage_limit_defaults_to_the_allocatable_storage() {
+        let facts = Facts { allocatable_storage_bytes: 20 << 30, ..Default::default() };
+        let get = |pod: &Pod, name: &str| {
+            let selector = ResourceFieldSelector {
+                resource: name.into(),
+                divisor: Quantity::parse("1Gi"),
+                ..Default::default()
+            };
+            resource(pod, "c", &selector, &facts).expect("resolves")
+        };
+        let mut pod = pod();
+        assert_eq!(get(&pod, "limits.ephemeral-storage"), "20");
+        assert_eq!(get(&pod, "requests.ephemeral-storage"), "0");
+        let limits = &mut pod.spec.containers[0].resources.limits;
+        limits.insert("ephemeral-storage".into(), Quantity::from_value(1500 << 20));
+        assert_eq!(get(&pod, "limits.ephemeral-storage"), "2");
+    }
+
+    #[test]
+    fn unprintable_characters_are_quoted() {
+        let map = [("k".to_owned(), "\x07\x1b\u{85}\u{a0} ä".to_owned())].into();
+        assert_eq!(lines(&map), r#"k="\a\x1b\u0085\u00a0 ä""#);
     }
 
     fn resource_text(selector: &ResourceFieldSelector, facts: &Facts) -> String {

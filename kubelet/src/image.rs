@@ -1,12 +1,12 @@
 //! Images for containers: pull policy, back-off after failures, pull secrets, and the events
 //! people know from upstream.
 
+pub mod keyring;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use serde::Deserialize;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::ObjectReference;
@@ -21,6 +21,7 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(10);
 const LAST_BACKOFF: Duration = Duration::from_secs(300);
 /// Remembered failures; each names a pod and an image. Beyond, all are forgiven.
 const MAX_FAILURES: usize = 4096;
+const MAX_ERROR_BYTES: usize = 2048;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFailure {
@@ -31,6 +32,8 @@ pub struct ImageFailure {
 struct Failing {
     backoff: Backoff,
     until: Instant,
+    /// The last pull's error, which the container's status shows during the back-off.
+    error: String,
 }
 
 pub struct Images {
@@ -80,15 +83,15 @@ impl Images {
         secrets: &[Secret],
     ) -> Result<Image, ImageFailure> {
         let name = &container.image;
-        let present = match self.runtime.image(name).await {
+        let credentials = keyring::credentials(name, secrets);
+        let present = match self.accessible_image(name, &credentials).await {
             Ok(present) => present,
             Err(why) => return Err(self.inspect_failed(about, name, &why)),
         };
         let never = container.image_pull_policy == "Never";
         match present {
             Some(image) if never || !always_pulls(container) => {
-                let text = format!("Container image {name:?} already present on machine");
-                self.recorder.normal(about, "Pulled", text);
+                self.report_present(about, name);
                 Ok(image)
             }
             None if never => {
@@ -97,8 +100,25 @@ impl Images {
                 self.recorder.warning(about, "ErrImageNeverPull", text.clone());
                 Err(self.failure(about, "ErrImageNeverPull", text, FIRST_BACKOFF))
             }
-            _ => self.pull(about, name, !always_pulls(container), secrets).await,
+            _ => self.pull(about, name, !always_pulls(container), &credentials).await,
         }
+    }
+
+    /// The local image, unless it was pulled with credentials that this pod does not have.
+    async fn accessible_image(
+        &self,
+        name: &str,
+        credentials: &[RegistryAuth],
+    ) -> Result<Option<Image>, RuntimeError> {
+        let Some(image) = self.runtime.image(name).await? else { return Ok(None) };
+        Ok(self.runtime.image_accessible(&image, credentials).await?.then_some(image))
+    }
+
+    fn report_present(&self, about: &ObjectReference, name: &str) {
+        let text = format!(
+            "Container image {name:?} already present on machine and can be accessed by the pod"
+        );
+        self.recorder.normal(about, "Pulled", text);
     }
 
     fn failure(
@@ -135,12 +155,13 @@ impl Images {
         about: &ObjectReference,
         name: &str,
         only_missing: bool,
-        secrets: &[Secret],
+        credentials: &[RegistryAuth],
     ) -> Result<Image, ImageFailure> {
         let key = (about.uid.clone(), name.to_owned());
-        if let Some(left) = self.backed_off(&key) {
+        if let Some((left, error)) = self.backed_off(&key) {
             let text = format!("Back-off pulling image {name:?}");
             self.recorder.normal(about, "BackOff", text.clone());
+            let text = format!("{text}: ErrImagePull: {error}");
             return Err(self.failure(about, "ImagePullBackOff", text, left));
         }
         let asked = Instant::now();
@@ -150,15 +171,14 @@ impl Images {
             pulling.entry(name.to_owned()).or_default().clone()
         };
         let _guard = lock.lock().await;
-        if only_missing && let Ok(Some(image)) = self.runtime.image(name).await {
-            let text = format!("Container image {name:?} already present on machine");
-            self.recorder.normal(about, "Pulled", text);
+        if only_missing && let Ok(Some(image)) = self.accessible_image(name, credentials).await {
+            self.report_present(about, name);
             return Ok(image);
         }
         let _permit = self.pulls.acquire().await;
         self.recorder.normal(about, "Pulling", format!("Pulling image {name:?}"));
         let begun = Instant::now();
-        let pulled = edge::caught("kubelet-pull", name, self.try_pull(name, secrets)).await;
+        let pulled = edge::caught("kubelet-pull", name, self.try_pull(name, credentials)).await;
         let pulled = pulled.unwrap_or_else(|panicked| {
             Err(RuntimeError::Pull { reference: name.to_owned(), why: panicked.to_string() })
         });
@@ -179,16 +199,20 @@ impl Images {
                 };
                 let text = format!("Failed to pull image {name:?}: {why}");
                 self.recorder.warning(about, "Failed", text);
-                let wait = self.back_off(key);
+                let wait = self.back_off(key, &why);
                 Err(self.failure(about, "ErrImagePull", why, wait))
             }
         }
     }
 
-    async fn try_pull(&self, name: &str, secrets: &[Secret]) -> Result<Image, RuntimeError> {
+    async fn try_pull(
+        &self,
+        name: &str,
+        credentials: &[RegistryAuth],
+    ) -> Result<Image, RuntimeError> {
         let mut failed = None;
-        for auth in credentials(name, secrets) {
-            match self.runtime.pull(name, Some(&auth)).await {
+        for auth in credentials {
+            match self.runtime.pull(name, Some(auth)).await {
                 Ok(image) => return Ok(image),
                 Err(why) => failed = Some(why),
             }
@@ -200,13 +224,14 @@ impl Images {
         }
     }
 
-    fn backed_off(&self, key: &(String, String)) -> Option<Duration> {
+    fn backed_off(&self, key: &(String, String)) -> Option<(Duration, String)> {
         let failing = self.failing.lock().unwrap_or_else(|p| p.into_inner());
-        let left = failing.get(key)?.until.saturating_duration_since(Instant::now());
-        (!left.is_zero()).then_some(left)
+        let entry = failing.get(key)?;
+        let left = entry.until.saturating_duration_since(Instant::now());
+        (!left.is_zero()).then(|| (left, entry.error.clone()))
     }
 
-    fn back_off(&self, key: (String, String)) -> Duration {
+    fn back_off(&self, key: (String, String), error: &str) -> Duration {
         let mut failing = self.failing.lock().unwrap_or_else(|p| p.into_inner());
         if failing.len() >= MAX_FAILURES {
             failing.clear();
@@ -215,9 +240,11 @@ impl Images {
         let entry = failing.entry(key).or_insert_with(|| Failing {
             backoff: Backoff::new(FIRST_BACKOFF, LAST_BACKOFF),
             until: now,
+            error: String::new(),
         });
         let wait = entry.backoff.next();
         entry.until = now + wait;
+        entry.error = crate::bounded::beginning(error, MAX_ERROR_BYTES).to_owned();
         wait
     }
 
@@ -232,65 +259,6 @@ fn seconds(duration: Duration) -> String {
     } else {
         format!("{:.3}s", duration.as_secs_f64())
     }
-}
-
-/// A Secret of type `kubernetes.io/dockerconfigjson`.
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct DockerConfig {
-    auths: HashMap<String, DockerAuth>,
-}
-
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct DockerAuth {
-    username: String,
-    password: String,
-    /// `user:password` in base64.
-    auth: String,
-}
-
-/// The credentials in these pull secrets that are meant for this image. Pure.
-pub fn credentials(image: &str, secrets: &[Secret]) -> Vec<RegistryAuth> {
-    let decode = |text: &str| base64::engine::general_purpose::STANDARD.decode(text).ok();
-    let mut found = Vec::new();
-    for secret in secrets {
-        let config = secret.data.get(".dockerconfigjson").and_then(|data| decode(data));
-        let Some(config) =
-            config.and_then(|json| serde_json::from_slice::<DockerConfig>(&json).ok())
-        else {
-            continue;
-        };
-        for (registry, auth) in config.auths {
-            if !serves(&registry, image) {
-                continue;
-            }
-            let mut pair = (auth.username, auth.password);
-            if pair.0.is_empty()
-                && let Some(text) = decode(&auth.auth).and_then(|b| String::from_utf8(b).ok())
-                && let Some((user, password)) = text.split_once(':')
-            {
-                pair = (user.to_owned(), password.to_owned());
-            }
-            found.push(RegistryAuth { username: pair.0, password: pair.1 });
-        }
-    }
-    found
-}
-
-/// Whether an entry of a docker configuration is for this image. Pure.
-fn serves(registry: &str, image: &str) -> bool {
-    let registry = registry.trim_start_matches("https://").trim_start_matches("http://");
-    let registry = registry.trim_end_matches('/');
-    let (host, path) = registry.split_once('/').unwrap_or((registry, ""));
-    let path = if matches!(path, "v1" | "v2") { "" } else { path };
-    let hub = |host: &str| matches!(host, "docker.io" | "index.docker.io" | "registry-1.docker.io");
-    let (image_host, image_path) = match image.split_once('/') {
-        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
-        _ => ("docker.io", image),
-    };
-    (host == image_host || hub(host) && hub(image_host))
-        && (path.is_empty() || image_path.starts_with(&format!("{path}/")) || image_path == path)
 }
 
 #[cfg(test)]
@@ -315,21 +283,5 @@ mod tests {
         }
         assert!(always_pulls(&container("nginx:1", "Always")));
         assert!(!always_pulls(&container("nginx", "IfNotPresent")));
-    }
-
-    #[test]
-    fn credentials_go_only_to_their_registry() {
-        let json = r#"{"auths":{"https://index.docker.io/v1/":{"auth":"dTpw"},"reg.example:5000/team":{"username":"a","password":"b"}}}"#;
-        let data = base64::engine::general_purpose::STANDARD.encode(json);
-        let secret =
-            Secret { data: [(".dockerconfigjson".to_owned(), data)].into(), ..Default::default() };
-        let user = |image: &str| {
-            credentials(image, std::slice::from_ref(&secret)).first().map(|a| a.username.clone())
-        };
-        assert_eq!(user("busybox"), Some("u".into()));
-        assert_eq!(user("docker.io/library/busybox"), Some("u".into()));
-        assert_eq!(user("reg.example:5000/team/app:1"), Some("a".into()));
-        assert_eq!(user("reg.example:5000/other/app:1"), None);
-        assert_eq!(user("ghcr.io/x/y"), None);
     }
 }

@@ -9,11 +9,13 @@
 #![allow(clippy::result_large_err)]
 
 pub mod admission;
+pub mod apparmor;
 pub mod bounded;
 pub mod cgroup;
 pub mod config;
 pub mod containerd_supervisor;
 pub mod csi;
+pub mod device;
 pub mod downward;
 pub mod edge;
 pub mod env;
@@ -21,21 +23,27 @@ mod env_file;
 pub mod eviction;
 pub mod folder_watch;
 pub mod image;
+pub mod image_gc;
+pub mod image_store;
+pub mod manifest_dir;
 pub mod network;
 pub mod node;
 pub mod objects;
 pub mod pod;
 pub mod ports;
 pub mod probe;
+mod qos_cgroups;
 pub mod reclaim;
 pub mod resources;
 pub mod runtime;
 pub mod server;
 pub mod shutdown;
 pub mod start_limit;
+pub mod static_pod;
 pub mod stats;
 pub mod status;
 pub mod tokens;
+pub mod user_namespace;
 pub mod volume;
 
 mod run;

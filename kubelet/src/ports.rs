@@ -12,6 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 
+use crate::user_namespace::IdRange;
+
 /// Which pod a sandbox or container belongs to. Kept as labels in the runtime, so that a
 /// restarted kubelet finds its own again.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -46,6 +48,8 @@ pub struct ImageConfig {
     pub cmd: Vec<String>,
     pub env: Vec<String>,
     pub working_dir: String,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
     /// `user`, `uid`, `user:group` or empty.
     pub user: String,
     pub stop_signal: String,
@@ -55,6 +59,8 @@ pub struct ImageConfig {
 pub struct RegistryAuth {
     pub username: String,
     pub password: String,
+    /// The UID of the pull secret that contains these credentials, if there is one.
+    pub secret_uid: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -65,6 +71,8 @@ pub struct SandboxConfig {
     pub hostname: String,
     /// The pod's network namespace; `None` for hostNetwork.
     pub network_namespace: Option<PathBuf>,
+    /// For `hostUsers: false`. The network namespace must have been created with the same range.
+    pub user_namespace: Option<IdRange>,
     pub host_pid: bool,
     pub host_ipc: bool,
     /// Containers of the pod see each other's processes.
@@ -99,17 +107,20 @@ pub struct Mount {
     pub flags: Vec<&'static str>,
 }
 
-/// A block device of the node that a container gets.
+/// A device of the node that a container gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
     pub container_path: String,
+    /// `b` for a block device, `c` for a character device.
+    pub kind: char,
     pub major: u64,
     pub minor: u64,
     /// As on the node.
     pub mode: u32,
     pub uid: u32,
     pub gid: u32,
-    pub read_only: bool,
+    /// Device cgroup access: any of `r`, `w` and `m`.
+    pub access: String,
 }
 
 /// Which system calls a container may make.
@@ -134,6 +145,9 @@ pub struct Security {
     pub privileged: bool,
     pub read_only_root: bool,
     pub no_new_privileges: bool,
+    /// `procMount: Unmasked`
+    pub unmasked_proc: bool,
+    pub apparmor: crate::apparmor::Profile,
     /// As in a manifest: `NET_ADMIN`, `ALL`.
     pub add_capabilities: Vec<String>,
     pub drop_capabilities: Vec<String>,
@@ -211,6 +225,20 @@ pub struct ContainerState {
     pub annotations: BTreeMap<String, String>,
 }
 
+/// A sandbox or a container, as metrics need it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InventoryEntry {
+    pub id: String,
+    pub pod: PodRef,
+    /// The container's name. `None` for a sandbox.
+    pub container: Option<String>,
+    pub image: String,
+    pub phase: Phase,
+    pub started_at: Option<SystemTime>,
+    /// The container's cgroup, or the pod's for a sandbox.
+    pub cgroup: String,
+}
+
 /// Something about a container or a sandbox of this pod changed: look again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuntimeEvent {
@@ -246,12 +274,19 @@ pub enum RuntimeError {
 
 /// A container runtime. Ids are the runtime's; every call may be repeated.
 #[async_trait]
-pub trait Runtime: Send + Sync + 'static {
+pub trait Runtime: crate::image_store::ImageStore + 'static {
     /// Name and version, as in a node's `containerRuntimeVersion`: `containerd://1.6.20`.
     async fn version(&self) -> Result<String, RuntimeError>;
 
     async fn images(&self) -> Result<Vec<Image>, RuntimeError>;
     async fn image(&self, reference: &str) -> Result<Option<Image>, RuntimeError>;
+    /// Whether a pod with these credentials may use a local image without contacting its registry.
+    /// An image that was pulled with credentials requires the same credentials, or the same Secret.
+    async fn image_accessible(
+        &self,
+        image: &Image,
+        credentials: &[RegistryAuth],
+    ) -> Result<bool, RuntimeError>;
     async fn pull(
         &self,
         reference: &str,
@@ -296,6 +331,8 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// What a container has written over its image, in bytes of the node's disk.
     async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError>;
+    /// The same in inodes.
+    async fn writable_layer_inodes(&self, id: &str) -> Result<u64, RuntimeError>;
 
     /// Runs a command in a running container and returns its exit code.
     async fn exec(&self, id: &str, command: &[String], io: ExecIo) -> Result<i32, RuntimeError>;
@@ -309,6 +346,9 @@ pub trait Runtime: Send + Sync + 'static {
         &self,
         pod_uid: &str,
     ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError>;
+
+    /// All sandboxes and containers as last recorded. It is much cheaper than `state`, and may lag.
+    async fn inventory(&self) -> Result<Vec<InventoryEntry>, RuntimeError>;
 
     /// Changes from now on. The channel is bounded; after an overflow comes an event without a pod.
     fn events(&self) -> mpsc::Receiver<RuntimeEvent>;
@@ -361,6 +401,9 @@ pub struct CapabilityArgs {
     pub port_mappings: Vec<PortMapping>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bandwidth>,
+    /// The network namespace belongs to a new user namespace with these IDs.
+    #[serde(skip)]
+    pub user_namespace: Option<IdRange>,
     /// Empty: any that are free.
     #[serde(skip)]
     pub ips: Vec<IpAddr>,

@@ -17,8 +17,11 @@ use crate::admission::Admission;
 use crate::cgroup::Cgroups;
 use crate::config::{Config, ConfigError};
 use crate::csi::{self, AwaitedDrivers};
+use crate::device::{self, Devices};
 use crate::edge;
+use crate::eviction::driver::Monitor;
 use crate::image::Images;
+use crate::image_gc::{self, ImageGc};
 use crate::node::driver::Driver;
 use crate::node::facts::Machine;
 use crate::node::lease;
@@ -31,6 +34,7 @@ use crate::reclaim;
 use crate::server::{self, trace::Tracer};
 use crate::shutdown;
 use crate::start_limit::StartLimit;
+use crate::static_pod::{self, StaticPods};
 use crate::stats::{Stats, http::ServicesPage};
 use crate::tokens::Tokens;
 use crate::volume::claims::VolumesInUse;
@@ -42,6 +46,8 @@ const CATCHES_UP_WITHIN: Duration = Duration::from_secs(60);
 pub enum KubeletError {
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error("--system-reserved and --kube-reserved leave no {0} for pods: reserve less")]
+    Overreserved(&'static str),
     #[error("create {path}: {why}")]
     Folder { path: String, why: std::io::Error },
     #[error("read the runtime's state: {0}")]
@@ -55,7 +61,7 @@ pub struct NodeServer {
     pub listener: TcpListener,
     /// Connections that come another way, as where nobody can call the node.
     pub links: Option<mpsc::Receiver<Link>>,
-    /// Must ask for client certificates of the cluster's CA.
+    /// Must verify client certificates against the cluster's CA, and should not require one.
     pub tls: Arc<rustls::ServerConfig>,
     /// What the node says of the way of a packet; `None`: nothing.
     pub tracer: Option<Tracer>,
@@ -81,12 +87,25 @@ pub fn run(
         // Before the first look, so that nothing between look and subscription is missed.
         let events = runtime.events();
         let machine = Machine::read(&config.root_dir);
+        if let Some(resource) = config.eviction.exhausted(machine.capacity()) {
+            return Err(KubeletError::Overreserved(resource));
+        }
         let ctx = Arc::new(context(api, runtime, network, config, &machine, &shutdown));
         let pods = Pods::new(ctx.clone());
 
         let mut tasks = tokio::task::JoinSet::new();
         let follow = pods.clone();
         tasks.spawn(async move { follow.follow_forever(events).await });
+        let weights = ctx.clone();
+        tasks.spawn(async move {
+            let update = || crate::qos_cgroups::update_forever(weights.clone());
+            edge::forever("kubelet", "QoS cgroups", update).await;
+        });
+        tasks.spawn(static_pod::run(ctx.clone(), pods.clone()));
+        let plugins = ctx.clone();
+        tasks.spawn(async move {
+            edge::forever("kubelet", "device plugins", || device::serve(plugins.clone())).await;
+        });
         let (last, all) = (ctx.clone(), pods.clone());
         tasks.spawn(async move {
             let end = || shutdown::end_pods(last.clone(), all.clone());
@@ -111,6 +130,7 @@ async fn start(
     machine: Machine,
     tasks: &mut tokio::task::JoinSet<()>,
 ) {
+    let eviction = Monitor::new(ctx.clone(), pods.clone(), &machine);
     let mut driver = Driver::new(ctx.clone(), machine);
     // After a reboot there may be no server, but an API that still knows the node's pods.
     let is_registered = driver.registered().await;
@@ -137,6 +157,8 @@ async fn start(
         })
         .start(&ctx.shutdown);
     cache.synced().await;
+    tasks.spawn(eviction.run());
+    ctx.static_pods.api_synced();
     if registered.await.is_err() {
         return;
     }
@@ -151,9 +173,15 @@ async fn start(
         let follow = || csi::follow_forever(drivers.clone());
         edge::forever("kubelet", "CSI drivers", follow).await;
     });
+    let images = ctx.clone();
+    tasks.spawn(async move {
+        let collect = || image_gc::collect_forever(&images);
+        edge::forever("kubelet", "image garbage collection", collect).await;
+    });
     // Only now is it known who is an orphan.
     let ctx = ctx.clone();
     tasks.spawn(async move {
+        ctx.static_pods.loaded().await;
         let sweep = || orphans::sweep_forever(ctx.clone(), pods.clone());
         edge::forever("kubelet", "leftovers", sweep).await;
     });
@@ -189,15 +217,20 @@ fn context(
         images: Images::new(runtime.clone(), recorder.clone(), config.parallel_pulls),
         objects: Objects::new(api.clone(), shutdown.clone()),
         tokens: Tokens::new(api.clone()),
+        image_gc: ImageGc::default(),
         starts: StartLimit::new(config.parallel_starts),
         admission: Admission::default(),
         volumes_in_use,
         own_volumes: Queue::new(),
         awaited_drivers: AwaitedDrivers::default(),
+        devices: Devices::restore(&config.root_dir),
+        static_pods: StaticPods::default(),
         attached_volumes: Arc::default(),
         stats: Stats::default(),
         cgroups: Cgroups::of_host(),
         node: machine.size(),
+        allocatable: config.eviction.allocatable(machine.capacity()).into(),
+        pressure: Default::default(),
         shutdown: shutdown.clone(),
         api,
         runtime,

@@ -1,6 +1,9 @@
 //! The integration tests of this crate, in one program.
 
+mod containers;
+mod devices;
 mod fakes;
+mod image_store;
 mod nfs;
 mod pod_fields;
 mod pods_panics;
@@ -11,6 +14,8 @@ mod rerun;
 mod runtime_containers;
 mod runtime_images;
 mod runtime_network;
+mod runtime_pulls;
 mod runtime_restart;
+mod static_pods;
 mod support;
 mod volumes;

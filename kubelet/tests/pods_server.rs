@@ -34,7 +34,7 @@ async fn serve() -> Served {
         ..Default::default()
     };
     let identity = ca.issue(&request, Duration::from_secs(3600)).expect("a certificate");
-    let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Required).expect("a config");
+    let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("a config");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("https://{}", listener.local_addr().expect("an address"));
     let tls = Arc::new(tls);
@@ -110,6 +110,27 @@ async fn a_log_is_followed_until_its_container_ends() {
     let all = client.logs(served.logs(previous)).await.expect("logs").into_inner();
     let all: Vec<_> = all.map(|c| c.expect("a chunk").data).collect().await;
     assert_eq!(all.concat(), b"line 0\nline 1\nline 2\n");
+}
+
+#[tokio::test]
+async fn the_previous_log_in_a_crash_loop_is_that_of_the_last_crash() {
+    let served = serve().await;
+    let node = &served.node;
+    for attempt in 0..2 {
+        fakes::eventually(|| node.runtime.running() == [format!("c#{attempt}")]).await;
+        let log = &node.runtime.configs("c")[attempt as usize].log_path;
+        std::fs::write(log, line(attempt)).expect("writes");
+        node.runtime.crash("c", 1 + attempt as i32);
+    }
+    node.until("web", "backing off", |pod| {
+        pod.is_some_and(|p| fakes::container(p, 0)["lastState"]["terminated"]["exitCode"] == 2)
+    })
+    .await;
+    let mut client = served.client("skiff-apiserver").await;
+    let previous = LogOptions { previous: true, ..Default::default() };
+    let all = client.logs(served.logs(previous)).await.expect("logs").into_inner();
+    let all: Vec<_> = all.map(|c| c.expect("a chunk").data).collect().await;
+    assert_eq!(all.concat(), b"line 1\n");
 }
 
 /// The API server says "waiting to start" then; an empty log that ends would pass for the whole.

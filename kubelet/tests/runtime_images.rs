@@ -122,7 +122,7 @@ async fn tokens_are_fetched_and_not_shown_to_the_store_of_the_blobs() {
     let name = format!("{}/team/web:v1", registry.address);
     let error = host.runtime.pull(&name, None).await.expect_err("nobody is not known");
     assert!(error.to_string().contains("pull access denied"), "{error}");
-    let auth = RegistryAuth { username: "me".into(), password: "secret".into() };
+    let auth = RegistryAuth { username: "me".into(), password: "secret".into(), secret_uid: None };
     let image = host.runtime.pull(&name, Some(&auth)).await.expect("pulled with a token");
     assert_eq!(image.config.env, ["PATH=/bin", "TOKEN=1"]);
     assert!(store.asked().iter().all(|path| path.contains("/blobs/")), "{:?}", store.asked());
@@ -154,7 +154,7 @@ async fn a_pull_that_cannot_be_says_why() {
             .contains("pull access denied, repository does not exist or may require authorization"),
         "{error}"
     );
-    let auth = RegistryAuth { username: "me".into(), password: "secret".into() };
+    let auth = RegistryAuth { username: "me".into(), password: "secret".into(), secret_uid: None };
     host.runtime.pull(&name, Some(&auth)).await.expect("pulled with the password");
     let error = why("127.0.0.1:1/nobody:v1").await.to_string();
     assert!(error.contains("onnection refused"), "{error}");

@@ -110,7 +110,11 @@ async fn containerd_killed_comes_back_with_all_containers() {
         .await
         .expect("told to look at everything");
     let state = host.wait_for("stay", &id, Phase::Exited).await;
-    assert_eq!(state.exit_code, Some(137));
+    // Since 1.7, a starting containerd deletes the tasks that have exited, with their exit codes.
+    let version = std::process::Command::new("containerd").arg("--version").output();
+    let version = String::from_utf8(version.expect("containerd starts").stdout).expect("text");
+    let codes: &[i32] = if version.contains("1.6.") { &[137] } else { &[137, 255] };
+    assert!(codes.contains(&state.exit_code.expect("an exit code")), "{state:?}");
     let (_, next) = host.run("next", &["true"]).await;
     assert_eq!(host.wait_for("next", &next, Phase::Exited).await.exit_code, Some(0));
 }
@@ -183,9 +187,13 @@ async fn after_a_reboot_everything_has_exited() {
         Some(Supervisor::start(Host::supervisor_config(&host.dir)).await.expect("started"));
     host.connect_again().await;
     let (sandboxes, _) = host.runtime.state().await.expect("a state");
-    // The boot id is still the same here: the record says "made, never started in this boot".
+    // The kernel's boot ID has not changed, as after a soft reboot or a restart of the node's container.
     assert_ne!(sandboxes[0].phase, Phase::Running);
-    assert_ne!(host.container_state("boot", &id).await.phase, Phase::Running);
+    let state = host.container_state("boot", &id).await;
+    assert_eq!(
+        (state.phase, state.exit_code, state.ended_with_host),
+        (Phase::Exited, Some(255), true)
+    );
     host.runtime.remove_sandbox(&sandbox).await.expect("removed");
     let (_, id) = host.run("boot", &["true"]).await;
     assert_eq!(host.wait_for("boot", &id, Phase::Exited).await.exit_code, Some(0));

@@ -21,6 +21,7 @@ pub mod resolv_conf;
 pub mod resource;
 pub mod schedule;
 pub mod selector;
+pub mod static_pod;
 pub mod status;
 pub mod storage;
 pub mod time_zone;
@@ -84,6 +85,9 @@ pub mod grpc {
             tonic::include_proto!("csi.v1");
         }
     }
+    pub mod deviceplugin {
+        tonic::include_proto!("v1beta1");
+    }
     pub mod pluginregistration {
         tonic::include_proto!("pluginregistration");
     }
@@ -94,3 +98,7 @@ pub mod grpc {
 
 /// The common name in the API servers' certificate. Kubelets let whoever shows it do everything.
 pub const API_SERVER_NAME: &str = "skiff-apiserver";
+
+/// The key in a SubjectAccessReview's `extra` for the user's client certificate, as base64 of DER. The
+/// API server denies the review if it would reject that certificate.
+pub const CLIENT_CERTIFICATE_EXTRA: &str = "skiff.io/client-certificate";

@@ -16,7 +16,7 @@ const MAX_SEARCH_BYTES: usize = 253;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolvConf {
     pub nameservers: Vec<String>,
-    /// Without a dot at the end, but for the root itself.
+    /// Those of the node have no trailing dot. Those of a `dnsConfig` are as written.
     pub searches: Vec<String>,
     /// `ndots:5`
     pub options: Vec<String>,
@@ -31,6 +31,14 @@ pub struct ClusterDns<'a> {
     pub domain: &'a str,
 }
 
+/// True if the pod's `dnsPolicy` selects the cluster DNS.
+pub fn uses_cluster_dns(spec: &PodSpec) -> bool {
+    match spec.dns_policy.as_str() {
+        "" | "ClusterFirst" => !spec.host_network,
+        policy => policy == "ClusterFirstWithHostNet",
+    }
+}
+
 impl ResolvConf {
     pub fn parse(text: &str) -> Self {
         let mut conf = Self::default();
@@ -39,8 +47,12 @@ impl ResolvConf {
             match words.next() {
                 Some("nameserver") => conf.nameservers.extend(words.next().map(Into::into)),
                 // The last one counts.
-                Some("search") => conf.searches = words.map(without_dot).collect(),
-                Some("options") => conf.options = words.map(Into::into).collect(),
+                Some("search") => {
+                    // systemd-resolved writes `search .`, which breaks lookups with musl.
+                    let names = words.map(|name| name.strip_suffix('.').unwrap_or(name));
+                    conf.searches = names.filter(|name| !name.is_empty()).map(Into::into).collect();
+                }
+                Some("options") => words.for_each(|option| conf.set_option(option.to_owned())),
                 _ => {}
             }
         }
@@ -54,23 +66,19 @@ impl ResolvConf {
         cluster: ClusterDns<'_>,
         host: &Self,
     ) -> (Self, Vec<String>) {
-        let policy = spec.dns_policy.as_str();
-        let mut conf = match policy {
+        let mut conf = match spec.dns_policy.as_str() {
             "None" => Self::default(),
-            "" | "ClusterFirst" if !spec.host_network => Self::first(namespace, cluster, host),
-            "ClusterFirstWithHostNet" => Self::first(namespace, cluster, host),
+            _ if uses_cluster_dns(spec) => Self::first(namespace, cluster, host),
             _ if spec.host_network => host.clone(),
             _ => host.reachable(cluster),
         };
         if let Some(config) = &spec.dns_config {
-            push_new(&mut conf.nameservers, config.nameservers.iter().cloned());
-            push_new(&mut conf.searches, config.searches.iter().map(|name| without_dot(name)));
+            conf.nameservers = unique(conf.nameservers.iter().chain(&config.nameservers));
+            conf.searches = unique(conf.searches.iter().chain(&config.searches));
             for option in &config.options {
-                let name = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
-                conf.options.retain(|known| name(known) != option.name);
-                conf.options.push(match &option.value {
+                conf.set_option(match option.value.as_deref() {
+                    None | Some("") => option.name.clone(),
                     Some(value) => format!("{}:{value}", option.name),
-                    None => option.name.clone(),
                 });
             }
         }
@@ -78,13 +86,21 @@ impl ResolvConf {
         (conf, left_out)
     }
 
+    /// Adds `name` or `name:value`, and removes an earlier option of that name.
+    fn set_option(&mut self, option: String) {
+        self.options.retain(|known| known.split(':').next() != option.split(':').next());
+        self.options.push(option);
+    }
+
     fn first(namespace: &str, cluster: ClusterDns<'_>, host: &Self) -> Self {
         let domain = cluster.domain;
         if cluster.servers.is_empty() {
             return host.clone();
         }
-        let mut searches =
-            vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
+        let mut searches = match domain {
+            "" => Vec::new(),
+            _ => vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.into()],
+        };
         push_new(&mut searches, host.searches.iter().cloned());
         Self {
             nameservers: cluster.servers.iter().map(IpAddr::to_string).collect(),
@@ -146,8 +162,10 @@ impl fmt::Display for ResolvConf {
     }
 }
 
-fn without_dot(name: &str) -> String {
-    if name == "." { name.to_owned() } else { name.trim_end_matches('.').to_owned() }
+fn unique<'a>(items: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut list = Vec::new();
+    push_new(&mut list, items.cloned());
+    list
 }
 
 fn push_new(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) {
@@ -198,10 +216,32 @@ mod tests {
         });
         let none = json!({"dnsPolicy": "None", "dnsConfig": config});
         let (text, _) = of(none, HOST);
-        assert_eq!(text, "search x.y lan\nnameserver 1.1.1.1\noptions ndots:2 edns0\n");
+        assert_eq!(text, "search x.y. lan\nnameserver 1.1.1.1\noptions ndots:2 edns0\n");
         let (text, _) = of(json!({"dnsConfig": config}), HOST);
-        assert!(text.contains("cluster.local lan x.y\nnameserver 10.43.0.10\nnameserver 1.1"));
+        assert!(text.contains("cluster.local lan x.y.\nnameserver 10.43.0.10\nnameserver 1.1"));
         assert!(text.ends_with("options ndots:2 edns0\n"), "{text}");
+    }
+
+    #[test]
+    fn the_nodes_root_search_domain_is_dropped() {
+        let (text, _) = of(json!({}), "nameserver 127.0.0.53\nsearch .\n");
+        assert!(
+            text.starts_with("search shop.svc.cluster.local svc.cluster.local cluster.local\n")
+        );
+        let (text, _) = of(json!({"dnsPolicy": "None", "dnsConfig": {"searches": ["."]}}), "");
+        assert_eq!(text, "search .\n");
+    }
+
+    #[test]
+    fn options_accumulate_and_duplicates_are_dropped() {
+        let host = "nameserver 9.9.9.9\nnameserver 9.9.9.9\nsearch old\nsearch lan lan.\n\
+                    options ndots:1 rotate\noptions timeout:3 ndots:2\n";
+        let config = json!({"options": [{"name": "edns0", "value": ""}]});
+        let (text, _) = of(json!({"dnsPolicy": "Default", "dnsConfig": config}), host);
+        assert_eq!(
+            text,
+            "search lan\nnameserver 9.9.9.9\noptions rotate timeout:3 ndots:2 edns0\n"
+        );
     }
 
     #[test]

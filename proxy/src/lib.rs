@@ -27,6 +27,7 @@ mod digest;
 pub mod driver;
 pub mod error;
 mod escape;
+pub mod firewall;
 mod health_check;
 mod host;
 pub mod iptables;

@@ -120,6 +120,17 @@ fn peak(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
         }
     }
     running.raise_to(&starting);
+    // Pod-level requests replace those of the containers.
+    for (name, quantity) in spec.resources.iter().flat_map(|pod| &pod.requests) {
+        match name.as_str() {
+            "cpu" => running.milli_cpu = quantity.milli(),
+            "memory" => running.memory = quantity.value(),
+            _ => {
+                running.scalars.retain(|(other, _)| **other != **name);
+                running.scalars.push((name.as_str().into(), quantity.value()));
+            }
+        }
+    }
     running.add(&Resources::from_list(&spec.overhead));
     running
 }
@@ -134,6 +145,16 @@ mod tests {
 
     fn with(cpu: &str, restart: &str) -> serde_json::Value {
         serde_json::json!({"restartPolicy": restart, "resources": {"requests": {"cpu": cpu}}})
+    }
+
+    #[test]
+    fn pod_level_requests_replace_those_of_the_containers() {
+        let spec = spec(serde_json::json!({
+            "resources": {"requests": {"cpu": "2"}}, "overhead": {"cpu": "100m"},
+            "containers": [{"resources": {"requests": {"cpu": "1", "memory": "64"}}}, {}]}));
+        let requests = pod_requests(&spec);
+        assert_eq!((requests.milli_cpu, requests.memory), (2100, 64));
+        assert_eq!(pod_requests_for_scoring(&spec).milli_cpu, 2100);
     }
 
     #[test]

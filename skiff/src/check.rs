@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use clap::Args;
 use skiff_cli::out::print;
+use skiff_proxy::firewall::Port;
 
 use crate::agent::join::explain;
 use crate::agent::{place, towards};
-use crate::config::groups::MachineArgs;
+use crate::config::groups::{FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};
 use crate::config::{ServerArgs, ServerConfig};
+use crate::server::{firewall, network};
 
 /// For a server to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -28,6 +30,12 @@ pub struct CheckArgs {
     server: Vec<String>,
     #[command(flatten)]
     machine: MachineArgs,
+    #[command(flatten)]
+    pod_range: PodRangeArgs,
+    #[command(flatten)]
+    services: ServiceArgs,
+    #[command(flatten)]
+    rules: RuleArgs,
 }
 
 enum Finding {
@@ -45,6 +53,16 @@ const PORTS: [(u16, &str); 5] = [
     (443, "ingress; --ingress-https-port"),
 ];
 
+/// The default ports that other hosts connect to.
+const EXTERNAL_PORTS: [Port; 6] = [
+    Port { number: 6443, protocol: "tcp", purpose: "API, on servers" },
+    Port { number: 2380, protocol: "tcp", purpose: "store, between servers" },
+    Port { number: 10250, protocol: "tcp", purpose: "kubelet, between servers" },
+    Port { number: 8472, protocol: "udp", purpose: "pod network" },
+    Port { number: 80, protocol: "tcp", purpose: "ingress" },
+    Port { number: 443, protocol: "tcp", purpose: "ingress" },
+];
+
 /// Programs, and the Debian packages that bring them.
 const PROGRAMS: [(&str, &str); 5] = [
     ("containerd", "containerd"),
@@ -59,7 +77,10 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     let mut findings = vec![root()];
     findings.extend(PROGRAMS.iter().map(|(program, package)| installed(program, package)));
     findings.extend([cgroups(), overlay(), bridge(), forwarding(), disk(&args.data_dir)]);
-    findings.extend(address(args));
+    match configuration(args) {
+        Ok(config) => findings.extend(address(&config).into_iter().chain(firewalls(&config))),
+        Err(why) => findings.push(Finding::Missing("valid configuration".into(), why.to_string())),
+    }
     findings.extend(args.server.iter().map(|url| way(url)));
     if !args.skip_ports {
         findings.extend(PORTS.iter().map(|(port, what)| free(*port, what)));
@@ -85,17 +106,62 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     Ok(i32::from(missing > 0))
 }
 
-/// The one by which others would know this machine, and whether the cluster's networks leave its own alone.
-fn address(args: &CheckArgs) -> Vec<Finding> {
-    let args = ServerArgs {
+fn configuration(args: &CheckArgs) -> anyhow::Result<ServerConfig> {
+    let data_dir = std::path::absolute(&args.data_dir)?;
+    let mut pod_range = args.pod_range.clone();
+    if pod_range.cluster_cidr.is_empty() {
+        pod_range.cluster_cidr = network::stored_cluster_cidr(&data_dir).unwrap_or_default();
+    }
+    let is_agent = data_dir.join("agent").exists();
+    let config = ServerConfig::from_args(ServerArgs {
         machine: args.machine.clone(),
+        folders: FolderArgs { data_dir: Some(data_dir), ..FolderArgs::default() },
         towards: towards(&args.server),
+        pod_range,
+        services: args.services.clone(),
+        rules: args.rules.clone(),
         ..ServerArgs::default()
+    })?;
+    Ok(if is_agent { config.without_control_plane() } else { config })
+}
+
+/// Blocked pod traffic fails the check. Closed ports only warn, because a single node may not need them.
+fn firewalls(config: &ServerConfig) -> Vec<Finding> {
+    let not_checked = |why| vec![Finding::Warning("the firewall was not checked".into(), why)];
+    if !nix::unistd::geteuid().is_root() {
+        return not_checked("run skiff check as root".into());
+    }
+    let families = match firewall::read(config) {
+        Ok(families) => families,
+        Err(error) => return not_checked(error.to_string()),
     };
-    let config = match ServerConfig::from_args(args) {
-        Ok(config) => config,
-        Err(why) => return vec![Finding::Missing("node IP".into(), why.to_string())],
+    let remedy = |found: &skiff_proxy::firewall::Finding| {
+        let keep = if found.persistent { "" } else { ", and add to the firewall's saved rules" };
+        let commands = found.commands.iter().map(|command| format!("\n           {command}"));
+        format!("run as root{keep}:{}", commands.collect::<String>())
     };
+    let mut findings = Vec::new();
+    for found in families.iter().flat_map(|(firewalls, node)| firewalls.pod_traffic(node)) {
+        let summary = firewall::summary(&found);
+        findings.push(match found.certain {
+            true => Finding::Missing(format!("firewall rules: {summary}"), remedy(&found)),
+            false => Finding::Warning(summary, remedy(&found)),
+        });
+    }
+    if findings.is_empty() {
+        findings.push(Finding::Good("no firewall blocks pod traffic".into()));
+    }
+    for (firewalls, node) in &families {
+        for found in firewalls.closed_ports(node, &EXTERNAL_PORTS) {
+            let remedy = format!("for the ports that other hosts need, {}", remedy(&found));
+            findings.push(Finding::Warning(firewall::summary(&found), remedy));
+        }
+    }
+    findings
+}
+
+/// The one by which others would know this machine, and whether the cluster's networks leave its own alone.
+fn address(config: &ServerConfig) -> Vec<Finding> {
     let what = format!("node IP {} ({})", config.node_ip, config.node_ip_choice);
     let address = match config.check_node_ip() {
         Err(why) => Finding::Missing("node IP".into(), why.to_string()),
@@ -107,9 +173,7 @@ fn address(args: &CheckArgs) -> Vec<Finding> {
         Ok(()) => Finding::Good(what),
     };
     let routes = match config.check_routes() {
-        Ok(()) => {
-            Finding::Good("no host network is inside the default pod and Service CIDRs".into())
-        }
+        Ok(()) => Finding::Good("no host network is inside the pod and Service CIDRs".into()),
         Err(why) => Finding::Warning("CIDR conflict".into(), why.to_string()),
     };
     vec![address, routes]

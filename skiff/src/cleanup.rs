@@ -149,6 +149,12 @@ async fn pods(config: &ServerConfig) -> anyhow::Result<()> {
         skiff_kubelet::remove_everything(runtime, cni, &parts::kubelet_config(config)).await;
     if let Some(supervisor) = supervisor {
         supervisor.stop().await;
+        // containerd only logs a failure to unmount a deleted task's root file system, and a
+        // killed shim leaves it mounted too.
+        if removed.is_ok() {
+            volume::mounts::unmount_below(&own.state.join("io.containerd.runtime.v2.task"))
+                .context("unmount the root file systems that containerd left behind")?;
+        }
     }
     Ok(removed?)
 }

@@ -6,7 +6,7 @@ use crate::config::ServerArgs;
 
 /// A Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
-#[command(name = "skiff", version, disable_version_flag = true, about, max_term_width = 100)]
+#[command(name = "skiff", version, about, max_term_width = 100)]
 pub struct Cli {
     #[command(flatten)]
     pub global: skiff_cli::Global,
@@ -36,7 +36,7 @@ pub enum Command {
     Member(crate::member::MemberArgs),
     /// List, rotate and revoke certificates, and rotate the CA
     Cert(crate::cert::CertArgs),
-    /// Import, pull, list and remove images on this node
+    /// Manage this node's images, and import images on any node
     Image(crate::image::ImageArgs),
     /// Check that this host meets the requirements, and suggest fixes
     Check(crate::check::CheckArgs),

@@ -61,7 +61,11 @@ fn respond(request: &[u8], left: usize) -> (&'static str, String) {
     match (target.split('?').next().unwrap_or_default(), left) {
         ("/livez" | "/healthz", _) | ("/readyz", 0) => ("200 OK", "ok".into()),
         ("/readyz", left) => ("503 Service Unavailable", format!("components not ready: {left}")),
-        ("/metrics", _) => ("200 OK", skiff_kit::metrics::text()),
+        ("/metrics", _) => {
+            let mut page = skiff_kit::metrics::Page::default();
+            skiff_kit::metrics::process::write(&mut page);
+            ("200 OK", page.text() + &skiff_kit::metrics::text())
+        }
         _ => ("404 Not Found", "not found: the endpoints are /livez, /readyz and /metrics".into()),
     }
 }

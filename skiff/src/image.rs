@@ -1,11 +1,18 @@
-//! `skiff image`: the images of this node, through its containerd.
+//! `skiff image`: the images of this node, through its containerd. `upload` imports on other nodes.
 
-use std::path::PathBuf;
+mod manage;
+mod upload;
+
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use skiff_cli::out::print;
-use skiff_kubelet::ports::Runtime;
+use skiff_kubelet::image_store::{Archive, ImageStore};
 use skiff_kubelet::runtime::{Config, Containerd};
+
+use crate::config::registries::RegistryArgs;
+
+const DEFAULT_SOCKET: &str = "/run/skiff/containerd/containerd.sock";
 
 #[derive(Debug, Args)]
 pub struct ImageArgs {
@@ -15,7 +22,7 @@ pub struct ImageArgs {
     #[arg(
         long,
         global = true,
-        default_value = "/run/skiff/containerd/containerd.sock",
+        default_value = DEFAULT_SOCKET,
         value_name = "SOCKET"
     )]
     containerd_address: PathBuf,
@@ -29,11 +36,16 @@ pub struct ImageArgs {
 
 #[derive(Debug, Subcommand)]
 enum Image {
-    /// Import images from OCI or Docker archives
+    /// Import images from OCI or Docker archives, on this node or on nodes of the cluster
     Import {
         /// Archives to import
         #[arg(required = true, value_name = "FILE")]
         archives: Vec<PathBuf>,
+        #[command(flatten)]
+        nodes: upload::NodeArgs,
+        /// Allow garbage collection to remove the images when they are unused
+        #[arg(long)]
+        no_pin: bool,
     },
     /// List the images on this node
     #[command(alias = "ls")]
@@ -42,54 +54,77 @@ enum Image {
     Pull {
         /// Image name, such as registry.example/web:2
         image: String,
+        #[command(flatten)]
+        registries: RegistryArgs,
     },
-    /// Remove an image from this node
+    /// Remove images from this node
     #[command(alias = "rm")]
-    Remove {
-        /// Image name, such as registry.example/web:2
-        image: String,
-    },
+    Remove(Names),
+    /// Remove the images on this node that are neither in use nor pinned
+    Prune(manage::PruneArgs),
+    /// Protect images on this node from garbage collection
+    Pin(Names),
+    /// Allow garbage collection to remove images on this node
+    Unpin(Names),
 }
 
-pub async fn run(args: ImageArgs) -> anyhow::Result<i32> {
+#[derive(Debug, Args)]
+struct Names {
+    /// Image names, such as registry.example/web:2, or IDs
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+}
+
+pub async fn run(global: &skiff_cli::Global, args: ImageArgs) -> anyhow::Result<i32> {
+    if let Image::Import { archives, nodes, no_pin } = &args.command
+        && nodes.is_set()
+    {
+        anyhow::ensure!(
+            args.containerd_address == Path::new(DEFAULT_SOCKET),
+            "--containerd-address cannot be used with --all-nodes, --node or --selector"
+        );
+        return upload::import(global, nodes, archives, !no_pin).await;
+    }
+    let hint = match args.command {
+        Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
+        _ => "",
+    };
+    let pull = match &args.command {
+        Image::Pull { registries, .. } => registries.clone().or_published(&args.run_dir),
+        _ => RegistryArgs::default(),
+    };
     let config = Config {
+        pull: pull.pull_options(),
         state_dir: args.run_dir,
         data_dir: args.data_dir,
         ..Config::new(&args.containerd_address)
     };
     let runtime = Containerd::connect(config).await.map_err(|error| {
         anyhow::anyhow!(
-            "{error}; check that skiff is running on this host, or set --containerd-address"
+            "{error}; check that skiff is running on this host, or set --containerd-address{hint}"
         )
     })?;
     match args.command {
-        Image::Import { archives } => {
-            for archive in archives {
-                for image in runtime.import(&archive).await? {
+        Image::Import { archives, no_pin, .. } => {
+            for path in archives {
+                for image in runtime.import_archive(Archive::open(&path, !no_pin)?).await? {
                     print(format_args!("imported {}\n", image.reference));
                 }
             }
         }
-        Image::List => {
-            let mut images = runtime.images().await?;
-            images.sort_by(|a, b| a.reference.cmp(&b.reference));
-            let row = |i: &skiff_kubelet::ports::Image| {
-                vec![i.reference.clone(), short(&i.id), mebibytes(i.size_bytes)]
-            };
-            let rows: Vec<_> = images.iter().map(row).collect();
-            let table = skiff_cli::table::layout(&["IMAGE", "ID", "SIZE"], &rows, true);
-            print(format_args!("{table}"));
-        }
-        Image::Pull { image } => {
-            eprintln!("pulling {image} ...");
-            let image = runtime.pull(&image, None).await?;
+        Image::List => manage::list(&runtime).await?,
+        Image::Pull { image, .. } => {
+            if let Some(warning) = pull.missing_file() {
+                eprintln!("warning: {warning}");
+            }
+            let image = crate::image_pull::pull(&runtime, &image).await?;
             let (id, size) = (short(&image.id), mebibytes(image.size_bytes));
             print(format_args!("pulled {} ({id}, {size})\n", image.reference));
         }
-        Image::Remove { image } => {
-            runtime.remove_image(&image).await?;
-            print(format_args!("removed {image}\n"));
-        }
+        Image::Remove(names) => return Ok(manage::remove(&runtime, &names.images).await),
+        Image::Prune(args) => return manage::prune(&runtime, &args).await,
+        Image::Pin(names) => return Ok(manage::set_pinned(&runtime, &names.images, true).await),
+        Image::Unpin(names) => return Ok(manage::set_pinned(&runtime, &names.images, false).await),
     }
     Ok(0)
 }

@@ -11,6 +11,7 @@ mod config;
 mod health;
 mod help;
 mod image;
+mod image_pull;
 mod kubeconfig;
 mod member;
 mod port;
@@ -90,7 +91,7 @@ fn allow_many_files() {
 }
 
 async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
-    match cli.command {
+    let outcome = match cli.command {
         Command::Server(args) => server::run(*args).await.map(|()| 0),
         Command::Agent(args) => agent::run(*args).await.map(|()| 0),
         Command::Token(args) => token::run(&cli.global, args).await,
@@ -100,10 +101,11 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Status(args) => status::run(&cli.global, &args).await,
         Command::Member(args) => member::run(args).await,
         Command::Cert(args) => cert::run(&cli.global, args).await,
-        Command::Image(args) => image::run(args).await,
+        Command::Image(args) => image::run(&cli.global, args).await,
         Command::Check(args) => check::run(&args),
         Command::Cleanup(args) => cleanup::run(&args).await,
         Command::Kubeconfig(args) => user::run(args),
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
-    }
+    };
+    outcome.map_err(server::address::restart_if_moved)
 }

@@ -312,7 +312,8 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
 fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
     use std::io::Write as _;
     std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
-    for file in files {
+    // The server reissues this one. Its name must not become the name of the restored node.
+    for file in files.iter().filter(|file| file.name != "kubelet.crt") {
         let path = dir.join(&file.name);
         let mut options = std::fs::OpenOptions::new();
         let options = options.write(true).create_new(true).mode(0o600);

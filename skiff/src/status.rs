@@ -9,6 +9,8 @@ use skiff_proto::grpc::join::Server;
 use skiff_proto::model::Node;
 use skiff_proto::status::reason;
 
+use crate::server::firewall;
+
 #[derive(Debug, Args)]
 pub struct StatusArgs {}
 
@@ -35,7 +37,19 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Ok(_) if !writes => print(format_args!(
             "Node status is unknown: nodes cannot report it until writes resume.\n"
         )),
-        Ok(nodes) => print(format_args!("{}\n", of_nodes(&nodes))),
+        Ok(nodes) => {
+            print(format_args!("{}\n", of_nodes(&nodes)));
+            for node @ Node { metadata, .. } in &nodes {
+                for condition in pressures(node) {
+                    print(format_args!("Node {} has {condition}.\n", metadata.name));
+                }
+                if let Some(warning) = metadata.annotations.get(firewall::ANNOTATION) {
+                    // A node can write anything here.
+                    let warning = warning.replace(char::is_control, " ");
+                    print(format_args!("Node {}: {warning}\n", metadata.name));
+                }
+            }
+        }
         Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
     }
     Ok(i32::from(!writes))
@@ -96,6 +110,14 @@ fn of_nodes(nodes: &[Node]) -> String {
         (0, all) => format!("All {all} nodes are Ready."),
         (some, all) => format!("{some} of {all} nodes are not Ready: {}.", names.join(", ")),
     }
+}
+
+/// The conditions under which a Ready node rejects or evicts pods.
+fn pressures(node: &Node) -> impl Iterator<Item = &'static str> {
+    let holds = |name: &&str| {
+        node.status.conditions.iter().any(|known| known.type_ == *name && known.status == "True")
+    };
+    ["MemoryPressure", "DiskPressure", "PIDPressure"].into_iter().filter(holds)
 }
 
 #[cfg(test)]

@@ -167,9 +167,13 @@ impl Create {
         if self.print_join_command {
             let server = address(api).await?;
             let role = match self.role {
-                Role::Server => "server",
-                Role::Agent => "agent",
-                Role::Witness => "store --witness --data-dir /var/lib/skiff-witness",
+                Role::Server => "server".to_owned(),
+                Role::Agent => "agent".to_owned(),
+                // A member's name must be unique, and the token's ID is not secret.
+                Role::Witness => format!(
+                    "store --witness --name witness-{} --data-dir /var/lib/skiff-witness",
+                    token.id
+                ),
             };
             print(format_args!("skiff {role} --server https://{server} --token {token}\n"));
         } else {

@@ -45,10 +45,10 @@ pub struct Backend {
 
 /// `[SCHEME:]NAME[:PORT]`
 #[derive(Debug, PartialEq, Eq)]
-struct Asked<'a> {
+pub(super) struct Asked<'a> {
     https: bool,
-    name: &'a str,
-    port: &'a str,
+    pub name: &'a str,
+    pub port: &'a str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +58,7 @@ enum Endpoint {
 }
 
 impl<'a> Asked<'a> {
-    fn parse(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let parts: Vec<&str> = text.split(':').collect();
         let (scheme, name, port) = match parts[..] {
             [name] => ("http", name, ""),

@@ -16,6 +16,15 @@ use crate::join;
 use crate::server::connections;
 use crate::server::fairness::Shares;
 
+/// A condition of `/readyz` that only the embedding process can evaluate.
+#[derive(Clone)]
+pub struct ReadinessCheck {
+    pub name: &'static str,
+    /// The message if it does not pass.
+    pub failure: &'static str,
+    pub passes: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
 #[derive(Clone)]
 pub struct Config {
     /// Where cluster IPs come from; a Service that says nothing of families has the first.
@@ -28,6 +37,8 @@ pub struct Config {
     pub servers: Option<watch::Receiver<Vec<SocketAddr>>>,
     /// Whether a majority of the store's members is in touch; without it, stale reads get no warning.
     pub has_majority: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
+    /// Further checks of `/readyz`.
+    pub readiness: Vec<ReadinessCheck>,
     /// The sockets of this process, with whose they are (`the API server`): no Service takes them.
     pub sockets: Vec<(String, SocketAddr)>,
     /// Where the cluster's own DNS answers, at most one address a family; without any, `kube-system/kube-dns` is not
@@ -67,6 +78,7 @@ impl Default for Config {
             advertise: None,
             servers: None,
             has_majority: None,
+            readiness: Vec::new(),
             sockets: Vec::new(),
             cluster_dns: Vec::new(),
             node_client: None,

@@ -108,7 +108,11 @@ impl Core {
         for (object, node) in &objects {
             let Some(stats) = measured.get(node) else { continue };
             let told = match of_pods {
-                true => containers.get(object.uid()).map(|of| pod(object, stats, of)),
+                true => {
+                    let own = containers.get(object.uid());
+                    own.or_else(|| of_static_pod(object, &containers))
+                        .map(|of| pod(object, stats, of))
+                }
                 false => stats.node.as_ref().map(|usage| self::node(object, stats, usage)),
             };
             if let Some(told) = told {
@@ -165,6 +169,18 @@ impl Core {
             _ => Ok(measured),
         }
     }
+}
+
+/// The containers of the static pod that a mirror pod stands for.
+fn of_static_pod<'a, 'b>(
+    mirror: &Object,
+    containers: &'a HashMap<&str, Vec<&'b ContainerUsage>>,
+) -> Option<&'a Vec<&'b ContainerUsage>> {
+    let pod = mirror.parse().ok()?;
+    let found = containers.get(skiff_proto::static_pod::mirrored_uid(&pod)?)?;
+    let is_same =
+        |one: &&ContainerUsage| one.namespace == mirror.namespace() && one.pod == mirror.name();
+    found.iter().all(is_same).then_some(found)
 }
 
 fn node_of_pod(pod: &Object) -> String {

@@ -31,6 +31,7 @@ pub mod list;
 pub mod measured;
 pub mod meta;
 pub mod node;
+mod node_images;
 pub mod node_page;
 pub mod options;
 mod own_groups;
@@ -41,6 +42,7 @@ pub mod reviews;
 pub mod roles;
 pub mod scale;
 pub mod service_addresses;
+mod store_wait;
 pub mod stored;
 pub mod tokens;
 pub mod trace;
@@ -54,7 +56,7 @@ use skiff_client::Api;
 use skiff_proto::{Resource, Status};
 use skiff_store::kv::{Kv, KvError};
 
-pub use config::{Config, service_prefixes};
+pub use config::{Config, ReadinessCheck, service_prefixes};
 
 use crate::authn::User;
 use crate::authz::Authorizers;
@@ -109,8 +111,10 @@ impl Core {
             let nodes = Arc::new(NodeAuthorizer::default());
             let observers: Vec<Arc<dyn Observer>> = vec![rbac.clone(), nodes.clone()];
             let (limits, shutdown) = (config.limits, config.shutdown.clone());
-            let revoked = Revoked::follow(kv.clone(), shutdown.clone()).await?;
-            let hub = Hub::start(kv.clone(), limits, observers, shutdown).await?;
+            let follow = || Revoked::follow(kv.clone(), shutdown.clone());
+            let revoked = store_wait::retry(&shutdown, follow).await?;
+            let start = || Hub::start(kv.clone(), limits, observers.clone(), shutdown.clone());
+            let hub = store_wait::retry(&shutdown, start).await?;
             let addresses = Addresses::new(&config);
             let core = Arc::new(Self {
                 catalog: watch::Sender::new(Arc::default()),

@@ -279,12 +279,15 @@ fn unreached(node: &str, why: &str) -> Status {
 
 /// Where the node's kubelet listens.
 fn node_address(node: &Node) -> Option<String> {
-    const DEFAULT_PORT: u16 = 10250;
-    let port = node.status.daemon_endpoints.kubelet_endpoint.port;
-    let port = if port == 0 { DEFAULT_PORT } else { port };
     let internal = node.status.addresses.iter().find(|a| a.type_ == "InternalIP")?;
     let ip: IpAddr = internal.address.parse().ok()?;
-    Some(std::net::SocketAddr::new(ip, port).to_string())
+    Some(std::net::SocketAddr::new(ip, kubelet_port(node)).to_string())
+}
+
+pub(super) fn kubelet_port(node: &Node) -> u16 {
+    const DEFAULT_PORT: u16 = 10250;
+    let port = node.status.daemon_endpoints.kubelet_endpoint.port;
+    if port == 0 { DEFAULT_PORT } else { port }
 }
 
 fn choose_container(pod: &Pod, name: &str, asked: &str) -> Result<String, Status> {

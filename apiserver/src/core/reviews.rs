@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skiff_client::{WriteOptions, Written};
@@ -11,13 +14,14 @@ use skiff_kinds::reviews::{
     LOCAL_SUBJECT_ACCESS_REVIEW, Review, SELF_SUBJECT_ACCESS_REVIEW, SELF_SUBJECT_REVIEW,
     SELF_SUBJECT_RULES_REVIEW, TOKEN_REVIEW,
 };
-use skiff_proto::Status;
+use skiff_proto::{CLIENT_CERTIFICATE_EXTRA, Status};
 
 use super::Core;
 use super::authenticators::{Authenticated, Credentials};
 use super::tokens::answer;
 use crate::authn::User;
 use crate::authz::{Attributes, Decision, Request};
+use crate::join::revoked::Shown;
 
 /// `UserInfo`
 #[derive(Serialize, Deserialize, Default)]
@@ -80,10 +84,30 @@ impl Core {
                     "spec.user: Invalid value: \"\": at least one of user or group must be specified",
                 ));
             }
-            self.review_access(&who.into(), spec).await?
+            let user = User::from(who);
+            match self.check_certificates(&user).await {
+                Ok(()) => self.review_access(&user, spec).await?,
+                Err(why) => json!({"allowed": false, "denied": true, "reason": why.message}),
+            }
         };
         object["status"] = status;
         Ok(Written { object: answer(&object)?, warnings, created: true })
+    }
+
+    /// A kubelet does not know which certificates are revoked, so it sends its client's with the
+    /// review. That can only turn the result into a denial.
+    async fn check_certificates(&self, user: &User) -> Result<(), Status> {
+        let invalid =
+            || Status::bad_request(format!("{CLIENT_CERTIFICATE_EXTRA} is not a certificate"));
+        for encoded in user.extra.get(CLIENT_CERTIFICATE_EXTRA).into_iter().flatten() {
+            let der = CertificateDer::from(STANDARD.decode(encoded).map_err(|_| invalid())?);
+            let certificate = Shown::read(&der).map_err(|_| invalid())?;
+            self.revoked().check(&certificate)?;
+            if let Some(node) = user.node() {
+                self.check_node_key(node, &certificate.leaf).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn review_token(&self, spec: &Value) -> Result<Value, Status> {

@@ -149,8 +149,20 @@ impl ApiHandler {
 }
 
 fn note<T>(request: &Request<T>, verb: Verb, wire: Option<&api::Resource>, subresource: &str) {
+    note_collection(request, verb, wire, subresource, "");
+}
+
+fn note_collection<T>(
+    request: &Request<T>,
+    verb: Verb,
+    wire: Option<&api::Resource>,
+    subresource: &str,
+    namespace: &str,
+) {
     if let (Some(noted), Some(wire)) = (request.extensions().get::<Noted>(), wire) {
-        noted.get_or_init(|| Labels::grpc(verb).of(convert::named(wire), subresource));
+        noted.get_or_init(|| {
+            Labels::grpc(verb).of(convert::named(wire), subresource).in_namespace(namespace)
+        });
     }
 }
 
@@ -199,7 +211,7 @@ impl Service for ApiHandler {
 
     async fn list(&self, request: Request<api::ListRequest>) -> Answer<Self::ListStream> {
         let r = request.get_ref();
-        note(&request, Verb::List, r.resource.as_ref(), &r.subresource);
+        note_collection(&request, Verb::List, r.resource.as_ref(), &r.subresource, &r.namespace);
         let caller = self.caller(&request)?;
         let r = request.into_inner();
         let (labels, fields) =
@@ -221,7 +233,7 @@ impl Service for ApiHandler {
 
     async fn watch(&self, request: Request<api::WatchRequest>) -> Answer<Self::WatchStream> {
         let r = request.get_ref();
-        note(&request, Verb::Watch, r.resource.as_ref(), "");
+        note_collection(&request, Verb::Watch, r.resource.as_ref(), "", &r.namespace);
         let caller = self.caller(&request)?;
         let r = request.into_inner();
         let (labels, fields) =
@@ -303,7 +315,7 @@ impl Service for ApiHandler {
         request: Request<api::DeleteCollectionRequest>,
     ) -> Answer<api::DeleteCollectionResponse> {
         let r = request.get_ref();
-        note(&request, Verb::DeleteCollection, r.resource.as_ref(), "");
+        note_collection(&request, Verb::DeleteCollection, r.resource.as_ref(), "", &r.namespace);
         let caller = self.caller(&request)?;
         let r = request.into_inner();
         let (labels, fields) =

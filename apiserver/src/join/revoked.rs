@@ -12,7 +12,7 @@ use serde_json::Value;
 use skiff_kinds::KindRef;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::Leaf;
-use skiff_kit::tls::{TlsError, made_at, peer};
+use skiff_kit::tls::{TlsError, made_at, not_after, peer};
 use skiff_proto::model::MACHINE_KEY;
 use skiff_proto::resource::NODES;
 use skiff_proto::{Status, Timestamp};
@@ -39,6 +39,7 @@ pub struct Revoked {
 pub struct Shown {
     user: String,
     made: i64,
+    pub not_after: SystemTime,
     pub leaf: Leaf,
 }
 
@@ -46,7 +47,12 @@ impl Shown {
     pub fn read(certificate: &CertificateDer<'_>) -> Result<Self, TlsError> {
         let user = peer(certificate)?.common_name;
         let leaf = Leaf::read(certificate).map_err(|error| TlsError::Config(error.to_string()))?;
-        Ok(Self { user, made: seconds(made_at(certificate)?), leaf })
+        Ok(Self {
+            user,
+            made: seconds(made_at(certificate)?),
+            not_after: not_after(certificate)?,
+            leaf,
+        })
     }
 
     fn is_revoked(&self, list: &List) -> bool {
@@ -188,7 +194,8 @@ mod tests {
     fn older_certificates_of_the_user_do_not_count() {
         let list = List::from([("alice".to_owned(), 1000)]);
         let counts = |user: &str, made| {
-            !Shown { user: user.into(), made, leaf: Leaf::default() }.is_revoked(&list)
+            !Shown { user: user.into(), made, not_after: UNIX_EPOCH, leaf: Leaf::default() }
+                .is_revoked(&list)
         };
         assert!(!counts("alice", 999) && !counts("alice", 1000));
         assert!(counts("alice", 1001) && counts("bob", 1));

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use skiff_kit::metrics::Page;
+use skiff_kit::metrics::{Page, process};
+use skiff_proto::model::ApiService;
+use skiff_proto::resource::API_SERVICES;
 
 use crate::core::Core;
 
@@ -10,13 +12,25 @@ use crate::core::Core;
 pub fn text(core: &Core) -> String {
     // Each version of a resource has its own cache, and a series must appear only once.
     let mut resources: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    let mut page = Page::default();
+    process::write(&mut page);
     for cache in core.hub().caches() {
+        if cache.kind.is(&API_SERVICES) {
+            cache.visit("", |entry| {
+                let Ok(service) = entry.object.parse::<ApiService>() else { return };
+                page.gauge(
+                    "aggregator_unavailable_apiservice",
+                    "1 if the APIService is unavailable.",
+                    &[("name", &service.metadata.name)],
+                    u8::from(service.is_unavailable()),
+                );
+            });
+        }
         let resource = cache.kind.resource().group_resource();
         let (objects, watchers) = resources.entry(resource).or_default();
         *objects += cache.len();
         *watchers += cache.watchers();
     }
-    let mut page = Page::default();
     for (resource, (objects, watchers)) in &resources {
         let labels = &[("resource", resource.as_str())];
         page.gauge("skiff_apiserver_cache_objects", "Objects in the watch cache.", labels, objects);

@@ -7,6 +7,7 @@
 //!       ├▶ proxy       what pods and services answer themselves
 //!       ├▶ aggregated  groups that another API server serves
 //!       ├▶ node_page   what a kubelet tells of itself
+//!       ├▶ node_images image archives for a node to import
 //!       ├▶ discovery   which kinds there are
 //!       ├▶ openapi     which fields they have
 //!       └▶ server      health, version, metrics
@@ -17,6 +18,7 @@ mod aggregated;
 mod body;
 mod discovery;
 mod metrics;
+mod node_images;
 mod node_page;
 mod objects;
 mod openapi;
@@ -76,6 +78,9 @@ async fn route(asked: Asked, info: RequestInfo) -> Answer {
     match path {
         Path::Objects(target) if stream::is_meant(&target) => {
             stream::answer(&asked.core, asked.user, target, asked.request).await
+        }
+        Path::Objects(target) if node_images::is_meant(&target) => {
+            node_images::answer(asked, target).await
         }
         Path::Objects(target) if proxy::is_meant(&target) => proxy::answer(asked, target).await,
         Path::Objects(target) if node_page::is_meant(&target) => {

@@ -6,7 +6,7 @@ use skiff_client::Target;
 
 use super::path::Path;
 use super::query::Query;
-use super::{body, node_page, objects, proxy, stream};
+use super::{body, node_images, node_page, objects, proxy, stream};
 use crate::server::fairness::Seat;
 use crate::server::metrics::{Labels, Verb};
 
@@ -69,7 +69,8 @@ impl RequestInfo {
     pub fn labels(&self, path: &str) -> Labels {
         let labels = Labels::rest(self.verb);
         if let Path::Objects(target) = &self.path {
-            return labels.of(target.resource.clone(), &target.subresource);
+            let labels = labels.of(target.resource.clone(), &target.subresource);
+            return labels.in_namespace(&target.namespace);
         }
         let first = path.split('/').nth(1);
         let page = PAGES.into_iter().find(|page| page.strip_prefix('/') == first);
@@ -79,7 +80,10 @@ impl RequestInfo {
 
 /// Whether the request leads to a pod or a node, past the objects.
 fn connects(target: &Target) -> bool {
-    stream::is_meant(target) || proxy::is_meant(target) || node_page::is_meant(target)
+    stream::is_meant(target)
+        || proxy::is_meant(target)
+        || node_page::is_meant(target)
+        || node_images::is_meant(target)
 }
 
 fn applies<B>(request: &Request<B>) -> bool {
@@ -105,6 +109,7 @@ mod tests {
             ("POST /api/v1/namespaces/a/pods/b/exec", Verb::Connect, None),
             ("PUT /api/v1/namespaces/a/services/b/proxy/c", Verb::Connect, None),
             ("GET /api/v1/nodes/a/proxy/logs/", Verb::Connect, None),
+            ("POST /api/v1/nodes/a/images", Verb::Connect, None),
             // These only look as if they lasted.
             ("GET /api/v1/pods?watch=false", Verb::List, UntilRead),
             ("GET /api/v1/pods?follow=1", Verb::List, UntilRead),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use http::{Response, StatusCode};
 use serde_json::json;
+use skiff_kit::metrics::Page;
 use skiff_proto::Status;
 use tonic::body::Body;
 
@@ -17,6 +18,8 @@ use crate::core::Core;
 enum Check {
     Ping,
     Store,
+    /// The name of one of the configuration's `readiness` checks.
+    Configured(&'static str),
 }
 
 /// Alive is a server that answers, also one whose disk is full; ready is one whose store does.
@@ -29,13 +32,14 @@ pub async fn answer(asked: &Asked) -> Answer {
     let (page, checks) = match parts.as_slice() {
         ["version"] => return Ok(version(&asked.core)),
         ["metrics"] => return Ok(reply::text(StatusCode::OK, metrics::text(&asked.core))),
+        ["metrics", "slis"] => return Ok(reply::text(StatusCode::OK, slis(&asked.core).await)),
         ["openid", "v1", "jwks"] => {
             let keys = asked.core.issuer()?.jwks().to_string();
             return Ok(reply::whole(StatusCode::OK, "application/jwk-set+json", keys));
         }
         [".well-known", "openid-configuration"] => return issuer(&asked.core),
         [page @ ("healthz" | "livez"), one @ ..] => (*page, chosen(LIVE, one)?),
-        [page @ "readyz", one @ ..] => (*page, chosen(READY, one)?),
+        [page @ "readyz", one @ ..] => (*page, chosen(&readiness(&asked.core), one)?),
         _ => return Err(not_found()),
     };
     let query = Query::parse(uri.query());
@@ -47,6 +51,23 @@ pub async fn answer(asked: &Asked) -> Answer {
     }
     let (code, text) = report(page, &seen, query.flag("verbose"));
     Ok(reply::text(code, text))
+}
+
+fn readiness(core: &Core) -> Vec<Check> {
+    let configured = core.config().readiness.iter().map(|check| Check::Configured(check.name));
+    READY.iter().copied().chain(configured).collect()
+}
+
+/// The current result of every health check, as metrics.
+async fn slis(core: &Core) -> String {
+    let mut page = Page::default();
+    let ready = readiness(core);
+    for (endpoint, checks) in [("healthz", LIVE), ("livez", LIVE), ("readyz", &ready[..])] {
+        for check in checks {
+            page.health_check(endpoint, check.name(), check.run(core).await.is_ok());
+        }
+    }
+    page.text()
 }
 
 /// All checks, or the one that the path names.
@@ -66,6 +87,7 @@ impl Check {
         match self {
             Self::Ping => "ping",
             Self::Store => "etcd",
+            Self::Configured(name) => name,
         }
     }
 
@@ -73,6 +95,11 @@ impl Check {
         match self {
             Self::Ping => Ok(()),
             Self::Store => core.ready().await,
+            Self::Configured(name) => {
+                let mut checks = core.config().readiness.iter();
+                let failed = checks.find(|check| check.name == name && !(check.passes)());
+                failed.map_or(Ok(()), |check| Err(Status::unavailable(check.failure)))
+            }
         }
     }
 }

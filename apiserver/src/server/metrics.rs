@@ -6,10 +6,10 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
-use skiff_kit::metrics::{Histogram, Page};
+use skiff_kit::metrics::{Counter, Histogram, Page};
 use skiff_proto::Resource;
 
 /// Upstream's buckets, after one more: most requests here take less than its first.
@@ -17,10 +17,15 @@ const BUCKET_SECONDS: [f64; 24] = [
     0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0,
     8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 ];
+/// Upstream's buckets, from half an hour to a year.
+const CERTIFICATE_BUCKET_SECONDS: [f64; 14] = [
+    0.0, 1800.0, 3600.0, 7200.0, 21600.0, 43200.0, 86400.0, 172800.0, 345600.0, 604800.0,
+    2592000.0, 7776000.0, 15552000.0, 31104000.0,
+];
 /// Some 400 bytes each. Custom resources come and go, and their series stay: beyond this many,
 /// new ones are counted without a resource.
 const MAX_SERIES: usize = 2048;
-const SUBRESOURCES: [&str; 15] = [
+const SUBRESOURCES: [&str; 16] = [
     "approval",
     "attach",
     "binding",
@@ -28,6 +33,7 @@ const SUBRESOURCES: [&str; 15] = [
     "eviction",
     "exec",
     "finalize",
+    "images",
     "log",
     "portforward",
     "proxy",
@@ -63,10 +69,26 @@ pub struct Labels {
     pub resource: Option<Resource>,
     /// Without a resource, the page: `/healthz`.
     pub subresource: &'static str,
+    /// `resource`, `namespace` or `cluster`. Empty without a resource.
+    pub scope: &'static str,
 }
 
-#[derive(Debug, Default)]
-pub struct Requests(Mutex<HashMap<Labels, Series>>);
+#[derive(Debug)]
+pub struct Requests {
+    series: Mutex<HashMap<Labels, Series>>,
+    terminations: Counter,
+    certificate_seconds: Histogram,
+}
+
+impl Default for Requests {
+    fn default() -> Self {
+        Self {
+            series: Mutex::default(),
+            terminations: Counter::default(),
+            certificate_seconds: Histogram::new(&CERTIFICATE_BUCKET_SECONDS),
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Series {
@@ -76,7 +98,7 @@ struct Series {
 
 impl Labels {
     pub fn rest(verb: Verb) -> Self {
-        Self { face: "rest", verb, resource: None, subresource: "" }
+        Self { face: "rest", verb, resource: None, subresource: "", scope: "" }
     }
 
     pub fn grpc(verb: Verb) -> Self {
@@ -86,11 +108,25 @@ impl Labels {
     pub fn of(self, resource: Resource, subresource: &str) -> Self {
         let first = subresource.split('/').next().unwrap_or_default();
         let known = SUBRESOURCES.into_iter().find(|known| *known == first);
-        Self { resource: Some(resource), subresource: known.unwrap_or_default(), ..self }
+        let subresource = known.unwrap_or_default();
+        Self { resource: Some(resource), subresource, scope: "resource", ..self }
+    }
+
+    /// Sets the scope of a request for a collection. A create request is about one object.
+    pub fn in_namespace(self, namespace: &str) -> Self {
+        match (self.verb, namespace) {
+            (Verb::List | Verb::Watch | Verb::DeleteCollection, "") => {
+                Self { scope: "cluster", ..self }
+            }
+            (Verb::List | Verb::Watch | Verb::DeleteCollection, _) => {
+                Self { scope: "namespace", ..self }
+            }
+            _ => self,
+        }
     }
 
     fn without_resource(self) -> Self {
-        Self { resource: None, subresource: "", ..self }
+        Self { resource: None, subresource: "", scope: "", ..self }
     }
 }
 
@@ -107,7 +143,7 @@ impl Requests {
         if code == StatusCode::UNAUTHORIZED {
             labels = labels.without_resource();
         }
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(series) = all.get_mut(&labels) {
             return series.add(code, took);
         }
@@ -118,23 +154,52 @@ impl Requests {
         all.entry(labels).or_default().add(code, took);
     }
 
+    /// Flow control rejected a request.
+    pub fn count_termination(&self) {
+        self.terminations.increment();
+    }
+
+    /// A request came with a client certificate that expires at this time.
+    pub fn observe_certificate(&self, not_after: SystemTime) {
+        let left = not_after.duration_since(SystemTime::now()).unwrap_or_default();
+        self.certificate_seconds.observe(left.as_secs_f64());
+    }
+
     /// In Prometheus' text format.
     pub fn text(&self) -> String {
         let (mut page, none) = (Page::default(), Resource::new("", "", ""));
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (Labels { face, verb, resource, subresource }, series) in all.iter() {
+        page.counter(
+            "apiserver_request_terminations_total",
+            "Requests that flow control rejected.",
+            &[("code", "429")],
+            self.terminations.get(),
+        );
+        page.histogram(
+            "apiserver_client_certificate_expiration_seconds",
+            "Remaining lifetime of the client certificate of each request.",
+            &[],
+            &self.certificate_seconds,
+        );
+        let all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
+        for (Labels { face, verb, resource, subresource, scope }, series) in all.iter() {
             let Resource { group, version, plural } = resource.as_ref().unwrap_or(&none);
+            let is_long_running = matches!(verb, Verb::Watch | Verb::Connect);
             let verb = format!("{verb:?}").to_uppercase();
-            let labels: [(&str, &str); 6] = [
+            let labels: [(&str, &str); 7] = [
                 ("face", face),
                 ("group", group),
                 ("resource", plural),
+                ("scope", scope),
                 ("subresource", subresource),
                 ("verb", &verb),
                 ("version", version),
             ];
             let help = "Time until the response began.";
             page.histogram("apiserver_request_duration_seconds", help, &labels, &series.seconds);
+            if !is_long_running {
+                let name = "apiserver_request_sli_duration_seconds";
+                page.histogram(name, help, &labels, &series.seconds);
+            }
             for (code, count) in &series.by_code {
                 let code = code.to_string();
                 let labels = [&[("code", code.as_str())], &labels[..]].concat();
@@ -177,7 +242,7 @@ mod tests {
                 let labels = Labels::rest(Verb::Get).of(resource, &format!("s{n}"));
                 requests.count(labels, code, Duration::ZERO, |_| served);
             }
-            assert_eq!(requests.0.lock().expect("a lock").len(), series);
+            assert_eq!(requests.series.lock().expect("a lock").len(), series);
         }
     }
 }

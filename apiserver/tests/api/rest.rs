@@ -145,11 +145,15 @@ async fn metrics_count_the_requests_of_both_faces() {
     grpc.get(&one(&PODS, "none").subresource("status")).await.unwrap_err();
     let text = String::from_utf8(rest.get("/metrics").await.unwrap().to_vec()).unwrap();
     for line in [
-        r#"apiserver_request_total{code="200",face="rest",group="",resource="pods",subresource="",verb="LIST",version="v1"} 2"#,
-        r#"apiserver_request_total{code="200",face="rest",group="",resource="",subresource="/healthz",verb="GET",version=""} 1"#,
-        r#"apiserver_request_total{code="404",face="rest",group="",resource="",subresource="",verb="LIST",version=""} 1"#,
-        r#"apiserver_request_total{code="404",face="grpc",group="",resource="pods",subresource="status",verb="GET",version="v1"} 1"#,
-        r#"apiserver_request_duration_seconds_count{face="grpc",group="",resource="pods",subresource="",verb="LIST",version="v1"} 1"#,
+        r#"apiserver_request_total{code="200",face="rest",group="",resource="pods",scope="cluster",subresource="",verb="LIST",version="v1"} 1"#,
+        r#"apiserver_request_total{code="200",face="rest",group="",resource="pods",scope="namespace",subresource="",verb="LIST",version="v1"} 1"#,
+        r#"apiserver_request_total{code="200",face="rest",group="",resource="",scope="",subresource="/healthz",verb="GET",version=""} 1"#,
+        r#"apiserver_request_total{code="404",face="rest",group="",resource="",scope="",subresource="",verb="LIST",version=""} 1"#,
+        r#"apiserver_request_total{code="404",face="grpc",group="",resource="pods",scope="resource",subresource="status",verb="GET",version="v1"} 1"#,
+        r#"apiserver_request_duration_seconds_count{face="grpc",group="",resource="pods",scope="cluster",subresource="",verb="LIST",version="v1"} 1"#,
+        r#"apiserver_request_sli_duration_seconds_count{face="grpc",group="",resource="pods",scope="cluster",subresource="",verb="LIST",version="v1"} 1"#,
+        r#"apiserver_request_terminations_total{code="429"} 0"#,
+        r#"apiserver_client_certificate_expiration_seconds_bucket{le="0"} 0"#,
         r#"skiff_apiserver_cache_objects{resource="pods"} 0"#,
     ] {
         assert!(text.lines().any(|told| told == line), "{line} in:\n{text}");

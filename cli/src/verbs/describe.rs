@@ -208,12 +208,15 @@ fn noted(listed: Result<Vec<Value>, Status>, refused: &mut Option<String>) -> Ve
 /// their node before they know its uid, give its name for one.
 async fn events(session: &Session, object: &Object) -> anyhow::Result<Vec<Value>> {
     let namespace = if object.namespace().is_empty() { "default" } else { object.namespace() };
+    // The kubelet records Events under the UID of the static pod, not of its mirror pod.
+    let pod = (object.index.kind == "Pod").then(|| object.parse().ok()).flatten();
+    let mirrored = pod.as_ref().and_then(skiff_proto::static_pod::mirrored_uid);
     let uids: &[&str] = match object.index.kind.as_str() {
         "Node" => &[object.uid(), object.name()],
         _ => &[object.uid()],
     };
     let mut found = Vec::new();
-    for uid in uids {
+    for uid in uids.iter().chain(&mirrored) {
         let mut fields = FieldSelector::equal("involvedObject.name", object.name());
         fields.terms.extend(FieldSelector::equal("involvedObject.uid", uid).terms);
         let options = ListOptions { fields, ..Default::default() };

@@ -1,10 +1,11 @@
 //! Looks at who serves a group when something about it changes, and again while it does not answer.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use skiff_client::{Queue, Target};
+use skiff_kit::metrics::{self, CounterVec, Registration};
 use skiff_proto::model::{ApiService, EndpointSlice};
 use skiff_proto::resource::API_SERVICES;
 use skiff_proto::{ObjectKey, Resource, Timestamp};
@@ -19,6 +20,14 @@ use crate::write::{Result, Writer};
 /// As upstream: no event tells that a server answers again.
 const AGAIN: Duration = Duration::from_secs(30);
 
+static OUTAGES: CounterVec<2> = CounterVec::new(
+    "aggregator_unavailable_apiservice_total",
+    "Times that an available APIService became unavailable.",
+    ["name", "reason"],
+);
+static REGISTRATION: LazyLock<Registration> =
+    LazyLock::new(|| metrics::register(|page| OUTAGES.write(page)));
+
 pub struct ApiServiceController {
     writer: Writer,
     caches: Arc<Caches>,
@@ -27,6 +36,7 @@ pub struct ApiServiceController {
 
 impl ApiServiceController {
     pub fn new(context: &Context) -> Arc<Self> {
+        LazyLock::force(&REGISTRATION);
         let queue = Queue::new();
         context.caches.api_services.wake(&queue, |service| &service.spec);
         let controller = Arc::new(Self {
@@ -94,6 +104,7 @@ impl Reconcile for ApiServiceController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(service) = self.caches.api_services.get(key) else {
+            OUTAGES.remove(&key.name);
             return Ok(Activation::default());
         };
         let looked = self.look(&service.value).await;
@@ -113,6 +124,12 @@ impl Reconcile for ApiServiceController {
         if status != service.value.status {
             let write = |value: &mut Value| value["status"] = json!(status);
             self.writer.update_status(&API_SERVICES, &service.object, write).await?;
+            let mut before = service.value.status.conditions.iter();
+            if let Err(fault) = &looked
+                && before.any(|known| known.type_ == "Available" && known.status == "True")
+            {
+                OUTAGES.add([&key.name, fault.reason], 1);
+            }
         }
         Ok(Activation::default().recheck(looked.is_err().then_some(AGAIN)))
     }

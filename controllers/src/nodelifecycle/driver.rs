@@ -30,6 +30,7 @@ pub struct NodeLifecycleController {
     queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
     grace: Duration,
+    in_process_node: Option<String>,
     heard: Mutex<HashMap<String, Heard>>,
     /// When a node of this zone was last given up.
     given_up: Mutex<HashMap<String, Instant>>,
@@ -59,6 +60,7 @@ impl NodeLifecycleController {
             queue: Queue::new(),
             recorder: context.recorder("node-controller"),
             grace: context.config.node_monitor_grace,
+            in_process_node: context.config.in_process_node.clone(),
             heard: Mutex::default(),
             given_up: Mutex::default(),
         });
@@ -157,9 +159,12 @@ impl NodeLifecycleController {
         heard.get(node).map_or(grace, |heard| grace.saturating_sub(heard.at.elapsed()))
     }
 
-    /// A node whose own Lease lasts longer than the grace may be silent for as long: it has
-    /// said that it speaks rarely.
+    /// The kubelet in this process may be silent for the duration of its Lease. A long Lease of any
+    /// other node is left over from a server that was renamed, restored or lost.
     fn grace_of(&self, node: &str) -> Duration {
+        if self.in_process_node.as_deref() != Some(node) {
+            return self.grace;
+        }
         self.grace.max(self.heard().get(node).map_or(Duration::ZERO, |heard| heard.lasts))
     }
 
@@ -352,6 +357,11 @@ mod tests {
     /// deleted by hand: that is no silence.
     #[tokio::test]
     async fn a_lease_taken_away_leaves_what_it_said() {
+        check_deleted_leases("rare", "back").await;
+        check_deleted_leases("back", "rare").await;
+    }
+
+    async fn check_deleted_leases(in_process: &str, other: &str) {
         let api = FakeApi::new();
         let node = |name: &str| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {}});
         for name in ["rare", "back"] {
@@ -362,7 +372,8 @@ mod tests {
             api.put(&resource::NODES, node(name));
         }
         let shared: Arc<dyn skiff_client::Api> = api.clone();
-        let context = Context::new(&shared, Config::default());
+        let config = Config { in_process_node: Some(in_process.into()), ..Config::default() };
+        let context = Context::new(&shared, config);
         let (caches, grace) = (context.caches.clone(), context.config.node_monitor_grace);
         let controller = NodeLifecycleController::new(&context);
         let (sender, mut heard) = tokio::sync::mpsc::unbounded_channel();
@@ -380,14 +391,15 @@ mod tests {
         for name in ["rare", "back"] {
             api.remove(&resource::LEASES, NODE_LEASE_NAMESPACE, name);
             assert_eq!(heard.recv().await, Some(false));
-            assert_eq!(controller.grace_of(name), Duration::from_secs(3600), "{name}");
-            assert!(controller.silent_in(name) > Duration::from_secs(3500), "{name}");
+            assert_eq!(controller.grace_of(in_process), Duration::from_secs(3600), "{name}");
+            assert!(controller.silent_in(in_process) > Duration::from_secs(3500), "{name}");
+            assert_eq!(controller.grace_of(other), grace, "{name}");
         }
         for name in ["rare", "back"] {
             api.remove(&resource::NODES, "", name);
             assert_eq!(heard.recv().await, Some(false));
         }
         assert!(controller.heard().is_empty(), "nothing is kept of what is gone");
-        assert_eq!(controller.grace_of("rare"), grace);
+        assert_eq!(controller.grace_of(in_process), grace);
     }
 }

@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::lab::{Credentials, Lab, TIMEOUT};
 
 /// The number of operations in [`Probe::run`].
-pub const COUNT: usize = 41;
+pub const COUNT: usize = 43;
 pub const WITNESS_HOST: usize = 1;
 const NEW_NODE_HOST: usize = 2;
 const NEW_MEMBER_HOST: usize = 3;
@@ -58,6 +58,7 @@ impl Probe<'_> {
             ("REST", "list pods") => rest("/api/v1/pods"),
             ("REST", "list Secrets") => rest("/api/v1/secrets"),
             ("REST", "`nodes/proxy`") => rest("/api/v1/nodes/node-1/proxy/healthz"),
+            ("REST", "`nodes/images`") => self.import(&format!("{api}/api/v1/nodes/node-1/images")),
             ("REST", "update another node's status") => {
                 let patch = r#"{"status": {"phase": "Terminated"}}"#;
                 http(lab.patch_node(who, "node-1/status?dryRun=All", patch))
@@ -116,6 +117,7 @@ impl Probe<'_> {
             ("Tunnel", "open") => self.call(&api, async |channel| {
                 TunnelClient::new(channel).open(who.request(stream::empty())).await
             }),
+            ("kubelet", "HTTP: import images") => self.import(&format!("{kubelet}/images")),
             ("kubelet", "gRPC: logs, exec, stats") => self.call(&kubelet, async |channel| {
                 NodeClient::new(channel).stats(who.request(node::NodeStatsRequest {})).await
             }),
@@ -169,6 +171,15 @@ impl Probe<'_> {
 
     fn get(&self, host: usize, url: &str) -> Outcome {
         http(self.lab.curl(host, self.who, url, &[]))
+    }
+
+    /// Posts an empty archive, which is rejected only after access is granted.
+    fn import(&self, url: &str) -> Outcome {
+        match self.lab.curl(0, self.who, url, &["-X", "POST"]) {
+            (400, response) if response.contains("import image archive") => Ok(true),
+            (405, response) if response.contains("only GET is supported") => Ok(false),
+            other => http(other),
+        }
     }
 
     fn monitor(&self, host: usize, url: &str, health: &str) -> Outcome {

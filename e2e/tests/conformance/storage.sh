@@ -485,7 +485,7 @@ for attached in true false; do
     k patch volumeattachment "$NS" --subresource status --type merge -p "{\"status\":{\"attached\":$attached}}" >/dev/null
     has "volumeattachment/$NS" '{.status.attached}' "$attached"
 done
-collection volumeattachments patched=yes
+collection volumeattachments "app=$NS,patched=yes"
 
 ## VolumeAttachment: create, patch, replace and delete
 lifecycle volumeattachment storage.k8s.io/v1 VolumeAttachment \

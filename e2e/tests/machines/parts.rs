@@ -8,7 +8,10 @@ use std::time::{Duration, Instant};
 
 use skiff_e2e::cluster::{binary, folder, root};
 use skiff_e2e::host::Host;
+use skiff_e2e::store::lan::Lan;
 use skiff_e2e::{eventually, images};
+
+use super::address::{INTERNAL_IP, change_address};
 
 const SOON: Duration = Duration::from_secs(120);
 /// A silent leader is waited for 15 seconds; the rest is for a slow machine.
@@ -206,6 +209,41 @@ fn all_parts() -> Parts {
     parts.add("ingress", &["system:ingress", "--host", "node-1"], &[]);
     parts.add("dns", &["system:dns"], &whose);
     parts
+}
+
+#[test]
+fn standalone_components_keep_the_node_name_and_follow_the_address() {
+    let lan = Lan::new(1);
+    lan.add_gateway();
+    let mut parts = Parts { list: Vec::new(), host: Host::on(&lan, 0), dir: folder() };
+    parts.host.hostname = Some("renamed".into());
+    let [store, data, node, run, logs, kubeconfig] =
+        ["store", "data", "node", "run", "pods", "kubeconfig"].map(|name| parts.path(name));
+    parts.add("store", &[], &["--data-dir", &store]);
+    let flags = ["--datastore-endpoint", "http://127.0.0.1:2379", "--data-dir", &data];
+    parts.add("apiserver", &[], &[&flags[..], &["--write-kubeconfig", &kubeconfig]].concat());
+    eventually("the API", SOON, || parts.try_skiff(&["get", "namespaces"]).map(drop));
+    // The kubelet's kubeconfig must name the API server by an address that stays.
+    let old_address = std::mem::replace(&mut parts.host.address, "127.0.0.1".into());
+    let user = ["system:node:node-1", "--group", "system:nodes", "--host", "node-1"];
+    parts.add("kubelet", &user, &["--data-dir", &node, "--run-dir", &run, "--log-dir", &logs]);
+    parts.host.address.clone_from(&old_address);
+
+    let wait_for = |address: &str| {
+        for (object, path) in [
+            ("node/node-1", INTERNAL_IP),
+            ("endpointslice/kubernetes", "{.endpoints[*].addresses[0]}"),
+        ] {
+            eventually(&format!("{address} in {object}"), SOON, || {
+                let found = parts.try_skiff(&["get", object, "-o", &format!("jsonpath={path}")])?;
+                if found == address { Ok(()) } else { Err(found) }
+            });
+        }
+    };
+    wait_for(&old_address);
+    wait_for(&change_address(&parts.host, 1, 77));
+    let stored = std::fs::read_to_string(parts.path("node/node-name"));
+    assert_eq!(stored.expect("a name for the proxy and the DNS server"), "node-1\n");
 }
 
 #[test]

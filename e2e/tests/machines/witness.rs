@@ -101,6 +101,9 @@ fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
     let token =
         |role: &str| machines.server.skiff(&["token", "create", "--role", role]).trim().to_owned();
     let (for_server, for_witness) = (token("server"), token("witness"));
+    let command = ["token", "create", "--role", "witness", "--print-join-command"];
+    let command = machines.server.skiff(&command);
+    assert!(command.starts_with("skiff store --witness --name witness-"), "{command}");
     let mut second = join(&machines, 1, &for_server);
     members(&machines.server, 2);
     let all = [0, 1].map(|at| format!("https://{}:6443", machines.lan.address(at))).join(",");

@@ -101,8 +101,13 @@ fn what_a_pod_claims() {
     );
     pod(
         json!({"resources": {"limits": {"memory": "1Gi"}},
-               "containers": [{"name": "c", "image": "i", "resources": {"limits": {"memory": "2Gi"}}}]}),
+               "containers": [{"name": "c", "image": "i", "resources":
+                   {"requests": {"memory": "1Mi"}, "limits": {"memory": "2Gi"}}}]}),
         r#"resources.containers[0][memory].limits: Invalid value: "2Gi": must be less than or equal to pod limits of 1Gi"#,
+    );
+    pod(
+        json!({"resources": {"requests": {"ephemeral-storage": "1Gi"}}}),
+        r#"resources.requests[ephemeral-storage]: Unsupported value: "ephemeral-storage": supported values: "cpu", "hugepages-", "memory""#,
     );
 }
 

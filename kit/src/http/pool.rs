@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Uri;
 use http_body_util::Empty;
-use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
+use hyper::body::Body;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -19,8 +20,8 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tower::{BoxError, Service, ServiceExt};
 
-/// Sends requests that have no body, and reuses connections. It does not follow redirects.
-pub type Client = legacy::Client<HttpsConnector<Dialer>, Empty<Bytes>>;
+/// Sends requests and reuses connections. It does not follow redirects.
+pub type Client<B = Empty<Bytes>> = legacy::Client<HttpsConnector<Dialer>, B>;
 
 pub struct ClientOptions {
     /// Usually [`host_tls`]. With `None`, no server certificate is trusted.
@@ -31,6 +32,11 @@ pub struct ClientOptions {
 }
 
 pub fn client(options: ClientOptions) -> Client {
+    client_with_body(options)
+}
+
+/// Like [`client`], for requests that have a body.
+pub fn client_with_body<B: Body<Data = Bytes> + Send>(options: ClientOptions) -> Client<B> {
     crate::tls::install_provider();
     let tls = options.tls.unwrap_or_else(|| {
         ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
@@ -46,8 +52,7 @@ pub fn client(options: ClientOptions) -> Client {
 
 /// Trusts the host's CAs. Every call reads them again, so a new CA needs no restart.
 pub fn host_tls() -> io::Result<ClientConfig> {
-    crate::tls::install_provider();
-    Ok(ClientConfig::builder().with_native_roots()?.with_no_client_auth())
+    crate::tls::bundle::host_client(None, None).map_err(io::Error::other)
 }
 
 /// Opens TCP connections, directly or through a proxy's `CONNECT` tunnel.

@@ -8,7 +8,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
 
-use super::{TlsError, Trust, chain_and_key, config};
+use super::{TlsError, Trust, certified_key, config};
 use crate::pki::Identity;
 
 /// A certificate and its key, of a server or a client.
@@ -48,10 +48,7 @@ impl Live {
 }
 
 fn shown(identity: &Identity) -> Result<Shown, TlsError> {
-    let (chain, key) = chain_and_key(identity)?;
-    let provider = rustls::crypto::ring::default_provider();
-    let key = CertifiedKey::from_der(chain, key, &provider).map_err(config)?;
-    Ok(Shown { identity: identity.clone(), key: Arc::new(key) })
+    Ok(Shown { identity: identity.clone(), key: Arc::new(certified_key(identity)?) })
 }
 
 impl ResolvesServerCert for Live {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -11,6 +10,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::sync::watch;
 
+use super::bundle::Vouched;
 use super::{ClientAuth, TlsError, config, roots};
 
 /// Whom one believes.
@@ -20,7 +20,7 @@ pub struct Trust(watch::Sender<Arc<Authorities>>);
 #[derive(Debug)]
 struct Authorities {
     pem: String,
-    servers: Arc<WebPkiServerVerifier>,
+    servers: Vouched,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
@@ -28,11 +28,11 @@ impl Authorities {
     fn read(pem: &str) -> Result<Arc<Self>, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let roots = Arc::new(roots(pem)?);
-        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
+        let servers = Vouched::new(pem, provider.clone())?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider);
         Ok(Arc::new(Self {
             pem: pem.to_owned(),
-            servers: servers.build().map_err(config)?,
+            servers,
             clients: clients.build().map_err(config)?,
         }))
     }

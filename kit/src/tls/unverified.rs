@@ -10,7 +10,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::{ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-use super::{TlsError, chain_and_key, config};
+use super::{TlsError, client_certificate, config};
 use crate::pki::Identity;
 
 #[derive(Debug)]
@@ -60,8 +60,7 @@ pub fn client() -> Result<ClientConfig, TlsError> {
 
 /// Shows who it is, to servers that somebody has said not to check.
 pub fn client_as(identity: &Identity) -> Result<ClientConfig, TlsError> {
-    let (chain, key) = chain_and_key(identity)?;
-    builder()?.with_client_auth_cert(chain, key).map_err(config)
+    Ok(builder()?.with_client_cert_resolver(client_certificate(identity)?))
 }
 
 fn builder() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {

@@ -20,6 +20,6 @@ mod registration;
 
 pub use awaited::AwaitedDrivers;
 pub use controller::answer;
-pub use driver::{Driver, DriverError, blocking_call, call, volumes_dir};
+pub use driver::{Driver, DriverError, blocking_call, call, connect, volumes_dir};
 pub use in_use::{Announcement, AttachedVolumes};
 pub use registration::follow_forever;

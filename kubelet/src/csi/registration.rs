@@ -41,6 +41,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 enum RegistrationError {
     #[error(transparent)]
     Driver(#[from] DriverError),
+    #[error(transparent)]
+    Device(#[from] crate::device::DeviceError),
     #[error("no handler registered for plugin type: {0}")]
     Type(String),
     #[error("{0:?} is not a valid CSI driver name")]
@@ -121,7 +123,7 @@ fn found(folder: &Path) -> BTreeMap<PathBuf, Identity> {
     sockets.collect()
 }
 
-async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Socket>) {
+async fn look(ctx: &Arc<Context>, folder: &Path, sockets: &mut BTreeMap<PathBuf, Socket>) {
     let found = found(folder);
     let mut gone = Vec::new();
     sockets.retain(|path, socket| {
@@ -148,7 +150,8 @@ async fn look(ctx: &Context, folder: &Path, sockets: &mut BTreeMap<PathBuf, Sock
         });
         let Some((_, pause)) = socket.retry.filter(|(at, _)| *at <= now) else { continue };
         match register(ctx, &path).await {
-            Ok(name) => {
+            Ok(None) => socket.retry = None,
+            Ok(Some(name)) => {
                 tracing::info!(driver = name, "CSI driver registered");
                 (socket.driver, socket.retry) = (Some(name), None);
                 ctx.awaited_drivers.wake();
@@ -193,20 +196,27 @@ async fn tell(ctx: &Context) {
     }
 }
 
-/// Returns the driver's name.
-async fn register(ctx: &Context, path: &Path) -> Result<String, RegistrationError> {
+/// Returns the driver's name, or `None` for a device plugin.
+async fn register(ctx: &Arc<Context>, path: &Path) -> Result<Option<String>, RegistrationError> {
     let channel = connect(path).await?;
     let mut registration = RegistrationClient::new(channel.clone());
     let info = match call(registration.get_info(InfoRequest {})).await {
         Err(DriverError::Call(status)) if status.code() == Code::Unimplemented => {
             let driver = itself(path, channel).await?;
-            return take(ctx, driver).await;
+            return take(ctx, driver).await.map(Some);
         }
         info => info?,
     };
-    let taken = match named(path, info).await {
-        Ok(driver) => take(ctx, driver).await,
-        Err(why) => Err(why),
+    let taken = if info.r#type == "DevicePlugin" {
+        let socket = endpoint(path, &info);
+        let registered =
+            crate::device::register(ctx, &info.name, &info.supported_versions, &socket);
+        registered.await.map(|()| None).map_err(Into::into)
+    } else {
+        match named(path, info).await {
+            Ok(driver) => take(ctx, driver).await.map(Some),
+            Err(why) => Err(why),
+        }
     };
     let status = RegistrationStatus {
         plugin_registered: taken.is_ok(),
@@ -231,12 +241,16 @@ async fn named(path: &Path, info: PluginInfo) -> Result<Driver, RegistrationErro
     if !info.supported_versions.iter().any(known) {
         return Err(RegistrationError::Version(info.supported_versions));
     }
-    let endpoint = match info.endpoint.is_empty() {
-        true => path.to_owned(),
-        false => PathBuf::from(info.endpoint.trim_start_matches("unix://")),
-    };
+    let endpoint = endpoint(path, &info);
     let channel = connect(&endpoint).await?;
     ask(info.name, endpoint, channel, false).await
+}
+
+fn endpoint(path: &Path, info: &PluginInfo) -> PathBuf {
+    match info.endpoint.is_empty() {
+        true => path.to_owned(),
+        false => PathBuf::from(info.endpoint.trim_start_matches("unix://")),
+    }
 }
 
 /// A driver that is there itself.

@@ -63,27 +63,32 @@ impl Limits {
         *self == Self::default()
     }
 
-    /// Why the pod has to go: the message of its event and its status.
-    pub fn exceeded(&self, usage: &Usage) -> Option<String> {
+    /// Why the pod has to go: the eviction signal, and the message of its event and its status.
+    pub fn exceeded(&self, usage: &Usage) -> Option<(&'static str, String)> {
         for (volume, limit) in &self.volumes {
             if used(&usage.volumes, volume) > limit.value() {
                 let limit = limit.to_string();
-                return Some(format!(
-                    "Usage of EmptyDir volume {volume:?} exceeds the limit {limit:?}. "
+                return Some((
+                    "emptydirfs.limit",
+                    format!("Usage of EmptyDir volume {volume:?} exceeds the limit {limit:?}. "),
                 ));
             }
         }
         if let Some(limit) = self.pod.as_ref().filter(|limit| usage.total() > limit.value()) {
-            return Some(format!(
-                "Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "
+            return Some((
+                "ephemeralpodfs.limit",
+                format!(
+                    "Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "
+                ),
             ));
         }
         let mut containers = self.containers.iter();
         let (container, limit) =
             containers.find(|(name, limit)| used(&usage.containers, name) > limit.value())?;
         let limit = limit.to_string();
-        Some(format!(
-            "Container {container} exceeded its local ephemeral storage limit {limit:?}. "
+        Some((
+            "ephemeralcontainerfs.limit",
+            format!("Container {container} exceeded its local ephemeral storage limit {limit:?}. "),
         ))
     }
 
@@ -104,7 +109,7 @@ impl Usage {
     }
 }
 
-fn signed(bytes: u64) -> i64 {
+pub(super) fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
@@ -154,7 +159,7 @@ mod tests {
     fn each_limit_has_upstreams_words() {
         let limits = Limits::of(&pod());
         let check = |usage: Usage, expect: &str| {
-            assert_eq!(limits.exceeded(&usage).unwrap_or_default(), expect);
+            assert_eq!(limits.exceeded(&usage).unwrap_or_default().1, expect);
         };
         check(usage(&[("cache", 2), ("fast", 5), ("any", 3)], &[("log", 4)]), "");
         check(

@@ -8,16 +8,18 @@ use std::time::{Duration, Instant};
 
 use skiff_proto::model::{Pod, Volume};
 
+use super::is_critical;
 use super::plan::{Limits, Usage};
 use crate::edge;
 use crate::pod::context::about_pod;
 use crate::pod::worker::{Worker, is_over};
 use crate::ports::{ContainerState, Phase};
-use crate::status::Waiting;
 use crate::volume::beneath;
 
 /// The reason in the status of a pod that was evicted, and of the event.
 pub const EVICTED: &str = "Evicted";
+/// Upstream's grace period for a pod beyond a hard limit.
+pub(super) const IMMEDIATE_GRACE: Duration = Duration::from_secs(1);
 const FIRST_LOOK: Duration = Duration::from_secs(10);
 /// Files with several names are counted once, as long as there are not more of them than this.
 const LINKS_MAX: usize = 1 << 20;
@@ -28,7 +30,7 @@ impl Worker {
         // They never change.
         let pod = self.handle.desired.borrow().pod.clone();
         let limits = Limits::of(&pod);
-        if !limits.is_empty() {
+        if !limits.is_empty() && !is_critical(&pod) {
             Box::pin(self.watch_local_storage(&pod, &limits)).await;
         }
         std::future::pending().await
@@ -43,11 +45,10 @@ impl Worker {
             }
             let begun = Instant::now();
             let usage = self.local_storage(pod).await;
-            if let Some(why) = limits.exceeded(&usage) {
+            if let Some((signal, why)) = limits.exceeded(&usage) {
+                crate::stats::metrics::EVICTIONS.add([signal], 1);
                 self.ctx.recorder.warning(&about_pod(pod), EVICTED, &*why);
-                self.memory().failed = Some(Waiting::new(EVICTED, why));
-                self.handle.wake.notify_one();
-                return;
+                return self.handle.evict(why, IMMEDIATE_GRACE);
             }
             wait = limits.next_look(&usage, begun.elapsed());
         }
@@ -73,7 +74,7 @@ impl Worker {
             containers.map(|name| (name.clone(), logs.join(name))).collect();
         let look = move || {
             let all = |folders: Vec<(String, PathBuf)>| -> BTreeMap<String, u64> {
-                folders.into_iter().map(|(name, path)| (name, disk_usage(&path))).collect()
+                folders.into_iter().map(|(name, path)| (name, disk_usage(&path).bytes)).collect()
             };
             (all(folders), all(containers))
         };
@@ -107,10 +108,16 @@ fn is_on_disk(volume: &Volume) -> bool {
         || volume.downward_api.is_some()
 }
 
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct DiskUsage {
+    pub bytes: u64,
+    pub inodes: u64,
+}
+
 /// What a folder takes of its own file system. What vanishes meanwhile does not count. Blocking.
-fn disk_usage(root: &Path) -> u64 {
-    let Ok(top) = fs::symlink_metadata(root) else { return 0 };
-    let (mut bytes, mut links) = (top.blocks() * 512, HashSet::new());
+pub(super) fn disk_usage(root: &Path) -> DiskUsage {
+    let Ok(top) = fs::symlink_metadata(root) else { return DiskUsage::default() };
+    let (mut bytes, mut inodes, mut links) = (top.blocks() * 512, 1, HashSet::new());
     let walked = beneath::walk(root, beneath::AtMount::Skip, |_, _, metadata| {
         let is_known = metadata.nlink() > 1
             && !metadata.is_dir()
@@ -118,13 +125,14 @@ fn disk_usage(root: &Path) -> u64 {
             && !links.insert(metadata.ino());
         if !is_known {
             bytes += metadata.blocks() * 512;
+            inodes += 1;
         }
         Ok(())
     });
     if let Err(why) = walked {
         tracing::debug!(directory = %root.display(), "disk usage of the directory is incomplete: {why}");
     }
-    bytes
+    DiskUsage { bytes, inodes }
 }
 
 #[cfg(test)]
@@ -141,8 +149,9 @@ mod tests {
         fs::write(root.join("deep/er/file"), vec![1; 1 << 20]).expect("writes");
         fs::hard_link(root.join("deep/er/file"), root.join("again")).expect("links");
         std::os::unix::fs::symlink(&other, root.join("link")).expect("links");
-        let grown = disk_usage(&root) - empty;
+        let grown = disk_usage(&root).bytes - empty.bytes;
+        assert_eq!(disk_usage(&root).inodes - empty.inodes, 2);
         assert!((1 << 20..2 << 20).contains(&grown), "{grown}");
-        assert_eq!(disk_usage(&dir.path().join("gone")), 0);
+        assert_eq!(disk_usage(&dir.path().join("gone")), DiskUsage::default());
     }
 }

@@ -248,7 +248,8 @@ impl Network for Cni {
         self.remove_left(&conf).await;
         if !netns::is_pinned(&path) {
             let operation = format!("create the network namespace {}", path.display());
-            netns::make(&path).await.map_err(AttachError::io(operation)).map_err(failed)?;
+            let made = netns::make(&path, wanted.user_namespace).await;
+            made.map_err(AttachError::io(operation)).map_err(failed)?;
         }
         // Noted before the plugins are called: a kill in between must not leave their traces behind.
         let entry = cache::Entry::new(&conf, &attachment);

@@ -8,8 +8,10 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{FsType, statfs};
+
+use crate::user_namespace::{self, IdRange};
 
 /// `NSFS_MAGIC` of `linux/magic.h`.
 const NSFS: FsType = FsType(0x6e73_6673);
@@ -18,23 +20,28 @@ pub(super) fn is_pinned(path: &Path) -> bool {
     statfs(path).is_ok_and(|stat| stat.filesystem_type() == NSFS)
 }
 
-/// A new namespace with its loopback up.
-pub(super) async fn make(path: &Path) -> io::Result<()> {
+/// A new namespace with its loopback up. With `ids`, a new user namespace owns it.
+pub(super) async fn make(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
     let path = path.to_path_buf();
     let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().name("netns".to_owned()).spawn(move || {
-        let _ = sender.send(make_here(&path));
+        let _ = sender.send(make_here(&path, ids));
     })?;
     receiver.await.map_err(io::Error::other)?
 }
 
-fn make_here(path: &Path) -> io::Result<()> {
+fn make_here(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
     File::create(path)?;
     let pinned = (|| {
-        unshare(CloneFlags::CLONE_NEWNET)?;
+        match ids {
+            Some(ids) => {
+                setns(user_namespace::create_with_network(ids)?, CloneFlags::CLONE_NEWNET)?
+            }
+            None => unshare(CloneFlags::CLONE_NEWNET)?,
+        }
         loopback_up()?;
         let own = format!("/proc/self/task/{}/ns/net", nix::unistd::gettid());
         mount(Some(own.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;

@@ -59,7 +59,7 @@ fn input(conf: &Conf, plugin: &Plugin, attachment: &Attachment, previous: Option
     // Capabilities are between us and the configuration; a plugin gets their values.
     let declared = input.as_object_mut().and_then(|fields| fields.remove("capabilities"));
     let declares = |name: &str| declared.as_ref().is_some_and(|all| all[name] == json!(true));
-    let CapabilityArgs { port_mappings, bandwidth, ips } = &attachment.wanted;
+    let CapabilityArgs { port_mappings, bandwidth, ips, .. } = &attachment.wanted;
     if declares("portMappings") && !port_mappings.is_empty() {
         input["runtimeConfig"]["portMappings"] = json!(port_mappings);
     }

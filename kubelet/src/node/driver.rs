@@ -10,27 +10,30 @@ use skiff_client::{Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::cidr::Cidr;
 use skiff_proto::model::{INGRESS_PORTS, MACHINE_KEY, Node, NodeStatus};
-use skiff_proto::{ObjectReference, Status, resource};
+use skiff_proto::{Status, resource};
 use tokio::time::Instant;
 
-use super::facts::{Machine, Room, architecture};
+use super::facts::{Machine, architecture};
 use super::object_watch::ObjectWatch;
+use super::pressure::Pressure;
 use super::status::{Input, beat, node_status};
 use super::volumes::Told;
 use crate::edge;
-use crate::pod::context::Context;
+use crate::pod::context::{Context, about_node};
 use crate::pod::pods::Pods;
 use crate::shutdown;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(10);
-/// How often the machine is looked at, for pressure and for new images. Reads of `/proc`
-/// only; nothing is written unless something changed.
+/// How often the runtime is checked, for its health and for new images. Nothing is written unless
+/// something changed.
 const LOOK: Duration = Duration::from_secs(30);
 /// A node that is not ready is looked at more often: it has just begun, or waits for its
 /// runtime or network. The longer this lasts, the longer the pauses.
 const LOOK_NOT_READY: Duration = Duration::from_millis(250);
 const LOOK_NOT_READY_MAX: Duration = Duration::from_secs(10);
+/// The status code of a write while the store's disk is full.
+const INSUFFICIENT_STORAGE: u16 = 507;
 
 pub struct Driver {
     ctx: Arc<Context>,
@@ -54,10 +57,11 @@ impl Driver {
         Target::one(&resource::NODES, "", &self.ctx.config.node_name)
     }
 
-    /// As `register`, but false if no server answers.
+    /// As `register`, but false if no server answers, or if its disk is full: eviction must be able
+    /// to start then.
     pub async fn registered(&mut self) -> bool {
         let done = self.try_to_register().await;
-        if done.as_ref().is_err_and(Status::is_unavailable) {
+        if done.as_ref().is_err_and(|s| s.is_unavailable() || s.code == INSUFFICIENT_STORAGE) {
             return false;
         }
         if done.is_err() {
@@ -171,7 +175,7 @@ impl Driver {
         node
     }
 
-    async fn observe(&self, room: Room, volumes_in_use: Vec<String>) -> NodeStatus {
+    async fn observe(&self, volumes_in_use: Vec<String>) -> NodeStatus {
         let runtime = &self.ctx.runtime;
         let (version, images) = tokio::join!(runtime.version(), runtime.images());
         let not_ready = match (&version, self.ctx.network.not_ready()) {
@@ -186,7 +190,7 @@ impl Driver {
         node_status(&Input {
             config: &self.ctx.config,
             machine: &self.machine,
-            room,
+            pressure: self.ctx.pressure.current(),
             images: &images.unwrap_or_default(),
             runtime_version: version.as_ref().unwrap_or(known),
             volumes_in_use,
@@ -216,8 +220,8 @@ impl Driver {
     }
 
     async fn write_status(&mut self, always: bool, in_use: Vec<String>) -> Result<(), Status> {
-        let room = Room::read(&self.ctx.config.root_dir);
-        let mut status = self.observe(room, in_use).await;
+        let mut status = self.observe(in_use).await;
+        self.ctx.devices.advertise(&mut status);
         let due = self.written_at.elapsed() >= self.ctx.config.status_report_interval;
         if status == self.written && !always && !due {
             return Ok(());
@@ -240,33 +244,30 @@ impl Driver {
         let target = self.target().subresource("status");
         self.ctx.api.patch(&target, body, &WriteOptions::default()).await?;
         self.tell_change(&status);
-        self.tell_pressure(&status, &room);
+        self.tell_pressure(&status);
         self.written = status;
         self.written_at = Instant::now();
         Ok(())
     }
 
     /// A node under pressure takes no new pods, and its own log is where people look first.
-    fn tell_pressure(&self, new: &NodeStatus, room: &Room) {
+    fn tell_pressure(&self, new: &NodeStatus) {
         let on = |status: &NodeStatus, type_: &str| {
             status.conditions.iter().any(|c| c.type_ == type_ && c.status == "True")
         };
         let node = &self.ctx.config.node_name;
-        let short = self.ctx.config.eviction_hard.pressure(room, self.machine.memory_bytes);
-        for (type_, why) in [
-            ("MemoryPressure", short.memory),
-            ("DiskPressure", short.disk),
-            ("PIDPressure", short.pids),
-        ] {
+        for pressure in Pressure::ALL {
+            let type_ = pressure.name();
             match (on(&self.written, type_), on(new, type_)) {
-                (false, true) => tracing::warn!(
-                    node,
-                    "{type_}, rejecting new pods until the pressure ends: {}. Free up resources, or lower --eviction-hard",
-                    why.unwrap_or_default()
-                ),
+                (false, true) => {
+                    tracing::warn!(node, "{type_}, rejecting new pods until the pressure ends");
+                }
                 (true, false) => tracing::info!(node, "{type_} cleared"),
-                _ => {}
+                _ => continue,
             }
+            let reason = pressure.event(on(new, type_));
+            let text = format!("Node {node} status is now: {reason}");
+            self.ctx.recorder.normal(&about_node(&self.ctx), reason, text);
         }
     }
 
@@ -280,15 +281,8 @@ impl Driver {
         let name = &self.ctx.config.node_name;
         let reason =
             if ready(new).as_deref() == Some("True") { "NodeReady" } else { "NodeNotReady" };
-        let about = ObjectReference {
-            api_version: "v1".into(),
-            kind: "Node".into(),
-            name: name.clone(),
-            uid: name.clone(),
-            ..Default::default()
-        };
         let text = format!("Node {name} status is now: {reason}");
-        self.ctx.recorder.normal(&about, reason, text);
+        self.ctx.recorder.normal(&about_node(&self.ctx), reason, text);
     }
 
     /// Looks at the machine now and then, for as long as the kubelet runs, and at once when the pod network's
@@ -318,7 +312,9 @@ impl Driver {
                     }
                 }
                 () = config.shutdown.news() => {}
+                () = ctx.pressure.changed() => {}
                 () = ctx.attached_volumes.changed() => {}
+                () = ctx.devices.changed() => {}
                 () = own.unknown.notified() => always = true,
                 () = own.deleted.notified() => {
                     tracing::info!(node = config.node_name, "the Node was deleted; registering again");

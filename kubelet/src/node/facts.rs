@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::eviction::settings::Resources;
 use crate::pod::context::NodeSize;
 
 /// What does not change while the machine runs.
@@ -11,6 +12,7 @@ pub struct Machine {
     pub cpus: u32,
     pub memory_bytes: i64,
     pub disk_bytes: i64,
+    pub pids: i64,
     pub machine_id: String,
     pub system_uuid: String,
     pub boot_id: String,
@@ -38,10 +40,15 @@ fn read(path: &str) -> String {
 }
 
 /// The number of a `Name:   123 kB` line, in bytes. Pure.
-fn meminfo(text: &str, name: &str) -> i64 {
+fn meminfo(text: &str, name: &str) -> Option<i64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = line.and_then(|rest| rest.split_whitespace().next()?.parse::<i64>().ok());
-    number.unwrap_or(0) * 1024
+    number.map(|kib| kib * 1024)
+}
+
+/// `None` if it cannot be read, as when the process is out of file descriptors.
+pub fn memory_available_bytes() -> Option<i64> {
+    meminfo(&read("/proc/meminfo"), "MemAvailable")
 }
 
 /// The value of a `NAME="value"` line. Pure.
@@ -56,8 +63,9 @@ impl Machine {
         let system_uuid = read("/sys/class/dmi/id/product_uuid");
         Self {
             cpus: std::thread::available_parallelism().map_or(1, |n| n.get() as u32),
-            memory_bytes: meminfo(&read("/proc/meminfo"), "MemTotal"),
+            memory_bytes: meminfo(&read("/proc/meminfo"), "MemTotal").unwrap_or(0),
             disk_bytes: Room::read(data_dir).disk_total_bytes,
+            pids: max_tasks(),
             system_uuid: if system_uuid.is_empty() { machine_id.clone() } else { system_uuid },
             machine_id,
             boot_id: read("/proc/sys/kernel/random/boot_id"),
@@ -68,16 +76,38 @@ impl Machine {
     }
 
     pub fn size(&self) -> NodeSize {
-        NodeSize { milli_cpu: i64::from(self.cpus) * 1000, memory_bytes: self.memory_bytes }
+        self.capacity().into()
     }
+
+    pub fn capacity(&self) -> Resources {
+        Resources {
+            milli_cpu: i64::from(self.cpus) * 1000,
+            memory_bytes: self.memory_bytes,
+            storage_bytes: self.disk_bytes,
+            pids: self.pids,
+        }
+    }
+}
+
+impl From<Resources> for NodeSize {
+    fn from(resources: Resources) -> Self {
+        let Resources { milli_cpu, memory_bytes, storage_bytes, .. } = resources;
+        Self { milli_cpu, memory_bytes, storage_bytes }
+    }
+}
+
+/// systemd raises `pid_max` to millions, so `threads-max` is often the limit that counts.
+fn max_tasks() -> i64 {
+    let limits = ["/proc/sys/kernel/pid_max", "/proc/sys/kernel/threads-max"];
+    limits.into_iter().filter_map(|path| read(path).parse().ok()).min().unwrap_or(0)
 }
 
 impl Room {
     pub fn read(data_dir: &Path) -> Self {
         let existing = nearest_existing(data_dir);
         let mut room = Self {
-            memory_available_bytes: meminfo(&read("/proc/meminfo"), "MemAvailable"),
-            pids_max: read("/proc/sys/kernel/pid_max").parse().unwrap_or(0),
+            memory_available_bytes: memory_available_bytes().unwrap_or(0),
+            pids_max: max_tasks(),
             pids_used: pids(&read("/proc/loadavg")),
             ..Default::default()
         };
@@ -111,8 +141,10 @@ mod tests {
         let text = "MemTotal:       1000 kB\nMemFree:          1 kB\nMemAvailable:    500 kB\n";
         assert_eq!(
             (meminfo(text, "MemTotal"), meminfo(text, "MemAvailable")),
-            (1_024_000, 512_000)
+            (Some(1_024_000), Some(512_000))
         );
+        assert_eq!(meminfo("MemAvailable: 0 kB", "MemAvailable"), Some(0));
+        assert_eq!(meminfo("", "MemAvailable"), None);
         assert_eq!(
             os_release("ID=debian\nPRETTY_NAME=\"Debian 12\"\n", "PRETTY_NAME"),
             "Debian 12"

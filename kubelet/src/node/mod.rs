@@ -1,7 +1,7 @@
 //! The node's own object: registration, status and heartbeat.
 //!
-//! `facts` reads the machine, `pressure` says what it is short of and `status` turns that into the
-//! Node's status (both pure), `driver` writes it when it changed, `lease` says every few seconds that the
+//! `facts` reads the machine, `pressure` holds what it is short of and `status` turns that into the
+//! Node's status (pure), `driver` writes it when it changed, `lease` says every few seconds that the
 //! node lives, `object_watch` notices when somebody deletes one of them, `volumes` tells how much room there is for volumes.
 
 pub mod driver;

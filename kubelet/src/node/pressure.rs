@@ -1,185 +1,128 @@
-//! When a node is short of memory, disk or processes: upstream's hard eviction thresholds, as
-//! `--eviction-hard` has them. Pure.
+//! The node's pressure conditions. Eviction sets them, and the node status and admission read them.
 
-use std::fmt;
-use std::str::FromStr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use skiff_proto::Quantity;
+use skiff_proto::model::{Pod, Taint};
+use skiff_proto::placement::tolerates;
+use tokio::sync::Notify;
 
-use super::facts::Room;
+use crate::eviction::is_critical;
+use crate::eviction::usage::EVICTED;
+use crate::resources::{Qos, qos};
+use crate::status::Waiting;
 
-/// Upstream's defaults. An image store of its own (`imagefs`) does not exist here.
-const DEFAULT: &str =
-    "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,pid.available<5%";
-
-/// What is measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Signal {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
     Memory,
     Disk,
-    Inodes,
-    Pids,
+    Pid,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Amount {
-    Absolute(i64),
-    /// Of what the machine has in all.
-    Percent(f64),
-}
+impl Pressure {
+    pub const ALL: [Self; 3] = [Self::Memory, Self::Disk, Self::Pid];
 
-/// `memory.available<100Mi,nodefs.available<10%`: below one of these the node is under pressure.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Thresholds(Vec<(Signal, Amount)>);
+    /// The type of the node condition.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Memory => "MemoryPressure",
+            Self::Disk => "DiskPressure",
+            Self::Pid => "PIDPressure",
+        }
+    }
 
-impl Default for Thresholds {
-    fn default() -> Self {
-        DEFAULT.parse().unwrap_or(Self(Vec::new()))
+    /// The reason of the Event for a transition.
+    pub fn event(self, on: bool) -> &'static str {
+        match (self, on) {
+            (Self::Memory, true) => "NodeHasInsufficientMemory",
+            (Self::Memory, false) => "NodeHasSufficientMemory",
+            (Self::Disk, true) => "NodeHasDiskPressure",
+            (Self::Disk, false) => "NodeHasNoDiskPressure",
+            (Self::Pid, true) => "NodeHasInsufficientPID",
+            (Self::Pid, false) => "NodeHasSufficientPID",
+        }
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}: write thresholds as memory.available<100Mi,nodefs.available<10%")]
-pub struct ThresholdError(String);
+#[derive(Default)]
+pub struct NodePressure {
+    current: Mutex<BTreeSet<Pressure>>,
+    changed: Notify,
+}
 
-impl FromStr for Thresholds {
-    type Err = ThresholdError;
-
-    /// An empty text has no thresholds: the node is never under pressure.
-    fn from_str(text: &str) -> Result<Self, ThresholdError> {
-        let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-        parts.map(threshold).collect::<Result<_, _>>().map(Self)
+impl NodePressure {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<Pressure>> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-fn threshold(text: &str) -> Result<(Signal, Amount), ThresholdError> {
-    let wrong = |why: &str| ThresholdError(format!("{text:?} {why}"));
-    let (signal, amount) = text.split_once('<').ok_or_else(|| wrong("has no '<'"))?;
-    let signal = match signal {
-        "memory.available" => Signal::Memory,
-        // Images and volumes share a file system.
-        "nodefs.available" | "imagefs.available" => Signal::Disk,
-        "nodefs.inodesFree" | "imagefs.inodesFree" => Signal::Inodes,
-        "pid.available" => Signal::Pids,
-        _ => return Err(wrong("names an unknown signal")),
-    };
-    let amount = match amount.strip_suffix('%') {
-        Some(number) => {
-            let percent = number.parse().ok().filter(|p| (0.0..=100.0).contains(p));
-            Amount::Percent(percent.ok_or_else(|| wrong("needs a percentage from 0 to 100"))?)
-        }
-        None => {
-            let quantity = Quantity::parse(amount).filter(|q| !q.is_negative());
-            Amount::Absolute(quantity.ok_or_else(|| wrong("has an invalid quantity"))?.value())
-        }
-    };
-    Ok((signal, amount))
-}
-
-/// What a node is short of, each with the figures that say so.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pressure {
-    pub memory: Option<String>,
-    pub disk: Option<String>,
-    pub pids: Option<String>,
-}
-
-impl Thresholds {
-    pub fn pressure(&self, room: &Room, memory_bytes: i64) -> Pressure {
-        let mut pressure = Pressure::default();
-        for (signal, amount) in &self.0 {
-            let (left, all, what) = match signal {
-                Signal::Memory => (room.memory_available_bytes, memory_bytes, "bytes of memory"),
-                Signal::Disk => (room.disk_available_bytes, room.disk_total_bytes, "bytes of disk"),
-                Signal::Inodes => (number(room.inodes_free), number(room.inodes_total), "inodes"),
-                Signal::Pids => (room.pids_max - room.pids_used, room.pids_max, "process ids"),
-            };
-            let least = match amount {
-                Amount::Absolute(least) => *least,
-                Amount::Percent(percent) => (all as f64 * percent / 100.0) as i64,
-            };
-            // Some file systems count no inodes.
-            if all == 0 || left >= least {
-                continue;
-            }
-            let said = format!("{left} of {all} {what} are free, {self} requires {least}");
-            match signal {
-                Signal::Memory => pressure.memory = Some(said),
-                Signal::Disk | Signal::Inodes => pressure.disk = Some(said),
-                Signal::Pids => pressure.pids = Some(said),
-            }
-        }
-        pressure
+    pub fn current(&self) -> BTreeSet<Pressure> {
+        self.lock().clone()
     }
-}
 
-fn number(count: u64) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
-}
-
-/// As it was written.
-impl fmt::Display for Thresholds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (signal, amount)) in self.0.iter().enumerate() {
-            let signal = match signal {
-                Signal::Memory => "memory.available",
-                Signal::Disk => "nodefs.available",
-                Signal::Inodes => "nodefs.inodesFree",
-                Signal::Pids => "pid.available",
-            };
-            let comma = if at == 0 { "" } else { "," };
-            match amount {
-                Amount::Absolute(least) => {
-                    write!(f, "{comma}{signal}<{}", Quantity::from_bytes(*least))?;
-                }
-                Amount::Percent(percent) => write!(f, "{comma}{signal}<{percent}%")?,
+    /// Conditions that are not in `conditions` stay as they are.
+    pub fn update(&self, conditions: &BTreeMap<Pressure, bool>) {
+        let mut current = self.lock();
+        for (pressure, on) in conditions {
+            let changed = if *on { current.insert(*pressure) } else { current.remove(pressure) };
+            if changed {
+                self.changed.notify_one();
             }
         }
-        Ok(())
+    }
+
+    /// For one waiter: the node status.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Rejects a new pod that would add to the pressure.
+    pub fn admit(&self, pod: &Pod) -> Result<(), Waiting> {
+        let current = self.current();
+        if current.is_empty() || is_critical(pod) {
+            return Ok(());
+        }
+        let taint = Taint {
+            key: "node.kubernetes.io/memory-pressure".into(),
+            effect: "NoSchedule".into(),
+            ..Default::default()
+        };
+        if current.iter().eq(&[Pressure::Memory])
+            && (qos(&pod.spec) != Qos::BestEffort || tolerates(&pod.spec.tolerations, &taint))
+        {
+            return Ok(());
+        }
+        let names: Vec<&str> = current.into_iter().map(Pressure::name).collect();
+        let message = format!("Pod was rejected: The node had condition: [{}]. ", names.join(" "));
+        Err(Waiting::new(EVICTED, message))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
-    fn thresholds_are_read_and_written_as_upstream_does() {
-        let read = |text: &str| text.parse::<Thresholds>().map(|t| t.to_string());
-        assert_eq!(Thresholds::default().to_string(), DEFAULT);
+    fn admission_depends_on_the_conditions() {
+        let pods = [
+            json!({"containers": [{}]}),
+            json!({"containers": [{"resources": {"requests": {"cpu": "1"}}}]}),
+            json!({"containers": [{}], "tolerations": [{"operator": "Exists"}]}),
+            json!({"containers": [{}], "priority": 2_000_000_000}),
+        ];
+        let pods: [Pod; 4] =
+            pods.map(|spec| serde_json::from_value(json!({"spec": spec})).expect("a pod"));
+        let node = NodePressure::default();
+        let admitted = || pods.each_ref().map(|pod| node.admit(pod).is_ok());
+        assert_eq!(admitted(), [true; 4]);
+        node.update(&[(Pressure::Memory, true)].into());
+        assert_eq!(admitted(), [false, true, true, true]);
+        node.update(&[(Pressure::Disk, true), (Pressure::Pid, false)].into());
+        assert_eq!(admitted(), [false, false, false, true]);
         assert_eq!(
-            read("nodefs.available<1Gi, pid.available<7.5%").as_deref(),
-            Ok("nodefs.available<1Gi,pid.available<7.5%")
+            node.admit(&pods[0]).expect_err("rejected").message,
+            "Pod was rejected: The node had condition: [MemoryPressure DiskPressure]. "
         );
-        assert_eq!(read("").as_deref(), Ok(""));
-        for (text, why) in [
-            ("memory.available", "no '<'"),
-            ("cpu.available<5%", "an unknown signal"),
-            ("nodefs.available<101%", "percentage"),
-            ("nodefs.available<much", "quantity"),
-        ] {
-            assert!(read(text).expect_err("refused").to_string().contains(why), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_node_is_short_of_what_is_below_its_threshold() {
-        let room = Room {
-            memory_available_bytes: 200 << 20,
-            disk_total_bytes: 1000,
-            disk_available_bytes: 99,
-            inodes_total: 0,
-            inodes_free: 0,
-            pids_used: 10,
-            pids_max: 1000,
-        };
-        let pressure =
-            |text: &str| text.parse::<Thresholds>().expect("reads").pressure(&room, 1 << 30);
-        let short = Thresholds::default().pressure(&room, 1 << 30);
-        assert_eq!((short.memory, short.pids), (None, None));
-        assert!(short.disk.is_some_and(|why| why.starts_with("99 of 1000 bytes of disk are free")));
-        assert_eq!(pressure(""), Pressure::default());
-        assert!(pressure("memory.available<30%").memory.is_some());
-        assert_eq!(pressure("nodefs.available<9%").disk, None);
     }
 }

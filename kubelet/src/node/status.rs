@@ -1,6 +1,6 @@
 //! The Node object's status. Pure; conditions, reasons and messages are upstream's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use skiff_proto::model::{
@@ -8,7 +8,8 @@ use skiff_proto::model::{
 };
 use skiff_proto::{Condition, Quantity, Timestamp};
 
-use super::facts::{Machine, Room, architecture};
+use super::facts::{Machine, architecture};
+use super::pressure::Pressure;
 use crate::config::Config;
 use crate::ports::Image;
 
@@ -19,7 +20,7 @@ const MAX_NAMES_PER_IMAGE: usize = 5;
 pub struct Input<'a> {
     pub config: &'a Config,
     pub machine: &'a Machine,
-    pub room: Room,
+    pub pressure: BTreeSet<Pressure>,
     pub images: &'a [Image],
     pub runtime_version: &'a str,
     /// Attached ones that pods have, or may still have.
@@ -40,6 +41,12 @@ pub fn node_status(input: &Input<'_>) -> NodeStatus {
     ]);
     let mut status = input.previous.clone();
     status.allocatable = capacity.clone();
+    let allocatable = config.eviction.allocatable(machine.capacity());
+    status.allocatable.extend([
+        ("cpu".to_owned(), Quantity::from_milli(allocatable.milli_cpu)),
+        ("memory".to_owned(), Quantity::from_bytes(allocatable.memory_bytes)),
+        ("ephemeral-storage".to_owned(), Quantity::from_bytes(allocatable.storage_bytes)),
+    ]);
     status.capacity = capacity;
     // Others give a node its external addresses.
     status.addresses.retain(|address| address.type_.starts_with("External"));
@@ -93,27 +100,24 @@ fn images(images: &[Image]) -> Vec<ContainerImage> {
 
 /// Heartbeat times stay as they were: a beat alone is no change, and the Lease carries it.
 fn conditions(input: &Input<'_>) -> Vec<Condition> {
-    let short = input.config.eviction_hard.pressure(&input.room, input.machine.memory_bytes);
-    let pressure = |type_: &str, on: bool, bad: (&str, &str), good: (&str, &str)| {
+    let pressure = |pressure: Pressure, bad: (&str, &str), good: (&str, &str)| {
+        let (type_, on) = (pressure.name(), input.pressure.contains(&pressure));
         let (reason, message) = if on { bad } else { good };
         condition(input, type_, on, reason, message)
     };
     let mut all = vec![
         pressure(
-            "MemoryPressure",
-            short.memory.is_some(),
+            Pressure::Memory,
             ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
             ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
         ),
         pressure(
-            "DiskPressure",
-            short.disk.is_some(),
+            Pressure::Disk,
             ("KubeletHasDiskPressure", "kubelet has disk pressure"),
             ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         ),
         pressure(
-            "PIDPressure",
-            short.pids.is_some(),
+            Pressure::Pid,
             ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
             ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),
         ),
@@ -159,19 +163,10 @@ mod tests {
     use std::time::Duration;
 
     fn input<'a>(config: &'a Config, machine: &'a Machine, previous: &'a NodeStatus) -> Input<'a> {
-        let room = Room {
-            memory_available_bytes: 1 << 30,
-            disk_total_bytes: 1000,
-            disk_available_bytes: 500,
-            inodes_total: 100,
-            inodes_free: 50,
-            pids_used: 10,
-            pids_max: 1000,
-        };
         Input {
             config,
             machine,
-            room,
+            pressure: BTreeSet::new(),
             images: &[],
             runtime_version: "containerd://1.6.20",
             volumes_in_use: Vec::new(),
@@ -204,7 +199,8 @@ mod tests {
             ]
         );
         assert_eq!(well.capacity["memory"].to_string(), "1Gi");
-        input.room.disk_available_bytes = 99;
+        assert_eq!(well.allocatable["memory"].to_string(), "924Mi");
+        input.pressure.insert(Pressure::Disk);
         input.not_ready = Some("container runtime network not ready: x".into());
         let bad = shown(&node_status(&input));
         assert_eq!(bad[1], "DiskPressure=True KubeletHasDiskPressure");

@@ -19,6 +19,7 @@ impl Worker {
     /// What runs already, or ran before the host was started again, stays; what has ended gives its share back.
     pub async fn admit(&self, pod: &Arc<Pod>, observed: &Observed) {
         if is_over(&self.writer) {
+            self.ctx.devices.release(&self.pod_ref.uid);
             return self.ctx.admission.release(&self.pod_ref.uid);
         }
         if self.memory().admitted {
@@ -31,11 +32,16 @@ impl Worker {
             Ok(())
         } else {
             let labels = self.node_labels(pod).await;
-            let capacity = Capacity { size: self.ctx.node, pods: self.ctx.config.max_pods };
+            let capacity = Capacity { size: self.ctx.allocatable, pods: self.ctx.config.max_pods };
             let node_name = &self.ctx.config.node_name;
             self.refused_at_the_end()
-                .and_then(|()| fields::refused(pod))
+                .and_then(|()| self.ctx.pressure.admit(pod))
+                .and_then(|()| fields::refused(pod, crate::apparmor::is_enabled()))
                 .and_then(|()| self.ctx.admission.admit(pod, capacity, node_name, labels.as_ref()))
+        };
+        let verdict = match verdict {
+            Ok(()) if !began => Box::pin(self.ctx.devices.admit(pod)).await,
+            verdict => verdict,
         };
         if let Err(why) = &verdict {
             // Upstream's event has the reason alone, the status says what became of the pod.

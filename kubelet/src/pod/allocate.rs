@@ -28,7 +28,7 @@ impl Worker {
             }
             return pod.clone();
         }
-        let capacity = Capacity { size: self.ctx.node, pods: self.ctx.config.max_pods };
+        let capacity = Capacity { size: self.ctx.allocatable, pods: self.ctx.config.max_pods };
         match self.ctx.admission.resize(pod, capacity, &self.handle.wake) {
             Ok(()) => {
                 let text = resize::summary("started", pod, None);

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use super::fields::Unsupported;
+use crate::apparmor::AppArmorError;
 use crate::env::{EnvError, MAX_BYTES};
 use crate::objects::NotSynced;
 use crate::volume::etc::LongHostname;
@@ -18,7 +19,11 @@ pub enum ContainerConfigError {
     #[error(transparent)]
     Objects(#[from] NotSynced),
     #[error(transparent)]
+    Device(#[from] crate::device::DeviceError),
+    #[error(transparent)]
     Env(#[from] EnvError),
+    #[error(transparent)]
+    AppArmor(#[from] AppArmorError),
     #[error(transparent)]
     Root(#[from] RootForbidden),
     #[error(transparent)]
@@ -37,7 +42,7 @@ pub enum ContainerConfigError {
         "the subPathExpr of volumeMount {0:?} is longer than {MAX_PATH_BYTES} bytes, the maximum path length"
     )]
     LongSubPath(String),
-    #[error("missing value for subPathExpr {0:?}")]
+    #[error("missing value for {0}")]
     SubPathValue(String),
     #[error(
         "failed to prepare subPath for volumeMount {volume:?} of container {container:?}: {why}"

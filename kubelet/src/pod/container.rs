@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use skiff_proto::model::{Container, Pod, PodSecurityContext, SecurityContext};
+use skiff_proto::model::{Container, Pod, PodSecurityContext};
 
 use super::config_error::{ContainerConfigError, RootForbidden};
+use crate::apparmor::Profile;
 use crate::env::{MAX_BYTES, by_name, expand};
 use crate::ports::{ImageConfig, Seccomp, Security};
 
@@ -53,7 +54,6 @@ pub fn security(
     if non_root {
         check_non_root(pod, container, run_as_user, &image.user)?;
     }
-    let privileged = own.privileged.unwrap_or(false);
     let capabilities = own.capabilities.clone().unwrap_or_default();
     Ok(Security {
         run_as_user,
@@ -61,9 +61,11 @@ pub fn security(
         run_as_non_root: non_root,
         supplemental_groups: groups(&of_pod),
         strict_groups: of_pod.supplemental_groups_policy == "Strict",
-        privileged,
+        privileged: own.privileged.unwrap_or(false),
         read_only_root: own.read_only_root_filesystem.unwrap_or(false),
-        no_new_privileges: !may_escalate(&own, privileged),
+        no_new_privileges: own.allow_privilege_escalation == Some(false),
+        unmasked_proc: own.proc_mount == "Unmasked",
+        apparmor: Profile::Unspecified,
         add_capabilities: capabilities.add,
         drop_capabilities: capabilities.drop,
         seccomp: Seccomp::Unconfined,
@@ -74,11 +76,6 @@ fn groups(pod: &PodSecurityContext) -> Vec<i64> {
     let mut groups = pod.supplemental_groups.clone();
     groups.extend(pod.fs_group);
     groups
-}
-
-fn may_escalate(own: &SecurityContext, privileged: bool) -> bool {
-    let admin = own.capabilities.iter().flat_map(|c| &c.add).any(|c| c.ends_with("SYS_ADMIN"));
-    own.allow_privilege_escalation.unwrap_or(true) || privileged || admin
 }
 
 fn check_non_root(

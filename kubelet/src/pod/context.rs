@@ -13,10 +13,14 @@ use crate::admission::Admission;
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::csi::{AttachedVolumes, AwaitedDrivers};
+use crate::device::Devices;
 use crate::image::Images;
+use crate::image_gc::ImageGc;
+use crate::node::pressure::NodePressure;
 use crate::objects::Objects;
 use crate::ports::{Bandwidth, CapabilityArgs, Network, PodRef, PortMapping, Runtime};
 use crate::start_limit::StartLimit;
+use crate::static_pod::StaticPods;
 use crate::stats::Stats;
 use crate::tokens::Tokens;
 use crate::volume::claims::VolumesInUse;
@@ -28,6 +32,7 @@ pub struct Context {
     pub config: Config,
     pub recorder: Recorder,
     pub images: Images,
+    pub image_gc: ImageGc,
     pub objects: Objects,
     pub tokens: Tokens,
     pub services: Arc<Cache<Service>>,
@@ -39,9 +44,14 @@ pub struct Context {
     /// Persistent volumes of this node that `reclaim` is to look at.
     pub own_volumes: Arc<Queue<ObjectKey>>,
     pub awaited_drivers: AwaitedDrivers,
+    pub devices: Devices,
+    pub static_pods: StaticPods,
     pub attached_volumes: Arc<AttachedVolumes>,
     pub stats: Stats,
     pub node: NodeSize,
+    /// What pods may request of `node`.
+    pub allocatable: NodeSize,
+    pub pressure: NodePressure,
     pub shutdown: CancellationToken,
 }
 
@@ -54,6 +64,19 @@ const RATE_MAX_BITS: u64 = 1_000_000_000_000_000;
 pub struct NodeSize {
     pub milli_cpu: i64,
     pub memory_bytes: i64,
+    pub storage_bytes: i64,
+}
+
+/// For events about this node. As upstream, its name stands in for its UID.
+pub fn about_node(ctx: &Context) -> ObjectReference {
+    let name = &ctx.config.node_name;
+    ObjectReference {
+        api_version: "v1".into(),
+        kind: "Node".into(),
+        name: name.clone(),
+        uid: name.clone(),
+        ..Default::default()
+    }
 }
 
 /// For events about the pod.
@@ -118,6 +141,7 @@ pub fn capability_args(pod: &Pod) -> Result<CapabilityArgs, BandwidthError> {
     Ok(CapabilityArgs {
         port_mappings: host_ports(pod),
         bandwidth: bandwidth(pod)?,
+        user_namespace: None,
         ips: Vec::new(),
     })
 }

@@ -14,11 +14,10 @@ use super::context::{
 };
 use super::fields::{self, Unsupported};
 use super::plan::{self, Action, Kill, KillPod};
-use super::restart::{KILLED_CODE, begins_again};
-use super::terminate::bounded_grace;
+use super::restart::restarts_after_kill;
+use super::terminate::{MIN_STOP_TIMEOUT, bounded_grace};
 use super::worker::{Observed, Worker};
 use crate::cgroup::CgroupError;
-use crate::eviction::usage::EVICTED;
 use crate::image::ImageFailure;
 use crate::objects::NotSynced;
 use crate::ports::{
@@ -27,6 +26,7 @@ use crate::ports::{
 };
 use crate::resources;
 use crate::start_limit::Priority;
+use crate::user_namespace::{self, IdRange};
 use crate::volume::VolumeError;
 use crate::volume::etc::{self, LongHostname};
 
@@ -61,9 +61,6 @@ pub enum SyncError {
     #[error("remove {what}: {why}")]
     Remove { what: String, why: RuntimeError },
 }
-
-/// Upstream's, for a pod that goes beyond a hard limit.
-const EVICTION_GRACE: Duration = Duration::from_secs(1);
 
 type Prefetched = BTreeMap<String, Result<Image, ImageFailure>>;
 
@@ -137,6 +134,7 @@ impl Worker {
             found = self.ending.run_until_cancelled(all) => found,
             () = self.handle.farewell.begun() => None,
         };
+        self.ctx.image_gc.wake();
         found.unwrap_or_default().into_iter().collect()
     }
 
@@ -150,6 +148,7 @@ impl Worker {
         let Some(attempt) = attempt else {
             return Ok(observed.live_sandbox().map(|s| s.id.clone()));
         };
+        self.remove_sandbox_files().await;
         let created = self.create_sandbox(pod, attempt).await;
         if let Err(why) = &created {
             let reason = match why {
@@ -186,11 +185,13 @@ impl Worker {
             .create(&cgroup_parent, &resources::pod(&pod.spec))
             .map_err(SyncError::cgroup)?;
         self.trace("cgroups are ready");
+        let user_namespace = self.id_range(pod).await?;
         let mut network_namespace = None;
         if !pod.spec.host_network {
             let key = network_key(&self.pod_ref, attempt);
             self.note_network(&key).await?;
             let wanted = capability_args(pod).map_err(|why| self.bad_network(&why))?;
+            let wanted = CapabilityArgs { user_namespace, ..wanted };
             let network = self.attach(&key, wanted).await.map_err(SyncError::Network)?;
             network_namespace = Some(network.namespace_path);
             let mut memory = self.memory();
@@ -204,6 +205,7 @@ impl Worker {
             attempt,
             hostname,
             network_namespace,
+            user_namespace,
             host_pid: pod.spec.host_pid,
             host_ipc: pod.spec.host_ipc,
             share_process_namespace: pod.spec.share_process_namespace.unwrap_or(false),
@@ -214,6 +216,18 @@ impl Worker {
         let id = self.ctx.runtime.run_sandbox(&config).await.map_err(SyncError::Sandbox)?;
         self.trace("sandbox is ready");
         Ok(id)
+    }
+
+    /// The host IDs of a pod with `hostUsers: false`.
+    async fn id_range(&self, pod: &Pod) -> Result<Option<IdRange>, SyncError> {
+        if pod.spec.host_users != Some(false) {
+            return Ok(None);
+        }
+        let (dir, what) = (self.ctx.config.pod_dir(&self.pod_ref.uid), self.pod_ref.to_string());
+        let allocate = move || user_namespace::allocate(&dir);
+        let range = crate::edge::blocking("kubelet-userns", what.clone(), allocate).await.flatten();
+        let operation = "allocate user namespace IDs for pod";
+        range.map(Some).map_err(|why| SyncError::Files { operation, what, why })
     }
 
     /// A pod gets the addresses that it had, if they are free. After a reboot without a server
@@ -283,9 +297,8 @@ impl Worker {
             KillPod::Finished | KillPod::InitFailed => {}
         }
         let grace = bounded_grace(pod.spec.termination_grace_period_seconds.unwrap_or(30));
-        let evicted = self.memory().failed.as_ref().is_some_and(|why| why.reason == EVICTED);
-        let grace = if evicted { grace.min(EVICTION_GRACE) } else { grace };
         let grace = self.handle.farewell.grace().map_or(grace, |most| grace.min(most));
+        let grace = if why == KillPod::BeginsAnew { grace.min(MIN_STOP_TIMEOUT) } else { grace };
         // Containers of a dead sandbox have nothing to say goodbye to.
         let alive = observed.live_sandbox().is_some();
         let grace = if alive { grace } else { Duration::ZERO };
@@ -365,7 +378,10 @@ impl Worker {
 
     async fn kill(&self, pod: &Arc<Pod>, id: &str, name: &str, why: Kill) -> Result<(), SyncError> {
         let Some(container) = find_container(pod, name) else { return Ok(()) };
-        let restarts = begins_again(pod, plan::role(pod, name), container, KILLED_CODE);
+        let restarts = restarts_after_kill(pod, container, why);
+        if restarts {
+            self.memory().history.require_restart(name, id);
+        }
         let probe = match why {
             Kill::Liveness => container.liveness_probe.as_ref(),
             Kill::Startup => container.startup_probe.as_ref(),
@@ -376,7 +392,7 @@ impl Worker {
             .or(pod.spec.termination_grace_period_seconds)
             .unwrap_or(30);
         let grace = bounded_grace(grace);
-        let text = why.message(name, restarts);
+        let text = why.message(name, plan::role(pod, name), restarts);
         let ended = self.end_container(pod, container, id, &text, grace);
         self.ending.run_until_cancelled(ended).await.unwrap_or(Ok(()))
     }

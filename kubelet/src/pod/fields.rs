@@ -4,8 +4,9 @@
 //! `refused` fails the pod, as upstream's admission of the kubelet does. `of_sandbox` and `of_container` hold it
 //! back with an event, as upstream's runtimes do; it may be deleted then, or the node learn it.
 
-use skiff_proto::model::{AppArmorProfile, Container, Pod};
+use skiff_proto::model::{Container, Pod};
 
+use crate::apparmor;
 use crate::status::Waiting;
 
 /// Upstream's list: each concerns the pod's own namespaces alone, and harms no other pod.
@@ -26,7 +27,7 @@ const SAFE_SYSCTLS: [&str; 12] = [
 ];
 
 /// Reason and message of a pod that this node never takes.
-pub fn refused(pod: &Pod) -> Result<(), Waiting> {
+pub fn refused(pod: &Pod, host_has_apparmor: bool) -> Result<(), Waiting> {
     let refuse =
         |reason: &str, why: String| Err(Waiting::new(reason, format!("Pod was rejected: {why}")));
     let spec = &pod.spec;
@@ -34,9 +35,8 @@ pub fn refused(pod: &Pod) -> Result<(), Waiting> {
         let why = "Failed to admit pod as the OS field doesn't match node OS";
         return refuse("PodOSNotSupported", why.to_owned());
     }
-    if app_armor(pod).any(|profile| profile.type_ != "Unconfined") {
-        let why = "Cannot enforce AppArmor: this node loads no AppArmor profiles";
-        return refuse("AppArmor", why.to_owned());
+    if let Err(why) = apparmor::admit(pod, host_has_apparmor) {
+        return refuse("AppArmor", format!("Cannot enforce AppArmor: {why}"));
     }
     for sysctl in spec.security_context.iter().flat_map(|context| &context.sysctls) {
         // Both ways of writing a name are in use.
@@ -53,15 +53,6 @@ pub fn refused(pod: &Pod) -> Result<(), Waiting> {
         return refuse("SysctlForbidden", format!("forbidden sysctl: {name:?} {why}"));
     }
     Ok(())
-}
-
-fn app_armor(pod: &Pod) -> impl Iterator<Item = &AppArmorProfile> {
-    let spec = &pod.spec;
-    let containers = spec.init_containers.iter().chain(&spec.containers);
-    let of_containers =
-        containers.filter_map(|c| c.security_context.as_ref()?.app_armor_profile.as_ref());
-    let of_pod = spec.security_context.iter().filter_map(|s| s.app_armor_profile.as_ref());
-    of_pod.chain(of_containers)
 }
 
 /// What this node does not do.
@@ -85,9 +76,12 @@ fn first(asked: &[(bool, &'static str, &'static str)]) -> Result<(), Unsupported
 pub fn of_sandbox(pod: &Pod) -> Result<(), Unsupported> {
     let spec = &pod.spec;
     first(&[
-        (spec.host_users == Some(false), "hostUsers: false", "user namespaces"),
         (!spec.resource_claims.is_empty(), "resourceClaims", "resource claims"),
-        (spec.resources.is_some(), "resources", "pod-level resources"),
+        (
+            spec.host_users == Some(false) && (spec.host_network || spec.host_pid || spec.host_ipc),
+            "hostUsers: false",
+            "host namespaces together with a user namespace",
+        ),
     ])
 }
 
@@ -99,9 +93,9 @@ pub fn of_container(pod: &Pod, container: &Container, se_linux: bool) -> Result<
     first(&[
         (!container.resources.claims.is_empty(), "resources.claims", "resource claims"),
         (
-            own.is_some_and(|s| s.proc_mount == "Unmasked"),
-            "procMount: Unmasked",
-            "the user namespaces that it needs",
+            pod.spec.host_users == Some(false) && !container.volume_devices.is_empty(),
+            "volumeDevices",
+            "block volumes in a user namespace",
         ),
         // Without SELinux its options have no effect, as with other runtimes.
         (labelled && se_linux, "seLinuxOptions", "SELinux labels"),
@@ -124,7 +118,7 @@ mod tests {
 
     #[track_caller]
     fn check_refused(spec: Value, expect: &str) {
-        let said = match refused(&pod(spec)) {
+        let said = match refused(&pod(spec), false) {
             Ok(()) => "taken".to_owned(),
             Err(why) => format!("{}: {}", why.reason, why.message),
         };
@@ -165,8 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn profiles_of_app_armor_are_refused() {
-        let refused = "AppArmor: Pod was rejected: Cannot enforce AppArmor: this node loads no AppArmor profiles";
+    fn apparmor_profiles_need_a_host_with_apparmor() {
+        let default = json!({"securityContext": {"appArmorProfile": {"type": "RuntimeDefault"}}});
+        assert_eq!(refused(&pod(default), true), Ok(()));
+        let refused = "AppArmor: Pod was rejected: Cannot enforce AppArmor: AppArmor is not enabled on the host";
         let profile = |kind: &str| json!({"appArmorProfile": {"type": kind}});
         check_refused(json!({"securityContext": profile("Unconfined")}), "taken");
         check_refused(json!({"securityContext": profile("RuntimeDefault")}), refused);
@@ -181,9 +177,12 @@ mod tests {
             assert_eq!(said, expect.map_err(str::to_owned));
         };
         check(json!({"hostUsers": true}), Ok(()));
+        check(json!({"hostUsers": false, "resources": {"limits": {"cpu": "1"}}}), Ok(()));
         check(
-            json!({"hostUsers": false}),
-            Err("hostUsers: false: user namespaces are not supported by this node"),
+            json!({"hostUsers": false, "hostNetwork": true}),
+            Err(
+                "hostUsers: false: host namespaces together with a user namespace are not supported by this node",
+            ),
         );
         check(
             json!({"resourceClaims": [{"name": "gpu"}]}),
@@ -206,10 +205,6 @@ mod tests {
             false,
             "resources.claims: resource claims are not supported by this node",
         );
-        check(
-            json!({"name": "c", "securityContext": {"procMount": "Unmasked"}}),
-            false,
-            "procMount: Unmasked: the user namespaces that it needs are not supported by this node",
-        );
+        check(json!({"name": "c", "securityContext": {"procMount": "Unmasked"}}), false, "");
     }
 }

@@ -45,6 +45,8 @@ pub struct Exit {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     pub exits: BTreeMap<String, Exit>,
+    /// The ID of the last container of each name that the kubelet stopped in order to restart it.
+    required_restarts: BTreeMap<String, String>,
 }
 
 impl Exit {
@@ -112,7 +114,17 @@ impl History {
         let all = status.init_container_statuses.iter().chain(&status.container_statuses);
         let all = all.chain(&status.ephemeral_container_statuses);
         let exits = all.filter_map(|c| Some((c.name.clone(), exit_of_status(c, lost)?))).collect();
-        Self { exits }
+        Self { exits, ..Self::default() }
+    }
+
+    /// The container with this ID is restarted whatever its exit code.
+    pub fn require_restart(&mut self, name: &str, id: &str) {
+        self.required_restarts.insert(name.to_owned(), id.to_owned());
+    }
+
+    /// `id` may have the runtime's prefix, as in a pod's status.
+    pub fn requires_restart(&self, name: &str, id: &str) -> bool {
+        self.required_restarts.get(name).is_some_and(|required| *required == id_of(id))
     }
 
     /// Containers that are there after all have not ended unseen: a guess would hide how they really end.

@@ -40,7 +40,7 @@ pub async fn sweep_forever(ctx: Arc<Context>, pods: Arc<Pods>) {
     loop {
         // A driver that is away has volumes of pods that have gone.
         ctx.awaited_drivers.wait(&pods.orphans);
-        let clean = sweep(&ctx, &|uid| pods.has(uid)).await;
+        let clean = sweep(&ctx, &|uid| ctx.static_pods.may_be_wanted(uid) || pods.has(uid)).await;
         if clean {
             backoff.reset();
             pause = backoff.next();
@@ -180,6 +180,7 @@ async fn sweep_folders(ctx: &Context, known: &(dyn Fn(&str) -> bool + Send + Syn
         match swept.await {
             Ok(()) => {
                 ctx.volumes_in_use.release(&uid);
+                ctx.devices.release(&uid);
                 ctx.attached_volumes.notify();
             }
             Err(why) => {

@@ -106,12 +106,15 @@ pub enum Kill {
 
 impl Kill {
     /// Upstream's words in the `Killing` event.
-    pub fn message(self, name: &str, restarts: bool) -> String {
-        let tail = if restarts { ", will be restarted" } else { "" };
+    pub fn message(self, name: &str, role: Role, restarts: bool) -> String {
+        let (kind, tail) = match role {
+            Role::Sidecar => ("Init container", ""),
+            _ => ("Container", if restarts { ", will be restarted" } else { "" }),
+        };
         match self {
-            Self::Liveness => format!("Container {name} failed liveness probe{tail}"),
-            Self::Startup => format!("Container {name} failed startup probe{tail}"),
-            Self::ImageChanged => format!("Container {name} definition changed{tail}"),
+            Self::Liveness => format!("{kind} {name} failed liveness probe{tail}"),
+            Self::Startup => format!("{kind} {name} failed startup probe{tail}"),
+            Self::ImageChanged => format!("{kind} {name} definition changed{tail}"),
             Self::Resized => format!("Container {name} resize requires restart"),
         }
     }
@@ -159,12 +162,14 @@ pub fn last_exit(containers: &[ContainerState], history: &History, name: &str) -
 pub fn should_start(
     pod: &Pod,
     containers: &[ContainerState],
+    history: &History,
     container: &Container,
     exit: Option<&Exit>,
 ) -> bool {
     let Some(exit) = exit else { return true };
     let role = role(pod, &container.name);
     begins_again(pod, role, container, exit.exit_code)
+        || history.requires_restart(&container.name, &exit.id)
         || role != Role::Ephemeral && Anew::of(pod, containers).forgives(containers, exit)
 }
 
@@ -194,6 +199,9 @@ impl Planner<'_> {
         if deadline.is_some_and(|at| at <= now) {
             return vec![Action::KillPod { why: KillPod::DeadlineExceeded }];
         }
+        if self.init_failed() {
+            return self.kill_all(KillPod::InitFailed);
+        }
         // The next look finds a dead sandbox and knows how its containers ended.
         if self.input.out_of_range {
             return vec![Action::KillPod { why: KillPod::OutOfRange }];
@@ -220,7 +228,17 @@ impl Planner<'_> {
     }
 
     fn starts(&self, container: &Container, exit: Option<&Exit>) -> bool {
-        should_start(self.input.pod, self.input.containers, container, exit)
+        should_start(self.input.pod, self.input.containers, self.input.history, container, exit)
+    }
+
+    /// True if an init container has failed and may not run again, in this sandbox or a new one.
+    fn init_failed(&self) -> bool {
+        self.input.pod.spec.init_containers.iter().any(|container| {
+            let newest = latest(self.input.containers, &container.name);
+            let failed = |exit: Exit| !exit.succeeded() && !self.starts(container, Some(&exit));
+            newest.is_none_or(|state| state.phase != Phase::Running)
+                && self.exit(&container.name).is_some_and(failed)
+        })
     }
 
     fn new_sandbox(&self, newest: Option<&SandboxState>) -> Vec<Action> {
@@ -274,11 +292,10 @@ impl Planner<'_> {
             .any(|c| latest(&here, &c.name).is_some_and(|s| s.phase != Phase::Created));
 
         let mains = self.mains(&here);
-        if initialized && mains.is_empty() && !self.any_main_runs(&here) {
+        if mains.is_empty() && !self.any_main_runs(&here) {
             return self.kill_all(KillPod::Finished);
         }
         match self.init(&here, initialized) {
-            Init::Failed => return vec![Action::KillPod { why: KillPod::InitFailed }],
             Init::Pending(more) => actions.extend(more),
             Init::Done(more) => {
                 actions.extend(more);
@@ -349,7 +366,9 @@ impl Planner<'_> {
 
     fn init(&self, here: &[ContainerState], initialized: bool) -> Init {
         let mut actions = Vec::new();
-        for container in &self.input.pod.spec.init_containers {
+        let containers = &self.input.pod.spec.init_containers;
+        let last_started = containers.iter().rposition(|c| latest(here, &c.name).is_some());
+        for (index, container) in containers.iter().enumerate() {
             let state = latest(here, &container.name);
             let running = state.filter(|s| s.phase == Phase::Running);
             if is_sidecar(container) {
@@ -359,18 +378,14 @@ impl Planner<'_> {
                 }
                 let up = running.is_some_and(|s| self.input.probes.started(container, &s.id));
                 // Later containers wait for a sidecar's start, not for its restarts.
-                if !up && !initialized {
+                if !up && !initialized && last_started.is_none_or(|last| last <= index) {
                     return Init::Pending(actions);
                 }
             } else if !initialized {
                 let exited = state.filter(|s| s.phase == Phase::Exited);
                 match exited {
                     Some(s) if s.exit_code == Some(0) => {}
-                    Some(s) if !self.tries_again(container, s.exit_code.unwrap_or(1)) => {
-                        return Init::Failed;
-                    }
                     _ if running.is_some() => return Init::Pending(actions),
-                    _ if self.never_again(container, here) => return Init::Failed,
                     _ => {
                         actions.extend(self.start(container));
                         return Init::Pending(actions);
@@ -379,19 +394,6 @@ impl Planner<'_> {
             }
         }
         Init::Done(actions)
-    }
-
-    /// An init container whose start failed left no record in the runtime, only in the history.
-    fn never_again(&self, container: &Container, here: &[ContainerState]) -> bool {
-        let history = self.input.history.exits.get(&container.name);
-        latest(here, &container.name).is_none()
-            && history.is_some_and(|exit| {
-                exit.reason == "StartError" && !self.tries_again(container, exit.exit_code)
-            })
-    }
-
-    fn tries_again(&self, container: &Container, exit_code: i32) -> bool {
-        begins_again(self.input.pod, Role::Init, container, exit_code)
     }
 
     fn start(&self, container: &Container) -> Option<Action> {
@@ -440,7 +442,6 @@ impl Planner<'_> {
 }
 
 enum Init {
-    Failed,
     Pending(Vec<Action>),
     Done(Vec<Action>),
 }

@@ -282,6 +282,49 @@ fn a_failed_init_container_is_tried_again_or_fails_the_pod() {
 }
 
 #[test]
+fn a_failed_init_container_gets_no_new_sandbox() {
+    let mut look = Look::new(with_init("Never"), vec![exited("i1", 0, 1, 5, 0)]);
+    look.sandboxes[0].phase = Phase::Exited;
+    look.check(&[]);
+}
+
+#[test]
+fn a_restarting_sidecar_does_not_block_init_containers_behind_it() {
+    let done = |name| exited(name, 0, 0, 9, 0);
+    let containers = vec![done("i1"), exited("side", 1, 1, 5, 10), done("i2")];
+    Look::new(with_init("Always"), containers).check(&["start:a#0+0", "wait:5"]);
+}
+
+#[test]
+fn sidecars_stop_when_the_main_container_cannot_be_started() {
+    let done = |name| exited(name, 0, 0, 9, 0);
+    let mut look = Look::new(with_init("Never"), vec![done("i1"), running("side", 0), done("i2")]);
+    look.history.remember("a", Exit::of(&exited("a", 0, 128, 1, 0), "").expect("an exit"));
+    look.check(&["kill-pod:Finished"]);
+}
+
+#[test]
+fn a_container_stopped_for_a_restart_restarts_whatever_its_exit_code() {
+    let restarts = |policy, why| {
+        let pod = simple(policy);
+        crate::pod::restart::restarts_after_kill(&pod, &pod.spec.containers[0], why)
+    };
+    assert!(restarts("OnFailure", Kill::Liveness) && restarts("Never", Kill::ImageChanged));
+    assert!(!restarts("Never", Kill::Startup));
+    let mut look = Look::new(simple("OnFailure"), vec![exited("a", 0, 0, 1, 0), running("b", 0)]);
+    look.history.require_restart("a", "a0");
+    look.check(&["start:a#1+10"]);
+    look.containers.push(exited("a", 1, 0, 0, 10));
+    look.check(&[]);
+}
+
+#[test]
+fn a_sidecar_is_called_an_init_container_in_events() {
+    let message = Kill::Liveness.message("side", Role::Sidecar, true);
+    assert_eq!(message, "Init container side failed liveness probe");
+}
+
+#[test]
 fn sidecars_end_with_the_pod() {
     let containers = vec![
         exited("i1", 0, 0, 9, 0),

@@ -48,6 +48,7 @@ impl Pods {
 
     /// Where the API's pods come in. A pod of a known name and another uid is another pod.
     pub fn changed(self: &Arc<Self>, change: &Change<'_, Pod>) {
+        let change = self.ctx.static_pods.take_mirrors(change);
         let uid = |entry: Option<&Entry<Pod>>| entry.map(|e| e.value.metadata.uid.clone());
         let (old, new) = (uid(change.old), uid(change.new));
         if let (Some(uid), Some(entry)) = (&old, change.old)
@@ -58,6 +59,25 @@ impl Pods {
         }
         if let (Some(uid), Some(entry)) = (new, change.new) {
             self.update(&uid, Desired { pod: entry.value.clone(), removed: false });
+        }
+    }
+
+    pub fn add_static(self: &Arc<Self>, pod: Arc<Pod>) {
+        self.update(&pod.metadata.uid, Desired { pod: pod.clone(), removed: false });
+    }
+
+    pub fn remove_static(&self, uid: &str) {
+        if let Some(handle) = self.lock().get(uid) {
+            handle.desired.send_modify(|desired| desired.removed = true);
+        }
+    }
+
+    /// Directs the status of a static pod to this mirror pod.
+    pub fn set_mirror(&self, uid: &str, mirror: &Arc<Pod>) {
+        if let Some(handle) = self.lock().get(uid) {
+            handle.in_api.send_if_modified(|known| {
+                !Arc::ptr_eq(&std::mem::replace(known, mirror.clone()), mirror)
+            });
         }
     }
 
@@ -77,6 +97,7 @@ impl Pods {
             in_api: watch::Sender::new(desired.pod.clone()),
             desired: watch::Sender::new(desired),
             farewell: Farewell::default(),
+            eviction: Default::default(),
         });
         workers.insert(uid.to_owned(), handle.clone());
         drop(workers);
@@ -86,9 +107,12 @@ impl Pods {
             handle.farewell.end();
             pods.ctx.admission.release(&uid);
             pods.ctx.objects.forget(&uid);
+            pods.ctx.stats.probes.forget(&uid);
             pods.ctx.tokens.forget(&uid);
+            Box::pin(crate::image_gc::release(&pods.ctx, &uid)).await;
             pods.ctx.volumes_in_use.release(&uid);
             pods.lock().remove(&uid);
+            pods.ctx.static_pods.worker_ended(&uid);
             if pods.ctx.config.pod_dir(&uid).exists() {
                 pods.orphans.notify_one();
             }

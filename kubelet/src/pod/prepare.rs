@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use skiff_proto::model::{Pod, Secret, Service};
 
+use super::context::about_pod;
 use super::execute::SyncError;
 use super::worker::Worker;
 use crate::downward::Facts;
 use crate::env::service_variables;
+use crate::image::keyring;
 use crate::objects::{Kind, Reference};
 
 /// The key of a network that was asked for; written before it is made.
@@ -25,8 +27,9 @@ impl Worker {
         Facts {
             pod_ips,
             host_ips: config.node_ips(),
-            allocatable_milli_cpu: self.ctx.node.milli_cpu,
-            allocatable_memory_bytes: self.ctx.node.memory_bytes,
+            allocatable_milli_cpu: self.ctx.allocatable.milli_cpu,
+            allocatable_memory_bytes: self.ctx.allocatable.memory_bytes,
+            allocatable_storage_bytes: self.ctx.allocatable.storage_bytes,
         }
     }
 
@@ -48,19 +51,30 @@ impl Worker {
         }
     }
 
-    /// The pull secrets that exist; a missing one is the registry's to complain about.
+    /// The pod's usable pull secrets, in its order. The others are reported in an Event.
     pub async fn pull_secrets(&self, pod: &Pod) -> Vec<Secret> {
-        let wanted: BTreeSet<Reference> = pod
-            .spec
-            .image_pull_secrets
-            .iter()
-            .map(|r| Reference { kind: Kind::Secret, name: r.name.clone() })
-            .collect();
-        if wanted.is_empty() {
-            return Vec::new();
-        }
+        let names = pod.spec.image_pull_secrets.iter().map(|secret| &secret.name);
+        let names: Vec<&String> = names.filter(|name| !name.is_empty()).collect();
+        let reference = |name: &&String| Reference { kind: Kind::Secret, name: (*name).clone() };
+        let wanted: BTreeSet<Reference> = names.iter().map(reference).collect();
         let found = self.ctx.objects.lookup(&pod.metadata.namespace, &wanted).await;
-        found.map(|lookups| lookups.secrets.into_values().collect()).unwrap_or_default()
+        let found = found.map(|lookups| lookups.secrets).unwrap_or_default();
+        let (mut secrets, mut failed) = (Vec::new(), Vec::new());
+        for name in names {
+            match found.get(name).map(|secret| (secret, keyring::validate(secret))) {
+                Some((secret, Ok(()))) => secrets.push(secret.clone()),
+                Some((_, Err(error))) => failed.push(format!("{name}: {error}")),
+                None => failed.push(name.clone()),
+            }
+        }
+        if !failed.is_empty() {
+            let text = format!(
+                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+                failed.join(", ")
+            );
+            self.ctx.recorder.warning(&about_pod(pod), "FailedToRetrieveImagePullSecret", text);
+        }
+        secrets
     }
 
     /// Variables of the Services that the pod is told about.

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use skiff_proto::model::{Container, ContainerRestartRule, Pod};
 
 use super::history::Exit;
-use super::plan::Role;
+use super::plan::{Kill, Role};
 use crate::ports::{ContainerState, Phase};
 
 /// What a rule does when it applies.
@@ -27,12 +27,25 @@ pub fn begins_again(pod: &Pod, role: Role, container: &Container, exit_code: i32
     if container.restart_policy_rules.iter().any(|rule| applies(rule, RESTART, exit_code)) {
         return true;
     }
-    let own = Some(container.restart_policy.as_str()).filter(|policy| !policy.is_empty());
-    match own.unwrap_or(&pod.spec.restart_policy) {
+    match policy(pod, container) {
         "Never" => false,
         "OnFailure" => exit_code != 0,
         _ => true,
     }
+}
+
+/// Whether a container that the kubelet stops is restarted regardless of its exit code. Under
+/// `OnFailure`, one that fails a probe and then exits with 0 on SIGTERM has not succeeded.
+pub fn restarts_after_kill(pod: &Pod, container: &Container, why: Kill) -> bool {
+    match why {
+        Kill::ImageChanged | Kill::Resized => true,
+        Kill::Liveness | Kill::Startup => policy(pod, container) != "Never",
+    }
+}
+
+fn policy<'a>(pod: &'a Pod, container: &'a Container) -> &'a str {
+    let own = Some(container.restart_policy.as_str()).filter(|policy| !policy.is_empty());
+    own.unwrap_or(&pod.spec.restart_policy)
 }
 
 fn applies(rule: &ContainerRestartRule, action: &str, exit_code: i32) -> bool {

@@ -1,24 +1,25 @@
 //! Starts one container: environment, files, mounts, then create and start in the runtime.
 
 use std::collections::{BTreeMap, HashMap};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use skiff_proto::model::{Container, FileKeySelector, Pod, VolumeDevice, VolumeMount};
-use skiff_proto::resolv_conf::{ClusterDns, ResolvConf};
+use skiff_proto::resolv_conf::{ClusterDns, ResolvConf, uses_cluster_dns};
 
-use super::config_error::{ContainerConfigError, MAX_PATH_BYTES};
+use super::config_error::ContainerConfigError;
 use super::container::{command_line, merged_env, security};
-use super::context::{about_container, about_pod, find_container};
+use super::context::{about_container, about_pod, find_container, full_name};
 use super::fields;
 use super::history::{BACKOFF_ANNOTATION, Exit, IMAGE_ANNOTATION, MESSAGE_ANNOTATION, latest};
 use super::resize::{self, RESOURCES_ANNOTATION};
+use super::sub_path;
 use super::worker::Worker;
 use crate::bounded::{self, NOTE_MAX_BYTES};
 use crate::edge;
-use crate::env::{MAX_BYTES, by_name, environment, expand};
+use crate::env::{MAX_BYTES, by_name, environment};
 use crate::image::ImageFailure;
 use crate::objects::references;
 use crate::ports::{ContainerConfig, Device, Image, Mount, RuntimeError, Seccomp};
@@ -36,6 +37,9 @@ const SE_LINUX: &str = "/sys/fs/selinux/enforce";
 /// A profile that names every call has some thirty kilobytes.
 const SECCOMP_MAX_BYTES: usize = 1 << 20;
 const DEFAULT_MESSAGE_PATH: &str = "/dev/termination-log";
+/// Files in the pod's directory that are written once per sandbox, so that a container's changes to
+/// them survive the start of the next one. They are read-only under `readOnlyRootFilesystem`.
+const SANDBOX_FILES: [&str; 2] = ["hostname", "resolv.conf"];
 
 type Env = Vec<(String, String)>;
 
@@ -75,7 +79,7 @@ impl Worker {
             }
         };
         self.trace("container is created");
-        self.ctx.recorder.normal(&about, "Created", format!("Created container: {name}"));
+        self.ctx.recorder.normal(&about, "Created", "Container created");
         let has_hook = container.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
         self.prober.set_in_hook(has_hook.then(|| id.clone()));
         if let Err(why) = self.ctx.runtime.start_container(&id).await {
@@ -86,7 +90,7 @@ impl Worker {
         }
         drop(permit);
         self.trace("container is started");
-        self.ctx.recorder.normal(&about, "Started", format!("Started container {name}"));
+        self.ctx.recorder.normal(&about, "Started", "Container started");
         {
             let mut memory = self.memory();
             memory.waiting.remove(name);
@@ -94,6 +98,7 @@ impl Worker {
         }
         // The status is written while the hook still runs.
         self.handle.wake.notify_one();
+        self.link_log(name, &id, &config.log_path).await;
         self.post_start(pod, container, &id).await;
         self.prober.set_in_hook(None);
     }
@@ -136,8 +141,12 @@ impl Worker {
         fields::of_container(pod, container, Path::new(SE_LINUX).exists())?;
         let facts = self.facts(pod);
         let env = self.environment(pod, container, &facts).await?;
+        let granted = Box::pin(self.ctx.devices.prepare(pod, container, &self.ctx.config)).await?;
+        // The pod's own variables come last, so they override those of device plugins.
+        let env: Env = granted.env.into_iter().chain(env).collect();
         let mut security = security(pod, container, &image.config)?;
         security.seccomp = self.seccomp(pod, container)?;
+        security.apparmor = crate::apparmor::requested(pod, container)?;
         let mut image = image;
         if let Some(lifecycle) = &container.lifecycle
             && !lifecycle.stop_signal.is_empty()
@@ -146,6 +155,8 @@ impl Worker {
         }
         let message_file = self.message_file(&container.name, attempt);
         let (mounts, devices) = self.mounts(pod, container, &env, &facts, &message_file).await?;
+        let (mounts, devices) =
+            ([granted.mounts, mounts].concat(), [granted.devices, devices].concat());
         let log_path = self
             .ctx
             .config
@@ -268,6 +279,15 @@ impl Worker {
         built.map_err(ContainerConfigError::Mounts)?
     }
 
+    /// Called before a sandbox is created, so that its first container writes them again.
+    pub async fn remove_sandbox_files(&self) {
+        let pod_dir = self.ctx.config.pod_dir(&self.pod_ref.uid);
+        for name in SANDBOX_FILES {
+            // A pod's first sandbox has none.
+            let _ = tokio::fs::remove_file(pod_dir.join(name)).await;
+        }
+    }
+
     /// File names below the pod's folder, where containers see them, and what they hold.
     fn etc_files(&self, pod: &Pod, facts: &Facts) -> Vec<(&'static str, &'static str, String)> {
         let config = &self.ctx.config;
@@ -281,6 +301,13 @@ impl Worker {
         let own = ResolvConf::parse(&host("resolv.conf"));
         let (resolv, left_out) =
             ResolvConf::of_pod(&pod.spec, &pod.metadata.namespace, cluster, &own);
+        if config.cluster_dns.is_empty() && uses_cluster_dns(&pod.spec) {
+            let message = format!(
+                "pod: {:?}. kubelet does not have ClusterDNS IP configured and cannot create Pod using \"ClusterFirst\" policy. Falling back to \"Default\" policy.",
+                full_name(&self.pod_ref)
+            );
+            self.ctx.recorder.warning(&about_pod(pod), "MissingClusterDNS", message);
+        }
         for words in left_out {
             self.ctx.recorder.warning(&about_pod(pod), "DNSConfigForming", words);
         }
@@ -347,18 +374,23 @@ impl MountBuilder {
         let taken = |path: &str| {
             self.container.volume_mounts.iter().any(|m| m.mount_path.trim_end_matches('/') == path)
         };
+        let security = self.container.security_context.as_ref();
+        let read_only_root = security.is_some_and(|s| s.read_only_root_filesystem == Some(true));
         for (name, path, text) in &self.etc_files {
             if taken(path) {
                 continue;
             }
             let file = self.pod_dir.join(name);
-            write_if_changed(&file, text)?;
-            all.push(plain(file, path));
+            let per_sandbox = SANDBOX_FILES.contains(name);
+            if !per_sandbox || !std::fs::metadata(&file).is_ok_and(|found| found.len() > 0) {
+                write_if_changed(&file, text)?;
+            }
+            all.push(Mount { read_only: per_sandbox && read_only_root, ..plain(file, path) });
         }
         let path = &self.container.termination_message_path;
         let path = if path.is_empty() { DEFAULT_MESSAGE_PATH } else { path };
         self.make_message_file()?;
-        all.push(plain(self.message_file.clone(), path));
+        all.push(plain(self.message_file.clone(), &absolute(path)));
         let devices = self.container.volume_devices.iter().map(|device| self.device(device));
         Ok((all, devices.collect::<Result<_, _>>()?))
     }
@@ -382,17 +414,17 @@ impl MountBuilder {
         let found = found.map_err(ContainerConfigError::io("inspect device", &volume.path))?;
         Ok(Device {
             container_path: wanted.device_path.clone(),
+            kind: 'b',
             major: u64::from(libc::major(found.rdev())),
             minor: u64::from(libc::minor(found.rdev())),
             mode: found.mode() & 0o777,
             uid: found.uid(),
             gid: found.gid(),
-            read_only: volume.read_only,
+            access: if volume.read_only { "r" } else { "rwm" }.into(),
         })
     }
 
     fn make_message_file(&self) -> Result<(), ContainerConfigError> {
-        use std::os::unix::fs::PermissionsExt;
         let file = &self.message_file;
         let made = (|| {
             if let Some(dir) = file.parent() {
@@ -434,17 +466,7 @@ impl MountBuilder {
         source: &Path,
         env: &HashMap<&str, &str>,
     ) -> Result<PathBuf, ContainerConfigError> {
-        let value = |name: &str| env.get(name).copied();
-        let sub = if mount.sub_path_expr.is_empty() {
-            mount.sub_path.clone()
-        } else {
-            let sub = expand(&mount.sub_path_expr, value, MAX_PATH_BYTES);
-            let sub = sub.ok_or_else(|| ContainerConfigError::LongSubPath(mount.name.clone()))?;
-            if sub.contains("$(") {
-                return Err(ContainerConfigError::SubPathValue(mount.sub_path_expr.clone()));
-            }
-            sub
-        };
+        let sub = sub_path::resolve(mount, env)?;
         if sub.is_empty() {
             return Ok(source.to_path_buf());
         }
@@ -496,7 +518,9 @@ fn write_if_changed(path: &Path, text: &str) -> Result<(), ContainerConfigError>
         return Ok(());
     }
     // In place: a running container has this very file mounted.
-    std::fs::write(path, text).map_err(ContainerConfigError::io("write", path))
+    std::fs::write(path, text)
+        .and_then(|()| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644)))
+        .map_err(ContainerConfigError::io("write", path))
 }
 
 #[cfg(test)]

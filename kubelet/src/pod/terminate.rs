@@ -2,6 +2,7 @@
 //! then sandbox and network, the API object, and everything on disk. Every step may be
 //! repeated, and a shorter grace period asked for meanwhile counts at once.
 
+use std::cmp::Reverse;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,10 +15,12 @@ use skiff_proto::model::{Container, Pod};
 use skiff_proto::resource;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::context::{about_container, about_pod, find_container};
 use super::execute::SyncError;
-use super::plan::{Role, role};
+use super::log_links;
+use super::plan::is_sidecar;
 use super::volumes::release_images;
 use super::worker::{Desired, Observed, Worker};
 use crate::edge;
@@ -26,8 +29,9 @@ use crate::volume;
 
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LAST_RETRY: Duration = Duration::from_secs(30);
-/// Upstream leaves a container this long after its preStop hook, whatever the hook took.
-const AFTER_HOOK: Duration = Duration::from_secs(2);
+/// The least time between the stop signal and SIGKILL for a container that has spent its grace
+/// period in its preStop hook or waiting for other containers.
+pub const MIN_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const DEFAULT_GRACE_SECS: i64 = 30;
 /// Longer than anybody waits, and what clocks can add without running over.
 const GRACE_MAX_SECS: i64 = i32::MAX as i64;
@@ -45,7 +49,8 @@ fn grace(desired: &Desired) -> Duration {
     let spec = desired.pod.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECS);
     let seconds = desired.pod.metadata.deletion_grace_period_seconds.unwrap_or(spec);
     // Deleted by force: nobody waits for it any more.
-    let seconds = if desired.removed { seconds.min(1) } else { seconds };
+    let is_forced = desired.removed && !crate::static_pod::is_static(&desired.pod);
+    let seconds = if is_forced { seconds.min(1) } else { seconds };
     bounded_grace(seconds)
 }
 
@@ -90,7 +95,11 @@ impl Worker {
         let observed = self.look_quietly().await.map_err(SyncError::State)?;
         self.prober.only_readiness();
         self.write_status(pod, &observed, SystemTime::now());
-        self.kill_containers(pod, &observed, grace(desired)).await?;
+        tokio::select! {
+            biased;
+            killed = self.kill_containers(pod, &observed, grace(desired)) => killed?,
+            () = self.report_while_stopping(pod) => {}
+        }
         self.prober.stop();
         let observed = self.look(pod).await?;
         self.prober.stop();
@@ -108,11 +117,25 @@ impl Worker {
         self.sweep_network().await?;
         // Before the object goes: who comes in its place may be here at once, and wants the same port.
         self.ctx.admission.release(&self.pod_ref.uid);
+        self.ctx.devices.release(&self.pod_ref.uid);
         if !desired.removed {
             self.writer.flush().await;
             self.delete_object(pod).await;
         }
         self.clean_disk(pod).await
+    }
+
+    /// Reports readiness changes and exits during the grace period. Never returns.
+    async fn report_while_stopping(&self, pod: &Pod) {
+        loop {
+            self.handle.wake.notified().await;
+            // The final status is written after the sandbox has stopped.
+            if let Ok(observed) = self.look(pod).await
+                && observed.containers.iter().any(|c| c.phase == Phase::Running)
+            {
+                self.write_status(pod, &observed, SystemTime::now());
+            }
+        }
     }
 
     /// The last delete; finalizers may keep the object longer, which is not ours to wait for.
@@ -137,44 +160,52 @@ impl Worker {
         }
     }
 
-    /// Ends all running containers: the pod's own side by side, then sidecars, the last first.
+    /// Stops all running containers. Their preStop hooks all start at once. A sidecar gets its stop
+    /// signal after the main containers and the sidecars declared after it have exited.
     pub async fn kill_containers(
         &self,
         pod: &Arc<Pod>,
         observed: &Observed,
         grace: Duration,
     ) -> Result<(), SyncError> {
-        let running: Vec<&ContainerState> =
-            observed.containers.iter().filter(|c| c.phase == Phase::Running).collect();
-        let deadline = Instant::now() + grace;
-        let (sidecars, others): (Vec<_>, Vec<_>) =
-            running.into_iter().partition(|c| role(pod, &c.name) == Role::Sidecar);
-        let ends = others.into_iter().map(|state| self.kill_one(pod, state, deadline));
-        join_all(ends).await.into_iter().collect::<Result<(), _>>()?;
-        let place = |state: &&ContainerState| {
-            pod.spec.init_containers.iter().position(|c| c.name == state.name)
-        };
-        let mut sidecars = sidecars;
-        sidecars.sort_by_key(|state| std::cmp::Reverse(place(state)));
-        for state in sidecars {
-            self.kill_one(pod, state, deadline).await?;
+        let mut running = Vec::new();
+        for state in &observed.containers {
+            if state.phase == Phase::Running {
+                running.push((state, stop_order(pod, &state.name), CancellationToken::new()));
+            }
         }
-        Ok(())
+        let mut stops = Vec::new();
+        for (state, order, stopped) in &running {
+            let running = &running;
+            let turn = async move {
+                for (_, other_order, other_stopped) in running {
+                    if other_order < order {
+                        other_stopped.cancelled().await;
+                    }
+                }
+            };
+            stops.push(async move {
+                let result = self.kill_one(pod, state, grace, turn).await;
+                stopped.cancel();
+                result
+            });
+        }
+        join_all(stops).await.into_iter().collect()
     }
 
     async fn kill_one(
         &self,
         pod: &Arc<Pod>,
         state: &ContainerState,
-        deadline: Instant,
+        grace: Duration,
+        turn: impl Future<Output = ()>,
     ) -> Result<(), SyncError> {
-        let left = deadline.saturating_duration_since(Instant::now());
         match find_container(pod, &state.name) {
             Some(container) => {
                 let text = format!("Stopping container {}", state.name);
-                self.end_container(pod, container, &state.id, &text, left).await
+                self.end_in_turn(pod, container, &state.id, &text, grace, turn).await
             }
-            None => self.stop(&state.name, &state.id, left).await,
+            None => self.stop(&state.name, &state.id, grace).await,
         }
     }
 
@@ -187,17 +218,32 @@ impl Worker {
         message: &str,
         grace: Duration,
     ) -> Result<(), SyncError> {
+        self.end_in_turn(pod, container, id, message, grace, async {}).await
+    }
+
+    /// Between the hook and the signal, waits for `turn` or the end of the grace period.
+    async fn end_in_turn(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        id: &str,
+        message: &str,
+        grace: Duration,
+        turn: impl Future<Output = ()>,
+    ) -> Result<(), SyncError> {
         let about = about_container(pod, container);
         self.ctx.recorder.normal(&about, "Killing", message);
-        let begun = Instant::now();
+        let deadline = Instant::now() + grace;
         let has_hook = container.lifecycle.as_ref().is_some_and(|l| l.pre_stop.is_some());
-        let mut left = grace;
+        let mut min_timeout = grace.min(MIN_STOP_TIMEOUT);
         let first = self.memory().hooked.insert(id.to_owned());
         if has_hook && first && !grace.is_zero() {
             self.pre_stop(pod, container, id, grace).await;
-            left = grace.saturating_sub(begun.elapsed()).max(AFTER_HOOK);
+            min_timeout = MIN_STOP_TIMEOUT;
         }
-        self.stop(&container.name, id, left).await
+        let _ = tokio::time::timeout_at(deadline, turn).await;
+        let timeout = deadline.saturating_duration_since(Instant::now()).max(min_timeout);
+        self.stop(&container.name, id, timeout).await
     }
 
     async fn stop(&self, name: &str, id: &str, grace: Duration) -> Result<(), SyncError> {
@@ -238,9 +284,15 @@ impl Worker {
     }
 }
 
+/// Containers with a smaller key stop first: all but sidecars, then sidecars from last to first.
+fn stop_order(pod: &Pod, name: &str) -> Option<Reverse<usize>> {
+    pod.spec.init_containers.iter().position(|c| c.name == name && is_sidecar(c)).map(Reverse)
+}
+
 /// Volumes and logs. The pod's folder goes last: by it the rest is found again.
 pub fn remove_files(logs: &Path, pod_dir: &Path) -> std::io::Result<()> {
     volume::tear_down(pod_dir)?;
+    log_links::remove(logs);
     remove_dir(logs)?;
     volume::remove(pod_dir)
 }

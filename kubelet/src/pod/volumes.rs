@@ -1,6 +1,6 @@
 //! The volumes of a pod, from its first container to its end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,6 +10,7 @@ use skiff_proto::model::{Container, Pod};
 
 use super::context::about_pod;
 use super::execute::SyncError;
+use super::resize;
 use super::worker::{Observed, Worker, is_over};
 use crate::edge;
 use crate::image::ImageFailure;
@@ -27,6 +28,21 @@ pub async fn release_images(runtime: &dyn Runtime, pod_dir: &Path, uid: &str) {
     {
         tracing::warn!(pod = uid, "failed to release the image volumes of a terminated pod: {why}");
     }
+}
+
+/// Drops the ConfigMap and Secret volumes that no container mounts. Charts declare such volumes for
+/// features that are turned off, and their objects need not exist.
+fn without_unused_volumes(pod: &Pod) -> Pod {
+    let spec = &pod.spec;
+    let containers = spec.init_containers.iter().chain(&spec.containers);
+    let mounts = containers.chain(&spec.ephemeral_containers).flat_map(|c| &c.volume_mounts);
+    let mounted: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect();
+    let mut pod = pod.clone();
+    pod.spec.volumes.retain(|volume| {
+        mounted.contains(volume.name.as_str())
+            || (volume.config_map.is_none() && volume.secret.is_none())
+    });
+    pod
 }
 
 impl Worker {
@@ -63,6 +79,9 @@ impl Worker {
             pod.spec.volumes.iter().any(|v| v.downward_api.is_some() || v.projected.is_some());
         if downward {
             versions.push(format!("{:?} {:?}", meta.labels, meta.annotations));
+            // A resize changes the files with a `resourceFieldRef`.
+            let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+            versions.extend(containers.map(resize::note));
         }
         // Each token has its own time, and one that is due is as good as none.
         let renewed = self.ctx.tokens.renew_at(&meta.uid).filter(|at| *at > SystemTime::now());
@@ -105,7 +124,7 @@ impl Worker {
         let drivers = self.wanted_of_drivers(pod, &lookups).await;
         lookups.drivers = drivers.map_err(|why| self.no_volume(pod, why))?;
         let (pod_dir, facts) = (self.ctx.config.pod_dir(&self.pod_ref.uid), self.facts(pod));
-        let (ctx, of) = (self.ctx.clone(), pod.clone());
+        let (ctx, of) = (self.ctx.clone(), without_unused_volumes(pod));
         let set_up = move || {
             let config = &ctx.config;
             volume::set_up(

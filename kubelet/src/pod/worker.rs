@@ -27,6 +27,7 @@ use super::history::{Exit, History, latest};
 use super::message::termination_message;
 use super::plan::{self, Action};
 use super::resize::Resize;
+use crate::eviction::worker::Eviction;
 use crate::ports::{ContainerState, Phase, PodRef, RuntimeError, SandboxState};
 use crate::probe::prober::Prober;
 use crate::shutdown::{Farewell, TERMINATED, TERMINATED_MESSAGE};
@@ -58,8 +59,9 @@ pub struct WorkerHandle {
     pub desired: watch::Sender<Desired>,
     /// The same pod, but a change of its status alone is news, too.
     pub in_api: watch::Sender<Arc<Pod>>,
-    /// Before the host goes down.
+    /// Stops the pod before the host goes down, or for an eviction.
     pub farewell: Farewell,
+    pub eviction: Eviction,
 }
 
 /// The pod as the runtime has it.
@@ -90,6 +92,7 @@ pub struct Memory {
     pub network_of: Option<u32>,
     pub failed: Option<Waiting>,
     pub resize: Resize,
+    pub metrics: crate::stats::metrics::PodMetrics,
     /// The node has decided whether it takes the pod.
     pub admitted: bool,
     pub terminated: bool,
@@ -154,6 +157,9 @@ impl Worker {
     async fn work(&self) {
         let mut updates = self.handle.desired.subscribe();
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+        // Before any other wait: after a restart, garbage collection starts right away.
+        let pod = updates.borrow().pod.clone();
+        Box::pin(async move { self.protect_images(&pod).await }).await;
         loop {
             let desired = updates.borrow_and_update().clone();
             if desired.removed || desired.pod.metadata.deletion_timestamp.is_some() {
@@ -186,6 +192,8 @@ impl Worker {
         pod: &Arc<Pod>,
         updates: &mut watch::Receiver<Desired>,
     ) -> Result<Option<SystemTime>, SyncError> {
+        let operation = if self.memory().admitted { "sync" } else { "create" };
+        let _timer = crate::stats::metrics::POD_SYNCS.timer([operation]);
         for _ in 0..MAX_LOOKS {
             if updates.has_changed().unwrap_or(false) {
                 return Ok(Some(SystemTime::now()));
@@ -194,16 +202,18 @@ impl Worker {
             self.admit(pod, &observed).await;
             self.heed_shutdown();
             let pod = &self.allocate(pod);
-            self.release_volumes(&observed).await;
+            self.protect_images(pod).await;
             self.refresh_volumes(pod, &observed).await?;
             let now = SystemTime::now();
             let actions = self.plan(pod, &observed, now);
             self.write_status(pod, &observed, now);
+            self.release_volumes(&observed).await;
             let wait = match actions.last() {
                 Some(Action::WaitUntil(at)) => Some(*at),
                 _ => None,
             };
             if actions.iter().all(|action| matches!(action, Action::WaitUntil(_))) {
+                self.clean_up_for_eviction(pod, &observed).await?;
                 if self.handle.farewell.grace().is_some() {
                     self.writer.flush().await;
                     self.handle.farewell.end();
@@ -221,11 +231,21 @@ impl Worker {
         Ok(Some(SystemTime::now() + LAST_RETRY))
     }
 
-    /// A pod whose host goes down has failed: whoever made it makes another one elsewhere.
+    /// A pod that is evicted, or whose host goes down, has failed: whoever made it makes another one elsewhere.
     fn heed_shutdown(&self) {
         if self.handle.farewell.grace().is_some() && !is_over(&self.writer) {
-            let why = || Waiting::new(TERMINATED, TERMINATED_MESSAGE);
-            self.memory().failed.get_or_insert_with(why);
+            let why = self.handle.eviction.failure();
+            let why = why.unwrap_or_else(|| Waiting::new(TERMINATED, TERMINATED_MESSAGE));
+            self.memory().failed.get_or_insert(why);
+        }
+    }
+
+    /// Keeps the pod's images from being removed for as long as it may start a container.
+    async fn protect_images(&self, pod: &Pod) {
+        let has_ended = self.memory().failed.is_some() || is_over(&self.writer);
+        match has_ended {
+            true => crate::image_gc::release(&self.ctx, &self.pod_ref.uid).await,
+            false => crate::image_gc::protect(&self.ctx, pod).await,
         }
     }
 
@@ -246,10 +266,14 @@ impl Worker {
                 _ = updates.changed() => {
                     // Seen again by the caller.
                     updates.mark_changed();
-                    if is_ending(&updates.borrow()) {
-                        self.ending.cancel();
+                    // The current step finishes first, but a deletion, now or later, ends its waits.
+                    let mut later = updates.clone();
+                    let deleted = async move { later.wait_for(is_ending).await.is_ok() };
+                    tokio::select! {
+                        biased;
+                        true = deleted => self.ending.cancel(),
+                        result = &mut executed => return result,
                     }
-                    // What runs now is finished first; the end of long waits was just asked for.
                     return executed.await;
                 }
                 () = self.handle.wake.notified() => {
@@ -333,9 +357,11 @@ impl Worker {
             terminated: memory.terminated,
             now,
         });
+        memory.metrics.update(pod, &previous, &status, memory.volumes.len());
         // Before anybody hears of it: who comes in the pod's place may be here at once.
         if matches!(status.phase.as_str(), "Succeeded" | "Failed") {
             self.ctx.admission.release(&self.pod_ref.uid);
+            self.ctx.devices.release(&self.pod_ref.uid);
         }
         self.writer.write(status);
     }
@@ -396,7 +422,13 @@ impl Worker {
                 latest(&observed.containers, name).is_some_and(|c| c.phase == Phase::Running);
             let exit = plan::last_exit(&observed.containers, &memory.history, name);
             let Some(exit) = exit.filter(|_| !running) else { continue };
-            let starts = plan::should_start(pod, &observed.containers, container, Some(&exit));
+            let starts = plan::should_start(
+                pod,
+                &observed.containers,
+                &memory.history,
+                container,
+                Some(&exit),
+            );
             let waits = plan::not_before(&observed.containers, &exit, container) > now;
             if !starts || !waits || memory.announced.get(name) == Some(&exit.attempt) {
                 continue;

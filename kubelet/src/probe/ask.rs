@@ -1,6 +1,6 @@
 //! Asks a container once: over HTTP, TCP, gRPC, or by a command inside it.
 
-use std::io;
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -9,11 +9,15 @@ use skiff_proto::model::{Container, GrpcAction, HttpGetAction, Probe, TcpSocketA
 use tokio::sync::mpsc;
 
 use super::http::{self, Get};
-use crate::ports::{ExecIo, Runtime};
+use super::url::Url;
+use crate::env::{MAX_BYTES, expand};
+use crate::ports::{ExecIo, Runtime, RuntimeError};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Success,
+    /// A success that gets an Event.
+    Warning(String),
     Failure(String),
     /// The question could not be put; it counts for nothing.
     Unknown(String),
@@ -22,7 +26,7 @@ pub enum Answer {
 impl Answer {
     pub fn success(&self) -> Option<bool> {
         match self {
-            Self::Success => Some(true),
+            Self::Success | Self::Warning(_) => Some(true),
             Self::Failure(_) => Some(false),
             Self::Unknown(_) => None,
         }
@@ -37,6 +41,10 @@ const OUTPUT_MAX_BYTES: usize = 10 * 1024;
 const GRPC_ANSWER_MAX_BYTES: usize = 4 << 10;
 const GRPC_HEADERS_MAX_BYTES: u32 = 16 << 10;
 
+const USER_AGENT: &str = "kube-probe/1.36";
+/// A probe that cannot be run is tried this often before the period counts as unknown.
+const MAX_ATTEMPTS: usize = 3;
+
 pub async fn ask(
     runtime: &dyn Runtime,
     container: &Container,
@@ -45,26 +53,24 @@ pub async fn ask(
     address: Option<IpAddr>,
     timeout: Duration,
 ) -> Answer {
-    if let Some(action) = &probe.exec {
-        let asked = exec(runtime, id, &action.command);
-        return tokio::time::timeout(timeout, asked).await.unwrap_or_else(|_| {
-            let command = action.command.join(" ");
-            Answer::Failure(format!(
-                "command timed out: {command:?} timed out after {}s",
-                timeout.as_secs()
-            ))
-        });
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let answer = if let Some(action) = &probe.exec {
+            exec_probe(runtime, container, id, &action.command, timeout).await
+        } else if let Some(action) = &probe.http_get {
+            http_get(container, action, address, timeout).await
+        } else if let Some(action) = &probe.tcp_socket {
+            tcp(container, action, address, timeout).await
+        } else if let Some(action) = &probe.grpc {
+            grpc(action, address, timeout).await
+        } else {
+            Answer::Unknown("missing probe handler".into())
+        };
+        if answer.success().is_some() || attempts == MAX_ATTEMPTS {
+            return answer;
+        }
     }
-    if let Some(get) = &probe.http_get {
-        return http_get(container, get, address, timeout, "kube-probe/1.36").await;
-    }
-    if let Some(socket) = &probe.tcp_socket {
-        return tcp(container, socket, address, timeout).await;
-    }
-    if let Some(action) = &probe.grpc {
-        return grpc(action, address, timeout).await;
-    }
-    Answer::Unknown("missing probe handler".into())
 }
 
 /// A port by number, or by the name a container gave it.
@@ -79,57 +85,61 @@ pub fn port(container: &Container, port: &IntOrString) -> Option<u16> {
     (number > 0).then_some(number)
 }
 
+/// Why a probe or hook has nowhere to connect to.
 #[derive(Debug, thiserror::Error)]
-enum ResolveError {
+pub enum TargetError {
     #[error("the pod has no address yet")]
     NoAddress,
-    #[error(transparent)]
-    Lookup(#[from] io::Error),
-    #[error("lookup {0}: no such host")]
-    NoHost(String),
+    #[error("invalid port {0}")]
+    Port(String),
 }
 
-async fn resolve(
+fn host_and_port(
+    container: &Container,
     host: &str,
-    address: Option<IpAddr>,
-    port: u16,
-) -> Result<SocketAddr, ResolveError> {
-    if host.is_empty() {
-        return Ok(SocketAddr::new(address.ok_or(ResolveError::NoAddress)?, port));
-    }
-    let host = host.trim_matches(['[', ']']);
-    let mut found = tokio::net::lookup_host((host, port)).await?;
-    found.next().ok_or_else(|| ResolveError::NoHost(host.to_owned()))
+    named_port: &IntOrString,
+    pod_ip: Option<IpAddr>,
+) -> Result<(String, u16), TargetError> {
+    let invalid = || TargetError::Port(named_port.to_string());
+    let port = port(container, named_port).ok_or_else(invalid)?;
+    let host = match host {
+        "" => pod_ip.ok_or(TargetError::NoAddress)?.to_string(),
+        host => host.trim_matches(['[', ']']).to_owned(),
+    };
+    Ok((host, port))
 }
 
-pub async fn http_get(
+pub fn url(
+    container: &Container,
+    action: &HttpGetAction,
+    pod_ip: Option<IpAddr>,
+) -> Result<Url, TargetError> {
+    let (host, port) = host_and_port(container, &action.host, &action.port, pod_ip)?;
+    Ok(Url::new(action.scheme.eq_ignore_ascii_case("https"), &host, port, &action.path))
+}
+
+async fn http_get(
     container: &Container,
     action: &HttpGetAction,
     address: Option<IpAddr>,
     timeout: Duration,
-    user_agent: &str,
 ) -> Answer {
-    let Some(port) = port(container, &action.port) else {
-        return Answer::Unknown(format!("invalid port {}", action.port));
-    };
-    let address = match resolve(&action.host, address, port).await {
-        Ok(address) => address,
+    let url = match url(container, action, address) {
+        Ok(url) => url,
         Err(why) => return Answer::Unknown(why.to_string()),
     };
-    let tls = action.scheme.eq_ignore_ascii_case("https");
-    let get = Get { address, tls, path: &action.path, headers: &action.http_headers, user_agent };
-    let scheme = if tls { "https" } else { "http" };
-    let path = action.path.trim_start_matches('/');
-    let url = format!("{scheme}://{address}/{path}");
-    match tokio::time::timeout(timeout, http::get(&get)).await {
-        Ok(Ok(status)) if (200..400).contains(&status.as_u16()) => Answer::Success,
-        Ok(Ok(status)) => {
-            Answer::Failure(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
+    let get = Get { url: &url, headers: &action.http_headers, user_agent: USER_AGENT };
+    let response = match http::get(&get, timeout).await {
+        Ok(response) => response,
+        Err(why) => return Answer::Failure(why.to_string()),
+    };
+    match response.status.as_u16() {
+        200..300 => Answer::Success,
+        300..400 => {
+            let body = String::from_utf8_lossy(&response.body);
+            Answer::Warning(format!("Probe terminated redirects, Response body: {body}"))
         }
-        Ok(Err(why)) => Answer::Failure(format!("Get {url:?}: {why}")),
-        Err(_) => Answer::Failure(format!(
-            "Get {url:?}: context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
-        )),
+        code => Answer::Failure(format!("HTTP probe failed with statuscode: {code}")),
     }
 }
 
@@ -139,22 +149,61 @@ async fn tcp(
     address: Option<IpAddr>,
     timeout: Duration,
 ) -> Answer {
-    let Some(port) = port(container, &action.port) else {
-        return Answer::Unknown(format!("invalid port {}", action.port));
-    };
-    let address = match resolve(&action.host, address, port).await {
-        Ok(address) => address,
+    let (host, port) = match host_and_port(container, &action.host, &action.port, address) {
+        Ok(target) => target,
         Err(why) => return Answer::Unknown(why.to_string()),
     };
-    match tokio::time::timeout(timeout, http::connect(address)).await {
+    match tokio::time::timeout(timeout, http::connect(&host, port)).await {
         Ok(Ok(_)) => Answer::Success,
         Ok(Err(why)) => Answer::Failure(why.to_string()),
-        Err(_) => Answer::Failure(format!("dial tcp {address}: i/o timeout")),
+        Err(_) => {
+            let address = Url::new(false, &host, port, "").authority();
+            Answer::Failure(format!("dial tcp {address}: i/o timeout"))
+        }
     }
 }
 
-/// Runs a command in the container; its output is the reason of a failure.
-pub async fn exec(runtime: &dyn Runtime, id: &str, command: &[String]) -> Answer {
+async fn exec_probe(
+    runtime: &dyn Runtime,
+    container: &Container,
+    id: &str,
+    command: &[String],
+    timeout: Duration,
+) -> Answer {
+    let Some(command) = expand_command(container, command) else {
+        return Answer::Unknown(format!("the command is longer than {MAX_BYTES} bytes"));
+    };
+    match tokio::time::timeout(timeout, exec(runtime, id, &command)).await {
+        Ok(Ok((0, _))) => Answer::Success,
+        Ok(Ok((_, output))) => Answer::Failure(output),
+        Ok(Err(why)) => Answer::Unknown(why.to_string()),
+        Err(_) => {
+            let (command, seconds) = (command.join(" "), timeout.as_secs());
+            Answer::Failure(format!("command timed out: {command:?} timed out after {seconds}s"))
+        }
+    }
+}
+
+/// Expands `$(VAR)` with the literal values in `env`. As in Kubernetes, a variable with `valueFrom`
+/// is empty here. `None` if the result is too long to execute.
+fn expand_command(container: &Container, command: &[String]) -> Option<Vec<String>> {
+    let env: HashMap<&str, &str> =
+        container.env.iter().map(|var| (var.name.as_str(), var.value.as_str())).collect();
+    let mut free_bytes = MAX_BYTES;
+    let expand_one = |argument: &String| {
+        let argument = expand(argument, |name| env.get(name).copied(), free_bytes)?;
+        free_bytes -= argument.len();
+        Some(argument)
+    };
+    command.iter().map(expand_one).collect()
+}
+
+/// Runs a command in the container, and returns its exit code and the start of its output.
+pub async fn exec(
+    runtime: &dyn Runtime,
+    id: &str,
+    command: &[String],
+) -> Result<(i32, String), RuntimeError> {
     let (stdout, mut output) = mpsc::channel(OUTPUT_CHUNKS);
     let stderr = stdout.clone();
     let io = ExecIo { stdin: None, stdout, stderr, resize: None, tty: false };
@@ -167,11 +216,7 @@ pub async fn exec(runtime: &dyn Runtime, id: &str, command: &[String]) -> Answer
         all
     };
     let (code, output) = tokio::join!(runtime.exec(id, command, io), read);
-    match code {
-        Ok(0) => Answer::Success,
-        Ok(_) => Answer::Failure(String::from_utf8_lossy(&output).trim_end().to_owned()),
-        Err(why) => Answer::Unknown(why.to_string()),
-    }
+    Ok((code?, String::from_utf8_lossy(&output).trim_end().to_owned()))
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -210,15 +255,28 @@ async fn grpc(action: &GrpcAction, address: Option<IpAddr>, timeout: Duration) -
 enum GrpcError {
     #[error(transparent)]
     Transport(#[from] tonic::transport::Error),
-    #[error("error: connect to {address}: {why}")]
+    #[error("error: failed to connect service at \"{address}\": {why}")]
     Connect { address: SocketAddr, why: tonic::transport::Error },
-    #[error("{}", .0.message())]
+    #[error("{}", status_message(.0))]
     Status(#[from] tonic::Status),
+}
+
+fn status_message(status: &tonic::Status) -> String {
+    let message = status.message();
+    match status.code() {
+        tonic::Code::Unimplemented => format!(
+            "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {message}"
+        ),
+        code => {
+            format!("error: health rpc probe failed: rpc error: code = {code:?} desc = {message}")
+        }
+    }
 }
 
 async fn grpc_check(address: SocketAddr, service: String) -> Result<i32, GrpcError> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
     let channel = endpoint?
+        .user_agent(USER_AGENT)?
         .http2_max_header_list_size(GRPC_HEADERS_MAX_BYTES)
         .connect()
         .await
@@ -235,4 +293,35 @@ async fn grpc_check(address: SocketAddr, service: String) -> Result<i32, GrpcErr
 
 fn http_path(path: &'static str) -> ::http::uri::PathAndQuery {
     ::http::uri::PathAndQuery::from_static(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_exec_probe_expands_literal_variables() {
+        let container = json!({"name": "c", "env": [
+            {"name": "PORT", "value": "5432"},
+            {"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
+            {"name": "HUGE", "value": "x".repeat(MAX_BYTES)},
+        ]});
+        let container: Container = serde_json::from_value(container).expect("a container");
+        let command = ["--port=$(PORT)", "--ip=$(IP)", "$(hostname) $$(PORT)"].map(String::from);
+        let expanded = expand_command(&container, &command).expect("fits");
+        assert_eq!(expanded, ["--port=5432", "--ip=", "$(hostname) $(PORT)"]);
+        assert_eq!(expand_command(&container, &["$(HUGE)".into(), "x".into()]), None);
+    }
+
+    #[test]
+    fn a_grpc_error_names_its_code() {
+        let message = |status| GrpcError::Status(status).to_string();
+        assert_eq!(
+            message(tonic::Status::not_found("no db")),
+            "error: health rpc probe failed: rpc error: code = NotFound desc = no db"
+        );
+        assert!(message(tonic::Status::unimplemented("")).contains("does not implement"));
+    }
 }

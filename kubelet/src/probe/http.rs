@@ -1,39 +1,61 @@
-//! One GET over HTTP/1.1, plain or with TLS that trusts anybody, as probes are specified. Of the answer
-//! the status alone is of interest: the connection ends with it, whatever would follow.
+//! The HTTP/1.1 client of probes and hooks. It follows redirects within one host, and does not
+//! verify certificates.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Request, StatusCode, header};
-use http_body_util::Empty;
+use http_body_util::{BodyExt, Empty};
 use hyper::body::Bytes;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::{ClientConfig, DigitallySignedStruct, InvalidMessage, SignatureScheme};
 use skiff_kit::http::{ConnectionOptions, handshake};
 use skiff_proto::model::HttpHeader;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
+
+use super::url::{LocationError, Url, split_scheme};
 
 /// Of the answer's headers; a longer one is an error.
 const HEADERS_MAX_BYTES: usize = 64 << 10;
 /// How many there may be.
 const HEADERS_MAX: usize = 1000;
+/// The rest of a response body is not read.
+const BODY_MAX_BYTES: usize = 10 << 10;
+const MAX_REDIRECTS: usize = 10;
 /// Headers that the client writes itself, as Go's does.
 const OWN: [HeaderName; 4] =
     [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::TRAILER];
 
 /// What is asked.
 pub struct Get<'a> {
-    pub address: SocketAddr,
-    pub tls: bool,
-    pub path: &'a str,
+    pub url: &'a Url,
     pub headers: &'a [HttpHeader],
     /// Who asks: `kube-probe/1.36`.
     pub user_agent: &'a str,
+}
+
+#[derive(Debug)]
+pub struct Response {
+    pub status: StatusCode,
+    /// As much of the body as arrived in time, up to `BODY_MAX_BYTES`.
+    pub body: Vec<u8>,
+    /// The `Location` header, if the status is one that clients follow.
+    redirect: Option<String>,
+}
+
+/// A failed request. After a redirect, `url` differs from the one in the manifest.
+#[derive(Debug, thiserror::Error)]
+#[error("Get {url:?}: {why}")]
+pub struct RequestError {
+    url: String,
+    pub why: GetError,
 }
 
 /// Worded as upstream's client words them.
@@ -41,6 +63,16 @@ pub struct Get<'a> {
 pub enum GetError {
     #[error("dial tcp {address}: {}", dial_words(.why))]
     Dial { address: SocketAddr, why: io::Error },
+    #[error("dial tcp: lookup {0}: no such host")]
+    Lookup(String),
+    #[error("context deadline exceeded (Client.Timeout exceeded while awaiting headers)")]
+    Timeout,
+    #[error("stopped after {MAX_REDIRECTS} redirects")]
+    TooManyRedirects,
+    #[error(transparent)]
+    Location(#[from] LocationError),
+    #[error("http: server gave HTTP response to HTTPS client")]
+    PlainHttp,
     #[error("tls: {0}")]
     Tls(io::Error),
     #[error("tls: {0}")]
@@ -62,35 +94,110 @@ fn dial_words(why: &io::Error) -> String {
     }
 }
 
-pub async fn get(request: &Get<'_>) -> Result<StatusCode, GetError> {
-    let stream = connect(request.address).await?;
-    if !request.tls {
-        return exchange(stream, request).await;
+/// Returns the first response that is not a redirect to the same host. The port and the scheme may
+/// change. `timeout` covers all requests together.
+pub async fn get(first: &Get<'_>, timeout: Duration) -> Result<Response, RequestError> {
+    let deadline = Instant::now() + timeout;
+    let (mut url, mut headers) = (first.url.clone(), first.headers.to_vec());
+    for _ in 0..MAX_REDIRECTS {
+        let failed = |why| RequestError { url: url.to_string(), why };
+        let request = Get { url: &url, headers: &headers, user_agent: first.user_agent };
+        let response = get_once(&request, deadline).await.map_err(failed)?;
+        let Some(location) = &response.redirect else { return Ok(response) };
+        let next = url.join(location).map_err(|why| failed(why.into()))?;
+        if next.host != url.host {
+            return Ok(response);
+        }
+        // A custom Host header survives only relative redirects.
+        if split_scheme(location).is_some() {
+            headers.retain(|header| !header.name.eq_ignore_ascii_case("host"));
+        }
+        url = next;
     }
-    let name = ServerName::IpAddress(request.address.ip().into());
-    let tls = TlsConnector::from(tls_config()?).connect(name, stream).await;
-    exchange(tls.map_err(GetError::Tls)?, request).await
+    Err(RequestError { url: url.to_string(), why: GetError::TooManyRedirects })
 }
 
-pub async fn connect(address: SocketAddr) -> Result<TcpStream, GetError> {
-    TcpStream::connect(address).await.map_err(|why| GetError::Dial { address, why })
+/// Once the status has arrived, a body that stalls or is cut off is not an error.
+async fn get_once(request: &Get<'_>, deadline: Instant) -> Result<Response, GetError> {
+    let mut response = None;
+    let sent = tokio::time::timeout_at(deadline, send(request, &mut response)).await;
+    match (response, sent) {
+        (Some(response), _) => Ok(response),
+        (None, Ok(Err(why))) => Err(why),
+        (None, _) => Err(GetError::Timeout),
+    }
 }
 
-async fn exchange<S>(stream: S, get: &Get<'_>) -> Result<StatusCode, GetError>
+async fn send(request: &Get<'_>, response: &mut Option<Response>) -> Result<(), GetError> {
+    let Url { tls, host, port, .. } = request.url;
+    let (stream, address) = connect(host, *port).await?;
+    if !tls {
+        return exchange(stream, request, response).await;
+    }
+    let name = ServerName::try_from(host.clone());
+    let name = name.unwrap_or_else(|_| ServerName::IpAddress(address.ip().into()));
+    let stream = TlsConnector::from(tls_config()?).connect(name, stream).await;
+    exchange(stream.map_err(tls_error)?, request, response).await
+}
+
+fn tls_error(error: io::Error) -> GetError {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            GetError::PlainHttp
+        }
+        _ => GetError::Tls(error),
+    }
+}
+
+/// Tries each address of `host` in turn, and reports the first error if none accepts.
+pub async fn connect(host: &str, port: u16) -> Result<(TcpStream, SocketAddr), GetError> {
+    let not_found = || GetError::Lookup(host.to_owned());
+    let mut error = None;
+    for address in tokio::net::lookup_host((host, port)).await.map_err(|_| not_found())? {
+        match TcpStream::connect(address).await {
+            Ok(stream) => return Ok((stream, address)),
+            Err(why) => error = error.or(Some(GetError::Dial { address, why })),
+        }
+    }
+    Err(error.unwrap_or_else(not_found))
+}
+
+/// Fills in `response` as it arrives.
+async fn exchange<S>(
+    stream: S,
+    get: &Get<'_>,
+    response: &mut Option<Response>,
+) -> Result<(), GetError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut options = ConnectionOptions::new();
     options.title_case_headers(true).max_buf_size(HEADERS_MAX_BYTES).max_headers(HEADERS_MAX);
     let (mut sender, connection) = handshake(stream, options).await?;
-    let response = sender.send_request(request(get)?);
-    tokio::pin!(response);
+    let sent = sender.send_request(request(get)?);
+    let received = async {
+        let (head, mut frames) = sent.await?.into_parts();
+        let is_redirect = matches!(head.status.as_u16(), 301..=303 | 307 | 308);
+        let location =
+            head.headers.get(header::LOCATION).filter(|to| is_redirect && !to.is_empty());
+        let redirect = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
+        let response =
+            response.insert(Response { status: head.status, body: Vec::new(), redirect });
+        // Closing with an unread body resets the connection, which many servers log as an error.
+        while response.body.len() < BODY_MAX_BYTES {
+            let Some(Ok(frame)) = frames.frame().await else { break };
+            let data = frame.into_data().unwrap_or_default();
+            response.body.extend(data.iter().take(BODY_MAX_BYTES - response.body.len()));
+        }
+        Ok::<_, hyper::Error>(())
+    };
+    tokio::pin!(received);
     // Given up together: nothing is left that could go on reading.
     tokio::select! {
-        response = &mut response => Ok(response?.status()),
+        received = &mut received => Ok(received?),
         // An answer without a body may come in one piece with the connection's end.
-        ended = connection => match (response.await, ended) {
-            (Ok(response), _) => Ok(response.status()),
+        ended = connection => match (received.await, ended) {
+            (Ok(()), _) => Ok(()),
             (Err(_), Err(why)) => Err(why.into()),
             (Err(_), Ok(())) => Err(GetError::Eof),
         },
@@ -100,16 +207,14 @@ where
 /// As upstream's `NewRequestForHTTPGetAction` and Go's client: repeated headers are all sent, the first Host is
 /// the request's host, and of User-Agent the first counts.
 fn request(get: &Get<'_>) -> Result<Request<Empty<Bytes>>, http::Error> {
-    let path =
-        if get.path.starts_with('/') { get.path.to_owned() } else { format!("/{}", get.path) };
     let first = |wanted: HeaderName| {
         let mut named =
             get.headers.iter().filter(|h| wanted.as_str().eq_ignore_ascii_case(&h.name));
         named.next().map(|header| header.value.as_str())
     };
-    let address = get.address.to_string();
+    let address = get.url.authority();
     let host = first(header::HOST).filter(|host| !host.is_empty()).unwrap_or(&address);
-    let mut request = Request::get(path).header(header::HOST, host);
+    let mut request = Request::get(&get.url.target).header(header::HOST, host);
     let agent = first(header::USER_AGENT).unwrap_or(get.user_agent);
     if !agent.is_empty() {
         request = request.header(header::USER_AGENT, agent);
@@ -193,9 +298,7 @@ mod tests {
             .map(|(name, value)| HttpHeader { name: (*name).into(), value: (*value).into() })
             .collect();
         let get = Get {
-            address: ([10, 42, 0, 2], 80).into(),
-            tls: false,
-            path: "healthz",
+            url: &Url::new(false, "10.42.0.2", 80, "healthz"),
             headers: &headers,
             user_agent: "kube-probe/1.36",
         };
@@ -253,6 +356,12 @@ mod tests {
         );
     }
 
+    async fn get_root(address: SocketAddr) -> Result<Response, RequestError> {
+        let url = &Url::new(false, &address.ip().to_string(), address.port(), "/");
+        let request = Get { url, headers: &[], user_agent: "kube-probe/1.36" };
+        get(&request, Duration::from_secs(20)).await
+    }
+
     /// Answers each connection with `begin` and then with `more` for ever.
     async fn endless(begin: &'static [u8], more: &'static [u8]) -> SocketAddr {
         use tokio::io::AsyncWriteExt;
@@ -294,11 +403,9 @@ mod tests {
             (String::new(), Err("EOF")),
         ] {
             let address = answering(answer.clone()).await;
-            let request =
-                Get { address, tls: false, path: "/", headers: &[], user_agent: "kube-probe/1.36" };
             for _ in 0..20 {
-                let got = get(&request).await;
-                let got = got.map(|status| status.as_u16()).map_err(|why| why.to_string());
+                let got = get_root(address).await;
+                let got = got.map(|got| got.status.as_u16()).map_err(|e| e.why.to_string());
                 assert_eq!(got, expected.map_err(str::to_owned), "{answer}");
             }
         }
@@ -306,22 +413,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_endless_answer_is_not_read() {
-        let ask = async |address: SocketAddr| {
-            let request =
-                Get { address, tls: false, path: "/", headers: &[], user_agent: "kube-probe/1.36" };
-            tokio::time::timeout(std::time::Duration::from_secs(20), get(&request)).await
-        };
         let body = endless(b"HTTP/1.1 200 OK\r\n\r\n", b"xxxxxxxxxxxxxxxxxxxxxxxx").await;
-        let answer = ask(body).await.expect("answers");
-        assert_eq!(answer.expect("a status"), StatusCode::OK);
+        let response = get_root(body).await.expect("a response");
+        assert_eq!((response.status, response.body.len()), (StatusCode::OK, BODY_MAX_BYTES));
         let head = endless(b"HTTP/1.1 200 OK\r\n", b"X-More: and more of it, for ever\r\n").await;
-        let why = ask(head).await.expect("answers").expect_err("refused");
-        assert!(!why.to_string().is_empty(), "{why:?}");
+        let why = get_root(head).await.expect_err("refused").why;
+        assert!(!matches!(why, GetError::Timeout), "{why:?}");
     }
 
     #[test]
     fn no_character_in_a_probe_splits_a_header_or_the_request_line() {
-        let address = SocketAddr::from(([127, 0, 0, 1], 80));
         for c in '\0'..='\u{ff}' {
             let text = &*format!("a{c}b");
             let breaks_line = matches!(c, '\r' | '\n' | '\0');
@@ -329,12 +430,13 @@ mod tests {
                 [(text, "x", "v"), ("/", text, "v"), ("/", "x", text), ("/", "Host", text)]
             {
                 let headers = &[HttpHeader { name: name.into(), value: value.into() }];
-                match request(&Get { address, tls: false, path, headers, user_agent: "probe" }) {
+                let url = &Url::new(false, "127.0.0.1", 80, path);
+                match request(&Get { url, headers, user_agent: "probe" }) {
                     Ok(request) => {
-                        assert!(
-                            !breaks_line && !request.uri().to_string().contains(' '),
-                            "{text:?}"
-                        );
+                        // A path is escaped. A header cannot be.
+                        assert!(!breaks_line || path == text, "{text:?}");
+                        let uri = request.uri().to_string();
+                        assert!(!uri.contains([' ', '\r', '\n', '\0']), "{text:?}");
                         assert_eq!(request.headers()[name].as_bytes(), value.as_bytes());
                     }
                     Err(_) => assert!(!c.is_ascii_alphanumeric(), "{text:?}"),

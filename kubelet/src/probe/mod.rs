@@ -8,6 +8,7 @@ pub mod ask;
 pub mod http;
 pub mod machine;
 pub mod prober;
+pub mod url;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
@@ -58,9 +59,14 @@ impl Results {
         self.get(Kind::Liveness, id) == Some(false)
     }
 
+    /// True while the container's postStart hook runs.
+    pub fn is_in_hook(&self, id: &str) -> bool {
+        self.in_hook.as_deref() == Some(id)
+    }
+
     /// A running container has started once its postStart hook and its startup probe are through.
     pub fn started(&self, container: &Container, id: &str) -> bool {
-        self.in_hook.as_deref() != Some(id)
+        !self.is_in_hook(id)
             && (container.startup_probe.is_none() || self.get(Kind::Startup, id) == Some(true))
     }
 

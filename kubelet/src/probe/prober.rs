@@ -82,7 +82,7 @@ impl Prober {
         }
         for state in containers.iter().filter(|c| c.phase == Phase::Running) {
             let Some(container) = find_container(pod, &state.name) else { continue };
-            if role(pod, &state.name) == Role::Init {
+            if role(pod, &state.name) == Role::Init || lock(&self.results).is_in_hook(&state.id) {
                 continue;
             }
             let started = lock(&self.results).started(container, &state.id);
@@ -112,6 +112,7 @@ impl Prober {
             ctx: self.ctx.clone(),
             wake: self.wake.clone(),
             results: self.results.clone(),
+            metrics: self.ctx.stats.probes.series(&pod.metadata, &container.name, kind),
             about: about_container(pod, container),
             container: container.clone(),
             id: state.id.clone(),
@@ -170,6 +171,7 @@ struct Task {
     ctx: Arc<Context>,
     wake: Arc<Notify>,
     results: Arc<Mutex<Results>>,
+    metrics: Arc<crate::stats::probes::ProbeSeries>,
     about: ObjectReference,
     container: Container,
     id: String,
@@ -189,6 +191,7 @@ impl Task {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         while !machine.is_over() {
             ticks.tick().await;
+            let start = std::time::Instant::now();
             let asked = ask(
                 &*self.ctx.runtime,
                 &self.container,
@@ -200,6 +203,7 @@ impl Task {
             // One that panics has said nothing; the period is its pause.
             let answer = edge::caught("kubelet-probe", self.object(), asked).await;
             let answer = answer.unwrap_or_else(|panicked| Answer::Unknown(panicked.to_string()));
+            self.metrics.record(answer.success(), start.elapsed());
             self.tell(&answer);
             if let Some(verdict) = machine.answer(answer.success())
                 && lock(&self.results).set(self.kind, &self.id, verdict)
@@ -217,6 +221,10 @@ impl Task {
         let kind = self.kind.name();
         match answer {
             Answer::Success => {}
+            Answer::Warning(why) => {
+                let text = format!("{kind} probe warning: {why}");
+                self.ctx.recorder.warning(&self.about, "ProbeWarning", text);
+            }
             Answer::Failure(why) => {
                 let text = format!("{kind} probe failed: {why}");
                 self.ctx.recorder.warning(&self.about, "Unhealthy", text);

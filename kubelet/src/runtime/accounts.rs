@@ -1,5 +1,4 @@
-//! Reads `/etc/passwd` and `/etc/group` of an image from its layers, without mounting anything: the mounts
-//! of a snapshot name the folders, topmost first.
+//! Reads `/etc/passwd` and `/etc/group` of an image.
 
 use std::path::Path;
 
@@ -11,10 +10,26 @@ use crate::bounded;
 
 /// A longer one is none that a sane system reads at every start.
 const FILE_MAX_BYTES: usize = 4 << 20;
+const MAX_LOOKUP_ATTEMPTS: usize = 32;
+const FILES: [&str; 2] = ["etc/passwd", "etc/group"];
 
-pub(super) fn read(mounts: &[Mount]) -> Accounts {
-    let layers = layers(mounts);
-    Accounts { passwd: read_file(&layers, "etc/passwd"), group: read_file(&layers, "etc/group") }
+/// `root` has the image's merged layers. A file that is missing or not regular counts as empty.
+pub(super) fn read(root: &Path) -> Accounts {
+    let [passwd, group] = FILES.map(|path| {
+        retry_raced(|| bounded::read_in(root, path, FILE_MAX_BYTES)).unwrap_or_default()
+    });
+    Accounts { passwd, group }
+}
+
+/// True if one of the files exists but is not regular, such as a named pipe.
+pub(super) fn has_special_file(root: &Path) -> bool {
+    FILES.iter().any(|path| bounded::read_in(root, path, 0) == Err(Errno::EINVAL))
+}
+
+/// `openat2` fails on a link with `..` if anything on the host is mounted at the same moment.
+pub(super) fn retry_raced<T>(open: impl Fn() -> Result<T, Errno>) -> Result<T, Errno> {
+    let mut attempts = std::iter::repeat_with(open).take(MAX_LOOKUP_ATTEMPTS);
+    attempts.find(|result| !matches!(result, Err(Errno::EAGAIN))).unwrap_or(Err(Errno::EAGAIN))
 }
 
 /// `lowerdir=top:next:...` of an overlay, or the one folder of a bind mount.
@@ -26,54 +41,31 @@ pub(super) fn layers(mounts: &[Mount]) -> Vec<String> {
     }
 }
 
-fn read_file(layers: &[String], path: &str) -> String {
-    for layer in layers {
-        match bounded::read_in(Path::new(layer), path, FILE_MAX_BYTES) {
-            Ok(text) => return text,
-            Err(Errno::ENOENT | Errno::ENOTDIR) => {}
-            // A whiteout is a device that cannot be opened: deleted from here down.
-            Err(_) => return String::new(),
-        }
-    }
-    String::new()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
     use nix::sys::stat::Mode;
 
     use super::*;
 
     #[test]
-    fn the_topmost_file_counts_and_links_stay_inside() {
-        let dir = tempfile::tempdir().expect("a folder");
-        let layer = |name: &str| {
-            let path = dir.path().join(name);
-            std::fs::create_dir_all(path.join("etc")).expect("a layer");
-            path
-        };
-        let (top, below) = (layer("top"), layer("below"));
-        std::fs::write(below.join("etc/passwd"), "below").expect("a file");
-        std::fs::write(below.join("etc/group"), "group").expect("a file");
-        std::fs::write(dir.path().join("outside"), "outside").expect("a file");
-        std::fs::write(top.join("etc/passwd"), "top").expect("a file");
-        std::os::unix::fs::symlink("/../../outside", top.join("etc/group")).expect("a link");
-        let mount = Mount {
-            options: vec![format!("lowerdir={}:{}", top.display(), below.display())],
-            ..Default::default()
-        };
-        let accounts = read(&[mount]);
-        assert_eq!(accounts.passwd, "top");
-        assert_eq!(accounts.group, "group", "the link leads nowhere in its own layer");
-        // A whiteout is a device, too.
-        std::fs::remove_file(top.join("etc/passwd")).expect("removed");
-        nix::unistd::mkfifo(&top.join("etc/passwd"), Mode::S_IRWXU).expect("a pipe");
-        let hidden = Mount {
-            options: vec![format!("lowerdir={}:{}", top.display(), below.display())],
-            ..Default::default()
-        };
-        assert_eq!(read(&[hidden]).passwd, "");
-        let bind = Mount { source: below.display().to_string(), ..Default::default() };
-        assert_eq!(read(&[bind]).passwd, "below");
+    fn links_stay_inside_the_image_and_pipes_are_not_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let root = dir.path().join("root");
+        fs::create_dir_all(root.join("etc")).expect("a root");
+        fs::write(root.join("users"), "inside").expect("a file");
+        fs::write(dir.path().join("outside"), "outside").expect("a file");
+        symlink("/users", root.join("etc/passwd")).expect("a link");
+        symlink("../../outside", root.join("etc/group")).expect("a link");
+        let accounts = read(&root);
+        assert_eq!((accounts.passwd.as_str(), accounts.group.as_str()), ("inside", ""));
+        assert!(!has_special_file(&root));
+
+        fs::remove_file(root.join("users")).expect("removed");
+        nix::unistd::mkfifo(&root.join("users"), Mode::S_IRWXU).expect("a pipe");
+        assert_eq!(read(&root).passwd, "");
+        assert!(has_special_file(&root));
     }
 }

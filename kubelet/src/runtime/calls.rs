@@ -80,6 +80,9 @@ calls! {
     }
     Leases "leases.v1.Leases" {
         create "Create": api::CreateRequest => api::CreateResponse,
+        add_resource "AddResource": api::AddResourceRequest => (),
+        list "List": api::ListRequest => api::ListResponse,
+        list_resources "ListResources": api::ListResourcesRequest => api::ListResourcesResponse,
         delete "Delete": api::DeleteRequest => (),
     }
     Diff "diff.v1.Diff" {

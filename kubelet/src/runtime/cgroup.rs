@@ -6,7 +6,35 @@ use std::path::{Path, PathBuf};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
+use super::spec::CgroupFeatures;
+
 const ROOT: &str = "/sys/fs/cgroup";
+
+/// What the kernel supports in this cgroup and below it.
+pub(super) fn features(cgroup: &str) -> CgroupFeatures {
+    let root = Path::new(ROOT);
+    if !root.join("cgroup.controllers").exists() {
+        let swap = root.join("memory/memory.memsw.limit_in_bytes").exists();
+        return CgroupFeatures { swap, ..CgroupFeatures::default() };
+    }
+    // The root cgroup has neither file, and a Raspberry Pi may boot without the memory controller.
+    let has = |file: &str| root.join(cgroup.trim_start_matches('/')).join(file).exists();
+    CgroupFeatures { v2: true, swap: has("memory.swap.max"), oom_group: has("memory.oom.group") }
+}
+
+/// The options of the host's cgroup v2 mount that apply to the whole hierarchy.
+pub(super) fn hierarchy_options() -> Vec<String> {
+    let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
+    let mounts = String::from_utf8_lossy(&mounts);
+    let options = mounts.lines().find_map(|line| line.split_once(" /sys/fs/cgroup cgroup2 "));
+    let options = options.map_or("", |(_, rest)| rest).split([',', ' ']);
+    let is_global = |option: &&str| {
+        matches!(*option, "nsdelegate" | "favordynmods")
+            || option.starts_with("memory_")
+            || option.starts_with("pids_")
+    };
+    options.filter(is_global).map(str::to_owned).collect()
+}
 
 /// Whether the kernel killed something in this cgroup for want of memory.
 pub(super) fn oom_killed(cgroup: &str) -> bool {

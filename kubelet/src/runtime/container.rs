@@ -15,9 +15,8 @@ use super::images::Resolved;
 use super::record::{self, ExitRecord, Kind, Record};
 use super::spec::NamespaceSource;
 use super::stalled_shim::SIGNAL_PATIENCE;
-use super::users::Accounts;
 use super::{
-    Inner, accounts, attach, embedded, namespaces, piped, sandbox, spec, sweep, task, users,
+    Inner, attach, cgroup, embedded, idmap, namespaces, piped, sandbox, setup, spec, sweep, task,
 };
 use crate::ports::{ContainerConfig, RuntimeError};
 use crate::start_limit::Priority;
@@ -48,16 +47,28 @@ impl Inner {
         let (shared, image) =
             tokio::join!(self.shared(sandbox_id), self.images.unpacked(&config.image));
         let ((shared, cgroup_parent), image) = (shared?, image?);
+        // A repeated call must not replace the files of a container that exists.
+        let has_files = setup::has_files(config, &shared);
+        if has_files && self.record(&id).await.map_err(failed)?.is_some() {
+            return Ok(id);
+        }
         // The first container of an image shows its accounts; from then on nothing has to wait for them.
-        let (accounts, mounts) = match self.accounts.get(&config.image.id) {
-            Some(accounts) => (accounts, None),
-            None => {
-                let mounts = self.prepare_snapshot(&id, &image).await.map_err(failed)?;
-                (self.learn_accounts(&config.image.id, &mounts), Some(mounts))
-            }
+        let accounts = self.accounts.get(&config.image.id);
+        let mounts = match accounts.is_none() || has_files {
+            true => Some(self.prepare_snapshot(&id, &image).await.map_err(failed)?),
+            false => None,
         };
-        let user = match users::resolve(&config.security, &config.image.config.user, &accounts) {
-            Ok(user) => user,
+        let cgroup = format!("{}/{id}", cgroup_parent.trim_end_matches('/'));
+        let spec = async {
+            let rootfs = mounts.as_deref().unwrap_or_default();
+            let accounts = match accounts {
+                Some(accounts) => accounts,
+                None => self.read_accounts(&id, &config.image.id, rootfs).await?,
+            };
+            self.container_spec(&id, config, &shared, &cgroup, &accounts, rootfs).await
+        };
+        let spec = match Box::pin(spec).await {
+            Ok(spec) => spec,
             Err(why) => {
                 let _ = self.remove_all(&id).await;
                 return Err(RuntimeError::Failed { operation, why: why.to_string() });
@@ -67,8 +78,6 @@ impl Inner {
             attach::make_stdin(&self.container_dir(&id))
                 .map_err(|why| Inner::failed(operation.clone(), why))?;
         }
-        let cgroup = format!("{}/{id}", cgroup_parent.trim_end_matches('/'));
-        let spec = spec::container(config, &shared, &user, &cgroup, &self.host);
         let record = Record::container(config, sandbox_id, cgroup, &self.boot_id);
         let mounts = async {
             match mounts {
@@ -96,12 +105,6 @@ impl Inner {
         }
     }
 
-    fn learn_accounts(&self, image_id: &str, mounts: &[Mount]) -> Arc<Accounts> {
-        let accounts = Arc::new(accounts::read(mounts));
-        self.accounts.put(image_id, &accounts, accounts.passwd.len() + accounts.group.len());
-        accounts
-    }
-
     /// What the container gets from its sandbox, and the pod's cgroup.
     async fn shared(&self, sandbox_id: &str) -> Result<(spec::Shared, String), RuntimeError> {
         let failed = |status: Status| {
@@ -117,6 +120,7 @@ impl Inner {
         let kept = kept.map_err(failed)?.ok_or_else(gone)?;
         let Kind::Sandbox {
             network_namespace,
+            user_namespace,
             cgroup_parent,
             host_ipc,
             host_pid,
@@ -146,6 +150,8 @@ impl Inner {
             sandbox_id: sandbox_id.to_owned(),
             namespaces,
             network_namespace,
+            user_namespace,
+            cgroup: cgroup::features(&cgroup_parent),
             hostname,
             host_pid,
             host_ipc,
@@ -214,7 +220,12 @@ impl Inner {
         let (max_bytes, max_files) = (self.config.log_max_bytes, self.config.log_max_files);
         let dir = self.container_dir(id);
         let (program, log) = (&self.programs.logger, &prepared.log_path);
-        let mut request = self.task_request(id, prepared.mounts);
+        let staging = self.staging(id);
+        let rootfs = match idmap::is_staged(&staging) {
+            true => idmap::staged_rootfs(&staging, prepared.mounts),
+            false => prepared.mounts,
+        };
+        let mut request = self.task_request(id, rootfs);
         let stdin = attach::stdin_of(&dir);
         let mut logger = None;
         if stdin.is_some() && !prepared.tty {
@@ -228,7 +239,12 @@ impl Inner {
         }
         request.stdin = stdin.map(|path| path.display().to_string()).unwrap_or_default();
         request.terminal = prepared.tty;
-        let Err(status) = self.run_task(request, Priority::High).await else { return Ok(()) };
+        let started = self.run_task(request, Priority::High).await;
+        // Staged mounts would keep the pod's volumes busy.
+        if let Err(error) = staging.remove() {
+            tracing::warn!(container = id, %error, "failed to remove the container's staged mounts");
+        }
+        let Err(status) = started else { return Ok(()) };
         // Nobody will ever write to it.
         logger.into_iter().for_each(|mut logger| drop(logger.start_kill()));
         let now = record::nanos(SystemTime::now());
@@ -298,7 +314,11 @@ impl Inner {
         let failed = |status| {
             self.connection.failed(format!("measure the writable layer of container {id}"), &status)
         };
-        Ok(u64::try_from(usage.map_err(failed)?.into_inner().size).unwrap_or(0))
+        let layer = u64::try_from(usage.map_err(failed)?.into_inner().size).unwrap_or(0);
+        let volumes = self.anonymous_volume_bytes(id).await.map_err(|why| {
+            Inner::failed(format!("measure the anonymous volumes of container {id}"), why)
+        })?;
+        Ok(layer.saturating_add(volumes))
     }
 
     pub(super) async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {

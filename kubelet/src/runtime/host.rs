@@ -22,7 +22,17 @@ pub(super) fn look() -> io::Result<Host> {
         capabilities: capability_names(mask(&status, "CapBnd:")),
         lowest_oom_score: if effective & CAP_SYS_RESOURCE != 0 { OOM_SCORE_MIN } else { own_score },
         devices,
+        cgroup_options: super::cgroup::hierarchy_options(),
+        thermal_paths: thermal_paths(),
+        in_user_namespace: std::fs::read_to_string("/proc/self/uid_map")
+            .is_ok_and(|map| !map.split_whitespace().eq(["0", "0", "4294967295"])),
     })
+}
+
+fn thermal_paths() -> Vec<String> {
+    let cpus = std::fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+    let paths = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+    paths.map(|path| path.display().to_string()).collect()
 }
 
 /// Another one after every boot of the host.

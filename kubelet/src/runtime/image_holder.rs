@@ -63,10 +63,18 @@ impl Inner {
         })
     }
 
-    async fn remove_views(&self, holder: &str) -> Result<(), Status> {
+    /// The keys of all views. Each ends with the ID of its image.
+    pub(super) async fn image_volume_keys(&self) -> Result<Vec<String>, RuntimeError> {
+        let views = self.views(format!("labels.\"{LABEL_HOLDER}\"")).await;
+        let views =
+            views.map_err(|status| self.connection.failed("list image volumes", &status))?;
+        Ok(views.into_iter().map(|view| view.name).collect())
+    }
+
+    async fn views(&self, filter: String) -> Result<Vec<snap::Info>, Status> {
         let request = snap::ListSnapshotsRequest {
             snapshotter: self.snapshotter.clone(),
-            filters: vec![format!("labels.\"{LABEL_HOLDER}\"==\"{holder}\"")],
+            filters: vec![filter],
         };
         let request = self.connection.request(request);
         let mut stream = self.connection.snapshots().list(request).await?.into_inner();
@@ -74,7 +82,11 @@ impl Inner {
         while let Some(piece) = stream.message().await? {
             views.extend(piece.info);
         }
-        for view in views {
+        Ok(views)
+    }
+
+    async fn remove_views(&self, holder: &str) -> Result<(), Status> {
+        for view in self.views(format!("labels.\"{LABEL_HOLDER}\"==\"{holder}\"")).await? {
             let request = snap::RemoveSnapshotRequest {
                 snapshotter: self.snapshotter.clone(),
                 key: view.name,

@@ -1,14 +1,18 @@
 //! Images: records by name, what they mean for this machine, and how they get in (pull, import).
 //! Content is immutable, so what was once read of an image is kept by its digest.
 
+mod access;
 mod archive;
 mod content;
+mod lease;
+mod limits;
 pub(super) mod manifest;
+pub(super) mod pull;
 mod registry;
+mod retention;
 mod unpack;
 
 use std::collections::HashMap;
-use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use containerd_client::services::v1 as api;
@@ -19,9 +23,11 @@ use skiff_kit::panics;
 use tonic::Status;
 
 use self::manifest::{ConfigFile, Descriptor, Document};
+use self::retention::Retention;
 use super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
 use super::digest_cache::DigestCache;
 use super::reference::Reference;
+use crate::image_store::Archive;
 use crate::ports::{Image, ImageConfig, RegistryAuth, RuntimeError};
 
 /// An image as this machine runs it.
@@ -57,16 +63,18 @@ pub(super) struct Images {
     /// Pulls under way: the same image is pulled once for everybody who wants it now.
     pulls: Mutex<HashMap<(String, String), WeakShared<Pull>>>,
     blobs: super::keyed_mutex::KeyedMutex,
+    pull_settings: pull::Settings,
 }
 
 impl Images {
-    pub fn new(connection: Connection, snapshotter: &str) -> Images {
+    pub fn new(connection: Connection, snapshotter: &str, config: &super::Config) -> Images {
         Images {
             unpacker: unpack::Unpacker::new(connection.clone(), snapshotter),
             connection,
             resolved: DigestCache::default(),
             pulls: Mutex::default(),
             blobs: super::keyed_mutex::KeyedMutex::default(),
+            pull_settings: pull::Settings::new(config),
         }
     }
 
@@ -120,29 +128,32 @@ impl Images {
         Ok(())
     }
 
-    pub async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
+    pub async fn import(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
+        let path = archive.path.clone();
         let failed = |why: TransferError| RuntimeError::Failed {
-            operation: format!("import image archive {}", archive.display()),
+            operation: format!("import image archive {}", path.display()),
             why: why.to_string(),
         };
         let lease = content::create_lease(&self.connection).await;
         let lease = lease.map_err(|status| failed(status.into()))?;
-        let result = self.import_leased(archive, &lease).await;
+        let import = Box::pin(self.import_leased(archive, &lease));
+        let result = lease::renew_during(&self.connection, &lease, import).await;
         content::delete_lease(&self.connection, &lease).await;
         result.map_err(failed)
     }
 
     async fn import_leased(
         &self,
-        archive: &Path,
+        archive: Archive,
         lease: &Lease,
     ) -> Result<Vec<Image>, TransferError> {
+        let retention = Retention::of(archive.pin);
         let found = archive::read(&self.connection, lease, archive).await?;
         let mut images = Vec::new();
         for (name, target) in found {
             let resolved = self.resolve(&target.digest).await?;
             self.unpacker.unpack(&resolved, lease).await?;
-            let record = self.register(&name, &target).await?;
+            let record = self.register(&name, &target, retention).await?;
             images.push(self.describe(&record).await?);
         }
         Ok(images)
@@ -154,12 +165,14 @@ impl Images {
         auth: Option<&RegistryAuth>,
     ) -> Result<Image, RuntimeError> {
         let parsed = Reference::parse(reference)?;
-        let user = auth.map(|auth| auth.username.clone()).unwrap_or_default();
+        // Only callers with the same credentials may share a result.
+        let user = auth.map(|auth| access::keys(auth).join(",")).unwrap_or_default();
         let pull = self.shared_pull((parsed.to_string(), user), || {
             let (images, auth) = (self.clone(), auth.cloned());
             async move {
                 // Who waits for it would panic with it.
-                let pulled = panics::caught(images.pull_now(&parsed, auth)).await;
+                let progress = tokio::sync::watch::Sender::default();
+                let pulled = panics::caught(images.pull_now(&parsed, auth, &progress)).await;
                 let pulled = pulled.unwrap_or_else(|panicked| {
                     panicked.tell("kubelet-pull", &parsed);
                     let (reference, why) = (parsed.to_string(), panicked.to_string());
@@ -185,31 +198,6 @@ impl Images {
         pull
     }
 
-    async fn pull_now(
-        &self,
-        reference: &Reference,
-        auth: Option<RegistryAuth>,
-    ) -> Result<Image, RuntimeError> {
-        let failed = |why: TransferError| RuntimeError::Pull {
-            reference: reference.to_string(),
-            why: format!("failed to pull and unpack image \"{reference}\": {why}"),
-        };
-        let lease = content::create_lease(&self.connection).await;
-        let lease = lease.map_err(|status| failed(status.into()))?;
-        let result = async {
-            let registry =
-                registry::Registry::new(&self.connection, &lease, &self.blobs, reference, auth)?;
-            let target = registry.fetch().await?;
-            let resolved = self.resolve(&target.digest).await?;
-            self.unpacker.unpack(&resolved, &lease).await?;
-            let record = self.register(&reference.to_string(), &target).await?;
-            Ok::<_, TransferError>(self.describe(&record).await?)
-        }
-        .await;
-        content::delete_lease(&self.connection, &lease).await;
-        result.map_err(failed)
-    }
-
     /// The image behind a container's `Image`, its layers unpacked (another program may have brought it).
     pub async fn unpacked(&self, image: &Image) -> Result<Arc<Resolved>, RuntimeError> {
         self.resolve(&image.id)
@@ -225,10 +213,16 @@ impl Images {
         result
     }
 
-    async fn register(&self, name: &str, target: &Descriptor) -> Result<api::Image, Status> {
+    async fn register(
+        &self,
+        name: &str,
+        target: &Descriptor,
+        retention: Retention,
+    ) -> Result<api::Image, Status> {
         let image = api::Image {
             name: name.to_owned(),
             target: Some(unpack::wire(target)),
+            labels: retention.labels(),
             ..Default::default()
         };
         let request =

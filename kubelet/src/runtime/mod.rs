@@ -14,6 +14,7 @@
 //! what is asked for again and again.
 
 mod accounts;
+mod anonymous_volumes;
 mod attach;
 mod calls;
 mod cgroup;
@@ -25,18 +26,25 @@ mod events;
 mod exec;
 pub mod handlers;
 mod host;
+mod idmap;
 mod image_holder;
+mod image_store;
 mod images;
+mod inventory;
 mod keyed_mutex;
+mod layer_inodes;
 mod lost_shim;
 mod namespaces;
 mod piped;
+mod protected_images;
 mod record;
 mod records;
 pub mod reference;
 mod resize;
 mod sandbox;
+mod setup;
 mod spec;
+mod staging;
 mod stalled_shim;
 mod state;
 mod stdin;
@@ -55,10 +63,12 @@ use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 
 use self::connection::Connection;
+pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 use crate::ports::{
     ContainerConfig, ContainerState, ExecIo, Image, RegistryAuth, Resources, Runtime, RuntimeError,
     RuntimeEvent, SandboxConfig, SandboxState,
 };
+use crate::stats::metrics::runtime_operation as timed;
 
 /// How skiff uses a containerd.
 #[derive(Debug, Clone)]
@@ -74,6 +84,7 @@ pub struct Config {
     /// Kept: the embedded programs.
     pub data_dir: PathBuf,
     pub pause: Pause,
+    pub pull: PullOptions,
     /// `None`: `runc` in the path.
     pub runtime_binary: Option<PathBuf>,
     /// What RuntimeClasses may name beside runc.
@@ -94,6 +105,7 @@ impl Config {
             state_dir: PathBuf::from("/run/skiff"),
             data_dir: PathBuf::from("/var/lib/skiff"),
             pause: Pause::default(),
+            pull: PullOptions::default(),
             runtime_binary: None,
             handlers: handlers::installed(&std::env::var_os("PATH").unwrap_or_default()),
             log_max_bytes: 10 << 20,
@@ -129,6 +141,8 @@ struct Inner {
     connection: Connection,
     snapshotter: String,
     images: Arc<images::Images>,
+    /// A directory on the filesystem that holds the images.
+    image_dir: tokio::sync::OnceCell<PathBuf>,
     programs: embedded::Programs,
     host: spec::Host,
     boot_id: String,
@@ -171,12 +185,13 @@ impl Containerd {
             let boot_id = host::boot_id().map_err(io("read the boot id in /proc"))?;
             let up_since = host::up_since(&config.state_dir, &boot_id);
             let inner = Arc::new(Inner {
-                images: Arc::new(images::Images::new(connection.clone(), &snapshotter)),
+                images: Arc::new(images::Images::new(connection.clone(), &snapshotter, &config)),
                 host: host::look().map_err(io("read this process's limits in /proc"))?,
                 boot_id,
                 up_since: up_since.map_err(io("record the boot id in the state directory"))?,
                 starts: crate::start_limit::StartLimit::new(config.starts_at_once),
                 locks: keyed_mutex::KeyedMutex::default(),
+                image_dir: tokio::sync::OnceCell::new(),
                 records: Arc::default(),
                 created: Mutex::default(),
                 accounts: digest_cache::DigestCache::default(),
@@ -244,32 +259,40 @@ impl Runtime for Containerd {
         self.inner.images.get(reference).await
     }
 
+    async fn image_accessible(
+        &self,
+        image: &Image,
+        credentials: &[RegistryAuth],
+    ) -> Result<bool, RuntimeError> {
+        self.inner.images.accessible(image, credentials).await
+    }
+
     async fn pull(
         &self,
         reference: &str,
         auth: Option<&RegistryAuth>,
     ) -> Result<Image, RuntimeError> {
-        self.inner.images.pull(reference, auth).await
+        timed("pull_image", self.inner.images.pull(reference, auth)).await
     }
 
     async fn import(&self, archive: &Path) -> Result<Vec<Image>, RuntimeError> {
-        self.inner.images.import(archive).await
+        self.inner.images.import(crate::image_store::Archive::open(archive, true)?).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {
-        self.inner.images.remove(reference).await
+        timed("remove_image", self.inner.images.remove(reference)).await
     }
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String, RuntimeError> {
-        self.inner.run_sandbox(config).await
+        timed("run_podsandbox", self.inner.run_sandbox(config)).await
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
-        self.inner.stop_sandbox(id).await
+        timed("stop_podsandbox", self.inner.stop_sandbox(id)).await
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
-        self.inner.remove_sandbox(id).await
+        timed("remove_podsandbox", self.inner.remove_sandbox(id)).await
     }
 
     async fn create_container(
@@ -277,15 +300,15 @@ impl Runtime for Containerd {
         sandbox_id: &str,
         config: &ContainerConfig,
     ) -> Result<String, RuntimeError> {
-        self.inner.create_container(sandbox_id, config).await
+        timed("create_container", self.inner.create_container(sandbox_id, config)).await
     }
 
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
-        self.inner.start_container(id).await
+        timed("start_container", self.inner.start_container(id)).await
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
-        self.inner.stop_container(id, grace).await
+        timed("stop_container", self.inner.stop_container(id, grace)).await
     }
 
     async fn resize_container(
@@ -294,7 +317,7 @@ impl Runtime for Containerd {
         resources: &Resources,
         annotations: &BTreeMap<String, String>,
     ) -> Result<(), RuntimeError> {
-        self.inner.resize_container(id, resources, annotations).await
+        timed("update_container", self.inner.resize_container(id, resources, annotations)).await
     }
 
     async fn settle(&self, id: &str) -> Result<(), RuntimeError> {
@@ -302,7 +325,7 @@ impl Runtime for Containerd {
     }
 
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
-        self.inner.remove_container(id).await
+        timed("remove_container", self.inner.remove_container(id)).await
     }
 
     async fn image_layers(
@@ -315,6 +338,10 @@ impl Runtime for Containerd {
 
     async fn release_images(&self, holder: &str) -> Result<(), RuntimeError> {
         self.inner.release_images(holder).await
+    }
+
+    async fn writable_layer_inodes(&self, id: &str) -> Result<u64, RuntimeError> {
+        self.inner.writable_layer_inodes(id).await
     }
 
     async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
@@ -330,14 +357,18 @@ impl Runtime for Containerd {
     }
 
     async fn state(&self) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
-        self.inner.state(None).await
+        timed("list_containers", self.inner.state(None)).await
     }
 
     async fn pod_state(
         &self,
         pod_uid: &str,
     ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
-        self.inner.state(Some(pod_uid)).await
+        timed("podsandbox_status", self.inner.state(Some(pod_uid))).await
+    }
+
+    async fn inventory(&self) -> Result<Vec<crate::ports::InventoryEntry>, RuntimeError> {
+        self.inner.inventory().await
     }
 
     fn events(&self) -> mpsc::Receiver<RuntimeEvent> {

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -13,6 +14,7 @@ use nix::sys::statfs::{FsType, statfs};
 /// `NSFS_MAGIC` of `linux/magic.h`.
 const NSFS: FsType = FsType(0x6e73_6673);
 const NAMES: [&str; 2] = ["uts", "ipc"];
+const USER: &str = "user";
 
 /// Whether the sandbox of this folder holds namespaces. They go with the boot, as a process would.
 pub(super) fn are_pinned(dir: &Path) -> bool {
@@ -59,9 +61,18 @@ fn pin_here(
     Ok(())
 }
 
+/// Mounts the user namespace that owns `network` as `user` in `dir`.
+pub(super) fn pin_user(dir: &Path, network: &Path) -> io::Result<()> {
+    let (owner, path) = (crate::user_namespace::owner_of(network)?, dir.join(USER));
+    let source = format!("/proc/self/fd/{}", owner.as_raw_fd());
+    File::create(&path)?;
+    mount(Some(source.as_str()), &path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+    Ok(())
+}
+
 /// Nothing there is what is wanted.
 pub(super) fn unpin(dir: &Path) -> io::Result<()> {
-    for name in NAMES {
+    for name in NAMES.into_iter().chain([USER]) {
         match umount2(&dir.join(name), MntFlags::MNT_DETACH) {
             Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
             Err(errno) => return Err(errno.into()),

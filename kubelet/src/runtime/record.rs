@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ports::{ContainerConfig, PodRef, SandboxConfig};
+use crate::user_namespace::IdRange;
 
 pub(super) const LABEL_KIND: &str = "skiff.io/kind";
 pub(super) const LABEL_POD_UID: &str = "skiff.io/pod-uid";
@@ -43,6 +44,8 @@ pub(super) struct Record {
 pub(super) enum Kind {
     Sandbox {
         network_namespace: Option<PathBuf>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user_namespace: Option<IdRange>,
         cgroup_parent: String,
         host_ipc: bool,
         host_pid: bool,
@@ -71,6 +74,7 @@ impl Record {
     pub fn sandbox(config: &SandboxConfig, boot_id: &str) -> Record {
         let kind = Kind::Sandbox {
             network_namespace: config.network_namespace.clone(),
+            user_namespace: config.user_namespace,
             cgroup_parent: config.cgroup_parent.clone(),
             host_ipc: config.host_ipc,
             host_pid: config.host_pid,

@@ -182,6 +182,7 @@ mod tests {
     fn kept(id: &str) -> Kept {
         let kind = Kind::Sandbox {
             network_namespace: None,
+            user_namespace: None,
             cgroup_parent: "/c".into(),
             host_ipc: false,
             host_pid: false,

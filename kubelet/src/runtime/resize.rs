@@ -39,7 +39,8 @@ impl Inner {
             );
             return Err(Inner::failed(operation(), why));
         }
-        let value = spec::changed_resources(resources).to_string().into_bytes();
+        let value =
+            spec::changed_resources(resources, cgroup::features(cgroup)).to_string().into_bytes();
         let request = api::UpdateTaskRequest {
             container_id: id.to_owned(),
             resources: Some(Any { type_url: RESOURCES_TYPE.to_owned(), value }),

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use containerd_client::types::Mount;
 use containerd_client::types::v1::Status as TaskStatus;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tonic::Status;
@@ -50,19 +51,37 @@ impl Inner {
     async fn begin_sandbox(&self, config: &SandboxConfig, id: &str) -> Result<(), Status> {
         let record = Record::sandbox(config, &self.boot_id);
         let cgroup = format!("{}/{id}", config.cgroup_parent.trim_end_matches('/'));
-        let spec = spec::sandbox(config, id, &self.programs.pause_rootfs, &cgroup, &self.host);
+        let (dir, rootfs) = (self.container_dir(id), &self.programs.pause_rootfs);
+        let mut spec = spec::sandbox(config, id, rootfs, &cgroup, &self.host);
+        let mut mounts = Vec::new();
+        if let Some(range) = config.user_namespace {
+            spec::join_user_namespace(&mut spec, range, &dir.join("user"));
+            // The pod's root may have no access to the data directory, so the shim mounts it.
+            spec["root"]["path"] = "rootfs".into();
+            mounts.push(Mount {
+                r#type: "bind".into(),
+                source: rootfs.display().to_string(),
+                options: vec!["bind".into(), "ro".into()],
+                ..Default::default()
+            });
+        }
         self.create_record(id, PAUSE_IMAGE, &record, &spec, false, &config.handler).await?;
-        let dir = self.container_dir(id);
         if !config.host_ipc {
-            mount_shm(&dir).map_err(|why| Status::internal(format!("mount /dev/shm: {why}")))?;
+            let owner = config.user_namespace.map_or(0, |range| range.first);
+            mount_shm(&dir, owner)
+                .map_err(|why| Status::internal(format!("mount /dev/shm: {why}")))?;
+        }
+        let network = config.network_namespace.clone().unwrap_or_default();
+        if config.user_namespace.is_some() {
+            namespaces::pin_user(&dir, &network)
+                .map_err(|why| Status::internal(format!("open the pod's user namespace: {why}")))?;
         }
         if self.needs_pause(config) {
-            return self.run_task(self.task_request(id, Vec::new()), Priority::Low).await;
+            return self.run_task(self.task_request(id, mounts), Priority::Low).await;
         }
         task::make_private_dir(&dir)
             .map_err(|why| Status::internal(format!("create {}: {why}", dir.display())))?;
-        let sysctls = config.sysctls.clone().into_iter().collect();
-        let network = config.network_namespace.clone().unwrap_or_default();
+        let sysctls = spec::sysctls(config, &self.host).into_iter().collect();
         let pinned = namespaces::pin(dir, config.hostname.clone(), sysctls, network).await;
         pinned.map_err(|why| Status::internal(format!("create the pod's namespaces: {why}")))?;
         self.records.note(id, |kept| kept.is_taskless = true);
@@ -73,6 +92,8 @@ impl Inner {
     /// are few, and get the program that fits all.
     fn needs_pause(&self, config: &SandboxConfig) -> bool {
         let plain = config.network_namespace.is_some() && !config.host_ipc && !config.host_pid;
+        // A thread of this process cannot create namespaces that another user namespace owns.
+        let plain = plain && config.user_namespace.is_none();
         self.config.pause == Pause::Always || config.share_process_namespace || !plain
     }
 
@@ -139,11 +160,12 @@ pub(super) fn shm_of(dir: &Path) -> std::path::PathBuf {
     dir.join("shm")
 }
 
-fn mount_shm(dir: &Path) -> std::io::Result<()> {
+fn mount_shm(dir: &Path, owner: u32) -> std::io::Result<()> {
     let shm = shm_of(dir);
     task::make_private_dir(&shm)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(SHM_OPTIONS))?;
+    let options = format!("{SHM_OPTIONS},uid={owner},gid={owner}");
+    mount(Some("shm"), &shm, Some("tmpfs"), flags, Some(options.as_str()))?;
     Ok(())
 }
 

@@ -5,13 +5,14 @@ mod capabilities;
 mod mounts;
 mod seccomp;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
 use super::users::User;
 use crate::ports::{self, ContainerConfig, Resources, SandboxConfig};
+use crate::user_namespace::{IDS_PER_POD, IdRange};
 
 pub(super) use capabilities::{names as capability_names, wanted as wanted_capabilities};
 
@@ -35,6 +36,21 @@ pub(super) struct Host {
     pub lowest_oom_score: i32,
     /// Device nodes for privileged containers.
     pub devices: Vec<Device>,
+    /// Mount options of the cgroup v2 hierarchy, such as `nsdelegate`.
+    pub cgroup_options: Vec<String>,
+    /// The `thermal_throttle` directories of the CPUs, which are a side channel.
+    pub thermal_paths: Vec<String>,
+    /// skiff itself runs in a user namespace, where most group IDs do not exist.
+    pub in_user_namespace: bool,
+}
+
+/// What the kernel supports in a pod's cgroup.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct CgroupFeatures {
+    pub v2: bool,
+    /// Swap is accounted and can be limited.
+    pub swap: bool,
+    pub oom_group: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +75,7 @@ pub(super) enum NamespaceSource {
 }
 
 impl NamespaceSource {
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         match self {
             NamespaceSource::Process(pid) => PathBuf::from(format!("/proc/{pid}/ns/{name}")),
             NamespaceSource::Pinned(dir) => dir.join(name),
@@ -73,6 +89,8 @@ pub(super) struct Shared {
     pub sandbox_id: String,
     pub namespaces: NamespaceSource,
     pub network_namespace: Option<PathBuf>,
+    pub user_namespace: Option<IdRange>,
+    pub cgroup: CgroupFeatures,
     pub hostname: String,
     pub host_pid: bool,
     pub host_ipc: bool,
@@ -122,8 +140,8 @@ pub(super) fn sandbox(
         "linux": {
             "cgroupsPath": cgroup,
             "namespaces": namespaces,
-            "resources": resources_of(&resources, false),
-            "sysctl": config.sysctls,
+            "resources": resources_of(&resources, false, CgroupFeatures::default()),
+            "sysctl": sysctls(config, host),
             "maskedPaths": mounts::MASKED,
             "readonlyPaths": mounts::READ_ONLY,
         },
@@ -133,6 +151,32 @@ pub(super) fn sandbox(
         spec["hostname"] = json!(config.hostname);
     }
     spec
+}
+
+/// The pod's sysctls, over defaults that let any user bind low ports and send pings.
+pub(super) fn sysctls(config: &SandboxConfig, host: &Host) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    if config.network_namespace.is_some() {
+        all.insert("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned());
+        if !host.in_user_namespace {
+            let last_gid =
+                config.user_namespace.map_or(i32::MAX.unsigned_abs(), |_| IDS_PER_POD - 1);
+            all.insert("net.ipv4.ping_group_range".to_owned(), format!("0 {last_gid}"));
+        }
+    }
+    all.extend(config.sysctls.iter().map(|(name, value)| (name.replace('/', "."), value.clone())));
+    all
+}
+
+/// runc needs the mappings even for a namespace that exists.
+pub(super) fn join_user_namespace(spec: &mut Value, range: IdRange, path: &Path) {
+    let mappings = json!([{"containerID": 0, "hostID": range.first, "size": IDS_PER_POD}]);
+    let linux = &mut spec["linux"];
+    linux["uidMappings"] = mappings.clone();
+    linux["gidMappings"] = mappings;
+    if let Some(namespaces) = linux["namespaces"].as_array_mut() {
+        namespaces.push(json!({"type": "user", "path": path}));
+    }
 }
 
 pub(super) fn container(
@@ -146,7 +190,7 @@ pub(super) fn container(
     let mut linux = json!({
         "cgroupsPath": cgroup,
         "namespaces": namespaces(config, shared),
-        "resources": resources_of(&config.resources, security.privileged),
+        "resources": resources_of(&config.resources, security.privileged, shared.cgroup),
     });
     let mut devices: Vec<Value> = config.devices.iter().map(volume).collect();
     if let Some(rules) = linux["resources"]["devices"].as_array_mut() {
@@ -159,8 +203,11 @@ pub(super) fn container(
         linux["devices"] = Value::Array(devices);
     }
     if !security.privileged {
-        linux["maskedPaths"] = json!(mounts::MASKED);
-        linux["readonlyPaths"] = json!(mounts::READ_ONLY);
+        if !security.unmasked_proc {
+            let thermal = host.thermal_paths.iter().map(String::as_str);
+            linux["maskedPaths"] = mounts::MASKED.into_iter().chain(thermal).collect();
+            linux["readonlyPaths"] = json!(mounts::READ_ONLY);
+        }
         if let Some(filter) = seccomp::filter(&security.seccomp, &security.add_capabilities) {
             linux["seccomp"] = filter;
         }
@@ -170,14 +217,18 @@ pub(super) fn container(
     } else if config.mounts.iter().any(|mount| mount.propagation == "rslave") {
         linux["rootfsPropagation"] = json!("rslave");
     }
-    json!({
+    let mut spec = json!({
         "ociVersion": OCI_VERSION,
         "process": process(config, shared, user, host),
         "root": {"path": "rootfs", "readonly": security.read_only_root},
-        "mounts": mounts::container(config, shared),
+        "mounts": mounts::container(config, shared, host),
         "annotations": annotations(shared),
         "linux": linux,
-    })
+    });
+    if let Some(range) = shared.user_namespace {
+        join_user_namespace(&mut spec, range, &shared.namespaces.path("user"));
+    }
+    spec
 }
 
 fn annotations(shared: &Shared) -> Value {
@@ -266,19 +317,23 @@ fn namespaces(config: &ContainerConfig, shared: &Shared) -> Value {
         list.push(json!({"type": "uts", "path": of_sandbox("uts")}));
         list.push(json!({"type": "network", "path": path}));
     }
+    // Privileged containers, such as monitoring agents, see the host's tree.
+    if shared.cgroup.v2 && !config.security.privileged {
+        list.push(json!({"type": "cgroup"}));
+    }
     Value::Array(list)
 }
 
 /// As a running container is told of them.
-pub(super) fn changed_resources(resources: &Resources) -> Value {
-    let mut changed = resources_of(resources, false);
+pub(super) fn changed_resources(resources: &Resources, cgroup: CgroupFeatures) -> Value {
+    let mut changed = resources_of(resources, false, cgroup);
     // They are not the limits of devices.
     changed.as_object_mut().into_iter().for_each(|map| drop(map.remove("devices")));
     changed
 }
 
 /// runc maps the same words to cgroup v1 and v2.
-fn resources_of(resources: &Resources, privileged: bool) -> Value {
+fn resources_of(resources: &Resources, privileged: bool, cgroup: CgroupFeatures) -> Value {
     let mut map = Map::new();
     map.insert("devices".to_owned(), json!([{"allow": privileged, "access": "rwm"}]));
     let mut cpu = Map::new();
@@ -294,7 +349,22 @@ fn resources_of(resources: &Resources, privileged: bool) -> Value {
         map.insert("cpu".to_owned(), Value::Object(cpu));
     }
     if let Some(limit) = resources.memory_limit_bytes {
-        map.insert("memory".to_owned(), json!({"limit": limit}));
+        let mut memory = json!({"limit": limit});
+        if cgroup.swap {
+            // This is the sum of memory and swap.
+            memory["swap"] = json!(limit);
+        }
+        map.insert("memory".to_owned(), memory);
+    }
+    let mut unified = Map::new();
+    if cgroup.v2 && cgroup.swap {
+        unified.insert("memory.swap.max".to_owned(), json!("0"));
+    }
+    if cgroup.oom_group {
+        unified.insert("memory.oom.group".to_owned(), json!("1"));
+    }
+    if !unified.is_empty() {
+        map.insert("unified".to_owned(), Value::Object(unified));
     }
     if let Some(limit) = resources.pids_limit {
         map.insert("pids".to_owned(), json!({"limit": limit}));
@@ -316,14 +386,13 @@ fn device(device: &Device) -> Value {
 /// A volume that the container gets as a device.
 fn volume(device: &ports::Device) -> Value {
     json!({
-        "path": device.container_path, "type": "b", "major": device.major, "minor": device.minor,
+        "path": device.container_path, "type": device.kind, "major": device.major, "minor": device.minor,
         "fileMode": device.mode, "uid": device.uid, "gid": device.gid,
     })
 }
 
 fn rule(device: &ports::Device) -> Value {
-    let access = if device.read_only { "r" } else { "rwm" };
-    json!({"allow": true, "type": "b", "major": device.major, "minor": device.minor, "access": access})
+    json!({"allow": true, "type": device.kind, "major": device.major, "minor": device.minor, "access": device.access})
 }
 
 #[cfg(test)]

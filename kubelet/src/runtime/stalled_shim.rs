@@ -2,6 +2,7 @@
 //! `/etc/passwd`. If that is a named pipe it waits for ever, and meanwhile the shim answers nothing about the
 //! container: not how it is, and no signal. So no call waits for a shim without an end.
 
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,15 +10,15 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::record::Kind;
-use super::{Inner, cgroup};
+use super::{Inner, accounts, cgroup};
 
-/// Between two looks at a container whose shim does not answer. What is about to start at both of them is stuck.
+/// Between two looks at a container whose shim does not answer.
 const LOOK_PAUSE: Duration = Duration::from_secs(10);
 /// Two minutes, as upstream waits for a runtime.
 const LOOKS_MAX: u32 = 12;
 /// For a shim to pass on a signal.
 pub(super) const SIGNAL_PATIENCE: Duration = Duration::from_secs(5);
-const STUCK: &str = "the runtime hung before the process started, and was killed: check that /etc/passwd and /etc/group in the container are regular files";
+const STUCK: &str = "the runtime hung before the process started, and was killed: /etc/passwd or /etc/group in the container is not a regular file";
 
 impl Inner {
     /// The answer to a call about this container. What is in its way is killed; the container's programs go on.
@@ -48,16 +49,26 @@ impl Inner {
         call: impl Future<Output = Result<T, Status>>,
     ) -> (Result<T, Status>, bool) {
         let (mut call, mut before, mut was_stuck) = (pin!(call), Vec::new(), false);
-        for _ in 0..LOOKS_MAX {
+        for look in 1..=LOOKS_MAX {
             if let Ok(answer) = timeout(LOOK_PAUSE, &mut call).await {
                 return (answer, was_stuck);
             }
             let mut starting = self.processes(id).await;
             starting.retain(|pid| is_starting(*pid));
-            for pid in starting.iter().filter(|pid| before.contains(*pid)) {
-                tracing::warn!(container = id, pid, "{STUCK}");
-                cgroup::kill(*pid);
-                was_stuck = true;
+            for &pid in starting.iter().filter(|pid| before.contains(*pid)) {
+                // Time alone proves nothing: runc runs under the container's CPU limit.
+                if accounts::has_special_file(Path::new(&format!("/proc/{pid}/root"))) {
+                    tracing::warn!(container = id, pid, "{STUCK}");
+                    cgroup::kill(pid);
+                    was_stuck = true;
+                } else if look == LOOKS_MAX {
+                    tracing::warn!(
+                        container = id,
+                        pid,
+                        "killing a process that did not start in time"
+                    );
+                    cgroup::kill(pid);
+                }
             }
             before = starting;
         }

@@ -128,13 +128,27 @@ impl Inner {
     }
 
     fn known(&self, kept: &Kept, task: Option<Process>) -> Known {
+        let started = self.started(&kept.id);
         Known {
             task,
             exit: kept.exit.clone(),
-            started: self.started(&kept.id),
-            other_boot: kept.record.boot_id != self.boot_id,
+            started,
+            other_boot: self.predates_boot(kept, started),
             pinned: self.is_pinned(kept),
         }
+    }
+
+    /// True if the host restarted after this was created. A soft reboot, or a restart of a container that runs
+    /// skiff, keeps the kernel's boot ID. It still empties the run directory, which has the start times and a
+    /// directory for each sandbox.
+    pub(super) fn predates_boot(&self, kept: &Kept, started: Option<SystemTime>) -> bool {
+        kept.record.boot_id != self.boot_id
+            || match &kept.record.kind {
+                Kind::Container { sandbox_id, .. } => {
+                    started.is_none() && !self.container_dir(sandbox_id).exists()
+                }
+                Kind::Sandbox { .. } => false,
+            }
     }
 
     fn is_pinned(&self, kept: &Kept) -> bool {

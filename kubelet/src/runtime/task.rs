@@ -17,7 +17,7 @@ use super::record::{self, ExitRecord, Kind, LABEL_EXIT, Record};
 use super::records::Kept;
 use super::stalled_shim::SIGNAL_PATIENCE;
 use super::state::tells;
-use super::{Inner, cgroup, piped};
+use super::{Inner, cgroup, idmap, piped};
 use crate::start_limit::Priority;
 
 const RUNTIME: &str = "io.containerd.runc.v2";
@@ -30,6 +30,11 @@ pub(super) const KILL_PATIENCE: Duration = Duration::from_secs(20);
 /// `containerd.runc.v1.Options`, the fields that skiff sets.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RuncOptions {
+    /// The owner of the pipes that the shim creates.
+    #[prost(uint32, tag = "4")]
+    io_uid: u32,
+    #[prost(uint32, tag = "5")]
+    io_gid: u32,
     #[prost(string, tag = "6")]
     binary_name: String,
     #[prost(string, tag = "7")]
@@ -48,7 +53,11 @@ impl Inner {
         handler: &str,
     ) -> Result<(), Status> {
         let program = self.oci_runtime(handler)?;
+        let root_id = spec["linux"]["uidMappings"][0]["hostID"].as_u64();
+        let root_id = root_id.and_then(|id| u32::try_from(id).ok()).unwrap_or(0);
         let options = RuncOptions {
+            io_uid: root_id,
+            io_gid: root_id,
             binary_name: program.map(|path| path.display().to_string()).unwrap_or_default(),
             root: self.config.state_dir.join("runc").display().to_string(),
         };
@@ -142,6 +151,12 @@ impl Inner {
         let _permit = self.starts.acquire(priority).await;
         let tasks = self.connection.tasks();
         let created = self.begun(&id, tasks.create(self.connection.request(request))).await;
+        if let Ok(task) = &created
+            && idmap::is_staged(&self.staging(&id))
+            && let Err(error) = idmap::chown_stdio(task.get_ref().pid)
+        {
+            tracing::warn!(container = id, %error, "the container cannot reopen its standard streams");
+        }
         let again = match created {
             Ok(_) => false,
             // A call that was given up on before may have come this far.
@@ -323,7 +338,10 @@ impl Inner {
         remove_dir(&self.container_dir(id)).map_err(|why| Status::internal(why.to_string()))
     }
 
+    /// The container's other files go first: after a crash, they are found by the snapshot.
     pub(super) async fn remove_snapshot(&self, id: &str) -> Result<(), Status> {
+        let removed = self.remove_files(id).await;
+        removed.map_err(|why| Status::internal(format!("remove the container's files: {why}")))?;
         let (snapshotter, key) = (self.snapshotter.clone(), id.to_owned());
         let request = self.connection.request(snap::RemoveSnapshotRequest { snapshotter, key });
         ignore_not_found(self.connection.snapshots().remove(request).await)

@@ -91,8 +91,6 @@ fn named(text: &str, accounts: &Accounts) -> Result<User, UserError> {
             Some(gid) => gid,
             None => return Err(UserError::NoGroup(group.to_owned())),
         };
-        // As in docker: with an explicit group, the user's other groups do not count.
-        found.additional.clear();
     }
     Ok(found)
 }
@@ -163,9 +161,9 @@ mod tests {
         check("web", same, "33:34 [34, 4, 101]");
         check("33", same, "33:34 [34, 4, 101]");
         check("1000", same, "1000:0 [0]");
-        check("web:ssl", same, "33:101 [101]");
+        check("web:ssl", same, "33:101 [4, 101]");
         check("1000:2000", same, "1000:2000 [2000]");
-        check(":ssl", same, "0:101 [101]");
+        check(":ssl", same, "0:101 [101, 4]");
         check(
             "nobody",
             same,

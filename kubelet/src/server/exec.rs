@@ -116,7 +116,8 @@ impl Service {
     }
 
     async fn running(&self, start: &NodeExecStart) -> Result<ContainerState, Status> {
-        let state = self.ctx.runtime.pod_state(&start.uid).await;
+        let uid = self.ctx.static_pods.runtime_uid(&start.uid);
+        let state = self.ctx.runtime.pod_state(&uid).await;
         let (_, containers) = state.map_err(internal)?;
         let running =
             containers.into_iter().find(|c| c.name == start.container && c.phase == Phase::Running);

@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::Stream;
+use skiff_client::Target;
 use skiff_proto::grpc::api::{LogChunk, LogOptions};
 use skiff_proto::grpc::node::NodeLogsRequest;
+use skiff_proto::model::Pod;
 use skiff_proto::{Timestamp, resource};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -72,7 +74,8 @@ impl Service {
         edge::caught("kubelet-logs", &object, self.find_log(request)).await.map_err(internal)?
     }
 
-    async fn find_log(&self, request: NodeLogsRequest) -> Result<LogStream, Status> {
+    async fn find_log(&self, mut request: NodeLogsRequest) -> Result<LogStream, Status> {
+        request.uid = self.ctx.static_pods.runtime_uid(&request.uid);
         let options = request.options.clone().unwrap_or_default();
         let selection = selection(&options)?;
         let (_, containers) = self.ctx.runtime.pod_state(&request.uid).await.map_err(internal)?;
@@ -82,7 +85,7 @@ impl Service {
             .partition(|c| c.phase == Phase::Created);
         containers.sort_by_key(|c| (c.attempt, c.created_at));
         let (path, follow) = if options.previous {
-            (self.previous(&request, &containers)?, None)
+            (self.previous(&request, &containers).await?, None)
         } else {
             let newest = containers.last();
             if let Some(ended) = newest.filter(|state| state.phase == Phase::Exited) {
@@ -119,7 +122,7 @@ impl Service {
     }
 
     /// The container before the present one; its record may be gone, its log may still be there.
-    fn previous(
+    async fn previous(
         &self,
         request: &NodeLogsRequest,
         containers: &[ContainerState],
@@ -131,9 +134,24 @@ impl Service {
             Status::from(skiff_proto::Status::bad_request(text))
         };
         let newest = containers.last().ok_or_else(missing)?;
+        if newest.phase == Phase::Exited && self.is_last_state(request, &newest.id).await {
+            settle(&*self.ctx.runtime, &newest.id).await;
+            return Ok(newest.log_path.clone());
+        }
         let before = newest.attempt.checked_sub(1).ok_or_else(missing)?;
         let path = self.folder(request).join(format!("{before}.log"));
         if path.exists() { Ok(path) } else { Err(missing()) }
+    }
+
+    /// True if the pod's status shows this container under `lastState`, as it does while a restart
+    /// is backed off.
+    async fn is_last_state(&self, request: &NodeLogsRequest, id: &str) -> bool {
+        let target = Target::one(&resource::PODS, &request.namespace, &request.pod);
+        let pod = self.ctx.api.get(&target).await.ok().and_then(|pod| pod.parse::<Pod>().ok());
+        let Some(Pod { status, .. }) = pod else { return false };
+        let statuses = status.init_container_statuses.iter().chain(&status.container_statuses);
+        let mut exits = statuses.filter_map(|container| container.last_state.terminated.as_ref());
+        exits.any(|exit| exit.container_id.strip_prefix("containerd://") == Some(id))
     }
 
     /// The last log of a container whose record is gone. A container that is about to start has its

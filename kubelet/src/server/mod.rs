@@ -1,106 +1,219 @@
-//! What the node serves to the API server: logs, exec, attach, port-forward and what is used, by `skiff.node.v1`, to
-//! clients whose certificate the configuration names, and to nobody else. Plain HTTP gets the `pages`.
+//! The kubelet's port. The API server, identified by its client certificate, may use everything:
+//! the gRPC service `skiff.node.v1` and the HTTP `pages`. Other clients can only GET pages, and only
+//! those that `auth` allows them.
 
 use std::convert::Infallible;
+use std::error::Error;
+use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::request::Parts;
+use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use skiff_client::tunnel::Link;
+use skiff_kit::connections::{Connection, Connections, Limits};
 use skiff_proto::grpc::node::node_server;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::body::Body;
-use tonic::transport::server::TlsConnectInfo;
-use tonic::{Request, Status};
 use tower::ServiceExt;
 
 use crate::pod::context::Context;
 use crate::run::NodeServer;
-use pages::Pages;
+use auth::{AuthError, Authorizer, ClientCertificate};
+use pages::{Pages, failure};
 use trace::Tracer;
 
+mod auth;
 pub mod cri_log;
 mod csi;
 pub mod exec;
+mod images;
 mod log_files;
 pub mod logs;
 pub mod pages;
 pub mod port_forward;
 pub mod trace;
 
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Accepted connections that wait for the server; the API server keeps one.
-const WAITING_CONNECTIONS: usize = 16;
+/// A connection counts as a stranger until one of its requests is allowed. The API server's
+/// connections count only during their handshake.
+const CONNECTION_LIMITS: Limits =
+    Limits { all: 256, of_one_address: 64, strangers: 64, silence: Duration::from_secs(10) };
 /// After a failed accept, which mostly means that descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
-type Incoming = Result<TlsStream<Link>, std::io::Error>;
+// These limits do not apply to the API server.
+const MAX_STREAMS: u32 = 16;
+const MAX_BUFFER_BYTES: u32 = 64 << 10;
+/// Responses that are being produced or sent. One can take a few megabytes.
+const MAX_RESPONSES: usize = 32;
+/// A new handshake checks the client's certificate for expiry and against the current CAs.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves until shutdown.
-pub async fn serve(ctx: Arc<Context>, server: NodeServer, shutdown: CancellationToken) {
-    let (sender, connections) = mpsc::channel(WAITING_CONNECTIONS);
-    let (accepting, tracer) = (shutdown.clone(), server.tracer.clone());
-    let services = server.services.clone();
-    skiff_kit::spawn(async move {
-        accepting.run_until_cancelled(accept(server, sender)).await;
-    });
-    let allowed = ctx.config.allowed_clients.clone();
-    let pages = Pages { ctx: ctx.clone(), services };
-    let service = node_server::NodeServer::with_interceptor(
-        Service { ctx, tracer },
-        move |request: Request<()>| check_client(request, &allowed),
-    );
-    let route = tower::service_fn(move |request: http::Request<Body>| {
-        if request.uri().path().split('/').nth(1) == Some(node_server::SERVICE_NAME) {
-            let answer = service.clone().oneshot(request);
-            answer.map(|answer| answer.map(|response| response.map(Body::new))).boxed()
-        } else {
-            pages.clone().answer(request).map(Ok::<_, Infallible>).boxed()
-        }
-    });
-    let served = tonic::transport::Server::builder()
-        // For those who ask for pages.
-        .accept_http1(true)
-        .serve_with_incoming_shutdown(route, ReceiverStream::new(connections), shutdown.cancelled())
-        .await;
-    if let Err(why) = served {
-        tracing::error!("the node server stopped; logs and exec are unavailable: {why}");
-    }
+type ConnectionError = Box<dyn Error + Send + Sync>;
+
+struct Server {
+    acceptor: TlsAcceptor,
+    grpc: node_server::NodeServer<Service>,
+    pages: Pages,
+    authorizer: Authorizer,
+    responses: Arc<Semaphore>,
+    shutdown: CancellationToken,
 }
 
-async fn accept(server: NodeServer, connections: mpsc::Sender<Incoming>) {
-    let acceptor = TlsAcceptor::from(server.tls);
-    let mut links = server.links;
+/// The other end of a connection.
+enum Client {
+    ApiServer,
+    Other { connection: Connection, certificate: Option<ClientCertificate> },
+}
+
+/// Serves until shutdown.
+pub async fn serve(ctx: Arc<Context>, node: NodeServer, shutdown: CancellationToken) {
+    let server = Arc::new(Server {
+        acceptor: TlsAcceptor::from(node.tls),
+        grpc: node_server::NodeServer::new(Service { ctx: ctx.clone(), tracer: node.tracer }),
+        authorizer: Authorizer::new(ctx.api.clone(), ctx.config.node_name.clone()),
+        pages: Pages { ctx, services: node.services },
+        responses: Arc::new(Semaphore::new(MAX_RESPONSES)),
+        shutdown: shutdown.clone(),
+    });
+    let (connections, mut links) = (Connections::new(CONNECTION_LIMITS), node.links);
     loop {
-        let link = tokio::select! {
-            called = call(&server.listener) => called,
-            Some(link) = next(&mut links) => link,
+        let (link, address) = tokio::select! {
+            accepted = accept(&node.listener) => accepted,
+            Some(link) = next(&mut links) => (link, Ipv4Addr::UNSPECIFIED.into()),
+            () = shutdown.cancelled() => return,
         };
-        let (acceptor, connections) = (acceptor.clone(), connections.clone());
+        let Some(connection) = connections.admit(address) else {
+            tracing::debug!(%address, "node server: too many connections, closing a new one");
+            continue;
+        };
+        let server = server.clone();
         skiff_kit::spawn(async move {
-            match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(link)).await {
-                Ok(Ok(stream)) => {
-                    // The server is gone at shutdown only.
-                    let _ = connections.send(Ok(stream)).await;
-                }
-                Ok(Err(why)) => tracing::debug!("node server: handshake: {why}"),
-                Err(_) => tracing::debug!("node server: handshake timed out"),
+            if let Err(why) = server.connection(link, connection).await {
+                tracing::debug!(%address, "node server: connection ended: {why}");
             }
         });
     }
 }
 
-async fn call(listener: &TcpListener) -> Link {
+impl Server {
+    async fn connection(
+        self: Arc<Self>,
+        link: Link,
+        connection: Connection,
+    ) -> Result<(), ConnectionError> {
+        let stream = tokio::select! {
+            stream = self.acceptor.accept(link) => stream?,
+            why = connection.outstayed() => return Err(why.into()),
+        };
+        let chain = stream.get_ref().1.peer_certificates();
+        let certificate = chain.and_then(<[_]>::first).and_then(ClientCertificate::read);
+        // Only the common name counts: a signing request can choose its organizations.
+        let allowed = &self.pages.ctx.config.allowed_clients;
+        let mut builder = auto::Builder::new(TokioExecutor::new());
+        let client = if certificate.as_ref().is_some_and(|c| allowed.contains(&c.common_name)) {
+            drop(connection);
+            builder.http2().max_concurrent_streams(None);
+            Client::ApiServer
+        } else {
+            builder.http1().max_buf_size(MAX_BUFFER_BYTES as usize);
+            builder
+                .http2()
+                .max_concurrent_streams(MAX_STREAMS)
+                .initial_connection_window_size(MAX_BUFFER_BYTES);
+            Client::Other { connection, certificate }
+        };
+        let (server, client) = (self.clone(), Arc::new(client));
+        let caller = client.clone();
+        let service = hyper::service::service_fn(move |request| server.route(&caller, request));
+        let mut served = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let Client::Other { connection, .. } = &*client else {
+            tokio::select! {
+                result = &mut served => return result,
+                () = self.shutdown.cancelled() => served.as_mut().graceful_shutdown(),
+            }
+            return served.await;
+        };
+        tokio::select! {
+            result = &mut served => return result,
+            why = connection.outstayed() => return Err(why.into()),
+            () = self.shutdown.cancelled() => {}
+            () = tokio::time::sleep(MAX_CONNECTION_AGE) => {}
+        }
+        served.as_mut().graceful_shutdown();
+        tokio::time::timeout(DRAIN_TIMEOUT, served).await?
+    }
+
+    fn route(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        if request.uri().path().split('/').nth(1) == Some(node_server::SERVICE_NAME) {
+            if matches!(**client, Client::ApiServer) {
+                return self.grpc.clone().oneshot(request.map(Body::new)).boxed();
+            }
+            let denied = Status::permission_denied("only the API server may use this service");
+            return std::future::ready(Ok(denied.into_http())).boxed();
+        }
+        if matches!(**client, Client::ApiServer) && images::is_import(&request) {
+            return images::import(self.pages.ctx.clone(), request.map(Body::new)).map(Ok).boxed();
+        }
+        let (server, client, (head, _)) = (self.clone(), client.clone(), request.into_parts());
+        Box::pin(async move { Ok(server.page(&client, &head).await) })
+    }
+
+    async fn page(&self, client: &Client, head: &Parts) -> Response<Body> {
+        let Client::Other { connection, certificate } = client else {
+            return self.pages.answer(head).await;
+        };
+        if let Err(error) = self.authorizer.authorize(certificate.as_ref(), head).await {
+            if let AuthError::Review(status) = &error {
+                tracing::debug!("node server: access review failed: {status}");
+            }
+            return failure(error.status_code(), error);
+        }
+        connection.prove();
+        let Ok(permit) = self.responses.clone().try_acquire_owned().map(Arc::new) else {
+            return failure(StatusCode::TOO_MANY_REQUESTS, "too many concurrent requests");
+        };
+        let hold = move |data| Bytes::from_owner(Unsent { data, _permit: permit.clone() });
+        let response = self.pages.answer(head).await;
+        response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&hold))))
+    }
+}
+
+/// Holds a response's permit while the connection still buffers its data.
+struct Unsent {
+    data: Bytes,
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+async fn accept(listener: &TcpListener) -> (Link, IpAddr) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
                 let _ = stream.set_nodelay(true);
-                return Link::new(stream);
+                return (Link::new(stream), peer.ip().to_canonical());
             }
             Err(why) => {
                 tracing::warn!("node server: accept: {why}");
@@ -115,25 +228,6 @@ async fn next(links: &mut Option<mpsc::Receiver<Link>>) -> Option<Link> {
         Some(links) => links.recv().await,
         None => None,
     }
-}
-
-/// The common name must be allowed. Organisations are users' groups, which signing requests choose.
-pub fn check_client(request: Request<()>, allowed: &[String]) -> Result<Request<()>, Status> {
-    let info = request.extensions().get::<TlsConnectInfo<()>>();
-    let certs = info.and_then(|info| info.peer_certs());
-    let Some(cert) = certs.as_ref().and_then(|certs| certs.first()) else {
-        return Err(Status::unauthenticated("the node server requires a client certificate"));
-    };
-    let peer = skiff_kit::tls::peer(cert)
-        .map_err(|why| Status::unauthenticated(format!("client certificate: {why}")))?;
-    if allowed.contains(&peer.common_name) {
-        return Ok(request);
-    }
-    Err(Status::permission_denied(format!(
-        "{:?} may not use the node server: only {} may",
-        peer.common_name,
-        allowed.join(", ")
-    )))
 }
 
 /// The gRPC service.

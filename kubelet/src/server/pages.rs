@@ -1,16 +1,17 @@
 //! What upstream's kubelet serves over plain HTTP: `/healthz`, `/pods`, `/logs/` and the figures. The
-//! same certificates are let in as to the gRPC service; all others come through `nodes/NAME/proxy`.
+//! caller has authorized the request. `auth::subresources` names the permission that each path needs.
 
 use std::fmt::Display;
 use std::sync::Arc;
 
-use http::{Method, Request, Response, StatusCode, Uri, header};
+use http::request::Parts;
+use http::{Method, Response, StatusCode, Uri, header};
 use http_body_util::Full;
 use skiff_client::{ListOptions, Target};
 use skiff_proto::{FieldSelector, resource};
 use tonic::body::Body;
 
-use super::{check_client, log_files};
+use super::log_files;
 use crate::edge;
 use crate::pod::context::Context;
 use crate::stats::{self, http::ServicesPage};
@@ -18,20 +19,13 @@ use crate::stats::{self, http::ServicesPage};
 pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-#[derive(Clone)]
 pub struct Pages {
     pub ctx: Arc<Context>,
     pub services: Option<ServicesPage>,
 }
 
 impl Pages {
-    pub async fn answer(self, request: Request<Body>) -> Response<Body> {
-        let (head, _) = request.into_parts();
-        let mut asked = tonic::Request::new(());
-        *asked.extensions_mut() = head.extensions;
-        if let Err(refused) = check_client(asked, &self.ctx.config.allowed_clients) {
-            return failure(StatusCode::UNAUTHORIZED, refused.message());
-        }
+    pub async fn answer(&self, head: &Parts) -> Response<Body> {
         if head.method != Method::GET {
             return failure(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
         }

@@ -61,7 +61,8 @@ impl Service {
 
     async fn connect(&self, start: &NodePortForwardStart) -> Result<TcpStream, Status> {
         let port = u16::try_from(start.port).map_err(|_| bad("the port must be at most 65535"))?;
-        let state = self.ctx.runtime.pod_state(&start.uid).await;
+        let uid = self.ctx.static_pods.runtime_uid(&start.uid);
+        let state = self.ctx.runtime.pod_state(&uid).await;
         let (sandboxes, _) = state.map_err(internal)?;
         let sandbox = sandboxes.into_iter().find(|sandbox| sandbox.phase == Phase::Running);
         let sandbox =

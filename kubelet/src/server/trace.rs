@@ -51,7 +51,7 @@ impl Service {
     }
 
     async fn location(&self, uid: &str) -> Result<PodLocation, Status> {
-        let state = self.ctx.runtime.pod_state(uid).await;
+        let state = self.ctx.runtime.pod_state(&self.ctx.static_pods.runtime_uid(uid)).await;
         let (sandboxes, containers) = state.map_err(internal)?;
         let sandbox = sandboxes.into_iter().find(|sandbox| sandbox.phase == Phase::Running);
         let sandbox = sandbox.ok_or_else(|| bad("the pod is not running on this node"))?;

@@ -11,20 +11,24 @@ use crate::cgroup::{Hierarchy, hierarchies};
 const TICKS: u64 = 100;
 
 /// Where groups are mounted.
-pub struct Groups(Vec<Hierarchy>);
+pub struct Groups(pub(super) Vec<Hierarchy>);
 
 impl Groups {
     pub fn of_host() -> Self {
         Self(hierarchies(&fs::read_to_string("/proc/mounts").unwrap_or_default()))
     }
 
+    /// Where version 1 has the controller, version 2 does not.
+    pub fn hierarchy(&self, controller: &str) -> Option<&Hierarchy> {
+        let first = self.0.iter().find(|h| h.controllers.iter().any(|c| c == controller));
+        first.or_else(|| self.0.iter().find(|h| h.version_2))
+    }
+
     /// By its first process; `None`: it is gone.
     pub fn of_container(&self, pid: u32, id: &str) -> Option<Counted> {
         let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         let folder = |controller: &str| {
-            // Where version 1 has the controller, version 2 does not.
-            let first = self.0.iter().find(|h| h.controllers.iter().any(|c| c == controller));
-            let hierarchy = first.or_else(|| self.0.iter().find(|h| h.version_2))?;
+            let hierarchy = self.hierarchy(controller)?;
             let group = group_of(&text, if hierarchy.version_2 { "" } else { controller })?;
             let group = own_group(group, id).trim_start_matches('/');
             Some((hierarchy.path.join(group), hierarchy.version_2))

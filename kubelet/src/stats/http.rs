@@ -1,5 +1,5 @@
-//! The node's figures as pages. `/stats/summary` and `/metrics/resource` are what Prometheus and other
-//! programs ask upstream's kubelet for. `/metrics/volumes` tells how full volumes are;
+//! The node's figures as pages. `/stats/summary`, `/metrics` and `/metrics/{cadvisor,probes,resource,slis}`
+//! are those of upstream's kubelet. `/metrics/volumes` tells how full volumes are;
 //! `/metrics/services` is there if whoever wires the kubelet knows of connections to Services.
 //! `/metrics/parts` has the metrics of the other parts of the process, such as cluster DNS.
 
@@ -8,13 +8,15 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{Response, StatusCode};
+use skiff_kit::metrics::Page;
 use tonic::body::Body;
 
 use super::surroundings::Surroundings;
-use super::{StatsError, render, volumes};
+use super::{StatsError, cadvisor, metrics, render, volumes};
+use crate::config::Config;
 use crate::edge;
 use crate::pod::context::Context;
-use crate::ports::Phase;
+use crate::ports::{InventoryEntry, Phase};
 use crate::server::pages::{JSON, failure, not_found, page};
 
 /// Makes the text of `/metrics/services`.
@@ -47,7 +49,11 @@ pub async fn answer(ctx: &Context, services: Option<&ServicesPage>, path: &str) 
     let made = match path {
         "/stats/summary" => summary(ctx).await.map(|summary| page(JSON, summary)),
         "/metrics/parts" => Ok(page(METRICS, skiff_kit::metrics::text())),
-        "/metrics/volumes" => volumes(ctx).await.map(|text| page(METRICS, text)),
+        "/metrics" => collect(ctx, path, kubelet).await,
+        "/metrics/cadvisor" => collect(ctx, path, |_, inventory| cadvisor::text(inventory)).await,
+        "/metrics/probes" => Ok(page(METRICS, ctx.stats.probes.text())),
+        "/metrics/slis" => Ok(page(METRICS, slis())),
+        "/metrics/volumes" => collect(ctx, path, volume_usage).await,
         "/metrics/resource" => {
             super::look(&*ctx.runtime).await.map(|report| page(METRICS, render::metrics(&report)))
         }
@@ -56,18 +62,33 @@ pub async fn answer(ctx: &Context, services: Option<&ServicesPage>, path: &str) 
     made.unwrap_or_else(|why| failure(StatusCode::INTERNAL_SERVER_ERROR, why))
 }
 
-async fn volumes(ctx: &Context) -> Result<String, StatsError> {
-    let (sandboxes, _) = ctx.runtime.state().await?;
-    let config = ctx.config.clone();
-    let read = move || {
-        let running = sandboxes.into_iter().filter(|sandbox| sandbox.phase == Phase::Running);
-        let pods = running.map(|sandbox| sandbox.pod);
-        let mut reader = volumes::Reader::default();
-        let pods: Vec<_> =
-            pods.map(|pod| (pod.clone(), reader.read(&config.pod_dir(&pod.uid)))).collect();
-        volumes::metrics(&pods)
-    };
-    Ok(edge::blocking("kubelet-stats", "volumes".into(), read).await?)
+/// Makes a metrics page from the runtime's inventory, on a blocking thread.
+async fn collect(
+    ctx: &Context,
+    path: &str,
+    text: fn(&Config, &[InventoryEntry]) -> String,
+) -> Result<Response<Body>, StatsError> {
+    let (inventory, config) = (ctx.runtime.inventory().await?, ctx.config.clone());
+    let text = edge::blocking("kubelet-stats", path.into(), move || text(&config, &inventory));
+    Ok(page(METRICS, text.await?))
+}
+
+fn kubelet(config: &Config, inventory: &[InventoryEntry]) -> String {
+    metrics::text(&config.node_name, inventory) + &volume_usage(config, inventory)
+}
+
+fn volume_usage(config: &Config, inventory: &[InventoryEntry]) -> String {
+    let sandboxes = inventory.iter().filter(|e| e.container.is_none() && e.phase == Phase::Running);
+    let mut reader = volumes::Reader::default();
+    let pods = sandboxes.map(|e| (e.pod.clone(), reader.read(&config.pod_dir(&e.pod.uid))));
+    volumes::metrics(&pods.collect::<Vec<_>>())
+}
+
+/// `/healthz` has one check, which passes whenever the kubelet responds.
+fn slis() -> String {
+    let mut page = Page::default();
+    page.health_check("healthz", "ping", true);
+    page.text()
 }
 
 async fn summary(ctx: &Context) -> Result<String, StatsError> {

@@ -7,8 +7,11 @@
 //! Processor time is counted; what is used now is the difference of two counts. The earlier one is
 //! that of the last question, or else the first question waits a second for its second look.
 
+mod cadvisor;
 mod cgroup;
 pub mod http;
+pub mod metrics;
+pub mod probes;
 mod rates;
 mod render;
 mod surroundings;
@@ -74,9 +77,12 @@ pub struct Report {
     pub containers: Vec<Container>,
 }
 
-/// What was seen when somebody asked last.
 #[derive(Default)]
-pub struct Stats(Mutex<Last>);
+pub struct Stats {
+    /// What was seen when somebody asked last.
+    last: Mutex<Last>,
+    pub probes: probes::ProbeMetrics,
+}
 
 #[derive(Default)]
 struct Last {
@@ -87,7 +93,7 @@ struct Last {
 impl Stats {
     /// What is used now. Questions that come together are answered together.
     pub async fn measured(&self, runtime: &dyn Runtime) -> Result<Arc<Report>, StatsError> {
-        let mut last = self.0.lock().await;
+        let mut last = self.last.lock().await;
         let is_fresh = |report: &&Arc<Report>| report.at.elapsed().is_ok_and(|age| age < FRESH);
         if let Some(report) = last.report.as_ref().filter(is_fresh) {
             return Ok(report.clone());

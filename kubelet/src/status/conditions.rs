@@ -5,6 +5,7 @@ use skiff_proto::model::{ContainerStatus, Pod, PodStatus};
 use skiff_proto::{Condition, Timestamp};
 
 use super::Input;
+use crate::eviction::is_disruption;
 use crate::pod::restart::may_begin_anew;
 use crate::pod::{plan, resize};
 use crate::ports::Phase;
@@ -60,15 +61,14 @@ pub fn update(status: &mut PodStatus, input: &Input<'_>, network: bool) {
         conditions.push(condition(status, input, RESTARTING, restarting(status, input)));
     }
     for (type_, verdict) in resizes(input) {
-        let generation = Some(input.pod.metadata.generation).filter(|generation| *generation > 0);
-        let condition = condition(status, input, type_, verdict);
-        conditions.push(Condition { observed_generation: generation, ..condition });
+        conditions.push(condition(status, input, type_, verdict));
     }
-    let disrupted = input.failed.filter(|why| why.reason == TERMINATED).map(|why| {
-        let message = why.message.clone();
-        let verdict = Verdict { status: true, reason: "TerminationByKubelet", message };
-        condition(status, input, DISRUPTED, verdict)
-    });
+    let disrupted =
+        input.failed.filter(|why| why.reason == TERMINATED || is_disruption(why)).map(|why| {
+            let message = why.message.clone();
+            let verdict = Verdict { status: true, reason: "TerminationByKubelet", message };
+            condition(status, input, DISRUPTED, verdict)
+        });
     // Those of others are as the API has them: our own copy may be older.
     let others = of_others(input.pod).filter(|c| disrupted.is_none() || c.type_ != DISRUPTED);
     conditions.extend(others.cloned());
@@ -146,7 +146,7 @@ fn condition(status: &PodStatus, input: &Input<'_>, type_: &str, verdict: Verdic
         reason: verdict.reason.into(),
         message: verdict.message,
         last_transition_time: Some(since),
-        observed_generation: known.and_then(|c| c.observed_generation),
+        observed_generation: Some(input.pod.metadata.generation).filter(|number| *number > 0),
         ..Default::default()
     }
 }
@@ -164,7 +164,7 @@ fn initialized(status: &PodStatus, input: &Input<'_>) -> Verdict {
     let begun = status
         .container_statuses
         .iter()
-        .any(|c| c.state.running.is_some() || c.started == Some(true));
+        .any(|c| c.state.running.is_some() || c.state.terminated.is_some());
     if status.phase == "Succeeded" {
         return Verdict { status: true, reason: "PodCompleted", message: String::new() };
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use skiff_proto::Timestamp;
 use skiff_proto::model::{
     Container, ContainerStateRunning, ContainerStateStatus, ContainerStateTerminated,
-    ContainerStateWaiting, ContainerStatus, PodStatus,
+    ContainerStateWaiting, ContainerStatus, PodStatus, VolumeMount, VolumeMountStatus,
 };
 
 use super::{Input, Waiting};
@@ -23,6 +23,10 @@ const RESTARTING_ALL: &str = "RestartingAllContainers";
 const IMAGE_MAX_BYTES: usize = 1 << 10;
 /// Why the containers of a pod wait, all together and each with the same share.
 const POD_WAITING_MAX_BYTES: usize = 128 << 10;
+/// The volume mounts that a pod's status repeats from its spec, with an equal share per container.
+const POD_MOUNTS_MAX_BYTES: usize = 256 << 10;
+/// The JSON of one volume mount status, without its name and path.
+const MOUNT_OVERHEAD_BYTES: usize = 80;
 
 pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
     let role = plan::role(input.pod, &container.name);
@@ -46,7 +50,10 @@ pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
         }
     }
     let mut exits = exits(input, &container.name);
-    let containers = input.pod.spec.init_containers.len() + input.pod.spec.containers.len();
+    let spec = &input.pod.spec;
+    let containers =
+        spec.init_containers.len() + spec.containers.len() + spec.ephemeral_containers.len();
+    status.volume_mounts = volume_mounts(container, POD_MOUNTS_MAX_BYTES / containers.max(1));
     for exit in &mut exits {
         exit.message = share(&exit.message, containers).to_owned();
     }
@@ -58,11 +65,29 @@ pub fn status(input: &Input<'_>, container: &Container) -> ContainerStatus {
         _ => stopped(input, container, role, &exits, &mut status),
     }
     if let Some(waiting) = &mut status.state.waiting {
-        let all = containers + input.pod.spec.ephemeral_containers.len();
-        let most = POD_WAITING_MAX_BYTES / all.max(1);
+        let most = POD_WAITING_MAX_BYTES / containers.max(1);
         waiting.message = bounded::beginning(&waiting.message, most).to_owned();
     }
     status
+}
+
+/// Empty if the list would be larger than `max_bytes`.
+fn volume_mounts(container: &Container, max_bytes: usize) -> Vec<VolumeMountStatus> {
+    let bytes = |m: &VolumeMount| MOUNT_OVERHEAD_BYTES + m.name.len() + m.mount_path.len();
+    if container.volume_mounts.iter().map(bytes).sum::<usize>() > max_bytes {
+        return Vec::new();
+    }
+    let status = |mount: &VolumeMount| VolumeMountStatus {
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
+        read_only: mount.read_only,
+        recursive_read_only: match (mount.read_only, mount.recursive_read_only.as_str()) {
+            (false, _) => String::new(),
+            (true, "Enabled" | "IfPossible") => "Enabled".into(),
+            (true, _) => "Disabled".into(),
+        },
+    };
+    container.volume_mounts.iter().map(status).collect()
 }
 
 /// Ends of containers of this name, the newest first.
@@ -143,7 +168,7 @@ fn will_start(input: &Input<'_>, role: Role, container: &Container, exit: &Exit)
         mains.any(|c| latest(input.containers, &c.name).is_some_and(now))
     };
     !ending
-        && plan::should_start(input.pod, input.containers, container, Some(exit))
+        && plan::should_start(input.pod, input.containers, input.history, container, Some(exit))
         && !(role == Role::Init && initialized())
 }
 
@@ -158,6 +183,10 @@ fn restart_wait(input: &Input<'_>, container: &Container, exit: &Exit) -> Option
     }
     if let Some(why) = input.waiting.get(&container.name) {
         return Some(why.clone());
+    }
+    // Under its restart policy, a terminated state could pass for the final one.
+    if input.history.requires_restart(&container.name, &exit.id) {
+        return Some(Waiting::new("ContainerCreating", ""));
     }
     // Only the memory of it is left: a new sandbox is being made.
     let forgotten = !input.containers.iter().any(|c| c.id == exit.id);
@@ -230,8 +259,21 @@ fn ended(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     }
 }
 
-/// Upstream's `getPhase`.
+/// A pod is not Succeeded or Failed until all its containers have stopped, including sidecars.
 pub fn phase(input: &Input<'_>, status: &PodStatus) -> &'static str {
+    let runs = input.containers.iter().any(|container| container.phase == Phase::Running);
+    let main_has_run = status.container_statuses.iter().any(|c| ended(c).is_some());
+    match phase_of_containers(input, status) {
+        "Succeeded" | "Failed" if runs && main_has_run => "Running",
+        "Succeeded" | "Failed" if runs => "Pending",
+        // Deleted before all its containers had started.
+        "Pending" if input.terminated => "Failed",
+        phase => phase,
+    }
+}
+
+/// Upstream's `getPhase`.
+fn phase_of_containers(input: &Input<'_>, status: &PodStatus) -> &'static str {
     let spec = &input.pod.spec;
     let mut initializing = false;
     for (container, status) in spec.init_containers.iter().zip(&status.init_container_statuses) {
@@ -257,6 +299,7 @@ pub fn phase(input: &Input<'_>, status: &PodStatus) -> &'static str {
                 succeeded += usize::from(ended.exit_code == 0);
                 let waits = status.state.waiting.as_ref();
                 restarts |= waits.is_some_and(|why| why.reason == RESTARTING_ALL)
+                    || input.history.requires_restart(&container.name, &ended.container_id)
                     || begins_again(input.pod, Role::Main, container, ended.exit_code);
             }
             None => waiting += 1,

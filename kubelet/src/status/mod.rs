@@ -20,6 +20,7 @@ use crate::resources;
 
 pub mod conditions;
 pub mod container;
+mod terminal;
 pub mod writer;
 
 pub struct Input<'a> {
@@ -91,6 +92,13 @@ pub fn pod_status(input: &Input<'_>) -> PodStatus {
         None if was_over => input.previous.phase.clone(),
         None => container::phase(input, &status).into(),
     };
+    if !was_over && matches!(status.phase.as_str(), "Succeeded" | "Failed") {
+        // The container statuses depend on the phase: in a finished pod none waits for a restart.
+        return pod_status(&Input { previous: &status, ..*input });
+    }
+    if was_over && !runs {
+        terminal::terminate_waiting_containers(spec, &mut status);
+    }
     if let Some(failed) = failed {
         (status.reason, status.message) = (failed.reason.clone(), failed.message.clone());
     }

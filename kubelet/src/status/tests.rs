@@ -275,6 +275,88 @@ fn deletion_and_deadline_end_a_pod() {
 }
 
 #[test]
+fn conditions_carry_the_generation() {
+    let mut look = Look::new(two("Always"), vec![container("a", 0, None)]);
+    for generation in [1, 2] {
+        look.pod.metadata.generation = generation;
+        look.previous = look.status();
+        let observed = look.previous.conditions.iter().map(|c| c.observed_generation);
+        assert!(observed.eq([Some(generation); 5]), "{:?}", look.previous.conditions);
+    }
+}
+
+#[test]
+fn a_pod_finishes_after_its_sidecars() {
+    let spec = json!({"restartPolicy": "Never", "containers": [{"name": "a"}],
+        "initContainers": [{"name": "side", "restartPolicy": "Always"}]});
+    let mut look = Look::new(spec, vec![container("side", 1, None), container("a", 0, Some(1))]);
+    look.previous = look.status();
+    assert_eq!(look.previous.phase, "Running");
+    look.containers[0] = container("side", 1, Some(143));
+    look.containers[0]
+        .annotations
+        .insert(crate::pod::history::BACKOFF_ANNOTATION.into(), "10".into());
+    look.check(&[
+        "Failed",
+        "side Error(143) x1",
+        "a Error(1) x0",
+        "PodReadyToStartContainers=True",
+        "Initialized=True",
+        "Ready=False PodFailed",
+        "ContainersReady=False PodFailed",
+        "PodScheduled=True",
+    ]);
+}
+
+#[test]
+fn a_pod_deleted_before_it_started_has_failed() {
+    let reasons = |spec, containers| {
+        let mut look = Look::new(spec, containers);
+        look.terminated = true;
+        let status = look.status();
+        assert_eq!(status.phase, "Failed");
+        let all = status.init_container_statuses.into_iter().chain(status.container_statuses);
+        let reason = |state: skiff_proto::model::ContainerStateStatus| {
+            state.terminated.map_or("waiting".to_owned(), |exit| exit.reason)
+        };
+        all.map(|container| reason(container.state)).collect::<Vec<_>>()
+    };
+    let unknown = "ContainerStatusUnknown";
+    assert_eq!(reasons(two("Always"), vec![container("b", 0, Some(0))]), [unknown, "Completed"]);
+    let spec = json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}]});
+    assert_eq!(reasons(spec.clone(), vec![]), [unknown, "waiting"]);
+    assert_eq!(reasons(spec.clone(), vec![container("i", 0, Some(143))]), ["Error", "waiting"]);
+    assert_eq!(reasons(spec, vec![container("i", 0, Some(0))]), ["Completed", unknown]);
+}
+
+#[test]
+fn a_container_stopped_for_a_restart_does_not_finish_its_pod() {
+    let exited = vec![container("a", 0, Some(0)), container("b", 0, Some(0))];
+    let mut look = Look::new(two("OnFailure"), exited);
+    look.history.require_restart("a", "a0");
+    let status = look.status();
+    assert_eq!(status.phase, "Running");
+    assert!(status.container_statuses[0].state.waiting.is_some());
+}
+
+#[test]
+fn volume_mounts_are_listed_unless_they_are_huge() {
+    let listed = |mounts: serde_json::Value| {
+        let spec = json!({"containers": [{"name": "a", "volumeMounts": mounts}]});
+        json!(Look::new(spec, vec![]).status().container_statuses[0].volume_mounts)
+    };
+    let mounts = |recursive: [&str; 2]| {
+        json!([
+            {"name": "v", "mountPath": "/a"},
+            {"name": "v", "mountPath": "/b", "readOnly": true, "recursiveReadOnly": recursive[0]},
+            {"name": "v", "mountPath": "/c", "readOnly": true, "recursiveReadOnly": recursive[1]},
+        ])
+    };
+    assert_eq!(listed(mounts(["", "IfPossible"])), mounts(["Disabled", "Enabled"]));
+    assert_eq!(listed(json!([{"name": "v", "mountPath": "x".repeat(1 << 20)}])), json!([]));
+}
+
+#[test]
 fn transition_times_move_only_with_the_status() {
     let mut look = Look::new(two("Always"), vec![container("a", 0, None), container("b", 0, None)]);
     let first = look.status();

@@ -69,7 +69,9 @@ pub fn patch(uid: &str, old: &PodStatus, new: &PodStatus) -> Option<Value> {
 /// The patch that puts the kubelet's part of the status back into this very version of the pod, or
 /// nothing if the part is right. A pod that the API calls ended stays so.
 fn correction(pod: &Pod, told: &PodStatus) -> Option<Value> {
-    if pod.status == *told || is_terminal(pod) {
+    // A static pod runs again after a reboot, whatever its mirror pod says.
+    let has_ended = is_terminal(pod) && skiff_proto::static_pod::mirrored_uid(pod).is_none();
+    if pod.status == *told || has_ended {
         return None;
     }
     let with_others = |status: &PodStatus| {
@@ -209,6 +211,15 @@ impl Task {
         Some(body)
     }
 
+    /// The status of a static pod goes to its mirror pod, which can be replaced at any time.
+    fn follow_mirror(&mut self) {
+        let pod = self.in_api.borrow().clone();
+        if pod.metadata.uid != self.uid {
+            self.uid.clone_from(&pod.metadata.uid);
+            (self.told, self.awaited) = (Arc::new(pod.status.clone()), 0);
+        }
+    }
+
     fn settle(&mut self, status: Arc<PodStatus>) {
         self.told = status.clone();
         self.done.send_replace(status);
@@ -218,6 +229,7 @@ impl Task {
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
             let wanted = self.updates.borrow_and_update().clone();
+            self.follow_mirror();
             let body = patch(&self.uid, &self.told, &wanted).or_else(|| self.correction(&wanted));
             let Some(body) = body else { return self.settle(wanted) };
             let body = Patch::Merge(Bytes::from(body.to_string()));

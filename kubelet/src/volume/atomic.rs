@@ -10,9 +10,9 @@
 //! The switch is one rename of `..data`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -26,6 +26,8 @@ use crate::bounded;
 pub struct File {
     pub data: Bytes,
     pub mode: u32,
+    /// `None` is root.
+    pub owner: Option<u32>,
 }
 
 /// Files by their relative path.
@@ -57,8 +59,7 @@ pub fn write(dir: &Path, payload: &Payload, group: Option<u32>) -> io::Result<bo
 
 fn switch_to(dir: &Path, stamp: &str, payload: &Payload, group: Option<u32>) -> io::Result<()> {
     let fresh = dir.join(stamp);
-    fs::create_dir(&fresh)?;
-    fs::set_permissions(&fresh, fs::Permissions::from_mode(0o755))?;
+    create_dir(&fresh, group)?;
     for (path, file) in payload {
         write_file(&fresh, path, file, group)?;
     }
@@ -84,18 +85,31 @@ fn holds(folder: &Path, payload: &Payload) -> bool {
     counted.is_ok() && files == payload.len() && payload.iter().all(is_there)
 }
 
+/// The mode of the directories in a volume. With a group, they have the setgid bit.
+pub fn dir_mode(group: Option<u32>) -> u32 {
+    if group.is_some() { 0o2755 } else { 0o755 }
+}
+
+fn create_dir(path: &Path, group: Option<u32>) -> io::Result<()> {
+    fs::create_dir(path)?;
+    chown(path, None, group)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(dir_mode(group)))
+}
+
 fn write_file(dir: &Path, path: &str, file: &File, group: Option<u32>) -> io::Result<()> {
+    for (end, _) in path.match_indices('/') {
+        let parent = dir.join(&path[..end]);
+        if !parent.is_dir() {
+            create_dir(&parent, group)?;
+        }
+    }
     let place = dir.join(path);
-    if let Some(parent) = place.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    fs::write(&place, &file.data)?;
-    let mut mode = file.mode;
-    if let Some(group) = group {
-        chown(&place, None, Some(group))?;
-        mode |= 0o440;
-    }
-    fs::set_permissions(&place, fs::Permissions::from_mode(mode))
+    // Only root can read it until it has its owner and mode.
+    let mut created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&place)?;
+    created.write_all(&file.data)?;
+    chown(&place, file.owner, group)?;
+    let mode = if group.is_some() { file.mode | 0o440 } else { file.mode };
+    created.set_permissions(fs::Permissions::from_mode(mode))
 }
 
 /// A name that no earlier write used.
@@ -151,7 +165,7 @@ mod tests {
     use super::*;
 
     fn payload(files: &[(&str, &str)]) -> Payload {
-        let file = |data: &str| File { data: data.to_owned().into(), mode: 0o640 };
+        let file = |data: &str| File { data: data.to_owned().into(), mode: 0o640, owner: None };
         files.iter().map(|(path, data)| ((*path).to_owned(), file(data))).collect()
     }
 

@@ -37,7 +37,7 @@ impl Plugin for EmptyDir {
                 Some(request.facts.allocatable_memory_bytes),
             ];
             let limit = limits.into_iter().flatten().filter(|bytes| *bytes > 0).min();
-            let mode = group.map_or(0o1777, |_| shared_mode(group));
+            let mode = 0o1000 | shared_mode(group);
             let mounted = mounts::tmpfs(dir, limit, mode, group);
             mounted.map_err(MountError::io("mount tmpfs on", dir))?;
         }

@@ -15,16 +15,13 @@ pub fn names(pod: &Pod, node_name: &str, cluster_domain: &str) -> (String, Strin
     if spec.host_network {
         return (node_name.to_owned(), String::new());
     }
-    if let Some(host) = &spec.hostname_override {
-        return (host.clone(), String::new());
-    }
-    let mut host =
-        if spec.hostname.is_empty() { pod.metadata.name.clone() } else { spec.hostname.clone() };
+    let default = if spec.hostname.is_empty() { &pod.metadata.name } else { &spec.hostname };
+    let mut host = spec.hostname_override.as_ref().unwrap_or(default).clone();
     if host.len() > MAX_HOSTNAME_BYTES {
         host.truncate(MAX_HOSTNAME_BYTES);
         host.truncate(host.trim_end_matches(['-', '.']).len());
     }
-    let domain = if spec.subdomain.is_empty() {
+    let domain = if spec.subdomain.is_empty() || spec.hostname_override.is_some() {
         String::new()
     } else {
         format!("{}.{}.svc.{cluster_domain}", spec.subdomain, pod.metadata.namespace)
@@ -107,6 +104,12 @@ mod tests {
         assert_eq!(kernel_name(&pod, &names).as_deref(), Ok("db.example.com"));
         let text = hosts(&pod, &[[10, 42, 0, 5].into()], &names, "");
         assert!(text.ends_with("10.42.0.5\tdb.example.com\n"), "{text}");
+    }
+
+    #[test]
+    fn a_long_hostname_override_is_truncated() {
+        let pod = pod(serde_json::json!({"hostnameOverride": format!("{}.b", "a".repeat(62))}));
+        assert_eq!(names(&pod, "node", "cluster.local").0, "a".repeat(62));
     }
 
     #[test]

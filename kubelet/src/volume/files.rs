@@ -56,6 +56,17 @@ impl Files {
         data: Bytes,
         own_mode: Option<i32>,
     ) -> Result<(), MountError> {
+        self.add_owned(path, data, own_mode, None)
+    }
+
+    /// Like `add`, for a file that belongs to the user `owner`.
+    pub fn add_owned(
+        &mut self,
+        path: &str,
+        data: Bytes,
+        own_mode: Option<i32>,
+        owner: Option<u32>,
+    ) -> Result<(), MountError> {
         let path = cleaned(path).ok_or_else(|| MountError::FilePath(path.to_owned()))?;
         let blocks = data.len().div_ceil(BLOCK_BYTES) + path.matches('/').count();
         self.bytes += INODE_BYTES + blocks * BLOCK_BYTES;
@@ -63,7 +74,7 @@ impl Files {
             return Err(MountError::TooLarge);
         }
         let mode = mode(own_mode).unwrap_or(self.mode);
-        self.payload.insert(path, File { data, mode });
+        self.payload.insert(path, File { data, mode, owner });
         Ok(())
     }
 
@@ -96,13 +107,14 @@ impl Files {
     pub fn write(self, request: &Request<'_>, secret: bool) -> Result<Mounted, MountError> {
         let room = request.room_bytes.get().checked_sub(self.bytes);
         request.room_bytes.set(room.ok_or(MountError::TooLarge)?);
-        let dir = &request.dir;
-        make_dir(dir, 0o755, None)?;
+        let (dir, group) = (&request.dir, request.fs_group());
+        let dir_mode = atomic::dir_mode(group);
+        make_dir(dir, dir_mode, group)?;
         if secret {
-            mounts::tmpfs(dir, None, 0o755, None).map_err(MountError::io("mount tmpfs on", dir))?;
+            mounts::tmpfs(dir, None, dir_mode, group)
+                .map_err(MountError::io("mount tmpfs on", dir))?;
         }
-        atomic::write(dir, &self.payload, request.fs_group())
-            .map_err(MountError::io("write", dir))?;
+        atomic::write(dir, &self.payload, group).map_err(MountError::io("write", dir))?;
         Ok(Mounted::read_only(dir))
     }
 }

@@ -42,7 +42,7 @@ impl Plugin for Image {
 
 /// The topmost layer first. On a thread of its own, which changes its working directory: what the kernel
 /// takes is one page, and the paths of many layers are longer, unless they are relative.
-fn lay_over(layers: &[PathBuf], target: &Path) -> io::Result<()> {
+pub(crate) fn lay_over(layers: &[PathBuf], target: &Path) -> io::Result<()> {
     let none: Option<&str> = None;
     if let [only] = layers {
         mount(Some(only), target, none, MsFlags::MS_BIND, none)?;
@@ -66,7 +66,7 @@ fn lay_over(layers: &[PathBuf], target: &Path) -> io::Result<()> {
 }
 
 /// The deepest folder that has them all.
-fn common(paths: &[PathBuf]) -> PathBuf {
+pub(crate) fn common(paths: &[PathBuf]) -> PathBuf {
     let mut above = paths.first().and_then(|path| path.parent()).unwrap_or(Path::new("/"));
     while !paths.iter().all(|path| path.starts_with(above)) {
         above = above.parent().unwrap_or(Path::new("/"));

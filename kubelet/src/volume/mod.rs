@@ -23,6 +23,7 @@ use skiff_proto::model::{Pod, Volume};
 use crate::config::Config;
 use crate::downward::Facts;
 use crate::env::Lookups;
+use crate::stats::metrics::storage_operation;
 
 pub mod atomic;
 pub(crate) mod beneath;
@@ -37,7 +38,7 @@ pub mod etc;
 mod files;
 pub mod folder_record;
 mod host_path;
-mod image;
+pub(crate) mod image;
 mod mount_flags;
 pub mod mounts;
 pub mod nfs;
@@ -105,7 +106,7 @@ fn set_up_one(
     let request = Request { spec, dir, room_bytes, pod, lookups, facts, config };
     let mut mounted = match plugin.reconstruct(&request) {
         Some(mounted) => mounted,
-        None => plugin.set_up(&request)?,
+        None => storage_operation("volume_mount", plugin.name(), || plugin.set_up(&request))?,
     };
     mounted.is_device = spec.is_block();
     mounted.read_only |= claimed.is_some_and(|claimed| claimed.read_only);
@@ -151,7 +152,9 @@ pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
         let plugin = PLUGINS.iter().find(is_its_folder);
         for volume in children(&kind)? {
             match plugin {
-                Some(plugin) => plugin.tear_down(&volume, &mounts)?,
+                Some(plugin) => storage_operation("volume_unmount", plugin.name(), || {
+                    plugin.tear_down(&volume, &mounts)
+                })?,
                 None => tracing::warn!(
                     volume = %volume.display(),
                     "no plugin recognizes this volume; unmounting and removing it"

@@ -5,6 +5,7 @@ use skiff_proto::storage::{LOCAL, LOCAL_NODE};
 
 use super::claims::Claimed;
 use super::*;
+use crate::tokens::TokenRequest;
 
 fn pod(volumes: Value) -> Pod {
     serde_json::from_value(json!({
@@ -68,10 +69,13 @@ mod as_root {
             (read("all", "name"), read("all", "b"), read("all", "key")),
             ("p".into(), "two".into(), "secret".into())
         );
-        for volume in ["disk", "mem"] {
+        for (volume, mode) in [("disk", 0o2777), ("mem", 0o3777), ("cfg", 0o2755), ("sec", 0o2755)]
+        {
             let folder = fs::metadata(&paths[volume]).expect("there");
-            assert_eq!((folder.gid(), folder.mode() & 0o7777), (1234, 0o2777), "{volume}");
+            assert_eq!((folder.gid(), folder.mode() & 0o7777), (1234, mode), "{volume}");
         }
+        let nested = fs::metadata(paths["cfg"].join("etc")).expect("there");
+        assert_eq!((nested.gid(), nested.mode() & 0o7777), (1234, 0o2755));
         assert!(mounts::is_mounted(&paths["mem"]) && mounts::is_mounted(&paths["sec"]));
         assert!(!mounts::is_mounted(&paths["disk"]));
 
@@ -90,6 +94,40 @@ mod as_root {
         tear_down(&pod_dir).expect("tears down");
         assert_eq!(fs::read_dir(&pod_dir).expect("lists").count(), 0);
         tear_down(&pod_dir).expect("nothing is fine");
+    }
+
+    #[test]
+    fn a_token_is_private_if_the_containers_can_still_read_it() {
+        let mut lookups = lookups();
+        lookups.tokens.insert(TokenRequest { audience: String::new(), seconds: 3600 }, "t".into());
+        let sources =
+            json!([{"serviceAccountToken": {"path": "token"}}, {"secret": {"name": "s"}}]);
+        let (unset, user) = (json!({}), |uid: u32| json!({"runAsUser": uid}));
+        for (of_pod, of_init, of_main, expected) in [
+            (&unset, &unset, &unset, (0, 0, 0o644)),
+            (&user(1000), &unset, &unset, (1000, 0, 0o600)),
+            (&user(1000), &user(7), &user(7), (7, 0, 0o600)),
+            (&user(1000), &user(7), &unset, (0, 0, 0o644)),
+            (&unset, &unset, &user(7), (0, 0, 0o644)),
+            (&json!({"fsGroup": 50}), &unset, &unset, (0, 50, 0o640)),
+            (&json!({"fsGroup": 50, "runAsUser": 7}), &unset, &unset, (7, 50, 0o640)),
+        ] {
+            let spec = json!({
+                "securityContext": of_pod,
+                "initContainers": [{"name": "i", "securityContext": of_init}],
+                "containers": [{"name": "c", "securityContext": of_main}],
+                "volumes": [{"name": "v", "projected": {"sources": sources}}],
+            });
+            let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+            let dir = tempfile::tempdir().expect("a directory");
+            let paths = set_up_in(dir.path(), &pod, &lookups).expect("sets up: needs root");
+            let [token, secret] = ["token", "key"].map(|name| {
+                let file = fs::metadata(paths["v"].join(name)).expect("there");
+                (file.uid(), file.gid(), file.mode() & 0o7777)
+            });
+            tear_down(&dir.path().join("pod")).expect("tears down");
+            assert_eq!((token, secret), (expected, (0, expected.1, 0o644)), "{spec}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A kubelet among honest fakes: the exported API server in memory; a runtime whose sandboxes
 //! and containers have real phases; a network that hands out addresses.
 
+mod image_store;
 pub mod runtime;
 
 use std::path::PathBuf;
@@ -40,6 +41,8 @@ impl Node {
         config.root_dir = dir.path().join("kubelet");
         config.volumes_dir = dir.path().join("volumes");
         config.log_dir = dir.path().join("logs");
+        // The state of the host that runs the tests must not evict or reject pods.
+        config.eviction.hard = Default::default();
         config.cgroup_root = format!(
             "/skiff-test-{}",
             dir.path().file_name().expect("a name").to_string_lossy().trim_start_matches('.')

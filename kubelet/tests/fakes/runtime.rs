@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use skiff_kubelet::image_store::StoredImage;
 use skiff_kubelet::ports::*;
 use tokio::sync::mpsc;
 
@@ -33,6 +34,10 @@ pub struct FakeRuntime {
     state: Mutex<State>,
     /// The only layer of every image.
     pub layer: tempfile::TempDir,
+    /// What garbage collection sees. Removing an image deletes its file.
+    pub stored: Mutex<Vec<(StoredImage, PathBuf)>>,
+    /// A file that is deleted when a container's writable layer is next measured.
+    pub freed_while_measuring: Mutex<Option<PathBuf>>,
 }
 
 fn not_found(kind: &'static str, id: &str) -> RuntimeError {
@@ -51,7 +56,13 @@ fn image(reference: &str) -> Image {
 
 impl FakeRuntime {
     pub fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default(), layer: tempfile::tempdir().expect("a directory") })
+        let layer = tempfile::tempdir().expect("a directory");
+        Arc::new(Self {
+            state: Mutex::default(),
+            layer,
+            stored: Mutex::default(),
+            freed_while_measuring: Mutex::default(),
+        })
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
@@ -151,6 +162,14 @@ impl Runtime for FakeRuntime {
             });
         }
         Ok((!reference.contains("missing")).then(|| image(reference)))
+    }
+
+    async fn image_accessible(
+        &self,
+        image: &Image,
+        auth: &[RegistryAuth],
+    ) -> Result<bool, RuntimeError> {
+        Ok(!image.reference.contains("private") || !auth.is_empty())
     }
 
     async fn pull(&self, reference: &str, _: Option<&RegistryAuth>) -> Result<Image, RuntimeError> {
@@ -294,7 +313,14 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
+    async fn writable_layer_inodes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        Ok(0)
+    }
+
     async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        if let Some(file) = self.freed_while_measuring.lock().expect("lock").take() {
+            std::fs::remove_file(file).expect("the file exists");
+        }
         Ok(0)
     }
 
@@ -373,6 +399,23 @@ impl Runtime for FakeRuntime {
         sandboxes.retain(|s| s.pod.uid == uid);
         containers.retain(|c| c.pod.uid == uid);
         Ok((sandboxes, containers))
+    }
+
+    async fn inventory(&self) -> Result<Vec<InventoryEntry>, RuntimeError> {
+        let entry = |id: &str, pod: &PodRef, container, phase| InventoryEntry {
+            id: id.into(),
+            pod: pod.clone(),
+            container,
+            image: String::new(),
+            phase,
+            started_at: None,
+            cgroup: format!("/no-such-cgroup/{id}"),
+        };
+        let state = self.lock();
+        let sandboxes = state.sandboxes.iter().map(|s| entry(&s.id, &s.pod, None, s.phase));
+        let containers = state.containers.iter();
+        let containers = containers.map(|c| entry(&c.id, &c.pod, Some(c.name.clone()), c.phase));
+        Ok(sandboxes.chain(containers).collect())
     }
 
     fn events(&self) -> mpsc::Receiver<RuntimeEvent> {

@@ -1,6 +1,9 @@
 //! Pods from binding to removal, over honest fakes of runtime, network and API. Needs root:
 //! volumes and cgroups are real.
 
+mod eviction;
+mod files;
+mod lifecycle;
 mod node;
 mod volumes;
 
@@ -36,8 +39,8 @@ async fn a_bound_pod_runs_and_a_deleted_one_leaves_nothing() {
     );
     for event in [
         "Pulled Container image \"app:1\" already present on machine",
-        "Created Created container: c",
-        "Started Started container c",
+        "Created Container created",
+        "Started Container started",
     ] {
         node.until_event(event).await;
     }
@@ -151,6 +154,18 @@ async fn after_a_reboot_pods_come_back_and_count_on() {
     })
     .await;
     assert_eq!(node.runtime.running(), ["c#1"]);
+}
+
+#[tokio::test]
+async fn a_private_local_image_requires_a_pull_secret() {
+    let node = Node::start().await;
+    let container = json!({"name": "c", "image": "private:1", "imagePullPolicy": "Never"});
+    node.bind("p", json!({"containers": [container], "imagePullSecrets": [{"name": "absent"}]}));
+    node.until_event(
+        "FailedToRetrieveImagePullSecret Unable to retrieve some image pull secrets (absent);",
+    )
+    .await;
+    node.until_event("ErrImageNeverPull Container image \"private:1\" is not present").await;
 }
 
 #[tokio::test]

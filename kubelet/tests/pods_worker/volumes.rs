@@ -13,7 +13,8 @@ async fn a_deleted_config_map_holds_up_no_restart_and_no_other_volume() {
         node.configure(name, ("mode", "old"));
         json!({"name": name, "configMap": {"name": name}})
     }));
-    spec["containers"][0]["volumeMounts"] = json!([{"name": "stays", "mountPath": "/stays"}]);
+    spec["containers"][0]["volumeMounts"] =
+        json!([{"name": "stays", "mountPath": "/stays"}, {"name": "gone", "mountPath": "/gone"}]);
     node.bind("web", spec);
     node.until_ready("web").await;
     node.api.remove(&CONFIG_MAPS, "default", "gone");
@@ -33,6 +34,7 @@ async fn a_missing_config_map_is_named_and_waited_for() {
     let node = Node::start().await;
     let mut spec = one(json!(["run"]));
     spec["volumes"] = json!([{"name": "cfg", "configMap": {"name": "late"}}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "cfg", "mountPath": "/cfg"}]);
     node.bind("web", spec);
     node.until_event(
         "FailedMount MountVolume.SetUp failed for volume \"cfg\" : configmap \"late\" not found",

@@ -88,6 +88,7 @@ impl Host {
             attempt: 0,
             hostname: name.into(),
             network_namespace: None,
+            user_namespace: None,
             host_pid: false,
             host_ipc: false,
             share_process_namespace: false,

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
-use http_body_util::Full;
-use hyper::body::Incoming;
+use futures_util::{StreamExt, stream};
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 
 pub struct Registry {
@@ -23,6 +25,10 @@ struct Shared {
     /// By path: `team/web/manifests/v1`, `team/web/blobs/sha256:...`.
     content: Mutex<HashMap<String, (String, Bytes)>>,
     asked: Mutex<Vec<String>>,
+    /// Method, path with query, and range of each authorized request.
+    requests: Mutex<Vec<String>>,
+    /// Part of a path, the number of requests that are still affected, and how.
+    faults: Mutex<Vec<(String, usize, Fault)>>,
     address: String,
     guard: Guard,
     /// Where blobs are to be had instead.
@@ -40,6 +46,22 @@ enum Guard {
     /// A store of signed addresses, which refuses any other credentials as S3 does.
     Signed,
 }
+
+/// How a response goes wrong.
+#[derive(Clone, Copy)]
+pub enum Fault {
+    /// With `Retry-After: 0`.
+    Status(u16),
+    /// The connection closes after this many bytes of the body.
+    Cut(usize),
+    /// The body stops after a few bytes.
+    Stall,
+    /// The body has no declared length and never ends.
+    Endless,
+    IgnoreRange,
+}
+
+type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 const TOKEN: &str = "a-token-for-team/web";
 
@@ -71,8 +93,8 @@ impl Registry {
             while let Ok((stream, _)) = listener.accept().await {
                 let shared = serving.clone();
                 let service = hyper::service::service_fn(move |request| {
-                    let answer = answer(&shared, &request);
-                    async move { Ok::<_, Infallible>(answer) }
+                    let shared = shared.clone();
+                    async move { Ok::<_, Infallible>(respond(&shared, request).await) }
                 });
                 tokio::spawn(
                     hyper::server::conn::http1::Builder::new()
@@ -102,6 +124,20 @@ impl Registry {
         self.put(&format!("{repository}/manifests/{tag}"), MANIFEST, manifest.clone());
         self.put(&format!("{repository}/manifests/{digest}"), MANIFEST, manifest.clone());
         digest.clone()
+    }
+
+    /// Applies a fault to the next requests whose path contains `part`. Earlier faults come first.
+    pub fn fault(&self, part: &str, times: usize, fault: Fault) {
+        self.shared.faults.lock().expect("not poisoned").push((part.to_owned(), times, fault));
+    }
+
+    pub fn clear_faults(&self) {
+        self.shared.faults.lock().expect("not poisoned").clear();
+    }
+
+    /// The requests since the last call, such as `GET a/blobs/sha256:... bytes=10-`.
+    pub fn take_requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.shared.requests.lock().expect("not poisoned"))
     }
 
     pub fn asked(&self) -> Vec<String> {
@@ -150,6 +186,72 @@ fn refusal(shared: &Shared, request: &Request<Incoming>) -> Option<Response<Full
     (given != Some(&wanted)).then(|| refused(StatusCode::UNAUTHORIZED, &challenge, UNAUTHORIZED))
 }
 
+/// Adds OAuth 2, ranges and faults to `answer`.
+async fn respond(shared: &Shared, request: Request<Incoming>) -> Response<Body> {
+    let whole = |response: Response<Full<Bytes>>| {
+        response.map(|body| body.map_err(std::io::Error::other).boxed_unsync())
+    };
+    if request.method() == Method::POST {
+        let form = request.into_body().collect().await.expect("a form").to_bytes();
+        let form = String::from_utf8_lossy(&form);
+        let valid = matches!(&shared.guard, Guard::Tokens(_, password)
+            if form.contains(&format!("&refresh_token={password}&service=test&")));
+        return whole(match valid {
+            true => Response::new(format!("{{\"access_token\":\"{TOKEN}\"}}").into()),
+            false => refused(StatusCode::UNAUTHORIZED, "none", "{}"),
+        });
+    }
+    let response = answer(shared, &request);
+    let target = request.uri().to_string();
+    let Some(target) = target.strip_prefix("/v2/").filter(|_| response.status() != 401) else {
+        return whole(response);
+    };
+    let range = request.headers().get(header::RANGE).map(|range| range.to_str().expect("ASCII"));
+    let line = format!("{} {target} {}", request.method(), range.unwrap_or_default());
+    shared.requests.lock().expect("not poisoned").push(line.trim().to_owned());
+    let fault =
+        shared.faults.lock().expect("not poisoned").iter_mut().find_map(|(part, left, fault)| {
+            (*left > 0 && target.contains(part.as_str())).then(|| {
+                *left -= 1;
+                *fault
+            })
+        });
+
+    let (mut head, body) = response.into_parts();
+    let mut bytes = body.collect().await.expect("in memory").to_bytes();
+    if let Some(range) =
+        range.filter(|_| head.status == 200 && !matches!(fault, Some(Fault::IgnoreRange)))
+    {
+        let start: usize =
+            range.trim_matches(|c: char| !c.is_ascii_digit()).parse().expect("a range");
+        let served = format!("bytes {start}-{}/{}", bytes.len() - 1, bytes.len());
+        head.headers.insert(header::CONTENT_RANGE, served.parse().expect("a header"));
+        (head.status, bytes) = (StatusCode::PARTIAL_CONTENT, bytes.slice(start..));
+    }
+    let first = |length: usize| stream::iter([Ok(Frame::data(bytes.slice(..length)))]);
+    let frames = match fault {
+        Some(Fault::Status(status)) => {
+            let response = Response::builder().status(status).header(header::RETRY_AFTER, "0");
+            return whole(response.body(Full::default()).expect("a response"));
+        }
+        Some(Fault::Cut(length)) if length < bytes.len() => {
+            head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
+            // hyper sends what it has buffered when the body is not ready.
+            let cut = stream::once(async {
+                tokio::task::yield_now().await;
+                Err(std::io::Error::other("cut"))
+            });
+            first(length).chain(cut).boxed()
+        }
+        Some(Fault::Stall) => first(10).chain(stream::pending()).boxed(),
+        Some(Fault::Endless) => {
+            stream::repeat_with(|| Ok(Frame::data(Bytes::from_static(&[0; 4093])))).boxed()
+        }
+        _ => return whole(Response::from_parts(head, bytes.into())),
+    };
+    Response::from_parts(head, StreamBody::new(frames).boxed_unsync())
+}
+
 fn answer(shared: &Shared, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     if let Some(refusal) = refusal(shared, request) {
         return refusal;
@@ -172,6 +274,7 @@ fn answer(shared: &Shared, request: &Request<Incoming>) -> Response<Full<Bytes>>
     match shared.content.lock().expect("not poisoned").get(path) {
         Some((kind, bytes)) => Response::builder()
             .header(header::CONTENT_TYPE, kind)
+            .header("docker-content-digest", super::archive::digest(bytes))
             .body(bytes.clone().into())
             .expect("an answer"),
         None => {

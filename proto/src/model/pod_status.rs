@@ -43,6 +43,11 @@ model! {
         running: Option<ContainerStateRunning>,
         terminated: Option<ContainerStateTerminated>,
     }
+    VolumeMountStatus [name: String, mount_path: String] {
+        read_only: bool,
+        /// `Enabled` or `Disabled` for a read-only mount.
+        recursive_read_only: String,
+    }
     ContainerStatus [
         name: String,
         /// Upstream writes an empty state as `{}`.
@@ -55,6 +60,7 @@ model! {
     ] {
         #[serde(rename = "containerID")] container_id: String,
         started: Option<bool>,
+        volume_mounts: Vec<VolumeMountStatus>,
         /// What the node has set aside for it.
         allocated_resources: BTreeMap<String, Quantity>,
         /// What it runs with.

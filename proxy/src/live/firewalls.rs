@@ -65,6 +65,14 @@ pub struct Firewall {
     pub hook: Hook,
     /// `chain input of inet fw`
     pub name: String,
+    /// `None` if the rules could not be read.
+    pub table: Option<Table>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Table {
+    Nftables { family: String, name: String },
+    Legacy { program: &'static str, name: String },
 }
 
 /// What matters here of the rules of one chain.
@@ -116,7 +124,9 @@ fn of_nftables(connection: &mut Connection, number: u8, family: &str) -> io::Res
         if !table.starts_with(OUR_TABLES)
             && (drops || can_drop(&chain, |chain| rules_of(connection, number, &table, chain))?)
         {
-            found.push(Firewall { hook, name: format!("chain {chain} of {family} {table}") });
+            let name = format!("chain {chain} of {family} {table}");
+            let table = Some(Table::Nftables { family: family.into(), name: table });
+            found.push(Firewall { hook, name, table });
         }
     }
     Ok(found)
@@ -176,13 +186,13 @@ fn of_legacy(family: Family) -> io::Result<Vec<Firewall>> {
         let saved = Command::new(&save).args(["-t", table]).stdin(Stdio::null()).output();
         let saved = saved.map_err(|why| io::Error::new(why.kind(), format!("{save}: {why}")))?;
         let saved = String::from_utf8_lossy(&saved.stdout);
-        found.extend(of_saved(&saved, &format!("{program} {table}"))?);
+        found.extend(of_saved(&saved, program, table)?);
     }
     Ok(found)
 }
 
 /// Pure. Of one table as iptables-save prints it.
-fn of_saved(saved: &str, table: &str) -> io::Result<Vec<Firewall>> {
+fn of_saved(saved: &str, program: &'static str, table: &str) -> io::Result<Vec<Firewall>> {
     let mut chains: BTreeMap<&str, Rules> = BTreeMap::new();
     for line in saved.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -201,7 +211,9 @@ fn of_saved(saved: &str, table: &str) -> io::Result<Vec<Firewall>> {
     let mut found = Vec::new();
     for (hook, chain) in HOOKS {
         if can_drop(chain, |chain| Ok(chains.get(chain).cloned().unwrap_or_default()))? {
-            found.push(Firewall { hook, name: format!("chain {chain} of {table}") });
+            let name = format!("chain {chain} of {program} {table}");
+            let table = Some(Table::Legacy { program, name: table.into() });
+            found.push(Firewall { hook, name, table });
         }
     }
     Ok(found)
@@ -216,11 +228,14 @@ mod tests {
         let saved = "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n:OUTPUT ACCEPT [0:0]\n:ufw - [0:0]\n\
                      -A INPUT -j ufw\n-A OUTPUT -j SKIFF-REJECT\n-A SKIFF-REJECT -j REJECT\n\
                      -A ufw -p tcp -j REJECT --reject-with tcp-reset\nCOMMIT\n";
-        let found = of_saved(saved, "filter").unwrap();
+        let found = of_saved(saved, "iptables-legacy", "filter").unwrap();
         let found: Vec<_> = found.iter().map(|chain| (chain.hook, &*chain.name)).collect();
         assert_eq!(
             found,
-            [(Hook::Input, "chain INPUT of filter"), (Hook::Forward, "chain FORWARD of filter")]
+            [
+                (Hook::Input, "chain INPUT of iptables-legacy filter"),
+                (Hook::Forward, "chain FORWARD of iptables-legacy filter")
+            ]
         );
     }
 }

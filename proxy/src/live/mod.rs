@@ -10,7 +10,7 @@
 //! probe            a real packet                    -> which rules it passed, and who answered
 //! ```
 
-mod firewalls;
+pub(crate) mod firewalls;
 mod link;
 pub mod listing;
 mod names;
@@ -196,6 +196,7 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
         vec![Firewall {
             hook: Hook::Prerouting,
             name: format!("rules that cannot be read ({why})"),
+            table: None,
         }]
     });
     for packet in packets {

@@ -65,7 +65,7 @@ pub fn suits(settings: &[Settings]) -> Result<(), String> {
             // Another program's verdict; only a rule in its own table can except the pods from it.
             let program = if family == Family::Ipv4 { "iptables" } else { "ip6tables" };
             return Err(format!(
-                "the {program} FORWARD chain has the policy DROP, which Docker sets"
+                "the {program} FORWARD chain has the policy DROP, which Docker and ufw set"
             ));
         }
         let ruleset = Ruleset::new(of_family, Balancing::Rules);

@@ -57,7 +57,8 @@ impl Pod {
         }
         let created = pod.metadata.creation_timestamp;
         Some(Pod {
-            uid: pod.metadata.uid.clone(),
+            // The kubelet reports a static pod's addresses under the UID that it runs with.
+            uid: skiff_proto::static_pod::mirrored_uid(pod).unwrap_or(&pod.metadata.uid).to_owned(),
             labels: pod.metadata.labels.clone(),
             node: pod.spec.node_name.clone(),
             ips,

@@ -3,7 +3,8 @@
 # lacks (IPVS), and to see that the rules are read by an older one. Needs root, kmod and cpio.
 # The machine has the programs below, the kernel's network modules, and nothing of this host; it ends with the program.
 # SKIFF_VM_MODULES are loaded in place of those for services; SKIFF_VM_FOLDERS, as fs/nfs, are more of them to take along.
-# SKIFF_VM_PROGRAMS names more programs to copy into the machine.
+# SKIFF_VM_PROGRAMS names more programs to copy into the machine, by name or by path.
+# SKIFF_VM_WRAPPER is a script that runs in the machine, with the program and its arguments as its own.
 set -euo pipefail
 
 programs=(nft iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore ip bridge sysctl)
@@ -51,7 +52,7 @@ ln -s /bin/busybox "$root/sbin/modprobe"
 # To measure beside it.
 ! command -v ipvsadm >/dev/null || programs+=(ipvsadm)
 for program in "${programs[@]}" ${SKIFF_VM_PROGRAMS:-}; do
-    put "$(command -v "$program")" "/usr/sbin/$program"
+    put "$(command -v "$program")" "/usr/sbin/${program##*/}"
 done
 plugins=$(dirname "$(find /usr/lib -name libxt_conntrack.so | head -1)")
 install -D -t "$root$plugins" "$plugins"/*.so
@@ -67,6 +68,7 @@ done
 program=$1
 shift
 put "$program" /program
+[ -z "${SKIFF_VM_WRAPPER:-}" ] || install "$SKIFF_VM_WRAPPER" "$root/wrapper"
 strip "$root/program" 2>/dev/null || true
 printf '%q ' "$@" > "$root/arguments"
 # What tests are told by the environment: how much is drawn by lot, and from which seed.
@@ -79,7 +81,8 @@ mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; m
 for module in $(cat /modules); do modprobe $module; done
 ip link set lo up
 set -a; . /environment; set +a
-eval "/program $(cat /arguments)"
+[ ! -e /wrapper ] || wrapper=/wrapper
+eval "$wrapper /program $(cat /arguments)"
 echo "ended with $?"
 poweroff -f
 INIT
@@ -87,7 +90,8 @@ chmod +x "$root/init"
 (cd "$root" && find . | cpio -o -H newc --quiet) > "$root.cpio"
 # A host may offer KVM within a machine of its own, where a guest then hangs: so it is not taken unasked.
 accel=${SKIFF_VM_ACCEL:-tcg}
-timeout 900 "$qemu" -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
+# no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
+timeout 1740 "$qemu" -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
     -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$root.cpio" \
-    -append "console=ttyS0 quiet panic=-1" < /dev/null | tee "$root/output"
+    -append "console=ttyS0 quiet panic=-1 no_timer_check" < /dev/null | tee "$root/output"
 grep -q "^ended with 0" "$root/output"

@@ -6,7 +6,6 @@ mod args;
 pub mod join;
 mod kept;
 mod membership;
-mod moved;
 mod removed;
 pub mod renew;
 pub mod servers;
@@ -26,10 +25,11 @@ pub use args::{AgentArgs, place, towards};
 
 use crate::claims::Claims;
 use crate::cleanup;
+use crate::config::node_name;
+use crate::server::address::Tracker;
 use crate::server::{NodeIdentity, Shared, Wiring, parts, run_graph, tell_panics};
 use kept::Kept;
 use membership::Membership;
-use moved::Moved;
 
 /// Of servers, that the kubelet has not taken yet.
 const WAITING_CALLS: usize = 16;
@@ -50,10 +50,12 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
         .extend(servers::kept_urls(&config.data_dir).filter(|url| !args.server.contains(url)));
     let member = join::member(&with_kept, &config).await?;
     let config = Arc::new(args.config(&member.settings)?);
+    node_name::save(&config);
     config.check_routes()?;
     cleanup::left_out(&config, &claims);
 
     let client = Live::new(&member.client())?;
+    skiff_kubelet::stats::metrics::CLIENT_CERTIFICATE.track(&client);
     let serving = Live::new(&member.serving())?;
     let trust = Trust::new(&member.ca_pem)?;
     let tls = renew::Shown::client(&trust, &client)?;
@@ -71,9 +73,8 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     let (api, data_dir) = (GrpcApi::on(channel.clone()), config.data_dir.clone());
     let kept = Kept::new(api.clone(), &config.data_dir);
     let shared = Shared::remote(kept.clone(), Default::default()).with_calls(calls);
+    let shared = shared.with_address(Tracker::new(args.server.clone()));
     let wiring = Wiring { config: config.clone(), node: Arc::new(node), shared: Arc::new(shared) };
-    let (own_args, own_config) = (args.clone(), config.clone());
-    let settings = member.settings.clone();
     let mut graph = Graph::default();
     graph.add("apiserver", &[], move |part| async move {
         // It is elsewhere, and whoever needs it waits for it by itself.
@@ -91,7 +92,6 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
         };
         tokio::select! {
             _ = works => Ok(()),
-            moved = moved::noticed(&own_args, &own_config, &settings) => Err(moved.into()),
             why = version::too_far(&channel) => Err(why),
             status = removed::told(&*told) => {
                 Membership::forget(&folder)?;
@@ -103,5 +103,5 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     tracing::info!(node = config.node_name, address = %config.node_ip, address_source = config.node_ip_choice.to_string(), server = args.servers(), "starting");
     let outcome = run_graph(graph, wiring, Box::new(|| Box::pin(async {})), None).await;
     drop(claims);
-    outcome.map_err(|error| error.downcast().map_or_else(|other| other, Moved::start_again))
+    outcome
 }

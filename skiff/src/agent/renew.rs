@@ -76,6 +76,8 @@ pub async fn forever(
                 Err(error) => {
                     let wait = backoff.next();
                     tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
+                    skiff_kubelet::stats::metrics::CLIENT_CERTIFICATE.renewal_errors.increment();
+                    skiff_kubelet::stats::metrics::SERVING_CERTIFICATE.renewal_errors.increment();
                     tokio::time::sleep(wait).await;
                     due = true;
                 }

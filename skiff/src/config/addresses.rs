@@ -156,6 +156,24 @@ impl ServerConfig {
         ensure!(strange.is_none(), strange.unwrap_or_default());
         Ok(())
     }
+
+    /// The node IPs that a start would detect now, without loopback and other unusable ones.
+    /// `towards` is the local address of the route to the servers.
+    pub fn detect_node_ips(&self, towards: Option<IpAddr>) -> Vec<IpAddr> {
+        let selected = match &self.node_ip_choice {
+            Choice::Given => return self.node_ips(),
+            Choice::In(ranges) => match within(&of_machine(), ranges) {
+                none if none.is_empty() => return none,
+                found => found,
+            },
+            _ => Vec::new(),
+        };
+        let (first, second) =
+            of_node(&selected, towards, &self.cluster_cidr, &mut Faults::default());
+        // Without another address, the kernel may choose that of the pod bridge as the source.
+        let usable = |ip: &IpAddr| !is_special(*ip) && self.cluster_cidr.with(*ip).is_none();
+        [Some(first), second].into_iter().flatten().filter(usable).collect()
+    }
 }
 
 fn strange(wanted: &[IpAddr], own: &[IpAddr]) -> Option<String> {
@@ -177,7 +195,7 @@ fn within(own: &[IpAddr], ranges: &Ranges) -> Vec<IpAddr> {
 }
 
 /// By which others may reach it.
-fn of_machine() -> Vec<IpAddr> {
+pub fn of_machine() -> Vec<IpAddr> {
     let links = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let own = links.filter_map(|link| {
         let address = link.address?;

@@ -50,7 +50,8 @@ pub(super) use over;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Node")]
 pub struct MachineArgs {
-    /// Name of this node [default: the host name]
+    /// Name of this node. It is stored in the data directory [default: the stored name, otherwise
+    /// the hostname]
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
     /// IP address at which other machines reach this node, or one address per IP family [default:
@@ -225,9 +226,18 @@ pub struct PodArgs {
     /// Use the containerd at this socket instead of starting one
     #[arg(long, value_name = "SOCKET")]
     pub containerd_address: Option<PathBuf>,
+    #[command(flatten)]
+    pub registries: super::registries::RegistryArgs,
     /// Use the CNI configuration in this directory instead of the built-in pod network
     #[arg(long, value_name = "DIR")]
     pub cni_conf_dir: Option<PathBuf>,
+    /// Directory of static pod manifests [default: <data-dir>/kubelet/pod-manifests]
+    #[arg(long, value_name = "DIR")]
+    pub pod_manifest_path: Option<PathBuf>,
+    /// Directory for device plugin sockets. Pods that mount `/var/lib/kubelet/device-plugins` get
+    /// this directory [default: <data-dir>/kubelet/device-plugins]
+    #[arg(long, value_name = "DIR")]
+    pub device_plugin_dir: Option<PathBuf>,
     /// Label for this node. Repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     pub node_label: Vec<String>,
@@ -237,10 +247,8 @@ pub struct PodArgs {
     /// Maximum number of pods on this node [default: 110]
     #[arg(long, value_name = "NUMBER")]
     pub max_pods: Option<u32>,
-    /// Free resources below which the node reports pressure and accepts no new pods [default:
-    /// memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,pid.available<5%]
-    #[arg(long, value_name = "THRESHOLDS")]
-    pub eviction_hard: Vec<String>,
+    #[command(flatten)]
+    pub image_gc: super::image_gc::ImageGcArgs,
     /// How long to delay a host shutdown so that pods can terminate. Requires systemd. With `0s`,
     /// pods stop with the host [default: 0s]
     #[arg(long, value_name = "DURATION")]
@@ -252,8 +260,12 @@ pub struct PodArgs {
     /// as `ingress-nginx` [default: none, or the server's value on a joined node]
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     pub ingress_policy_namespace: Vec<String>,
+    // Last, because its help heading applies to the flags after it.
+    #[command(flatten)]
+    pub eviction: super::eviction::EvictionArgs,
 }
-over!(PodArgs: kubelet_port containerd_address cni_conf_dir node_label node_taint max_pods eviction_hard
+over!(PodArgs: kubelet_port containerd_address registries cni_conf_dir pod_manifest_path device_plugin_dir node_label node_taint max_pods
+    eviction image_gc
     shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 
 // Of the service proxy.

@@ -4,7 +4,11 @@ mod addresses;
 mod args;
 mod autoscaling;
 mod datastore;
+mod eviction;
 pub mod groups;
+mod image_gc;
+pub mod node_name;
+pub mod registries;
 mod routes;
 
 use std::collections::BTreeMap;
@@ -16,7 +20,6 @@ use std::time::Duration;
 use skiff_cni::backend::Backend;
 use skiff_kit::cidr::Ranges;
 use skiff_kit::pki::LEAF_LIFETIME;
-use skiff_kubelet::node::pressure::Thresholds;
 use skiff_kubelet::shutdown::Grace;
 use skiff_proto::go_duration::GoDuration;
 use skiff_proto::model::Taint;
@@ -26,7 +29,7 @@ use skiff_store::EngineKind;
 use crate::server::Snapshots;
 
 use addresses::Addresses;
-pub use addresses::Choice;
+pub use addresses::{Choice, of_machine as host_addresses};
 pub use args::ServerArgs;
 pub use datastore::Datastore;
 use groups::joined;
@@ -102,7 +105,11 @@ pub struct ServerConfig {
     /// Whether nodes have skiff's ingress, this one or others.
     pub serves_ingress: bool,
     pub containerd_address: Option<PathBuf>,
+    pub registries: registries::RegistryArgs,
     pub cni_conf_dir: Option<PathBuf>,
+    pub image_gc: skiff_kubelet::image_gc::Policy,
+    pub pod_manifest_path: Option<PathBuf>,
+    pub device_plugin_dir: Option<PathBuf>,
     pub proxy_mode: skiff_proxy::Mode,
     /// How long certificates are valid.
     pub signing_duration: Duration,
@@ -112,7 +119,7 @@ pub struct ServerConfig {
     /// Groups of nodes, and the command that has them.
     pub autoscaling: Option<(skiff_controllers::Autoscaling, PathBuf)>,
     pub max_pods: Option<u32>,
-    pub eviction_hard: Thresholds,
+    pub eviction: skiff_kubelet::eviction::Settings,
     /// What pods are given before their host goes down.
     pub shutdown_grace: Grace,
     pub write_kubeconfig: PathBuf,
@@ -133,7 +140,9 @@ impl ServerConfig {
         let ServerArgs { machine, folders, api, pods, edge, rules, services, .. } = args;
         let everywhere = addresses::unspecified(cluster_cidr.of_family(false).is_some());
         let bind = faults.parse("bind-address", args.listen.bind_address, everywhere);
-        let node_name = machine.node_name.unwrap_or_else(host_name);
+        let data_dir = folders.data_dir.unwrap_or_else(|| DATA_DIR.into());
+        let node_name =
+            machine.node_name.unwrap_or_else(|| node_name::default(&data_dir, &mut faults));
         if !is_subdomain(&node_name) {
             faults.add(
                 "node-name",
@@ -141,7 +150,6 @@ impl ServerConfig {
                 "is not a valid DNS subdomain: use lowercase letters, digits, '-' and '.'",
             );
         }
-        let data_dir = folders.data_dir.unwrap_or_else(|| DATA_DIR.into());
         if !data_dir.is_absolute() {
             faults.add("data-dir", data_dir.display(), "is not an absolute path");
         }
@@ -225,11 +233,7 @@ impl ServerConfig {
             node_taints: faults.taints(&pods.node_taint),
             autoscaling,
             max_pods: pods.max_pods,
-            eviction_hard: faults.parse(
-                "eviction-hard",
-                joined(&pods.eviction_hard),
-                Thresholds::default(),
-            ),
+            eviction: eviction::checked(&pods.eviction, &mut faults),
             shutdown_grace: faults
                 .grace(&pods.shutdown_grace_period, &pods.shutdown_grace_period_critical_pods),
             api: SocketAddr::new(bind, api.https_listen_port.unwrap_or(6443)),
@@ -252,7 +256,11 @@ impl ServerConfig {
             serves_dns,
             serves_ingress,
             containerd_address: pods.containerd_address,
+            registries: pods.registries,
             cni_conf_dir: pods.cni_conf_dir,
+            image_gc: image_gc::checked(&pods.image_gc, &mut faults),
+            pod_manifest_path: pods.pod_manifest_path,
+            device_plugin_dir: pods.device_plugin_dir,
             write_kubeconfig: api.write_kubeconfig.unwrap_or_else(|| KUBECONFIG.into()),
             data_dir,
             node_name,

@@ -37,7 +37,6 @@ pub const LAYOUT: Layout = Layout {
         "member",
         "snapshot",
         "kubeconfig",
-        "image",
         "store",
     ],
 };
@@ -61,4 +60,6 @@ const EXAMPLES: &[Example] = &[
     ("cert", "Stop trusting the old CA", "rotate-ca --finish"),
     ("kubeconfig", "Create credentials for a user on another machine", "--user jane --server https://192.0.2.10:6443 -o jane.yaml"),
     ("image", "Load an image without a registry", "import web.tar"),
+    ("image", "Load it on every node of the cluster", "import web.tar --all-nodes"),
+    ("image", "Remove the unused images of this node", "prune"),
 ];

@@ -89,3 +89,10 @@ fn server_and_agent_accept_client_flags_but_do_not_list_them() {
         }
     }
 }
+
+#[test]
+fn the_version_flag_prints_the_version() {
+    let result = LAYOUT.apply(Cli::command()).try_get_matches_from(["skiff", "--version"]);
+    let output = result.expect_err("the version").to_string();
+    assert_eq!(output, format!("skiff {}\n", env!("CARGO_PKG_VERSION")));
+}

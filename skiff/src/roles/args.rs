@@ -1,6 +1,7 @@
 //! The flags of each part as its own process. Those that `skiff server` has, too, are the same.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand};
 use skiff_client::election;
@@ -175,10 +176,10 @@ pub struct Kubelet {
     #[command(flatten)]
     pub pods: PodArgs,
     /// HTTP port of this node's `skiff ingress`, to which egress policies apply [default: 80]
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", help_heading = "Kubelet")]
     pub ingress_http_port: Option<u16>,
     /// HTTPS port of this node's `skiff ingress`, to which egress policies apply [default: 443]
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", help_heading = "Kubelet")]
     pub ingress_https_port: Option<u16>,
     /// Components not to run: network-policy
     #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
@@ -207,11 +208,28 @@ impl Kubelet {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Node")]
+pub struct KubeletDirArgs {
+    /// Data directory of this node's kubelet, from which the stored node name is read [default:
+    /// /var/lib/skiff]
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+impl KubeletDirArgs {
+    fn folders(self) -> FolderArgs {
+        FolderArgs { data_dir: self.data_dir, ..FolderArgs::default() }
+    }
+}
+
+#[derive(Debug, Clone, Args)]
 pub struct Proxy {
     #[command(flatten)]
     pub health: Health,
     #[command(flatten)]
     pub machine: MachineArgs,
+    #[command(flatten)]
+    pub kubelet: KubeletDirArgs,
     #[command(flatten)]
     pub pod_range: PodRangeArgs,
     #[command(flatten)]
@@ -222,6 +240,7 @@ impl Proxy {
     pub fn server(self) -> ServerArgs {
         ServerArgs {
             machine: self.machine,
+            folders: self.kubelet.folders(),
             pod_range: self.pod_range,
             rules: self.rules,
             ..ServerArgs::default()
@@ -256,6 +275,8 @@ pub struct Dns {
     #[command(flatten)]
     pub machine: MachineArgs,
     #[command(flatten)]
+    pub kubelet: KubeletDirArgs,
+    #[command(flatten)]
     pub pod_range: PodRangeArgs,
     #[command(flatten)]
     pub services: ServiceArgs,
@@ -265,6 +286,7 @@ impl Dns {
     pub fn server(self) -> ServerArgs {
         ServerArgs {
             machine: self.machine,
+            folders: self.kubelet.folders(),
             pod_range: self.pod_range,
             services: self.services,
             ..ServerArgs::default()

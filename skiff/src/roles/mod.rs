@@ -25,8 +25,9 @@ use crate::agent::{servers, version};
 use crate::claims::Claims;
 use crate::cleanup;
 use crate::clock::until;
-use crate::config::{ServerArgs, ServerConfig};
+use crate::config::{ServerArgs, ServerConfig, node_name};
 use crate::port;
+use crate::server::address::Tracker;
 use crate::server::leadership::Leadership;
 use crate::server::{NodeIdentity, Shared, Wiring, parts, run_graph, tell_panics};
 
@@ -55,6 +56,13 @@ pub async fn run(global: &Global, role: Role) -> anyhow::Result<()> {
                 None => None,
             };
             crate::server::run_apiserver(ServerConfig::from_args(args.server())?, health).await
+        }
+        Role::Kubelet(mut args) if args.machine.node_name.is_none() => {
+            // A node's certificate is authorized for its own name only.
+            let server = kubeconfig(global).ok();
+            args.machine.node_name =
+                server.and_then(|server| node_name::from_certificate(&server.cert_pem));
+            over_the_api(global, plan(Role::Kubelet(args))?).await
         }
         other => over_the_api(global, plan(other)?).await,
     }
@@ -121,6 +129,9 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
         )
     })?;
     let claims = Claims::of_parts(&config, parts)?;
+    if part == "kubelet" {
+        node_name::save(&config);
+    }
     cleanup::left_out(&config, &claims);
     let shown =
         Live::new(&certificate(&server)).context("load the kubeconfig's client certificate")?;
@@ -136,10 +147,12 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
         reads_secrets: part == "ingress",
         key: None,
     };
+    let uses_node_ip = matches!(part, "kubelet" | "proxy");
+    let address = if uses_node_ip { Tracker::new(Vec::new()) } else { Tracker::default() };
     let wiring = Wiring {
         config: Arc::new(config),
         node: Arc::new(node),
-        shared: Arc::new(Shared::remote(api.clone(), leadership)),
+        shared: Arc::new(Shared::remote(api.clone(), leadership).with_address(address)),
     };
     let mut graph = Graph::default();
     let global = global.clone();

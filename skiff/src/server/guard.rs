@@ -8,24 +8,32 @@ use skiff_kubelet::network::Cni;
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
 use skiff_proto::ObjectKey;
 use skiff_proxy::policy::Gate;
+use tokio::sync::{Mutex, watch};
 
-/// The pod network, guarded where policies are enforced.
-pub fn network(cni: Cni, gate: Option<Gate>) -> Arc<dyn Network> {
-    match gate {
-        Some(gate) => Arc::new(Guarded { cni, gate }),
-        None => Arc::new(cni),
-    }
+/// The pod network, guarded where policies are enforced. It is not ready while `address_lost` has a
+/// message, which makes the Node NotReady.
+pub fn network(
+    cni: Cni,
+    gate: Option<Gate>,
+    address_lost: watch::Receiver<Option<String>>,
+) -> Arc<dyn Network> {
+    let address_changes = Mutex::new(address_lost.clone());
+    Arc::new(Guarded { cni, gate, address_lost, address_changes })
 }
 
 struct Guarded {
     cni: Cni,
-    gate: Gate,
+    gate: Option<Gate>,
+    address_lost: watch::Receiver<Option<String>>,
+    /// Remembers which value `changed` has seen, so that no change between two calls is missed.
+    address_changes: Mutex<watch::Receiver<Option<String>>>,
 }
 
 #[async_trait]
 impl Network for Guarded {
     fn not_ready(&self) -> Option<String> {
-        self.cni.not_ready()
+        let lost = self.address_lost.borrow().clone();
+        lost.or_else(|| self.cni.not_ready())
     }
 
     async fn set_up(
@@ -35,8 +43,9 @@ impl Network for Guarded {
         wanted: &CapabilityArgs,
     ) -> Result<PodNetwork, NetworkError> {
         let network = self.cni.set_up(pod, sandbox, wanted).await?;
+        let Some(gate) = &self.gate else { return Ok(network) };
         let key = ObjectKey::new(&pod.namespace, &pod.name);
-        let admitted = self.gate.admit(key, &pod.uid, &network.ips).await;
+        let admitted = gate.admit(key, &pod.uid, &network.ips).await;
         let failed = |why| NetworkError::Failed { operation: "guard", pod: pod.to_string(), why };
         admitted.map(|()| network).map_err(failed)
     }
@@ -50,6 +59,9 @@ impl Network for Guarded {
     }
 
     async fn changed(&self) {
-        self.cni.changed().await;
+        tokio::select! {
+            () = self.cni.changed() => {}
+            Ok(()) = async { self.address_changes.lock().await.changed().await } => {}
+        }
     }
 }

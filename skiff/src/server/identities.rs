@@ -173,6 +173,9 @@ impl Shown {
                     Err(error) => {
                         let wait = backoff.next();
                         tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
+                        skiff_kubelet::stats::metrics::SERVING_CERTIFICATE
+                            .renewal_errors
+                            .increment();
                         tokio::time::sleep(wait).await;
                         due = true;
                     }

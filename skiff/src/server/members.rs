@@ -18,8 +18,8 @@ use skiff_kit::version;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::{Server, ServerResponse};
 use skiff_store::kv::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op, PutRequest,
-    RangeRequest, Revision, TxnRequest,
+    Alarm, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op,
+    PutRequest, RangeRequest, Revision, TxnRequest,
 };
 use skiff_store::{Member, MemberError, PeerTls, Store, WitnessCertificate, serve_peers};
 use tokio::sync::Mutex;
@@ -82,6 +82,20 @@ impl Members {
         self.store.status().leader != 0
     }
 
+    /// False if this member's disk is full, or if the store rejects writes for lack of space.
+    pub fn has_space(&self) -> bool {
+        let mut alarms = self.store.alarms();
+        alarms.retain(|raised| raised.alarm == Alarm::NoSpace);
+        let is_full = |id: u64| alarms.iter().any(|raised| raised.member == id);
+        let mut voters = self.store.members();
+        voters.retain(|member| !member.is_learner);
+        let full_voters = voters.iter().filter(|voter| is_full(voter.id)).count();
+        // An alarm that was raised with etcdctl blocks writes on all members.
+        alarms.iter().all(|raised| raised.by_itself)
+            && !is_full(self.store.identity().member_id)
+            && (full_voters == 0 || full_voters * 2 < voters.len())
+    }
+
     /// Of those that have come up.
     pub fn names(&self) -> Vec<String> {
         let names = self.store.members().into_iter().map(|member| member.node.name);
@@ -107,7 +121,9 @@ impl Members {
     ) -> Option<Result<(), MemberError>> {
         let member = self.named(name)?;
         let runs = |at: IpAddr| running.iter().any(|server| server.ip() == at);
-        if member.node.peer_urls.iter().filter_map(|url| address_of(url)).any(runs) {
+        let mut addresses = member.node.peer_urls.iter().filter_map(|url| address_of(url));
+        // The list is empty while this server does not know which others are running.
+        if running.is_empty() || addresses.any(runs) {
             return None;
         }
         match self.store.member_remove(member.id).await {
@@ -205,7 +221,7 @@ impl Members {
     pub async fn keep_address(&self) {
         let own = vec![peer_url(&self.config)];
         let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
-        while self.count() > 1 && self.me().is_some_and(|me| me.node.peer_urls != own) {
+        while self.me().is_some_and(|me| me.node.peer_urls != own) {
             match self.store.member_update(self.store.identity().member_id, own.clone()).await {
                 Ok(()) => {
                     return tracing::info!(url = own[0], "updated this server's peer URL");

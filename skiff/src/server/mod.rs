@@ -5,13 +5,16 @@
 //!                         └──▶ kubelet ◀── containerd
 //! ```
 
+pub mod address;
 mod authorities;
 mod autoscaler;
 mod end;
+pub mod firewall;
 mod guard;
 mod identities;
 mod images;
 pub mod leadership;
+mod manifests;
 mod members;
 mod membership;
 pub mod network;
@@ -20,6 +23,7 @@ mod others;
 pub mod parts;
 mod presence;
 mod ranges;
+mod readiness;
 mod removal;
 mod seat;
 mod snapshots;
@@ -51,7 +55,7 @@ use tokio_util::sync::CancellationToken;
 use crate::agent::towards;
 use crate::claims::Claims;
 use crate::cleanup;
-use crate::config::{ServerArgs, ServerConfig};
+use crate::config::{ServerArgs, ServerConfig, node_name};
 use crate::kubeconfig;
 use crate::systemd::{self, Alive};
 pub use end::stop_on_signal;
@@ -74,6 +78,8 @@ pub struct Shared {
     containerd: OnceLock<std::path::PathBuf>,
     /// The embedded store's.
     members: OnceLock<Arc<Members>>,
+    /// Whether the host still has the node IP.
+    address: address::Tracker,
     /// Of controllers and scheduler.
     leadership: Leadership,
     /// Where API servers are, and whether there have been several: then this node dies without its control plane.
@@ -100,6 +106,11 @@ impl Shared {
     /// The same of a node that nobody may be able to call: servers speak over connections that it keeps ready.
     pub fn with_calls(self, calls: mpsc::Receiver<Link>) -> Self {
         Self { calls: Mutex::new(Some(calls)), ..self }
+    }
+
+    /// Makes the process follow or report a change of the host's address.
+    pub fn with_address(self, address: address::Tracker) -> Self {
+        Self { address, ..self }
     }
 
     /// For the one that answers them.
@@ -166,7 +177,9 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     let claims = Claims::take(&config)?;
     config.check_node_ip()?;
     let token = if args.server.is_empty() { args.join.token()? } else { None };
+    let server_urls = args.server.clone();
     let (config, seat) = seat::take(args, config).await?;
+    node_name::save(&config);
     // A server that joined still has its join token, which may have expired or been deleted.
     if token.is_some() && seat.is_some() {
         tracing::warn!("ignoring the token: this server has already joined a cluster");
@@ -174,7 +187,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     let token = token.filter(|_| seat.is_none());
     config.check_routes()?;
     cleanup::left_out(&config, &claims);
-    run_with(config, claims, Start { seat, token, health: None }).await
+    run_with(config, claims, Start { seat, server_urls, token, health: None }).await
 }
 
 /// What a server begins with.
@@ -182,6 +195,8 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
 struct Start {
     /// Among other servers.
     seat: Option<Seat>,
+    /// The value of `--server`.
+    server_urls: Vec<String>,
     /// With which machines may join.
     token: Option<String>,
     health: Option<TcpListener>,
@@ -210,6 +225,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
     let (several, are_several) = watch::channel(false);
     let shared = Shared {
         leadership: Leadership::Told(is_leader),
+        address: address::Tracker::new(start.server_urls),
         servers: Some(of_servers),
         several: Some(are_several),
         ..Shared::default()
@@ -253,6 +269,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
         shown.apiserver.clone(),
         identities.tokens_key_pem.clone(),
     );
+    manifests::add(&mut graph, wiring.clone());
     parts::add_on_the_api(&mut graph, &wiring);
     tracing::info!(node = config.node_name, address = %config.node_ip, address_source = config.node_ip_choice.to_string(), data = %config.data_dir.display(), "starting");
     let stopped = CancellationToken::new();
@@ -291,15 +308,17 @@ fn answers(shared: Arc<Shared>) -> Alive {
     })
 }
 
-/// Runs the parts until a signal, or until one fails. `health` is where probes ask.
+/// Runs the parts until a signal, or until one fails. `health` is where probes ask. If the host's
+/// address changes, it stops them and fails with [`address::Moved`].
 pub async fn run_graph(
     graph: Graph,
     wiring: Wiring,
     alive: Alive,
     health: Option<TcpListener>,
 ) -> anyhow::Result<()> {
-    let shutdown = CancellationToken::new();
-    skiff_kit::spawn(end::stop_node_on_signal(shutdown.clone(), wiring));
+    let signalled = CancellationToken::new();
+    let shutdown = signalled.child_token();
+    skiff_kit::spawn(end::stop_node_on_signal(signalled.clone(), wiring.clone()));
     let (left, waited_for) = watch::channel(graph.parts());
     let mut beside = JoinSet::new();
     beside.spawn(systemd::keep_telling(alive));
@@ -313,7 +332,15 @@ pub async fn run_graph(
             started();
         }
     };
-    graph.run(shutdown, report).await
+    let mut running = std::pin::pin!(graph.run(shutdown.clone(), report));
+    let moved = tokio::select! {
+        outcome = &mut running => return outcome,
+        moved = address::track(&wiring) => moved,
+    };
+    shutdown.cancel();
+    running.await?;
+    // A signal that arrived in the meantime must end the process.
+    if signalled.is_cancelled() { Ok(()) } else { Err(moved.into()) }
 }
 
 /// A panic that nobody catches costs the task that it is in. It is told like the others.

@@ -101,6 +101,12 @@ pub fn write(config: &ServerConfig, pods: &[Cidr], mtu: u32) -> anyhow::Result<(
         .with_context(|| format!("write the pod network's configuration {}", path.display()))
 }
 
+/// The cluster CIDRs of the configuration that a node has written to this data directory.
+pub fn stored_cluster_cidr(data_dir: &Path) -> Option<Vec<String>> {
+    let list: Value = serde_json::from_slice(&std::fs::read(conf_path(data_dir)).ok()?).ok()?;
+    serde_json::from_value(list["plugins"][0]["nonMasqueradeCIDRs"].clone()).ok()
+}
+
 /// Renamed into place: a plugin call never sees half a file. What is there as it should be is
 /// left alone, and on a full disk what is there stays: a server with an older file is better
 /// than none.
@@ -201,7 +207,7 @@ fn link_plugin(dir: &Path) -> anyhow::Result<()> {
 
 /// Where a program is that was replaced by another version while it runs: the kernel calls it
 /// `/usr/local/bin/skiff (deleted)` then.
-fn in_place(program: &Path) -> PathBuf {
+pub(super) fn in_place(program: &Path) -> PathBuf {
     let path = program.to_string_lossy();
     path.strip_suffix(" (deleted)").map_or_else(|| program.to_owned(), PathBuf::from)
 }

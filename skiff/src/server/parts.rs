@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use skiff_apiserver::authn::{self, token::Issuer};
 use skiff_apiserver::join::Servers;
 use skiff_kit::graph::{Context as Part, Graph};
 use skiff_kit::tls::{ClientAuth, Live, live, live_server_config};
+use skiff_kubelet::eviction::protect_from_oom_killer;
 use skiff_kubelet::shutdown::NodeShutdown;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -21,7 +22,8 @@ use super::authorities::{self, Exchanger};
 use super::identities::names_of_server;
 use super::leadership::{Ready, Work};
 use super::{
-    NodeIdentity, Shared, Wiring, autoscaler, guard, images, network, nodes, ranges, trace,
+    NodeIdentity, Shared, Wiring, autoscaler, firewall, guard, images, network, nodes, ranges,
+    readiness, trace,
 };
 use crate::config::ServerConfig;
 use crate::port;
@@ -31,8 +33,8 @@ use crate::port;
 /// block of the log, 4 KiB, and nothing cheaper is durable: upstream's ten seconds would write
 /// 35 MB a day, this writes 1.2 MB. Other nodes keep upstream's ten seconds.
 const HEARTBEAT: Duration = Duration::from_secs(300);
-/// What the Lease says it lasts, four heartbeats as upstream. The node lifecycle grants a node
-/// that much, and nodes that say nothing of the kind upstream's 40 seconds.
+/// What the Lease says it lasts, four heartbeats as upstream. The node lifecycle controller
+/// grants that much only to the kubelet in its own process, and upstream's 40 seconds to all others.
 const LEASE_DURATION: Duration = Duration::from_secs(1200);
 
 const DNS_PORT: u16 = 53;
@@ -123,6 +125,7 @@ fn core_config(
         has_majority: shared.members.get().cloned().map(|members| {
             Arc::new(move || members.has_majority()) as Arc<dyn Fn() -> bool + Send + Sync>
         }),
+        readiness: readiness::checks(shared),
         sockets: sockets(config),
         cluster_dns: if config.serves_dns { config.cluster_dns.clone() } else { Vec::new() },
         node_client: Some(live::client(node.trust.clone(), identity)?),
@@ -210,6 +213,8 @@ fn add_controllers(graph: &mut Graph, wiring: Wiring) {
             load_balancer_pool: config.load_balancer_pool.clone(),
             listening: sockets_of_nodes(&config),
             node_name: config.node_name.clone(),
+            in_process_node: (config.enabled("apiserver") && config.enabled("kubelet"))
+                .then(|| config.node_name.clone()),
             ..Default::default()
         };
         let caller = api.clone();
@@ -356,6 +361,7 @@ fn add_containerd(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("containerd", &[], move |part| async move {
         use skiff_kubelet::containerd_supervisor::{Config, Supervisor};
+        protect_from_oom_killer(std::process::id());
         if let Some(address) = &config.containerd_address {
             images::take_in(&config, address).await;
             shared.containerd.set(address.clone()).ok();
@@ -372,6 +378,8 @@ fn add_containerd(graph: &mut Graph, wiring: Wiring) {
             return Ok(());
         };
         let supervisor = supervisor?;
+        // One that was taken over has not inherited the protection.
+        protect_from_oom_killer(supervisor.pid());
         images::take_in(&config, &supervisor.address()).await;
         shared.containerd.set(supervisor.address()).ok();
         part.ready()();
@@ -423,20 +431,24 @@ fn add_kubelet(graph: &mut Graph, wiring: Wiring) {
     graph.add("kubelet", &["apiserver", "containerd"], move |part| async move {
         let address = shared.containerd.get().context("containerd has not started")?;
         let runtime = Arc::new(connect_containerd(&config, address).await?);
+        config.registries.publish(&config.run_dir);
+        runtime.check_registries_file();
         if config.cni_conf_dir.is_none() {
             network::prepare(&config)?;
         }
         let cni = skiff_kubelet::network::Cni::new(network_config(&config));
-        let network = guard::network(cni, shared.gate.get().cloned());
+        let network = guard::network(cni, shared.gate.get().cloned(), shared.address.lost());
         let user = format!("system:node:{}", config.node_name);
         let api = shared.api(&user, &[authn::NODES, authn::SERVERS])?;
         let tls =
-            live_server_config(node.serving.clone(), node.trust.clone(), ClientAuth::Required)?;
+            live_server_config(node.serving.clone(), node.trust.clone(), ClientAuth::Optional)?;
+        skiff_kubelet::stats::metrics::SERVING_CERTIFICATE.track(&node.serving);
         let tls = Arc::new(tls);
         let mut pod_network = JoinSet::new();
         if config.cni_conf_dir.is_none() {
             let shutdown = &part.shutdown;
             pod_network.spawn(network::keep_rules(config.clone(), shutdown.clone()));
+            pod_network.spawn(firewall::watch(api.clone(), config.clone()));
             pod_network.spawn(nodes::follow(api.clone(), config.clone(), shutdown.clone()));
         }
         let mut several = shared.several.clone();
@@ -512,6 +524,7 @@ pub async fn connect_containerd(
 ) -> anyhow::Result<skiff_kubelet::runtime::Containerd> {
     let settings = skiff_kubelet::runtime::Config {
         state_dir: config.run_dir.clone(),
+        pull: config.registries.pull_options(),
         data_dir: config.data_dir.clone(),
         ..skiff_kubelet::runtime::Config::new(address)
     };
@@ -534,6 +547,8 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     let mut settings = skiff_kubelet::Config::new(&config.node_name, config.node_ip);
     settings.root_dir = config.data_dir.join("kubelet");
     settings.volumes_dir = config.data_dir.join("volumes");
+    settings.pod_manifest_path.clone_from(&config.pod_manifest_path);
+    settings.device_plugin_path.clone_from(&config.device_plugin_dir);
     settings.log_dir.clone_from(&config.log_dir);
     settings.cgroup_root = cgroup_root(&config.data_dir);
     settings.cluster_domain.clone_from(&config.cluster_domain);
@@ -541,8 +556,13 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     settings.cluster_dns.clone_from(&config.cluster_dns);
     settings.labels.clone_from(&config.node_labels);
     settings.taints.clone_from(&config.node_taints);
+    settings.image_gc = config.image_gc;
     settings.max_pods = config.max_pods.unwrap_or(settings.max_pods);
-    settings.eviction_hard.clone_from(&config.eviction_hard);
+    settings.eviction.clone_from(&config.eviction);
+    settings.eviction.image_dir = match config.containerd_address {
+        None => Some(config.data_dir.join("containerd")),
+        Some(_) => Some("/var/lib/containerd".into()).filter(|default: &PathBuf| default.exists()),
+    };
     settings.shutdown_grace = config.shutdown_grace;
     settings.node_port = config.kubelet.port();
     settings.ingress_ports = ingress_ports(config).into_iter().collect();
@@ -550,6 +570,8 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     if config.enabled("apiserver") {
         let role = "node-role.kubernetes.io/control-plane";
         settings.labels.entry(role.into()).or_insert_with(|| "true".into());
+    }
+    if config.enabled("apiserver") && config.enabled("controllers") {
         settings.lease_renew_interval = HEARTBEAT;
         settings.lease_duration = LEASE_DURATION;
     }

@@ -59,7 +59,7 @@ pub(super) fn add(graph: &mut Graph, wiring: Wiring, told: Told) {
             told,
         };
         part.ready()();
-        presence.keep(part.shutdown).await;
+        presence.keep_while_reachable(shared.address.lost(), &part.shutdown).await;
         Ok(())
     });
 }
@@ -102,8 +102,32 @@ fn view(own: &[u8], found: &[KeyValue]) -> View {
 }
 
 impl Presence {
+    /// Runs until `shutdown`. A server that has lost its address withdraws until it has it again,
+    /// so that the Service `kubernetes` sends requests only to the others.
+    async fn keep_while_reachable(
+        &self,
+        mut address_lost: watch::Receiver<Option<String>>,
+        shutdown: &CancellationToken,
+    ) {
+        while !shutdown.is_cancelled() {
+            let stop = shutdown.child_token();
+            let withdraw = async {
+                let has_others = || self.told.servers.borrow().len() > 1;
+                let lost = address_lost.wait_for(|lost| lost.is_some() && has_others());
+                stop.run_until_cancelled(lost).await;
+                stop.cancel();
+            };
+            tokio::join!(self.keep(stop.clone()), withdraw);
+            if !shutdown.is_cancelled() {
+                // With an outdated list, this server would overwrite the Service's endpoints.
+                self.told.servers.send_replace(Vec::new());
+            }
+            shutdown.run_until_cancelled(address_lost.wait_for(Option::is_none)).await;
+        }
+    }
+
     /// Runs until `shutdown`, and then makes room for the next server at once.
-    pub async fn keep(self, shutdown: CancellationToken) {
+    pub async fn keep(&self, shutdown: CancellationToken) {
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         let mut lease = None;
         if (self.members)().is_some_and(|members| members > 1) {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_kit::backoff::Backoff;
+use skiff_kit::tls::Trust;
 use skiff_proto::grpc::etcdserverpb as pb;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 use super::{MAX_ANSWER_BYTES, Options};
 use crate::kv::KvError;
@@ -289,15 +290,14 @@ fn endpoint(url: &str, options: &Options) -> Result<(Arc<str>, Endpoint), Connec
         return Ok((url.into(), endpoint));
     }
     let tls = options.tls.as_ref().ok_or_else(|| fault(format!("https needs {ca}")))?;
-    let mut config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&tls.ca_pem));
+    let unusable = |why| fault(format!("the files of {ca}, {cert} or {key} cannot be used: {why}"));
+    let trust = Trust::new(&tls.ca_pem).map_err(|error| unusable(error.to_string()))?;
+    let mut config = ClientTlsConfig::new();
     if let Some((cert, key)) = &tls.identity {
         config = config.identity(Identity::from_pem(cert, key));
     }
-    let endpoint = endpoint.tls_config(config).map_err(|error| {
-        let why = reason(&error);
-        fault(format!("the files of {ca}, {cert} or {key} cannot be used: {why}"))
-    })?;
-    Ok((url.into(), endpoint))
+    let endpoint = endpoint.tls_config_with_verifier(config, trust);
+    Ok((url.into(), endpoint.map_err(|error| unusable(reason(&error)))?))
 }
 
 async fn ask(endpoint: &Endpoint, read: Read, flags: &Flags) -> Result<(), Fault> {

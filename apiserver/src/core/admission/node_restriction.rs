@@ -8,15 +8,14 @@ use serde_json::{Map, Value};
 use skiff_kinds::KindRef;
 use skiff_proto::csi::migration;
 use skiff_proto::model::{
-    CsiDriver, INGRESS_CLASS, INGRESS_CONTROLLER, PersistentVolumeClaim, Pod, Referenced, Volume,
-    references,
+    CsiDriver, INGRESS_CLASS, INGRESS_CONTROLLER, PersistentVolumeClaim, Pod, Volume,
 };
 use skiff_proto::resource::{
     CSI_DRIVERS, CSI_NODES, INGRESS_CLASSES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS,
     PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
 use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, claim_name};
-use skiff_proto::{Model, Resource, Status};
+use skiff_proto::{Model, Resource, Status, static_pod};
 
 use super::{Asked, Operation, Plugin};
 use crate::authn::{NODES as NODE_GROUP, SERVERS, User};
@@ -24,7 +23,7 @@ use crate::authz::node::LEASES as LEASE_NAMESPACE;
 use crate::core::{Core, meta};
 
 /// On the copy of a pod that a node runs by itself.
-pub const MIRROR: &str = "kubernetes.io/config.mirror";
+pub const MIRROR: &str = static_pod::MIRROR;
 const ROLE: &str = "node-role.kubernetes.io";
 
 pub struct NodeRestriction;
@@ -134,17 +133,7 @@ fn create_pod(core: &Core, node: &str, pod: &Value) -> Verdict {
 
 /// What of the API a pod names: something that a mirror pod must not.
 pub fn names_objects(pod: &Value) -> Option<&'static str> {
-    let pod = Pod::from_value(pod).unwrap_or_default();
-    let named = references(&pod);
-    let first = named.iter().next().map(|(of, _)| match of {
-        Referenced::ConfigMap => "configmaps",
-        Referenced::Secret => "secrets",
-        Referenced::Claim => "persistentvolumeclaims",
-        Referenced::ServiceAccount => "serviceaccounts",
-    });
-    let mut sources = pod.spec.volumes.iter().filter_map(|v| v.projected.as_ref());
-    let token = sources.any(|p| p.sources.iter().any(|s| s.service_account_token.is_some()));
-    first.or(token.then_some("serviceaccounts"))
+    static_pod::api_reference(&Pod::from_value(pod).unwrap_or_default())
 }
 
 fn pod(node: &str, asked: &Asked<'_>, object: &Value) -> Verdict {

@@ -4,9 +4,9 @@
 
 mod layout;
 
+use std::cell::Cell;
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use tokio::sync::mpsc;
@@ -15,12 +15,16 @@ use tonic::Status;
 use self::layout::{Blob, Found, LayoutError, Step};
 use super::super::connection::{Connection, Lease};
 use super::content::{self, CHUNK_BYTES, Writer};
+use super::limits;
 use super::manifest::Descriptor;
+use crate::image_store::Archive;
 
 /// Documents beside the blobs: `index.json`, `manifest.json`, a legacy configuration.
 const DOCUMENT_MAX_BYTES: u64 = 4 << 20;
 /// All of them together, with those that lie among the blobs, and the names of links.
 const DOCUMENTS_MAX_BYTES: usize = 64 << 20;
+/// The headers of one entry. The tar crate holds long names and PAX records in memory.
+const HEADERS_MAX_BYTES: u64 = 1 << 20;
 /// Between the thread that reads and the task that writes: a few megabytes.
 const PIECES_UNDER_WAY: usize = 4;
 
@@ -34,8 +38,6 @@ enum Piece {
 
 #[derive(Debug, thiserror::Error)]
 pub(in crate::runtime) enum ArchiveError {
-    #[error("open: {0}")]
-    Open(io::Error),
     #[error("read: {0}")]
     Read(#[from] io::Error),
     #[error("not a tar archive, or truncated: {0}")]
@@ -60,16 +62,16 @@ impl ArchiveError {
 pub(super) async fn read(
     connection: &Connection,
     lease: &Lease,
-    archive: &Path,
+    archive: Archive,
 ) -> Result<Vec<(String, Descriptor)>, ArchiveError> {
     let (sender, mut pieces) = mpsc::channel(PIECES_UNDER_WAY);
-    let path = archive.to_path_buf();
-    let reader = tokio::task::spawn_blocking(move || send_pieces(&path, &sender));
+    let Archive { path, content: input, .. } = archive;
+    let reader = tokio::task::spawn_blocking(move || send_pieces(input, &sender));
     let found = store(connection, lease, &mut pieces).await;
     drop(pieces);
     // The reader's error goes first: it is why the pieces ended.
     reader.await.map_err(io::Error::other)??;
-    let stem = stem(archive);
+    let stem = stem(&path);
     let mut images = Vec::new();
     for step in layout::plan(&found?, &stem)? {
         match step {
@@ -95,19 +97,38 @@ fn stem(archive: &Path) -> String {
     name.split('.').next().unwrap_or_default().to_ascii_lowercase()
 }
 
-fn send_pieces(path: &Path, sender: &mpsc::Sender<Piece>) -> Result<(), ArchiveError> {
-    let mut file = File::open(path).map_err(ArchiveError::Open)?;
-    let mut magic = [0u8; 2];
-    let gzipped = file.read_exact(&mut magic).is_ok() && magic == [0x1f, 0x8b];
-    file.seek(SeekFrom::Start(0))?;
-    let file = BufReader::with_capacity(CHUNK_BYTES, file);
+/// Fails once more than `left_bytes` have been read.
+struct Budgeted<'a> {
+    input: Box<dyn Read>,
+    left_bytes: &'a Cell<u64>,
+}
+
+impl Read for Budgeted<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(buffer)?;
+        let too_large = || io::Error::other(format!("a header exceeds {HEADERS_MAX_BYTES} bytes"));
+        self.left_bytes.set(self.left_bytes.get().checked_sub(count as u64).ok_or_else(too_large)?);
+        Ok(count)
+    }
+}
+
+fn send_pieces(
+    mut input: Box<dyn Read + Send>,
+    sender: &mpsc::Sender<Piece>,
+) -> Result<(), ArchiveError> {
+    let mut magic = Vec::new();
+    input.by_ref().take(2).read_to_end(&mut magic)?;
+    let gzipped = magic == [0x1f, 0x8b];
+    let file = BufReader::with_capacity(CHUNK_BYTES, io::Cursor::new(magic).chain(input));
     let input: Box<dyn Read> = match gzipped {
         true => Box::new(flate2::read::MultiGzDecoder::new(file)),
         false => Box::new(file),
     };
-    let mut archive = tar::Archive::new(input);
+    let left_bytes = Cell::new(HEADERS_MAX_BYTES);
+    let mut archive = tar::Archive::new(Budgeted { input, left_bytes: &left_bytes });
     for entry in archive.entries()? {
         let mut entry = entry.map_err(ArchiveError::Tar)?;
+        left_bytes.set(entry.size().saturating_add(HEADERS_MAX_BYTES));
         if !send_entry(&mut entry, sender)? {
             // Nobody listens any more; they know why.
             return Ok(());
@@ -117,7 +138,7 @@ fn send_pieces(path: &Path, sender: &mpsc::Sender<Piece>) -> Result<(), ArchiveE
 }
 
 fn send_entry(
-    entry: &mut tar::Entry<'_, Box<dyn Read>>,
+    entry: &mut tar::Entry<'_, Budgeted<'_>>,
     sender: &mpsc::Sender<Piece>,
 ) -> io::Result<bool> {
     let path = clean(&entry.path()?);
@@ -177,6 +198,7 @@ async fn store(
 ) -> Result<Found, ArchiveError> {
     let mut found = Found::default();
     let mut kept_bytes = 0;
+    let content_dir = limits::content_dir(connection).await;
     while let Some(piece) = pieces.recv().await {
         match piece {
             Piece::Document { path, bytes } => {
@@ -189,7 +211,9 @@ async fn store(
             }
             Piece::Begin { path, size } => {
                 keep(&mut kept_bytes, path.len())?;
-                let blob = store_blob(connection, lease, pieces, &path, size).await?;
+                let blob =
+                    store_blob(connection, lease, pieces, (&path, size), content_dir.as_deref())
+                        .await?;
                 found.blobs.insert(path, blob);
             }
             Piece::Data(_) | Piece::End => {}
@@ -211,14 +235,17 @@ async fn store_blob(
     connection: &Connection,
     lease: &Lease,
     pieces: &mut mpsc::Receiver<Piece>,
-    path: &str,
-    size: u64,
+    (path, size): (&str, u64),
+    content_dir: Option<&Path>,
 ) -> Result<Blob, ArchiveError> {
     let failed = ArchiveError::store(path);
     let size = i64::try_from(size).map_err(io::Error::other)?;
     let named = layout::digest_of_path(path);
     let expected = named.as_deref().map(|digest| (digest, size));
     let mut writer = Writer::open(connection, lease, expected).await.map_err(&failed)?;
+    if !writer.present() {
+        limits::check_fits(content_dir, size.unsigned_abs()).map_err(&failed)?;
+    }
     let mut head = Vec::new();
     loop {
         match pieces.recv().await {

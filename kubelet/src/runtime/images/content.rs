@@ -12,7 +12,7 @@ use prost_types::FieldMask;
 use sha2::{Digest, Sha256};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::super::connection::{Connection, Lease, already_exists};
 use super::super::record::{hex, nanos};
@@ -20,10 +20,14 @@ use super::manifest::sha256;
 
 /// Below containerd's message limit of 16 MiB, and big enough that the calls do not count.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
+/// Small writes are combined into messages of this size.
+const MESSAGE_BYTES: usize = 256 << 10;
+/// Messages that containerd has not acknowledged yet. Waiting for each would leave both sides idle.
+const MESSAGES_IN_FLIGHT: usize = 8;
 /// Documents are kilobytes; nobody needs one of this size.
-const DOCUMENT_MAX_BYTES: i64 = 8 << 20;
+pub(super) const DOCUMENT_MAX_BYTES: i64 = 8 << 20;
 /// A lease that a killed skiff leaves behind ends by itself.
-const LEASE_LIFE: Duration = Duration::from_secs(3600);
+pub(super) const LEASE_LIFE: Duration = Duration::from_secs(3600);
 
 /// Makes the names of ingests and leases unique in this process; the time does it between processes.
 static NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -34,7 +38,13 @@ pub(super) fn unique(prefix: &str) -> String {
 }
 
 pub(super) async fn create_lease(connection: &Connection) -> Result<Lease, Status> {
-    let id = unique("lease");
+    create_named_lease(connection, unique("lease")).await
+}
+
+pub(super) async fn create_named_lease(
+    connection: &Connection,
+    id: String,
+) -> Result<Lease, Status> {
     let lease = Lease::new(&id).ok_or_else(|| Status::internal("invalid lease name"))?;
     let until = prost_types::Timestamp::from(SystemTime::now() + LEASE_LIFE).to_string();
     let labels = HashMap::from([("containerd.io/gc.expire".to_owned(), until)]);
@@ -101,7 +111,7 @@ pub(super) async fn set_labels(
     connection.content().update(connection.request(request)).await.map(drop)
 }
 
-/// One blob on its way in. Every piece is answered before the next goes out.
+/// Writes one blob. Writes are pipelined, so an error may surface only in a later call.
 pub(super) struct Writer {
     requests: mpsc::Sender<api::WriteContentRequest>,
     /// `None`: containerd had it before we began.
@@ -110,7 +120,10 @@ pub(super) struct Writer {
     /// Empty: not known before the end.
     expected: String,
     total: i64,
+    /// Includes the buffer.
     offset: i64,
+    buffer: Vec<u8>,
+    unacknowledged: usize,
     digest: Option<Sha256>,
     /// Nothing needs to be written: it is there, or another namespace of this containerd has it.
     present: bool,
@@ -123,16 +136,44 @@ impl Writer {
         lease: &Lease,
         expected: Option<(&str, i64)>,
     ) -> Result<Writer, Status> {
-        // Lockstep: one piece is under way at a time.
-        let (requests, receiver) = mpsc::channel(1);
+        Self::open_ingest(connection, lease, unique("ingest"), expected).await
+    }
+
+    /// Continues at `offset()` if an earlier download of this blob was interrupted.
+    pub async fn resume(
+        connection: &Connection,
+        lease: &Lease,
+        digest: &str,
+        size: i64,
+    ) -> Result<Writer, Status> {
+        let (name, expected) = (format!("skiff-{digest}-{size}"), Some((digest, size)));
+        match Self::open_ingest(connection, lease, name, expected).await {
+            // Another process is writing it.
+            Err(status) if status.code() == Code::Unavailable => {
+                Self::open(connection, lease, expected).await
+            }
+            result => result,
+        }
+    }
+
+    async fn open_ingest(
+        connection: &Connection,
+        lease: &Lease,
+        name: String,
+        expected: Option<(&str, i64)>,
+    ) -> Result<Writer, Status> {
+        // Sending never blocks, so a failed stream cannot hang the writer.
+        let (requests, receiver) = mpsc::channel(MESSAGES_IN_FLIGHT + 1);
         let (digest, total) = expected.unwrap_or(("", 0));
         let mut writer = Writer {
             requests,
             answers: None,
-            name: unique("ingest"),
+            name,
             expected: digest.to_owned(),
             total,
             offset: 0,
+            buffer: Vec::new(),
+            unacknowledged: 0,
             digest: expected.is_none().then(Sha256::new),
             present: false,
         };
@@ -145,14 +186,19 @@ impl Writer {
         if let Some(answer) = writer.answer().await?
             && answer.offset > 0
         {
-            (writer.offset, writer.present) = (answer.offset, answer.offset == total);
+            (writer.offset, writer.present) = (answer.offset, answer.offset >= total);
         }
         Ok(writer)
     }
 
-    /// It was in the store already: nothing needs to be written.
+    /// True if nothing needs to be written. The blob must still be committed: containerd may have
+    /// it only in another namespace.
     pub fn present(&self) -> bool {
         self.present
+    }
+
+    pub fn offset(&self) -> u64 {
+        self.offset.unsigned_abs()
     }
 
     pub async fn write_all<S, E>(&mut self, mut pieces: S) -> Result<(), Status>
@@ -168,12 +214,12 @@ impl Writer {
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Status> {
-        for data in bytes.chunks(CHUNK_BYTES) {
+        for data in bytes.chunks(MESSAGE_BYTES) {
             if self.present {
                 return Ok(());
             }
             // Who sends more than was told would fill the disk before the digest tells.
-            if self.total > 0 && self.offset + data.len() as i64 > self.total {
+            if !self.expected.is_empty() && self.offset + data.len() as i64 > self.total {
                 let (name, total) = (&self.expected, self.total);
                 return Err(Status::data_loss(format!(
                     "{name} is larger than its declared size of {total} bytes"
@@ -182,13 +228,53 @@ impl Writer {
             if let Some(digest) = &mut self.digest {
                 digest.update(data);
             }
-            let mut request = self.request(WriteAction::Write);
-            request.data = data.to_vec();
-            self.send(request).await;
-            self.answer().await?;
+            if self.buffer.len() + data.len() > MESSAGE_BYTES {
+                self.flush(MESSAGES_IN_FLIGHT - 1).await?;
+            }
+            self.buffer.reserve_exact(MESSAGE_BYTES - self.buffer.len());
+            self.buffer.extend_from_slice(data);
             self.offset += data.len() as i64;
         }
         Ok(())
+    }
+
+    /// Sends the buffer, and waits until at most `in_flight` messages are unacknowledged.
+    async fn flush(&mut self, in_flight: usize) -> Result<(), Status> {
+        if !self.buffer.is_empty() {
+            // Without `expected`, which makes containerd look the digest up for every message.
+            let request = api::WriteContentRequest {
+                action: WriteAction::Write as i32,
+                offset: self.offset - self.buffer.len() as i64,
+                data: std::mem::take(&mut self.buffer),
+                ..Default::default()
+            };
+            self.send(request).await;
+            self.unacknowledged += 1;
+        }
+        while self.unacknowledged > in_flight {
+            self.answer().await?;
+            self.unacknowledged -= 1;
+        }
+        Ok(())
+    }
+
+    /// Keeps what was written for `resume`, and waits until containerd has released the ingest.
+    pub async fn suspend(mut self) {
+        // After an error, the download resumes at an earlier offset.
+        let _ = self.flush(0).await;
+        drop(self.requests);
+        if let Some(mut answers) = self.answers {
+            while let Ok(Some(_)) = answers.message().await {}
+        }
+    }
+
+    /// Deletes what was written, so that it is never resumed.
+    pub async fn discard(self, connection: &Connection) {
+        let request = api::AbortRequest { r#ref: self.name.clone() };
+        self.suspend().await;
+        if let Err(status) = connection.content().abort(connection.request(request)).await {
+            tracing::debug!(why = status.message(), "failed to delete a partial download");
+        }
     }
 
     /// Returns the digest.
@@ -197,6 +283,7 @@ impl Writer {
             self.expected = format!("sha256:{}", hex(&digest.finalize()));
             self.total = self.offset;
         }
+        self.flush(0).await?;
         if self.answers.is_some() {
             let mut request = self.request(WriteAction::Commit);
             request.labels = labels;

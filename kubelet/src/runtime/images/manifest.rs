@@ -162,6 +162,7 @@ struct ConfigPart {
     cmd: Option<Vec<String>>,
     env: Option<Vec<String>>,
     working_dir: Option<String>,
+    volumes: Option<std::collections::BTreeMap<String, serde::de::IgnoredAny>>,
     user: Option<String>,
     stop_signal: Option<String>,
 }
@@ -178,6 +179,7 @@ impl ConfigFile {
             cmd: part.cmd.unwrap_or_default(),
             env: part.env.unwrap_or_default(),
             working_dir: part.working_dir.unwrap_or_default(),
+            volumes: part.volumes.unwrap_or_default().into_keys().collect(),
             user: part.user.unwrap_or_default(),
             stop_signal: part.stop_signal.unwrap_or_default(),
         }

@@ -11,7 +11,8 @@ use tonic::Status;
 use super::super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
 use super::super::keyed_mutex::KeyedMutex;
 use super::content::unique;
-use super::{Resolved, content, manifest};
+use super::limits::{self, UnpackLimit};
+use super::{Resolved, content, lease, manifest};
 
 pub(super) struct Unpacker {
     connection: Connection,
@@ -29,13 +30,8 @@ impl Unpacker {
     pub async fn unpack(&self, image: &Arc<Resolved>, lease: &Lease) -> Result<(), Status> {
         let Some(top) = image.chain_ids.last() else { return Ok(()) };
         if !self.has_snapshot(top).await? {
-            let mut parent = String::new();
-            for (at, chain_id) in image.chain_ids.iter().enumerate() {
-                let _only = self.layers.lock(chain_id).await;
-                if !self.has_snapshot(chain_id).await? {
-                    self.unpack_layer(image, at, &parent, lease).await?;
-                }
-                parent.clone_from(chain_id);
+            for at in 0..image.chain_ids.len() {
+                self.ensure_layer(image, at, lease, None).await?;
             }
         }
         let label = format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter);
@@ -43,7 +39,31 @@ impl Unpacker {
         content::set_labels(&self.connection, &image.config_digest, labels).await
     }
 
-    async fn has_snapshot(&self, name: &str) -> Result<bool, Status> {
+    /// Unpacks one layer unless its snapshot exists. The layers below it must be unpacked.
+    /// Returns the number of bytes that it has unpacked.
+    pub async fn ensure_layer(
+        &self,
+        image: &Resolved,
+        at: usize,
+        lease: &Lease,
+        limit: Option<UnpackLimit>,
+    ) -> Result<u64, Status> {
+        let chain_id = &image.chain_ids[at];
+        let _only = self.layers.lock(chain_id).await;
+        if self.has_snapshot(chain_id).await? {
+            // The image that owns it may be removed while this one is incomplete.
+            let kind = format!("snapshots/{}", self.snapshotter);
+            let resource = api::Resource { id: chain_id.clone(), r#type: kind };
+            lease::add_resource(&self.connection, lease.id(), resource).await?;
+            if self.has_snapshot(chain_id).await? {
+                return Ok(0);
+            }
+        }
+        let parent = at.checked_sub(1).map_or("", |below| &image.chain_ids[below]);
+        self.unpack_layer(image, at, parent, lease, limit).await
+    }
+
+    pub async fn has_snapshot(&self, name: &str) -> Result<bool, Status> {
         let request = snap::StatSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
             key: name.to_owned(),
@@ -61,7 +81,8 @@ impl Unpacker {
         at: usize,
         parent: &str,
         lease: &Lease,
-    ) -> Result<(), Status> {
+        limit: Option<UnpackLimit>,
+    ) -> Result<u64, Status> {
         let chain_id = &image.chain_ids[at];
         let key = format!("{} {chain_id}", unique("extract"));
         let request = snap::PrepareSnapshotRequest {
@@ -73,10 +94,22 @@ impl Unpacker {
         let prepared =
             self.connection.snapshots().prepare(self.connection.leased(lease, request)).await?;
         let mounts = prepared.into_inner().mounts;
-        if let Err(status) = self.apply(image, at, mounts, lease).await {
-            self.remove(&key).await;
-            return Err(status);
-        }
+        let applied = match (limit, limits::writable_dir(&mounts)) {
+            (None, _) => self.apply(image, at, mounts, lease).await,
+            (Some(limit), dir) => tokio::select! {
+                bytes = self.apply(image, at, mounts, lease) => {
+                    bytes.and_then(|bytes| limit.check(bytes).map(|()| bytes))
+                }
+                exceeded = limit.watch(dir, || self.usage_bytes(&key)) => Err(exceeded),
+            },
+        };
+        let unpacked_bytes = match applied {
+            Ok(bytes) => bytes,
+            Err(status) => {
+                self.remove(&key).await;
+                return Err(status);
+            }
+        };
         let request = snap::CommitSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
             name: chain_id.clone(),
@@ -86,30 +119,39 @@ impl Unpacker {
         match self.connection.snapshots().commit(self.connection.leased(lease, request)).await {
             Err(status) if already_exists(&status) => {
                 self.remove(&key).await;
-                Ok(())
+                Ok(unpacked_bytes)
             }
-            other => other.map(drop),
+            other => other.map(|_| unpacked_bytes),
         }
     }
 
+    async fn usage_bytes(&self, key: &str) -> Option<u64> {
+        let request =
+            snap::UsageRequest { snapshotter: self.snapshotter.clone(), key: key.to_owned() };
+        let usage = self.connection.snapshots().usage(self.connection.request(request)).await;
+        Some(usage.ok()?.into_inner().size.unsigned_abs())
+    }
+
+    /// Returns the layer's uncompressed size.
     async fn apply(
         &self,
         image: &Resolved,
         at: usize,
         mounts: Vec<types::Mount>,
         lease: &Lease,
-    ) -> Result<(), Status> {
+    ) -> Result<u64, Status> {
         let layer = &image.layers[at];
         let request = api::ApplyRequest { diff: Some(wire(layer)), mounts, ..Default::default() };
         let applied = self.connection.diff().apply(self.connection.leased(lease, request)).await?;
-        let got = applied.into_inner().applied.map(|applied| applied.digest).unwrap_or_default();
+        let types::Descriptor { digest: got, size, .. } =
+            applied.into_inner().applied.unwrap_or_default();
         if got != image.diff_ids[at] {
             return Err(Status::data_loss(format!(
                 "wrong diff id calculated on extraction {got:?}, the image's configuration says {:?}",
                 image.diff_ids[at]
             )));
         }
-        Ok(())
+        Ok(size.unsigned_abs())
     }
 
     async fn remove(&self, key: &str) {

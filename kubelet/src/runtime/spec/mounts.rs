@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::Shared;
+use super::{Host, Shared};
 use crate::ports::{ContainerConfig, Mount};
 
 /// Not to be seen in a container that is not privileged.
-pub(super) const MASKED: [&str; 10] = [
+pub(super) const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
+    "/proc/interrupts",
     "/proc/kcore",
     "/proc/keys",
     "/proc/latency_stats",
@@ -16,6 +17,7 @@ pub(super) const MASKED: [&str; 10] = [
     "/proc/timer_stats",
     "/proc/sched_debug",
     "/sys/firmware",
+    "/sys/devices/virtual/powercap",
     "/proc/scsi",
 ];
 /// Not to be changed there.
@@ -27,8 +29,13 @@ pub(super) fn pause() -> Value {
     json!([proc(), dev()])
 }
 
-pub(super) fn container(config: &ContainerConfig, shared: &Shared) -> Value {
+pub(super) fn container(config: &ContainerConfig, shared: &Shared, host: &Host) -> Value {
     let access = if config.security.privileged { "rw" } else { "ro" };
+    let mut cgroup_options = vec!["nosuid", "noexec", "nodev", "relatime", access];
+    if config.security.privileged {
+        // A mount in the host's cgroup namespace resets these options for the whole host.
+        cgroup_options.extend(host.cgroup_options.iter().map(String::as_str));
+    }
     let defaults = [
         proc(),
         dev(),
@@ -39,7 +46,7 @@ pub(super) fn container(config: &ContainerConfig, shared: &Shared) -> Value {
         json!({"destination": "/sys", "type": "sysfs", "source": "sysfs",
             "options": ["nosuid", "noexec", "nodev", access]}),
         json!({"destination": "/sys/fs/cgroup", "type": "cgroup", "source": "cgroup",
-            "options": ["nosuid", "noexec", "nodev", "relatime", access]}),
+            "options": cgroup_options}),
         json!({"destination": "/dev/shm", "type": "bind", "source": shared.shm,
             "options": ["rbind", "rprivate", "rw"]}),
     ];
@@ -47,7 +54,12 @@ pub(super) fn container(config: &ContainerConfig, shared: &Shared) -> Value {
     // A mount inside another one has to come after it.
     volumes.sort_by_key(|mount| depth(&mount.container_path));
     let replaced = |one: &Value| {
-        volumes.iter().any(|volume| one["destination"] == trimmed(&volume.container_path))
+        volumes.iter().map(|volume| trimmed(&volume.container_path)).any(|path| {
+            // A volume at /dev brings its own terminals and message queues.
+            let destination = one["destination"].as_str().unwrap_or_default();
+            destination == path
+                || (path == "/dev" && matches!(destination, "/dev/pts" | "/dev/mqueue"))
+        })
     };
     let list: Vec<Value> = defaults
         .into_iter()

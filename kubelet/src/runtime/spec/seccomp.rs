@@ -51,7 +51,7 @@ arch_prctl modify_ldt arm_fadvise64_64 arm_sync_file_range sync_file_range2 brea
 process_vm_readv process_vm_writev ptrace";
 
 /// Allowed with a capability.
-const WITH: [(&str, &str); 10] = [
+const WITH: [(&str, &str); 14] = [
     ("DAC_READ_SEARCH", "open_by_handle_at"),
     (
         "SYS_ADMIN",
@@ -59,6 +59,10 @@ const WITH: [(&str, &str); 10] = [
          move_mount open_tree perf_event_open quotactl quotactl_fd setdomainname sethostname setns syslog \
          umount umount2 unshare",
     ),
+    ("BPF", "bpf"),
+    ("PERFMON", "perf_event_open"),
+    ("SYSLOG", "syslog"),
+    ("SYS_TTY_CONFIG", "vhangup"),
     ("SYS_BOOT", "reboot"),
     ("SYS_CHROOT", "chroot"),
     ("SYS_MODULE", "delete_module init_module finit_module query_module"),

@@ -18,6 +18,7 @@ fn host() -> Host {
             uid: 0,
             gid: 0,
         }],
+        ..Host::default()
     }
 }
 
@@ -26,6 +27,8 @@ fn shared() -> Shared {
         sandbox_id: "sandbox".into(),
         namespaces: NamespaceSource::Process(42),
         network_namespace: Some("/run/skiff/netns/x".into()),
+        user_namespace: None,
+        cgroup: CgroupFeatures::default(),
         hostname: "web-1".into(),
         host_pid: false,
         host_ipc: false,
@@ -132,6 +135,46 @@ fn a_container_with_everything() {
     check("container_full", &container(&config, &shared(), &user(), "/skiff/pod/c", &host()));
 }
 
+fn has_namespace(spec: &Value, kind: &str) -> bool {
+    spec["linux"]["namespaces"].as_array().expect("a list").iter().any(|one| one["type"] == kind)
+}
+
+#[test]
+fn swap_and_oom_settings_follow_the_kernel() {
+    let mut config = config();
+    config.resources.memory_limit_bytes = Some(4096);
+    let with = |v2, swap, oom_group| {
+        let shared = Shared { cgroup: CgroupFeatures { v2, swap, oom_group }, ..shared() };
+        let spec = container(&config, &shared, &user(), "/c", &host());
+        let resources = &spec["linux"]["resources"];
+        json!([has_namespace(&spec, "cgroup"), resources["memory"]["swap"], resources["unified"]])
+    };
+    let both = json!({"memory.swap.max": "0", "memory.oom.group": "1"});
+    assert_eq!(with(true, true, true), json!([true, 4096, both]));
+    assert_eq!(with(true, false, false), json!([true, null, null]));
+    assert_eq!(with(false, true, false), json!([false, 4096, null]));
+}
+
+#[test]
+fn a_privileged_container_keeps_the_hosts_cgroup_namespace_and_options() {
+    let mut config = config();
+    config.security.privileged = true;
+    let shared = Shared { cgroup: CgroupFeatures { v2: true, ..Default::default() }, ..shared() };
+    let host = Host { cgroup_options: vec!["nsdelegate".into()], ..host() };
+    let spec = container(&config, &shared, &user(), "/c", &host);
+    assert!(!has_namespace(&spec, "cgroup"));
+    assert!(spec["mounts"].to_string().contains(r#""rw","nsdelegate""#), "{spec}");
+}
+
+#[test]
+fn a_pods_sysctl_overrides_the_default() {
+    let mut config = sandbox_config();
+    config.sysctls = [("net/ipv4/ip_unprivileged_port_start".into(), "1024".into())].into();
+    config.user_namespace = Some(IdRange { first: 1 << 30 });
+    let expected = json!({"net.ipv4.ip_unprivileged_port_start": "1024", "net.ipv4.ping_group_range": "0 65535"});
+    assert_eq!(json!(sysctls(&config, &host())), expected);
+}
+
 #[test]
 fn a_volume_may_be_a_device() {
     let mut config = config();
@@ -142,7 +185,8 @@ fn a_volume_may_be_a_device() {
         mode: 0o660,
         uid: 0,
         gid: 6,
-        read_only: true,
+        kind: 'b',
+        access: "r".into(),
     }];
     let spec = container(&config, &shared(), &user(), "/skiff/pod/c", &host());
     let node = json!({"path": "/dev/disk", "type": "b", "major": 7, "minor": 3,
@@ -176,6 +220,7 @@ fn sandbox_config() -> SandboxConfig {
         attempt: 0,
         hostname: "web-1".into(),
         network_namespace: Some("/run/skiff/netns/x".into()),
+        user_namespace: None,
         host_pid: false,
         host_ipc: false,
         share_process_namespace: true,

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{ConnectError, Status};
 
 use super::link::{Fault, Link};
@@ -135,10 +135,9 @@ impl GrpcTransport {
             .keep_alive_timeout(KEEPALIVE);
         let Some(tls) = &self.tls else { return Ok(endpoint) };
         let shown = tls.identity.pem();
-        let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(tls.trust.pem()))
-            .identity(Identity::from_pem(&shown.cert_pem, &shown.key_pem));
-        endpoint.tls_config(tls).map_err(text)
+        let config =
+            ClientTlsConfig::new().identity(Identity::from_pem(&shown.cert_pem, &shown.key_pem));
+        endpoint.tls_config_with_verifier(config, tls.trust.clone()).map_err(text)
     }
 
     fn heard(&self, to: &Target, lane: Lane, number: u64) {

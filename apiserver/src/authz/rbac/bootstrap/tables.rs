@@ -260,6 +260,11 @@ pub static ROLES: &[RoleTable] = &[
     // Upstream gives each controller an account and a role of its own. Here they are one user, and
     // those that collect garbage and empty namespaces need every kind there will ever be.
     role("system:skiff:controllers", &[on(ALL, ALL, ALL)]),
+    // Bound to nobody: an imported image replaces what the pods of every namespace run.
+    role(
+        "system:skiff:image-importer",
+        &[on(CORE, &["nodes"], &["list"]), on(CORE, &["nodes/images"], &["create"])],
+    ),
     role("system:skiff:ingress", INGRESS),
     // Policies select pods of every node by labels and addresses.
     role(

@@ -6,6 +6,9 @@ pub(crate) mod resize;
 pub(crate) mod status;
 
 use serde_json::{Value, json};
+use skiff_proto::Model;
+use skiff_proto::model::PodSpec;
+use skiff_proto::quota::peak;
 
 use self::status::POD_STATUS;
 use crate::builtin::shared::addresses;
@@ -15,7 +18,7 @@ use crate::builtin::shared::pod_spec::{self, POD_SPEC};
 use crate::field_table::tables;
 use crate::path::Path;
 use crate::rules::{Rules, put};
-use crate::validation::{Errors, list, number, text};
+use crate::validation::{Errors, list, map, number, text};
 use crate::{DefaultRoles, FieldError, Kind, lookup, warnings};
 
 pub(crate) static KIND: Kind = Kind {
@@ -80,7 +83,23 @@ tables! {
     }
 }
 
+/// A pod-level limit implies a request: what the containers request together, or else the limit.
+fn default_pod_level_requests(pod: &mut Value) {
+    if map(&pod["spec"]["resources"], "limits").is_none_or(|limits| limits.is_empty()) {
+        return;
+    }
+    // Validation reports a spec that cannot be read.
+    let Ok(mut spec) = PodSpec::from_value(&pod["spec"]) else { return };
+    let Some(whole) = spec.resources.take() else { return };
+    let mut requests = whole.limits;
+    let of_containers = peak(&spec, |resources| &resources.requests).into_iter();
+    requests.extend(of_containers.filter(|(name, _)| name == "cpu" || name == "memory"));
+    requests.extend(whole.requests);
+    pod["spec"]["resources"]["requests"] = json!(requests);
+}
+
 fn prepare_create(pod: &mut Value) {
+    default_pod_level_requests(pod);
     let qos = qos_class(pod);
     let mut status = json!({"phase": "Pending", "qosClass": qos});
     // The scheduler does not look at such a pod, so that nobody else would tell why it waits.
@@ -111,12 +130,17 @@ fn grace_seconds(pod: &Value, asked: Option<i64>) -> Option<i64> {
 }
 
 /// Guaranteed: every container has limits of both cpu and memory, and requests the same.
-/// BestEffort: none asks for anything.
+/// BestEffort: none asks for anything. If the pod has pod-level resources, only they count.
 pub(crate) fn qos_class(pod: &Value) -> &'static str {
     let spec = &pod["spec"];
     let containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
+    let is_set = |key: &&str| map(&spec["resources"], key).is_some_and(|all| !all.is_empty());
+    let counted: Vec<&Value> = match ["requests", "limits"].iter().any(is_set) {
+        true => vec![spec],
+        false => containers.collect(),
+    };
     let (mut any, mut guaranteed, mut count) = (false, true, 0);
-    for container in containers {
+    for container in counted {
         count += 1;
         let resources = &container["resources"];
         for name in ["cpu", "memory"] {
@@ -247,6 +271,21 @@ mod tests {
         ] {
             assert_eq!(grace_seconds(&pod, asked), expected, "{pod} {asked:?}");
         }
+    }
+
+    #[test]
+    fn pod_level_limits_imply_requests_and_decide_the_qos_class() {
+        let create = |container: Value| {
+            let mut pod = json!({"spec": {"resources": {"limits": {"cpu": "2", "memory": "1Gi"}},
+                                          "containers": [{"name": "c", "resources": container}]}});
+            prepare_create(&mut pod);
+            json!([pod["spec"]["resources"]["requests"], pod["status"]["qosClass"]])
+        };
+        assert_eq!(create(json!({})), json!([{"cpu": "2", "memory": "1Gi"}, "Guaranteed"]));
+        assert_eq!(
+            create(json!({"requests": {"cpu": "500m", "ephemeral-storage": "1Gi"}})),
+            json!([{"cpu": "500m", "memory": "1Gi"}, "Burstable"])
+        );
     }
 
     #[test]

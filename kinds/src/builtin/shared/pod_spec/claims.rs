@@ -71,6 +71,14 @@ fn of_the_pod(errors: &mut Errors, path: &Path<'_>, spec: &Value, whole: &Value)
         errors.forbidden(&path.field("claims"), why);
     }
     resources::validate(errors, path, whole);
+    for key in ["limits", "requests"] {
+        for name in map(whole, key).into_iter().flat_map(|amounts| amounts.keys()) {
+            if !matches!(name.as_str(), "cpu" | "memory") && !name.starts_with("hugepages-") {
+                let amounts = path.field(key);
+                errors.not_supported(&amounts.key(name), name, &["cpu", "hugepages-", "memory"]);
+            }
+        }
+    }
     let quantity = |value: &Value| value.as_str().and_then(Quantity::parse);
     let requests = path.field("requests");
     for (name, own) in map(whole, "requests").into_iter().flatten() {

@@ -136,6 +136,9 @@ pub fn validate_ephemeral_containers(new: &Value, old: &Value) -> Vec<FieldError
     let spec = root.field("spec");
     let path = spec.field("ephemeralContainers");
     let now = list(&new["spec"], "ephemeralContainers");
+    if old["metadata"]["annotations"].get(skiff_proto::static_pod::MIRROR).is_some() {
+        errors.forbidden(&path, "static pods do not support ephemeral containers");
+    }
     for known in list(&old["spec"], "ephemeralContainers") {
         let name = text(known, "name");
         let what = match now.iter().find(|container| text(container, "name") == name) {

@@ -131,8 +131,8 @@ tables! {
         35: boolean("setHostnameAsFQDN").pointer(),
         /// Operating system that the containers need. skiff runs only linux.
         36: object("os", &POD_OS),
-        /// Whether the pod shares the node's user namespace. Defaults to true. skiff does not
-        /// support false.
+        /// Whether the pod shares the node's user namespace. Defaults to true. If false, root
+        /// in the pod is an unprivileged user on the node.
         37: boolean("hostUsers").pointer(),
         /// The pod is not scheduled until all of these gates are removed. Gates cannot be added
         /// after creation.
@@ -142,8 +142,7 @@ tables! {
             .keyed(&["name"])
             .merge("name")
             .retain_keys(),
-        /// Requests and limits for the pod as a whole. Not supported by skiff: set them per
-        /// container.
+        /// Requests and limits for the pod as a whole. Only cpu, memory and hugepages can be set.
         40: object("resources", &RESOURCE_REQUIREMENTS),
         /// Hostname inside the pod, overriding hostname and subdomain. It does not affect DNS
         /// records.

@@ -33,11 +33,11 @@ tables! {
         6: boolean("readOnlyRootFilesystem").pointer(),
         /// If false, processes cannot gain privileges, for example through setuid programs.
         7: boolean("allowPrivilegeEscalation").pointer(),
-        /// Default masks sensitive paths in /proc. skiff does not support Unmasked.
+        /// Default masks sensitive paths in /proc. Unmasked requires hostUsers: false.
         9: text("procMount", "ProcMountType").one_of(&PROC_MOUNT).pointer(),
         /// Seccomp profile that restricts system calls.
         11: object("seccompProfile", &SECCOMP_PROFILE),
-        /// AppArmor profile. skiff supports only Unconfined.
+        /// AppArmor profile. Defaults to RuntimeDefault on nodes that have AppArmor.
         12: object("appArmorProfile", &APP_ARMOR_PROFILE),
     }
 
@@ -73,7 +73,7 @@ tables! {
             .pointer(),
         /// Seccomp profile that restricts system calls.
         10: object("seccompProfile", &SECCOMP_PROFILE),
-        /// AppArmor profile. skiff supports only Unconfined.
+        /// AppArmor profile. Defaults to RuntimeDefault on nodes that have AppArmor.
         11: object("appArmorProfile", &APP_ARMOR_PROFILE),
         /// How volumes get their SELinux label. Ignored by skiff.
         13: text("seLinuxChangePolicy", "PodSELinuxChangePolicy").pointer(),
@@ -123,7 +123,7 @@ tables! {
 
     /// Selects an AppArmor profile.
     static APP_ARMOR_PROFILE = "AppArmorProfile" {
-        /// RuntimeDefault, Localhost or Unconfined. skiff supports only Unconfined.
+        /// RuntimeDefault, Localhost or Unconfined. Defaults to RuntimeDefault on nodes that have AppArmor.
         1: text("type", "AppArmorProfileType").one_of(&PROFILE_TYPE).required(),
         /// For type Localhost, the name of a profile loaded on the node.
         2: string("localhostProfile").pointer(),

@@ -50,6 +50,16 @@ pub fn token_url(realm: &str, service: &str, scope: &str, repository: &str) -> S
     format!("{realm}{joint}{service}{}", scopes.join("&"))
 }
 
+/// The form that exchanges an OAuth 2 refresh token for a token to pull from a repository.
+pub fn refresh_form(token: &str, service: &str, scope: &str, repository: &str) -> String {
+    let pull = format!("repository:{repository}:pull");
+    let scope = if scope.is_empty() { pull.as_str() } else { scope };
+    let [token, service, scope] = [token, service, scope].map(|v| utf8_percent_encode(v, QUERY));
+    format!(
+        "grant_type=refresh_token&client_id=skiff&refresh_token={token}&service={service}&scope={scope}"
+    )
+}
+
 /// `name=value` and `name="quoted value"`, separated by commas.
 struct Parameters<'a>(&'a str);
 

@@ -1,47 +1,62 @@
-//! GET requests to a registry: TLS by the host's authorities, the proxies of the environment, redirects,
-//! and the login that the registry asks for.
+//! Requests to one registry endpoint: TLS, proxies, redirects, authorization and retries.
 
-use std::sync::Mutex;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::{Stream, stream};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
-use http_body_util::{BodyExt, Empty};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use rustls::ClientConfig;
 use skiff_kit::http::{
     ClientOptions, MAX_REDIRECTS, RedirectError, read_body, redirect_location, resolve_redirect,
 };
+use skiff_kit::pki::Identity;
+use skiff_kit::tls::{bundle, unverified};
 
-use super::challenge::{Challenge, token_url};
+use super::super::pull::PullOptions;
+use super::challenge::{Challenge, refresh_form, token_url};
+use super::config::{Endpoint, Login, Registries, is_loopback};
+use super::{config_file, retry};
+use crate::bounded;
+use crate::image::keyring::canonical_host;
 use crate::ports::RegistryAuth;
 
-/// No byte for so long: the registry is gone.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// What rustls reports when a server answers in plain HTTP.
+pub(super) const NOT_TLS: &str = "InvalidContentType";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// As containerd's limit on a manifest.
+/// The same as containerd's limit for a manifest.
 const DOCUMENT_MAX_BYTES: usize = 4 << 20;
-/// What of an error's body is looked at.
-const ERROR_MAX_BYTES: usize = 64 << 10;
+const ERROR_BODY_MAX_BYTES: usize = 64 << 10;
+/// How much of a registry's error message is reported.
+const MESSAGE_MAX_BYTES: usize = 1024;
 const USER_AGENT: &str = concat!("skiff/", env!("CARGO_PKG_VERSION"));
 
+/// URLs in these errors have no query, because a redirect's may contain a signature.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error("{url}: {fault}")]
     Url { url: String, fault: String },
-    #[error("read the host's CA certificates (from the ca-certificates package): {0}")]
-    Authorities(std::io::Error),
-    #[error("failed to do request: Get \"{url}\": {fault}")]
-    Send { url: String, fault: String },
-    #[error("Get \"{url}\": no data received for {} s", READ_TIMEOUT.as_secs())]
-    Silent { url: String },
-    #[error("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects")]
+    #[error("TLS settings for {host}: {fault}")]
+    Tls { host: String, fault: String },
+    #[error("failed to do request: {method} \"{url}\": {fault}")]
+    Send { method: Method, url: String, fault: String, connected: bool },
+    #[error("{url}: the registry stalled for {timeout:?}")]
+    Stalled { url: String, timeout: Duration },
+    #[error("{url}: stopped after {MAX_REDIRECTS} redirects")]
     Redirects { url: String },
-    #[error("unexpected status from GET request to {url}: {status}{}", said(message))]
-    Status { url: String, status: StatusCode, message: String },
+    #[error("unexpected status from {method} request to {url}: {status}{detail}")]
+    Status {
+        method: Method,
+        url: String,
+        status: StatusCode,
+        detail: String,
+        retry_after: Option<Duration>,
+    },
     #[error("read the response from {url}: {fault}")]
     Body { url: String, fault: String },
     #[error("failed to fetch anonymous token or to log in at {url}: {fault}")]
@@ -57,177 +72,340 @@ impl HttpError {
     }
 }
 
-fn said(message: &str) -> String {
-    if message.is_empty() { String::new() } else { format!(": {message}") }
+/// A request for a manifest or a blob.
+pub struct Fetch<'a> {
+    pub method: Method,
+    /// Relative to the repository, such as `manifests/v1`.
+    pub path: &'a str,
+    pub accept: &'a str,
+    /// The first byte to send.
+    pub offset: u64,
+    pub max_attempts: u32,
 }
 
-/// One registry, as one user sees it.
-pub struct Client {
-    pool: skiff_kit::http::Client,
-    /// `https://HOST`, or `http://` on loopback.
-    base: String,
-    repository: String,
-    login: Option<RegistryAuth>,
-    /// What the registry wanted to see, once it is known.
-    authorization: Mutex<Option<HeaderValue>>,
+type Pool = skiff_kit::http::Client<Full<Bytes>>;
+
+/// The client of one endpoint, for one pull.
+pub struct Client<'a> {
+    pub endpoint: Endpoint,
+    registries: &'a Registries,
+    options: &'a PullOptions,
+    /// The credentials for the endpoint's own host.
+    login: Option<Login>,
+    /// By whether they use TLS and whether they use a proxy. A redirect may change either.
+    pools: Mutex<HashMap<(bool, bool), Pool>>,
+    /// The `Authorization` header of each host that has requested one.
+    authorizations: Mutex<HashMap<String, HeaderValue>>,
 }
 
-impl Client {
-    /// Without `tls` in plain text, as registries on this machine are spoken to.
+impl<'a> Client<'a> {
     pub fn new(
-        host: &str,
-        repository: &str,
-        tls: Option<ClientConfig>,
-        login: Option<RegistryAuth>,
-    ) -> Client {
-        let plain = tls.is_none();
-        let options =
-            ClientOptions { tls, use_proxy: !plain, connect_timeout: Some(CONNECT_TIMEOUT) };
-        Client {
-            pool: skiff_kit::http::client(options),
-            base: format!("{}://{host}", if plain { "http" } else { "https" }),
-            repository: repository.to_owned(),
-            login,
-            authorization: Mutex::new(None),
-        }
-    }
-
-    /// A document below the repository (`manifests/v1`), with the headers it came with.
-    pub async fn document(
-        &self,
-        path: &str,
-        accept: &[&str],
-    ) -> Result<(HeaderMap, Bytes), HttpError> {
-        let url = self.url(path);
-        let answer = self.get(&url, &accept.join(", ")).await?;
-        let (parts, body) = answer.into_parts();
-        Ok((parts.headers, read(&url, body, DOCUMENT_MAX_BYTES).await?))
-    }
-
-    /// A blob in pieces.
-    pub async fn blob(
-        &self,
-        digest: &str,
-    ) -> Result<impl Stream<Item = Result<Bytes, HttpError>> + Unpin + use<>, HttpError> {
-        let url = self.url(&format!("blobs/{digest}"));
-        let body = self.get(&url, "*/*").await?.into_body();
-        let pieces = stream::try_unfold((url, body), |(url, mut body)| async move {
-            let piece = piece(&url, &mut body).await?;
-            Ok(piece.map(|piece| (piece, (url, body))))
+        endpoint: Endpoint,
+        registries: &'a Registries,
+        options: &'a PullOptions,
+        pull_secret: Option<&RegistryAuth>,
+    ) -> Self {
+        let of_pod = pull_secret.map(|auth| Login::Password {
+            username: auth.username.clone(),
+            password: auth.password.clone(),
         });
-        Ok(Box::pin(pieces))
+        // A pull secret is for the image's registry, so a mirror's own credentials take precedence.
+        let of_mirror = endpoint.mirror_of.as_ref().and(registries.login_for(&endpoint.base.host));
+        let login = of_mirror.cloned().or(of_pod).or(endpoint.config.login.clone());
+        let (pools, authorizations) = Default::default();
+        Self { endpoint, registries, options, login, pools, authorizations }
     }
 
-    fn url(&self, path: &str) -> String {
-        format!("{}/v2/{}/{path}", self.base, self.repository)
-    }
-
-    /// Asks, and once more after logging in if the registry wants that.
-    async fn get(&self, url: &str, accept: &str) -> Result<Response<Incoming>, HttpError> {
-        let known = self.authorization().clone();
-        let answer = self.follow(url, accept, known).await?;
-        if answer.status() != StatusCode::UNAUTHORIZED {
-            return checked(url, answer).await;
+    /// Returns a successful response. Retries temporary failures.
+    pub async fn fetch(&self, fetch: &Fetch<'_>) -> Result<Response<Incoming>, HttpError> {
+        let mut attempts = 0;
+        loop {
+            let error = match self.fetch_once(fetch).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            attempts += 1;
+            let Some(delay) = retry::delay(&error, attempts, fetch.max_attempts) else {
+                return Err(error);
+            };
+            tracing::debug!(%error, ?delay, "retrying a registry request");
+            tokio::time::sleep(delay).await;
         }
-        let challenges = answer.headers().get_all(header::WWW_AUTHENTICATE);
-        let challenge = challenges.iter().find_map(|one| Challenge::parse(one.to_str().ok()?));
-        let Some(authorization) = self.answer_to(challenge).await? else {
-            return checked(url, answer).await;
-        };
-        *self.authorization() = Some(authorization.clone());
-        checked(url, self.follow(url, accept, Some(authorization)).await?).await
     }
 
-    fn authorization(&self) -> std::sync::MutexGuard<'_, Option<HeaderValue>> {
-        self.authorization.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    async fn answer_to(
-        &self,
-        challenge: Option<Challenge>,
-    ) -> Result<Option<HeaderValue>, HttpError> {
-        match challenge {
-            None => Ok(None),
-            Some(Challenge::Basic) => Ok(self.basic()),
-            Some(Challenge::Bearer { realm, service, scope }) => {
-                let url = token_url(&realm, &service, &scope, &self.repository);
-                self.token(&url).await.map(Some)
+    /// Follows redirects, and authorizes with each host separately.
+    async fn fetch_once(&self, fetch: &Fetch<'_>) -> Result<Response<Incoming>, HttpError> {
+        let first = parse(&self.endpoint.url(fetch.path))?;
+        let mut uri = first.clone();
+        for _ in 0..=MAX_REDIRECTS {
+            let known = lock(&self.authorizations).get(&host_of(&uri)).cloned();
+            let mut response = self.send(request(fetch, &uri)?, known).await?;
+            if response.status() == StatusCode::UNAUTHORIZED {
+                let headers = response.headers().get_all(header::WWW_AUTHENTICATE);
+                let challenge = headers.iter().find_map(|one| Challenge::parse(one.to_str().ok()?));
+                if let Some(authorization) = self.authorize(&uri, challenge).await? {
+                    lock(&self.authorizations).insert(host_of(&uri), authorization.clone());
+                    response = self.send(request(fetch, &uri)?, Some(authorization)).await?;
+                }
+            }
+            match redirect_location(&response) {
+                Some(location) => uri = next(&uri, location)?,
+                None => return self.check_status(fetch.method.clone(), &uri, response).await,
             }
         }
+        Err(HttpError::Redirects { url: without_query(&first) })
     }
 
-    fn basic(&self) -> Option<HeaderValue> {
-        let login = self.login.as_ref()?;
-        let text = STANDARD.encode(format!("{}:{}", login.username, login.password));
-        secret(&format!("Basic {text}"))
-    }
-
-    async fn token(&self, url: &str) -> Result<HeaderValue, HttpError> {
-        /// Both names are in use; the specification wants them equal if both are there.
-        #[derive(serde::Deserialize)]
-        struct Token {
-            #[serde(default)]
-            token: String,
-            #[serde(default)]
-            access_token: String,
-        }
-        let answer = self.follow(url, "application/json", self.basic()).await?;
-        let answer = checked(url, answer).await?;
-        let bytes = read(url, answer.into_body(), DOCUMENT_MAX_BYTES).await?;
-        let fault = |fault: String| HttpError::Token { url: url.to_owned(), fault };
-        let token: Token =
-            serde_json::from_slice(&bytes).map_err(|error| fault(error.to_string()))?;
-        let text = if token.token.is_empty() { token.access_token } else { token.token };
-        if text.is_empty() {
-            return Err(fault("the response contains no token".to_owned()));
-        }
-        secret(&format!("Bearer {text}"))
-            .ok_or_else(|| fault("the token is not a valid header value".to_owned()))
-    }
-
-    /// Follows redirects; who is not the registry does not see the login.
-    async fn follow(
+    /// A host that a redirect leads to gets only credentials that are configured for it by name.
+    async fn authorize(
         &self,
-        url: &str,
-        accept: &str,
-        authorization: Option<HeaderValue>,
-    ) -> Result<Response<Incoming>, HttpError> {
-        let mut at = parse(url)?;
-        let home = at.authority().cloned();
+        uri: &Uri,
+        challenge: Option<Challenge>,
+    ) -> Result<Option<HeaderValue>, HttpError> {
+        let host = host_of(uri);
+        let is_endpoint = host == without_https_port(&self.endpoint.base.host);
+        let login =
+            if is_endpoint { self.login.as_ref() } else { self.registries.login_for(&host) };
+        let Some(Challenge::Bearer { realm, service, scope }) = challenge else {
+            return Ok(challenge.and(basic(login)));
+        };
+        let repository = &self.endpoint.repository;
+        let (uri, response) = match login {
+            Some(Login::IdentityToken(token)) => {
+                let form = refresh_form(token, &service, &scope, repository);
+                self.post_form(parse(&realm)?, form).await?
+            }
+            _ => {
+                let uri = parse(&token_url(&realm, &service, &scope, repository))?;
+                self.get_token(uri, basic(login)).await?
+            }
+        };
+        let url = without_query(&uri);
+        let body = self.read_document(&url, response.into_body()).await?;
+        bearer(&body).map(Some).map_err(|fault| HttpError::Token { url, fault: fault.to_owned() })
+    }
+
+    async fn get_token(
+        &self,
+        first: Uri,
+        basic: Option<HeaderValue>,
+    ) -> Result<(Uri, Response<Incoming>), HttpError> {
+        let mut uri = first.clone();
         for _ in 0..=MAX_REDIRECTS {
-            let ours = at.authority() == home.as_ref();
-            let answer = self.send(&at, accept, authorization.clone().filter(|_| ours)).await?;
-            let Some(location) = redirect_location(&answer) else { return Ok(answer) };
-            at = next(&at, location)?;
+            let authorization = basic.clone().filter(|_| host_of(&uri) == host_of(&first));
+            let request = Request::get(&uri).header(header::ACCEPT, "application/json");
+            let response = self.send(build(request, &uri, Bytes::new())?, authorization).await?;
+            let Some(location) = redirect_location(&response) else {
+                let response = self.check_status(Method::GET, &uri, response).await?;
+                return Ok((uri, response));
+            };
+            uri = next(&uri, location)?;
         }
-        Err(HttpError::Redirects { url: url.to_owned() })
+        Err(HttpError::Redirects { url: without_query(&first) })
+    }
+
+    async fn post_form(
+        &self,
+        uri: Uri,
+        form: String,
+    ) -> Result<(Uri, Response<Incoming>), HttpError> {
+        let request =
+            Request::post(&uri).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let response = self.send(build(request, &uri, form.into())?, None).await?;
+        let response = self.check_status(Method::POST, &uri, response).await?;
+        Ok((uri, response))
     }
 
     async fn send(
         &self,
-        uri: &Uri,
-        accept: &str,
+        mut request: Request<Full<Bytes>>,
         authorization: Option<HeaderValue>,
     ) -> Result<Response<Incoming>, HttpError> {
-        let url = uri.to_string();
-        let mut request = Request::get(uri.clone())
-            .header(header::ACCEPT, accept)
-            .header(header::USER_AGENT, USER_AGENT);
         if let Some(value) = authorization {
-            request = request.header(header::AUTHORIZATION, value);
+            request.headers_mut().insert(header::AUTHORIZATION, value);
         }
-        let failed = |fault: String| HttpError::Send { url: url.clone(), fault };
-        let request = request.body(Empty::new()).map_err(|error| failed(error.to_string()))?;
-        match tokio::time::timeout(READ_TIMEOUT, self.pool.request(request)).await {
-            Ok(answer) => answer.map_err(|error| failed(chain(&error))),
-            Err(_) => Err(HttpError::Silent { url }),
+        let (method, url) = (request.method().clone(), without_query(request.uri()));
+        let response = self.pool(request.uri())?.request(request);
+        match tokio::time::timeout(self.options.stall_timeout, response).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(error)) => {
+                let cause = chain(&error);
+                let fault = format!("{cause}{}", self.hint(&cause));
+                Err(HttpError::Send { method, url, fault, connected: !error.is_connect() })
+            }
+            Err(_) => Err(self.stalled(url)),
         }
+    }
+
+    fn pool(&self, uri: &Uri) -> Result<Pool, HttpError> {
+        let https = uri.scheme_str() == Some("https");
+        let use_proxy = !uri.host().is_some_and(is_loopback);
+        let mut pools = lock(&self.pools);
+        if let Some(pool) = pools.get(&(https, use_proxy)) {
+            return Ok(pool.clone());
+        }
+        let tls = https.then(|| self.tls_config()).transpose()?;
+        let options = ClientOptions { tls, use_proxy, connect_timeout: Some(CONNECT_TIMEOUT) };
+        let pool: Pool = skiff_kit::http::client_with_body(options);
+        pools.insert((https, use_proxy), pool.clone());
+        Ok(pool)
+    }
+
+    /// Reads the certificates again for every pull, so a new one needs no restart.
+    fn tls_config(&self) -> Result<ClientConfig, HttpError> {
+        let failed = |fault| HttpError::Tls { host: self.endpoint.base.host.clone(), fault };
+        let read = |key: &str, path: &Path| {
+            config_file::read_text(path)
+                .map_err(|error| failed(format!("read {key} {}: {error}", path.display())))
+        };
+        let settings = self.endpoint.config.tls.clone().unwrap_or_default();
+        let identity = match &settings.client_files {
+            Some((cert, key)) => Some(Identity {
+                cert_pem: read("cert_file", cert)?,
+                key_pem: read("key_file", key)?,
+            }),
+            None => None,
+        };
+        let config = match (settings.insecure_skip_verify, &identity) {
+            (true, Some(identity)) => unverified::client_as(identity),
+            (true, None) => unverified::client(),
+            (false, _) => {
+                let ca = settings.ca_file.map(|path| read("ca_file", &path)).transpose()?;
+                bundle::host_client(ca.as_deref(), identity.as_ref())
+            }
+        };
+        config.map_err(|error| failed(error.to_string()))
+    }
+
+    /// Names the setting that fixes a common mistake.
+    fn hint(&self, cause: &str) -> String {
+        let (host, file) = (&self.endpoint.base.host, self.options.registries_file.display());
+        let registry = self.endpoint.mirror_of.as_ref().unwrap_or(host);
+        let has = |text| cause.contains(text);
+        if has(NOT_TLS) {
+            format!(
+                " (server gave HTTP response to HTTPS client: to use plain HTTP, add \"http://{host}\" to mirrors.\"{registry}\".endpoint in {file})"
+            )
+        } else if has("UnknownIssuer") || has("HTTP request to an HTTPS server") {
+            format!(" (to trust its certificate, set configs.\"{host}\".tls.ca_file in {file})")
+        } else if has("CertificateRequired") || has("BadCertificate") {
+            format!(" (check configs.\"{host}\".tls.cert_file and key_file in {file})")
+        } else {
+            String::new()
+        }
+    }
+
+    /// Turns an unsuccessful response into an error with the registry's own message.
+    async fn check_status(
+        &self,
+        method: Method,
+        uri: &Uri,
+        response: Response<Incoming>,
+    ) -> Result<Response<Incoming>, HttpError> {
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let retry_after = retry::retry_after(response.headers(), SystemTime::now());
+        let url = without_query(uri);
+        let body = self.read(&url, response.into_body(), ERROR_BODY_MAX_BYTES).await;
+        let body = body.unwrap_or_default();
+        let message = message(&body).replace(char::is_control, " ");
+        let detail = match bounded::beginning(&message, MESSAGE_MAX_BYTES) {
+            "" => self.hint(&String::from_utf8_lossy(&body)),
+            message => format!(": {message}"),
+        };
+        Err(HttpError::Status { method, url, status, detail, retry_after })
+    }
+
+    /// Reads a manifest or a token.
+    pub async fn read_document(&self, url: &str, body: Incoming) -> Result<Bytes, HttpError> {
+        self.read(url, body, DOCUMENT_MAX_BYTES).await
+    }
+
+    async fn read(&self, url: &str, body: Incoming, max_bytes: usize) -> Result<Bytes, HttpError> {
+        match tokio::time::timeout(self.options.stall_timeout, read_body(body, max_bytes)).await {
+            Ok(Ok(whole)) => Ok(whole),
+            Ok(Err(error)) => {
+                let fault = format!("{error} (at most {max_bytes} bytes)");
+                Err(HttpError::Body { url: url.to_owned(), fault })
+            }
+            Err(_) => Err(self.stalled(url.to_owned())),
+        }
+    }
+
+    /// The next bytes of a body that is known to have more.
+    pub async fn next_chunk(
+        &self,
+        url: &str,
+        body: &mut Incoming,
+        timeout: Duration,
+    ) -> Result<Bytes, HttpError> {
+        let fault = match tokio::time::timeout(timeout, body.frame()).await {
+            Ok(Some(Ok(frame))) => return Ok(frame.into_data().unwrap_or_default()),
+            Ok(Some(Err(error))) => chain(&error),
+            Ok(None) => "the response ended early".to_owned(),
+            Err(_) => return Err(self.stalled(url.to_owned())),
+        };
+        Err(HttpError::Body { url: url.to_owned(), fault })
+    }
+
+    fn stalled(&self, url: String) -> HttpError {
+        HttpError::Stalled { url, timeout: self.options.stall_timeout }
     }
 }
 
-/// TLS with who this machine trusts, as it is now: an authority that is added counts at the next pull.
-pub fn host_tls() -> Result<ClientConfig, HttpError> {
-    skiff_kit::http::host_tls().map_err(HttpError::Authorities)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn request(fetch: &Fetch<'_>, uri: &Uri) -> Result<Request<Full<Bytes>>, HttpError> {
+    let mut request =
+        Request::builder().method(&fetch.method).uri(uri).header(header::ACCEPT, fetch.accept);
+    if fetch.offset > 0 {
+        request = request.header(header::RANGE, format!("bytes={}-", fetch.offset));
+    }
+    build(request, uri, Bytes::new())
+}
+
+fn build(
+    request: http::request::Builder,
+    uri: &Uri,
+    body: Bytes,
+) -> Result<Request<Full<Bytes>>, HttpError> {
+    let request = request.header(header::USER_AGENT, USER_AGENT).body(Full::new(body));
+    request.map_err(|error| HttpError::Url { url: without_query(uri), fault: error.to_string() })
+}
+
+/// The host and port that credentials belong to.
+fn host_of(uri: &Uri) -> String {
+    without_https_port(uri.authority().map_or("", |authority| authority.as_str()))
+}
+
+fn without_https_port(host: &str) -> String {
+    canonical_host(host.strip_suffix(":443").unwrap_or(host))
+}
+
+fn without_query(uri: &Uri) -> String {
+    uri.to_string().split('?').next().unwrap_or_default().to_owned()
+}
+
+fn basic(login: Option<&Login>) -> Option<HeaderValue> {
+    let Login::Password { username, password } = login? else { return None };
+    secret(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))
+}
+
+/// The `Authorization` header for a token server's response.
+fn bearer(body: &[u8]) -> Result<HeaderValue, &'static str> {
+    #[derive(serde::Deserialize)]
+    struct Token {
+        token: Option<String>,
+        access_token: Option<String>,
+    }
+    let response: Token = serde_json::from_slice(body).map_err(|_| "the response is not JSON")?;
+    let token = response.token.into_iter().chain(response.access_token).find(|one| !one.is_empty());
+    let token = token.ok_or("the response contains no token")?;
+    secret(&format!("Bearer {token}")).ok_or("the token is not a valid header value")
 }
 
 fn secret(text: &str) -> Option<HeaderValue> {
@@ -256,19 +434,9 @@ fn next(at: &Uri, location: &str) -> Result<Uri, HttpError> {
             // A scheme other than http has its own error.
             parse(&url)?;
             let fault = format!("redirects to {url}, which is not encrypted");
-            Err(HttpError::Url { url: at.to_string(), fault })
+            Err(HttpError::Url { url: without_query(at), fault })
         }
     }
-}
-
-/// Turns an answer that says no into an error with the registry's own words.
-async fn checked(url: &str, answer: Response<Incoming>) -> Result<Response<Incoming>, HttpError> {
-    let status = answer.status();
-    if status.is_success() {
-        return Ok(answer);
-    }
-    let body = read(url, answer.into_body(), ERROR_MAX_BYTES).await.unwrap_or_default();
-    Err(HttpError::Status { url: url.to_owned(), status, message: message(&body) })
 }
 
 /// The distribution specification's error document, `code: message` each.
@@ -289,32 +457,6 @@ fn message(body: &[u8]) -> String {
     lines.collect::<Vec<_>>().join("; ")
 }
 
-async fn read(url: &str, body: Incoming, max_bytes: usize) -> Result<Bytes, HttpError> {
-    match tokio::time::timeout(READ_TIMEOUT, read_body(body, max_bytes)).await {
-        Ok(Ok(whole)) => Ok(whole),
-        Ok(Err(error)) => {
-            let fault = format!("{error} (at most {max_bytes} bytes)");
-            Err(HttpError::Body { url: url.to_owned(), fault })
-        }
-        Err(_) => Err(HttpError::Silent { url: url.to_owned() }),
-    }
-}
-
-/// The next bytes of a body; `None` at its end.
-async fn piece(url: &str, body: &mut Incoming) -> Result<Option<Bytes>, HttpError> {
-    loop {
-        let Ok(frame) = tokio::time::timeout(READ_TIMEOUT, body.frame()).await else {
-            return Err(HttpError::Silent { url: url.to_owned() });
-        };
-        let Some(frame) = frame else { return Ok(None) };
-        let frame =
-            frame.map_err(|error| HttpError::Body { url: url.to_owned(), fault: chain(&error) })?;
-        if let Ok(bytes) = frame.into_data() {
-            return Ok(Some(bytes));
-        }
-    }
-}
-
 /// An error with its causes: of a refused connection the first line alone says nothing.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut words = error.to_string();
@@ -333,11 +475,6 @@ fn chain(error: &dyn std::error::Error) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use rustls::RootCertStore;
-    use rustls::pki_types::pem::PemObject;
-    use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-    use skiff_kit::pki::Ca;
-
     use super::*;
 
     #[test]
@@ -358,63 +495,5 @@ mod tests {
         let body = br#"{"errors":[{"code":"DENIED","message":"no","detail":null},{"code":"X"}]}"#;
         assert_eq!(message(body), "DENIED: no; X: ");
         assert_eq!(message(b"<html>"), "");
-    }
-
-    /// Serves one file over TLS, by a certificate of an authority of its own.
-    async fn server(ca: &Ca) -> String {
-        let request =
-            skiff_kit::pki::Request { ips: vec![[127, 0, 0, 1].into()], ..Default::default() };
-        let identity = ca.issue(&request, skiff_kit::pki::LEAF_LIFETIME).unwrap();
-        let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
-        let config = rustls::ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(
-                vec![CertificateDer::from_pem_slice(identity.cert_pem.as_bytes()).unwrap()],
-                PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).unwrap(),
-            )
-            .unwrap();
-        let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        skiff_kit::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                let Ok(stream) = acceptor.accept(stream).await else { continue };
-                let service = hyper::service::service_fn(|request: Request<Incoming>| async move {
-                    let answer = Response::new(format!("you asked for {}", request.uri()));
-                    Ok::<_, std::convert::Infallible>(answer)
-                });
-                let http = hyper::server::conn::http1::Builder::new();
-                let io = hyper_util::rt::TokioIo::new(stream);
-                skiff_kit::spawn(http.serve_connection(io, service));
-            }
-        });
-        address
-    }
-
-    #[tokio::test]
-    async fn https_is_spoken_with_trusted_authorities_only() {
-        let dir = std::env::temp_dir().join(format!("skiff-registry-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        let ca = Ca::load_or_create(&dir, "ca").unwrap();
-        std::fs::remove_dir_all(&dir).unwrap();
-        let address = server(&ca).await;
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(ca.cert_pem.as_bytes()).unwrap()).unwrap();
-        skiff_kit::tls::install_provider();
-        let trusting = |roots: RootCertStore| {
-            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth()
-        };
-        let client = Client::new(&address, "team/web", Some(trusting(roots)), None);
-        let (_, body) = client.document("manifests/v1", &["*/*"]).await.unwrap();
-        assert_eq!(body, "you asked for /v2/team/web/manifests/v1");
-
-        let client =
-            Client::new(&address, "team/web", Some(trusting(RootCertStore::empty())), None);
-        let error = client.document("manifests/v1", &["*/*"]).await.unwrap_err().to_string();
-        let expect =
-            format!("failed to do request: Get \"https://{address}/v2/team/web/manifests/v1\"");
-        assert!(error.contains(&expect) && error.contains("invalid peer certificate"), "{error}");
     }
 }

@@ -1,27 +1,34 @@
-//! Pulls: the documents of an image from its registry into the content store, then its blobs, several at once.
+//! The registry client: resolves an image's name to its manifests, trying each endpoint in order.
 
 mod challenge;
+mod config;
+pub(super) mod config_file;
+mod download;
 mod http;
+mod retry;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::HashMap;
+
+use ::http::{HeaderMap, Method};
+use bytes::Bytes;
 use tonic::Status;
 
-use self::http::{Client, HttpError};
-use super::super::connection::{Connection, Lease};
-use super::super::keyed_mutex::KeyedMutex;
+use self::config::Registries;
+pub(super) use self::download::Downloader;
+use self::http::{Client, Fetch, HttpError};
 use super::super::reference::Reference;
-use super::content::{self, Writer};
+use super::content::DOCUMENT_MAX_BYTES;
 use super::manifest::{self, Descriptor, Document, DocumentError};
+use super::pull::PullOptions;
 use crate::ports::RegistryAuth;
 
-/// As containerd's own default.
-const BLOBS_AT_ONCE: usize = 3;
-/// Names the document that was sent, by the digest of its bytes.
 const DIGEST_HEADER: &str = "docker-content-digest";
 const ACCEPTED: [&str; 4] =
     [manifest::OCI_INDEX, manifest::DOCKER_LIST, manifest::OCI_MANIFEST, manifest::DOCKER_MANIFEST];
+/// An index within an index, and then the manifest.
+const MAX_DOCUMENTS: usize = 3;
 
-/// Upstream's words, which users search for.
+/// The messages match containerd's where it has one, because users search for them.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::runtime) enum RegistryError {
     #[error("{0}: not found")]
@@ -29,125 +36,219 @@ pub(in crate::runtime) enum RegistryError {
     #[error("pull access denied, repository does not exist or may require authorization: {0}")]
     Denied(HttpError),
     #[error(transparent)]
-    Http(HttpError),
+    Http(#[from] HttpError),
     #[error("failed to resolve reference \"{reference}\": {why}")]
-    Resolve { reference: String, why: Box<RegistryError> },
+    Resolve { reference: String, why: Failures },
     #[error("no match for platform in manifest: linux/{}: not found", manifest::architecture())]
     Platform,
     #[error(transparent)]
     Document(#[from] DocumentError),
-    #[error(
-        "the registry reports the manifest digest {named}, but the content has digest {written}"
-    )]
-    OtherDigest { named: String, written: String },
-    #[error("write {digest}: {}", .why.message())]
-    Write { digest: String, why: Status },
-    #[error("failed to copy {digest}: {}", .why.message())]
-    Copy { digest: String, why: Status },
+    #[error("the manifest contains an invalid digest")]
+    InvalidDigest,
+    #[error("the image configuration exceeds {DOCUMENT_MAX_BYTES} bytes")]
+    ConfigTooLarge,
+    #[error("the manifest should have the digest {expected}, but has the digest {actual}")]
+    OtherDigest { expected: String, actual: String },
+    #[error("the registry sends {sent} bytes, but the manifest declares {declared}")]
+    OtherSize { sent: u64, declared: u64 },
+    #[error("the registry sends another range than the requested one")]
+    OtherRange,
+    #[error("{}", .0.message())]
+    Corrupt(Status),
+    /// A failure on this node, for which another endpoint does not help.
+    #[error("failed to write {digest}: {}", .why.message())]
+    Store { digest: String, why: Status },
+    #[error("failed to copy {digest}: {why}")]
+    Copy { digest: String, why: Failures },
 }
 
+/// The error of each endpoint that was tried. The last one alone would hide why a mirror failed.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct Failures(Vec<(String, RegistryError)>);
+
+impl std::fmt::Display for Failures {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let [(_, only)] = self.0.as_slice() {
+            return write!(f, "{only}");
+        }
+        let all = self.0.iter().map(|(endpoint, error)| format!("endpoint {endpoint}: {error}"));
+        f.write_str(&all.collect::<Vec<_>>().join("; "))
+    }
+}
+
+impl Failures {
+    fn add(&mut self, client: &Client<'_>, error: RegistryError) {
+        self.push(client.endpoint.base.to_string(), error);
+    }
+
+    fn push(&mut self, endpoint: String, error: RegistryError) {
+        // Do not advise plain HTTP if it is configured and has just been tried.
+        let plain = endpoint.replacen("https://", "http://", 1);
+        let was_tried = self.0.iter().any(|(earlier, _)| *earlier == plain);
+        if !(was_tried && error.to_string().contains(http::NOT_TLS)) {
+            self.0.push((endpoint, error));
+        }
+    }
+
+    /// A later endpoint has succeeded, so the log is the only sign of a broken mirror.
+    fn log(&self, image: &Reference) {
+        for (endpoint, error) in &self.0 {
+            if !matches!(error, RegistryError::NotFound(_)) {
+                tracing::warn!(%image, endpoint, %error, "a registry mirror failed");
+            }
+        }
+    }
+}
+
+/// The documents of an image for this platform.
+pub(super) struct Manifests {
+    /// What the image's name refers to.
+    pub target: Descriptor,
+    pub config: Descriptor,
+    /// Each document, with the labels that protect its children from garbage collection.
+    pub documents: Vec<(Bytes, HashMap<String, String>)>,
+    /// The index of the endpoint that served them.
+    pub endpoint: usize,
+}
+
+/// The endpoints of one image.
 pub(super) struct Registry<'a> {
-    connection: &'a Connection,
-    lease: &'a Lease,
-    /// Two images with a blob in common fetch it once.
-    blobs: &'a KeyedMutex,
-    client: Client,
     reference: &'a Reference,
+    options: &'a PullOptions,
+    clients: Vec<Client<'a>>,
 }
 
 impl<'a> Registry<'a> {
     pub fn new(
-        connection: &'a Connection,
-        lease: &'a Lease,
-        blobs: &'a KeyedMutex,
         reference: &'a Reference,
-        auth: Option<RegistryAuth>,
-    ) -> Result<Registry<'a>, RegistryError> {
-        let tls = if reference.is_loopback() { None } else { Some(http::host_tls()) };
-        let tls = tls.transpose().map_err(RegistryError::Http)?;
-        let client = Client::new(reference.registry_host(), &reference.path, tls, auth);
-        Ok(Registry { connection, lease, blobs, client, reference })
+        registries: &'a Registries,
+        options: &'a PullOptions,
+        auth: Option<&RegistryAuth>,
+    ) -> Self {
+        let endpoints = registries.endpoints(reference, options.default_endpoint).into_iter();
+        let clients = endpoints.map(|endpoint| Client::new(endpoint, registries, options, auth));
+        Self { reference, options, clients: clients.collect() }
     }
 
-    /// Brings everything that this machine needs of the image, and returns what the name stands for.
-    pub async fn fetch(&self) -> Result<Descriptor, RegistryError> {
+    /// Returns `None` if the name still refers to `known_digest`. That takes only a HEAD request,
+    /// which Docker Hub does not count as a pull.
+    pub async fn resolve(
+        &self,
+        known_digest: Option<&str>,
+    ) -> Result<Option<Manifests>, RegistryError> {
+        let mut failures = Failures::default();
+        for (index, client) in self.clients.iter().enumerate() {
+            match self.resolve_at(index, known_digest).await {
+                Ok(manifests) => {
+                    failures.log(self.reference);
+                    return Ok(manifests);
+                }
+                Err(error) => failures.add(client, error),
+            }
+        }
+        Err(RegistryError::Resolve { reference: self.reference.to_string(), why: failures })
+    }
+
+    async fn resolve_at(
+        &self,
+        endpoint: usize,
+        known_digest: Option<&str>,
+    ) -> Result<Option<Manifests>, RegistryError> {
         let tag = self.reference.tag.as_deref().unwrap_or("latest");
         let name = self.reference.digest.as_deref().unwrap_or(tag);
-        let (target, document) = self.fetch_document(name).await.map_err(|why| {
-            let (reference, why) = (self.reference.to_string(), Box::new(why));
-            RegistryError::Resolve { reference, why }
-        })?;
-        let manifest = match &document.manifests {
-            None => document,
-            Some(manifests) => {
-                let chosen = manifest::choose(manifests, manifest::architecture());
-                let chosen = chosen.ok_or(RegistryError::Platform)?;
-                self.fetch_document(&chosen.digest).await?.1
-            }
-        };
-        let blobs: Vec<Descriptor> =
-            manifest.config.into_iter().chain(manifest.layers.unwrap_or_default()).collect();
-        stream::iter(blobs)
-            .map(Ok::<_, RegistryError>)
-            .try_for_each_concurrent(
-                BLOBS_AT_ONCE,
-                |blob| async move { self.fetch_blob(&blob).await },
-            )
-            .await?;
-        Ok(target)
+        if known_digest.is_some() && self.head(endpoint, name).await?.as_deref() == known_digest {
+            return Ok(None);
+        }
+        let (target, mut bytes, mut document) = self.get(endpoint, name).await?;
+        if Some(target.digest.as_str()) == known_digest {
+            return Ok(None);
+        }
+        let mut documents = Vec::new();
+        loop {
+            documents.push((bytes, document.gc_labels()));
+            let Some(children) = &document.manifests else { break };
+            let child = manifest::choose(children, manifest::architecture());
+            let child = child.filter(|_| documents.len() < MAX_DOCUMENTS);
+            let digest = child.ok_or(RegistryError::Platform)?.digest.clone();
+            check_digest(&digest)?;
+            (_, bytes, document) = self.get(endpoint, &digest).await?;
+        }
+        let config = document.config.ok_or(DocumentError::Neither)?;
+        for blob in document.layers.iter().flatten().chain([&config]) {
+            check_digest(&blob.digest)?;
+        }
+        if config.size > DOCUMENT_MAX_BYTES {
+            return Err(RegistryError::ConfigTooLarge);
+        }
+        Ok(Some(Manifests { target, config, documents, endpoint }))
     }
 
-    /// A manifest or an index, by its tag or digest.
-    async fn fetch_document(&self, name: &str) -> Result<(Descriptor, Document), RegistryError> {
-        let answer = self.client.document(&format!("manifests/{name}"), &ACCEPTED).await;
-        let (headers, bytes) = answer.map_err(|error| self.refused(error))?;
-        let told = headers.get(DIGEST_HEADER).and_then(|value| value.to_str().ok());
-        let digest = match name.contains(':') {
-            true => name.to_owned(),
-            false => told.map_or_else(|| manifest::sha256(&bytes), str::to_owned),
-        };
+    /// The digest that a name refers to, or `None` if only a GET can tell.
+    async fn head(&self, endpoint: usize, name: &str) -> Result<Option<String>, RegistryError> {
+        match self.request_manifest(endpoint, Method::HEAD, name).await {
+            Ok(response) => Ok(expected_digest(name, response.headers())),
+            // Some registries do not implement HEAD, and only a GET has the reason for a 403.
+            Err(error) if error.status().is_some_and(|s| matches!(s.as_u16(), 400 | 403 | 405)) => {
+                Ok(None)
+            }
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// A manifest or an index, verified against its digest.
+    async fn get(
+        &self,
+        endpoint: usize,
+        name: &str,
+    ) -> Result<(Descriptor, Bytes, Document), RegistryError> {
+        let client = &self.clients[endpoint];
+        let response = self.request_manifest(endpoint, Method::GET, name).await;
+        let (head, body) = response.map_err(|error| self.explain(error))?.into_parts();
+        let url = client.endpoint.url(&format!("manifests/{name}"));
+        let bytes = client.read_document(&url, body).await?;
         let document = Document::parse(&bytes)?;
-        let target = Descriptor {
+        let actual = manifest::sha256(&bytes);
+        if let Some(expected) = expected_digest(name, &head.headers).filter(|one| *one != actual) {
+            return Err(RegistryError::OtherDigest { expected, actual });
+        }
+        let descriptor = Descriptor {
             media_type: document.kind().to_owned(),
-            digest: digest.clone(),
+            digest: actual,
             size: bytes.len() as i64,
             ..Descriptor::default()
         };
-        let written = content::write_document(
-            self.connection,
-            self.lease,
-            bytes.to_vec(),
-            document.gc_labels(),
-        )
-        .await;
-        let written =
-            written.map_err(|why| RegistryError::Write { digest: digest.clone(), why })?;
-        if written != digest {
-            return Err(RegistryError::OtherDigest { named: digest, written });
-        }
-        Ok((target, document))
+        Ok((descriptor, bytes, document))
     }
 
-    async fn fetch_blob(&self, blob: &Descriptor) -> Result<(), RegistryError> {
-        let failed = |why| RegistryError::Copy { digest: blob.digest.clone(), why };
-        let _only = self.blobs.lock(&blob.digest).await;
-        // Opening a writer also puts a blob that is there under our lease.
-        let mut writer = Writer::open(self.connection, self.lease, Some((&blob.digest, blob.size)))
-            .await
-            .map_err(failed)?;
-        if writer.present() {
-            return Ok(());
-        }
-        let pieces = self.client.blob(&blob.digest).await.map_err(|error| self.refused(error))?;
-        writer.write_all(pieces).await.map_err(failed)?;
-        writer.commit(Default::default()).await.map(drop).map_err(failed)
+    async fn request_manifest(
+        &self,
+        endpoint: usize,
+        method: Method,
+        name: &str,
+    ) -> Result<::http::Response<hyper::body::Incoming>, HttpError> {
+        let is_last = endpoint + 1 == self.clients.len();
+        let max_attempts = if is_last { retry::MAX_ATTEMPTS } else { retry::MAX_MIRROR_ATTEMPTS };
+        let (path, accept) = (format!("manifests/{name}"), ACCEPTED.join(", "));
+        let fetch = Fetch { method, path: &path, accept: &accept, offset: 0, max_attempts };
+        self.clients[endpoint].fetch(&fetch).await
     }
 
-    fn refused(&self, error: HttpError) -> RegistryError {
+    fn explain(&self, error: HttpError) -> RegistryError {
         match error.status().map(|status| status.as_u16()) {
             Some(404) => RegistryError::NotFound(self.reference.to_string()),
             Some(401 | 403) => RegistryError::Denied(error),
             _ => RegistryError::Http(error),
         }
     }
+}
+
+/// The requested digest, or the one that the registry reports for a tag.
+fn expected_digest(name: &str, headers: &HeaderMap) -> Option<String> {
+    let reported = || headers.get(DIGEST_HEADER)?.to_str().ok().filter(|d| check_digest(d).is_ok());
+    Some(name).filter(|name| name.contains(':')).or_else(reported).map(str::to_owned)
+}
+
+/// A digest from the registry becomes part of a URL and of an ingest's name.
+fn check_digest(digest: &str) -> Result<(), RegistryError> {
+    Reference::parse(&format!("image@{digest}")).map(drop).map_err(|_| RegistryError::InvalidDigest)
 }

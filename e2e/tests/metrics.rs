@@ -1,0 +1,261 @@
+//! Scraping a node: who may read what on the kubelet's port, and what the metrics contain.
+
+use std::fs::File;
+use std::process::Child;
+
+use serde_json::{Value, json};
+use skiff_e2e::cluster::Cluster;
+use skiff_e2e::{TIMEOUT, eventually, programs};
+use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
+
+/// The role has those rules of the `prometheus` Helm chart that these scrapes use.
+const MANIFEST: &str = r#"apiVersion: v1
+kind: ServiceAccount
+metadata: {name: prometheus}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: prometheus}
+rules:
+- {apiGroups: [""], resources: [nodes, nodes/metrics, services, endpoints, pods], verbs: [get, list, watch]}
+- {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch]}
+- {nonResourceURLs: [/metrics], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: prometheus}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: prometheus}
+subjects: [{kind: ServiceAccount, name: prometheus, namespace: default}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: web}
+spec:
+  serviceAccountName: prometheus
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: app
+    image: skiff.local/demo-web:1
+    resources: {requests: {cpu: 10m}, limits: {cpu: 500m, memory: 64Mi}}
+    readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
+"#;
+
+/// A cluster with a running pod, whose token and CA are copied to the files `token` and `ca.crt`.
+fn start(purpose: &str) -> Cluster {
+    let cluster = Cluster::with_images(purpose);
+    cluster.apply(MANIFEST);
+    cluster.wait_field(&["pod", "web"], "{.status.containerStatuses[0].ready}", "true", TIMEOUT);
+    for name in ["token", "ca.crt"] {
+        let path = format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
+        let content = cluster.skiff(&["exec", "web", "--", "cat", &path]);
+        std::fs::write(cluster.path(name), content).expect("write");
+    }
+    cluster
+}
+
+/// Requests a path on the kubelet's port. Returns the status code, and the headers with the body.
+fn kubelet(cluster: &Cluster, path: &str, args: &[&str]) -> (u16, String) {
+    let mut curl = cluster.host.command("curl");
+    curl.args(["-sSi", "--noproxy", "*", "--max-time", "60", "-w", "\n%{http_code}", "--cacert"]);
+    curl.arg(cluster.path("ca.crt")).args(args);
+    let output = curl.arg(format!("https://{}:10250{path}", cluster.host.address)).output();
+    let output = output.expect("curl starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let (response, code) = text.rsplit_once('\n').expect("a status code");
+    let error = String::from_utf8_lossy(&output.stderr);
+    (code.parse().expect("a status code"), format!("{response}{error}"))
+}
+
+#[test]
+fn a_node_serves_its_metrics_to_authorized_clients() {
+    let cluster = start("metrics");
+    a_metrics_token_reads_only_metrics(&cluster);
+    a_certificate_works_until_it_is_revoked(&cluster);
+    the_pages_describe_the_pod(&cluster);
+}
+
+fn a_metrics_token_reads_only_metrics(cluster: &Cluster) {
+    let bearer = |token: &str| format!("Authorization: Bearer {}", token.trim());
+    let scraper = bearer(&std::fs::read_to_string(cluster.path("token")).expect("a token"));
+    let check = |header: &str, path: &str, expected: u16| {
+        for version in ["--http1.1", "--http2"] {
+            let (code, response) = kubelet(cluster, path, &[version, "--path-as-is", "-H", header]);
+            assert_eq!(code, expected, "{version} {path}: {response}");
+        }
+    };
+    for path in ["/metrics", "/metrics/cadvisor", "/metrics/probes", "/metrics/slis"] {
+        check(&scraper, path, 200);
+    }
+    for path in ["/logs/pods/", "/pods", "/stats/summary", "/healthz", "/a-new-route"] {
+        check(&scraper, path, 403);
+    }
+    check(&scraper, "/metrics/../logs/pods/", 404);
+    assert_eq!(kubelet(cluster, "/metrics", &["-XPOST", "-H", &scraper]).0, 405);
+    for method in ["Exec", "Logs"] {
+        let args = ["--http2", "-XPOST", "-H", "Content-Type: application/grpc", "-H", &scraper];
+        let (_, response) = kubelet(cluster, &format!("/skiff.node.v1.Node/{method}"), &args);
+        assert!(response.contains("grpc-status: 7\r"), "{response}");
+    }
+
+    check("Accept: */*", "/metrics", 401);
+    check(&bearer("invalid"), "/metrics", 401);
+    let token = cluster.skiff(&["create", "token", "prometheus", "--audience", "other"]);
+    check(&bearer(&token), "/metrics", 401);
+    check(&bearer(&cluster.skiff(&["create", "token", "default"])), "/metrics", 403);
+}
+
+fn a_certificate_works_until_it_is_revoked(cluster: &Cluster) {
+    let ca = Ca::load_or_create(&cluster.path("data/tls"), "cluster-ca").expect("the CA");
+    let organization = Some("system:masters".into());
+    let request = Request { common_name: "jane".into(), organization, ..Request::default() };
+    let issued = ca.issue(&request, LEAF_LIFETIME).expect("a certificate");
+    let path = cluster.path("jane.pem").display().to_string();
+    std::fs::write(&path, [&*issued.cert_pem, &issued.key_pem].concat()).expect("write");
+    let (code, response) = kubelet(cluster, "/pods", &["--cert", &path]);
+    assert_eq!(code, 200, "{response}");
+    cluster.skiff(&["cert", "revoke", "jane"]);
+    eventually("the revocation", TIMEOUT, || {
+        match kubelet(cluster, "/healthz", &["--cert", &path]) {
+            (403, _) => Ok(()),
+            (_, response) => Err(response),
+        }
+    });
+}
+
+/// Asserts that the page has no duplicate series, and a positive sample for each of `expected`,
+/// which is a metric's name followed by parts of its labels.
+fn check_page(cluster: &Cluster, path: &str, expected: &[&str]) {
+    eventually(path, TIMEOUT, || {
+        let page = cluster.skiff(&["get", "--raw", path]);
+        let lines = page.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let mut samples = std::collections::BTreeMap::new();
+        for (series, value) in lines.map(|line| line.rsplit_once(' ').expect("a value")) {
+            let value: f64 = value.parse().expect("a number");
+            assert!(samples.insert(series, value).is_none(), "{series} appears twice");
+        }
+        let is_missing = |wanted: &&&str| {
+            let (name, labels) = wanted.split_once(' ').unwrap_or((wanted, ""));
+            !samples.iter().any(|(series, value)| {
+                series.split('{').next() == Some(name)
+                    && labels.split(' ').all(|label| series.contains(label))
+                    && *value > 0.0
+            })
+        };
+        expected
+            .iter()
+            .find(is_missing)
+            .map_or(Ok(()), |wanted| Err(format!("no {wanted} in\n{page}")))
+    });
+}
+
+fn the_pages_describe_the_pod(cluster: &Cluster) {
+    let node = |path: &str| format!("/api/v1/nodes/node-1/proxy/metrics{path}");
+    let cadvisor = [
+        r#"container_cpu_usage_seconds_total container="app" image="skiff.local/demo-web:1" pod="web""#,
+        r#"container_cpu_usage_seconds_total id="/""#,
+        r#"container_cpu_cfs_periods_total container="app""#,
+        r#"container_memory_working_set_bytes container="app" namespace="default""#,
+        r#"container_memory_working_set_bytes container="" image="" pod="web""#,
+        r#"container_spec_memory_limit_bytes container="app""#,
+        r#"container_network_receive_bytes_total pod="web" interface="eth0""#,
+        "machine_cpu_cores",
+    ];
+    check_page(cluster, &node("/cadvisor"), &cadvisor);
+    let probes = [r#"prober_probe_total pod="web" probe_type="Readiness" result="successful""#];
+    check_page(cluster, &node("/probes"), &probes);
+    let kubelet = [
+        r#"kubelet_node_name node="node-1""#,
+        "kubelet_running_pods",
+        r#"kubelet_running_containers "running""#,
+        "kubelet_pod_start_duration_seconds_count",
+        r#"kubelet_pod_worker_duration_seconds_count "create""#,
+        r#"kubelet_runtime_operations_total "start_container""#,
+        r#"kubelet_cgroup_manager_duration_seconds_count "create""#,
+        r#"storage_operation_duration_seconds_count "kubernetes.io/projected""#,
+        r#"volume_manager_total_volumes "actual_state_of_world""#,
+        "kubelet_certificate_manager_server_ttl_seconds",
+        "process_resident_memory_bytes",
+    ];
+    check_page(cluster, &node(""), &kubelet);
+    let api_server = [
+        r#"apiserver_request_sli_duration_seconds_bucket scope="resource" le="1""#,
+        "apiserver_client_certificate_expiration_seconds_count",
+        "kubernetes_build_info",
+    ];
+    check_page(cluster, "/metrics", &api_server);
+    check_page(cluster, "/metrics/slis", &[r#"kubernetes_healthcheck "etcd" "readyz""#]);
+}
+
+struct Prometheus(Child);
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The jobs are those of the `prometheus` Helm chart, but always verify the serving certificate.
+#[test]
+#[ignore = "needs Prometheus: run ./dev test --all"]
+fn prometheus_discovers_and_scrapes_the_node_with_a_service_account_token() {
+    let program = programs::path("prometheus");
+    let cluster = start("prometheus");
+    let tls = json!({"ca_file": cluster.path("ca.crt")});
+    let authorization = json!({"credentials_file": cluster.path("token")});
+    let api_server = format!("https://{}:6443", cluster.host.address);
+    let job = |name: &str, role: &str, path: &str| {
+        json!({
+            "job_name": name, "scheme": "https", "metrics_path": path,
+            "tls_config": tls, "authorization": authorization,
+            "kubernetes_sd_configs": [{
+                "role": role, "api_server": api_server, "tls_config": tls, "authorization": authorization,
+            }],
+        })
+    };
+    let mut api = job("apiserver", "endpointslice", "/metrics");
+    api["relabel_configs"] = json!([{
+        "action": "keep", "regex": "default;kubernetes;https",
+        "source_labels": [
+            "__meta_kubernetes_namespace", "__meta_kubernetes_service_name",
+            "__meta_kubernetes_endpointslice_port_name",
+        ],
+    }]);
+    let jobs = [
+        api,
+        job("kubelet", "node", "/metrics"),
+        job("cadvisor", "node", "/metrics/cadvisor"),
+        job("probes", "node", "/metrics/probes"),
+    ];
+    let config = json!({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs});
+    std::fs::write(cluster.path("prometheus.yaml"), config.to_string()).expect("write");
+    let mut command = cluster.host.command(&program.to_string_lossy());
+    command.arg("--config.file").arg(cluster.path("prometheus.yaml"));
+    command.arg("--storage.tsdb.path").arg(cluster.path("tsdb"));
+    command.args(["--web.listen-address", "127.0.0.1:9090"]);
+    command.stderr(File::create(cluster.path("prometheus.log")).expect("a log file"));
+    let _prometheus = Prometheus(command.spawn().expect("Prometheus starts"));
+
+    let get = |path: &str, args: &[&str]| {
+        let url = format!("http://127.0.0.1:9090/api/v1/{path}");
+        let output = cluster.host.run("curl", &[&["-s", "--noproxy", "*", &url], args].concat());
+        serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()
+    };
+    for query in [
+        "sum(up) == 4",
+        r#"irate(container_cpu_usage_seconds_total{image!="",pod="web"}[5m])"#,
+        r#"container_spec_memory_limit_bytes{container="app"} == 64 * 2^20"#,
+        r#"kubelet_running_pods{instance="node-1"} == 1"#,
+        r#"prober_probe_total{pod="web",result="successful"} > 0"#,
+        r#"apiserver_request_sli_duration_seconds_bucket{verb="LIST",scope="cluster",le=~"30(\\.0)?"}"#,
+    ] {
+        eventually(query, TIMEOUT, || {
+            let response = get("query", &["--data-urlencode", &format!("query={query}")]);
+            if !response["data"]["result"][0].is_null() {
+                return Ok(());
+            }
+            let log = std::fs::read_to_string(cluster.path("prometheus.log")).unwrap_or_default();
+            Err(format!("{response}\n{}\n{log}", get("targets?state=active", &[])))
+        });
+    }
+}

@@ -1,0 +1,184 @@
+//! Static pods, device plugins and the manifests directory, with a real server and containerd.
+
+#[path = "../../kubelet/tests/devices/plugin.rs"]
+#[allow(dead_code, reason = "the kubelet's tests use the rest")]
+mod plugin;
+
+use std::path::Path;
+
+use skiff_e2e::cluster::Cluster;
+use skiff_e2e::{TIMEOUT, eventually};
+
+fn write(path: &Path, text: &str) {
+    std::fs::create_dir_all(path.parent().expect("a parent")).expect("the directory");
+    std::fs::write(path, text).expect("writes");
+}
+
+fn exists(cluster: &Cluster, object: &[&str]) -> bool {
+    !cluster.skiff(&[&["get", "--ignore-not-found", "-o", "name"], object].concat()).is_empty()
+}
+
+fn wait_gone(cluster: &Cluster, object: &[&str]) {
+    eventually(&format!("{object:?} is gone"), TIMEOUT, || {
+        if exists(cluster, object) { Err("it exists".into()) } else { Ok(()) }
+    });
+}
+
+const STATIC_POD: &str = r#"apiVersion: v1
+kind: Pod
+metadata: {name: static, labels: {app: static}}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: c
+    image: "skiff.local/demo-web:1"
+    command: [sh, -c, "echo started; sleep 3600"]
+"#;
+
+const POLICY: &str = "apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: closed}
+spec: {podSelector: {matchLabels: {app: static}}}
+";
+
+#[test]
+fn a_static_pod_has_logs_exec_and_events_through_its_mirror_pod() {
+    let mut cluster = Cluster::with_images("static");
+    // With a policy, a pod starts only once the policy controller has recognized it.
+    cluster.apply(POLICY);
+    let file = cluster.path("data/kubelet/pod-manifests/static.yaml");
+    write(&file, STATIC_POD);
+    let pod = ["pod", "static-node-1"];
+    cluster.wait_field(
+        &pod,
+        "{.status.phase} {.metadata.ownerReferences[0].kind}",
+        "Running Node",
+        TIMEOUT,
+    );
+    eventually("the log", TIMEOUT, || match cluster.skiff(&["logs", pod[1]]) {
+        log if log == "started\n" => Ok(()),
+        log => Err(log),
+    });
+    cluster.wait_described(&pod, "Container started");
+    cluster.skiff(&["exec", pod[1], "--", "sh", "-c", "echo first > /dev/shm/run"]);
+
+    cluster.stop_server();
+    cluster.start_server();
+    cluster.wait_ready();
+    eventually("exec in the same container", TIMEOUT, || {
+        let done = cluster.try_skiff(&["exec", pod[1], "--", "cat", "/dev/shm/run"]);
+        if done.stdout == b"first\n" { Ok(()) } else { Err(format!("{done:?}")) }
+    });
+
+    std::fs::remove_file(file).expect("removes");
+    wait_gone(&cluster, &pod);
+}
+
+const DEVICE_POD: &str = r#"apiVersion: v1
+kind: Pod
+metadata: {name: user}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: c
+    image: "skiff.local/demo-web:1"
+    resources: {limits: {example.com/widget: 1}}
+    volumeMounts: [{name: plugins, mountPath: /var/lib/kubelet/device-plugins}]
+  volumes:
+  - {name: plugins, hostPath: {path: /var/lib/kubelet/device-plugins, type: Directory}}
+"#;
+
+#[test]
+fn a_pod_is_scheduled_once_a_plugin_offers_its_device() {
+    let cluster = Cluster::with_images("devices");
+    cluster.apply(DEVICE_POD);
+    cluster.wait_described(&["pod", "user"], "Insufficient example.com/widget");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let dir = cluster.path("data/kubelet/device-plugins");
+    let _plugin = runtime.block_on(plugin::Plugin::start(&dir, &["a"]));
+    cluster.wait_field(&["pod", "user"], "{.status.phase}", "Running", TIMEOUT);
+    let script = "test -c /dev/widget-a && : < /dev/widget-a && test -S /var/lib/kubelet/device-plugins/kubelet.sock && echo $WIDGETS";
+    assert_eq!(cluster.skiff(&["exec", "user", "--", "sh", "-c", script]), "a\n");
+}
+
+const CRD: &str = r#"apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {plural: widgets, kind: Widget}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+"#;
+
+const WIDGET: &str =
+    "apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: small, namespace: shop}\nsize: 1\n";
+
+fn config_map(name: &str, value: &str) -> String {
+    format!(
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {{key: {value}}}\n---\n"
+    )
+}
+
+#[test]
+fn manifests_are_applied_in_order_and_pruned() {
+    let mut cluster = Cluster::start_in("addons", &["--disable-agent"], |dir| {
+        write(&dir.join("data/manifests/a-widget.yml"), WIDGET);
+        write(&dir.join("data/manifests/z/base.yaml"), CRD);
+    });
+    let (widget, maps) =
+        (["widget", "small", "-n", "shop"], cluster.path("data/manifests/maps.yaml"));
+    cluster.wait_field(&widget, "{.size}", "1", TIMEOUT);
+
+    write(&maps, &[config_map("one", "a"), config_map("two", "a")].concat());
+    cluster.wait_field(&["configmap", "two"], "{.data.key}", "a", TIMEOUT);
+    write(&maps, &config_map("one", "b"));
+    wait_gone(&cluster, &["configmap", "two"]);
+    assert_eq!(cluster.skiff(&["get", "configmap", "one", "-o", "jsonpath={.data.key}"]), "b");
+
+    cluster.stop_server();
+    std::fs::remove_file(cluster.path("data/manifests/a-widget.yml")).expect("removes");
+    cluster.start_server();
+    cluster.wait_ready();
+    wait_gone(&cluster, &widget);
+    assert!(exists(&cluster, &["configmap", "one"]) && exists(&cluster, &["namespace", "shop"]));
+}
+
+#[test]
+fn errors_and_other_servers_keep_manifests_from_being_pruned() {
+    let cluster = Cluster::start_with("addon-errors", &["--disable-agent"]);
+    let maps = cluster.path("data/manifests/maps.yaml");
+    let wait_event = |reason: &str| {
+        eventually(reason, TIMEOUT, || {
+            let events = cluster.skiff(&["get", "events"]);
+            let found =
+                events.lines().any(|line| line.contains(reason) && line.contains("maps.yaml"));
+            if found { Ok(()) } else { Err(events) }
+        });
+    };
+    let owner = r"{.metadata.annotations.manifests\.skiff\.io/node-1}";
+    write(&maps, &[config_map("shared", "a"), config_map("own", "a")].concat());
+    cluster.wait_field(&["configmap", "own"], owner, "maps.yaml", TIMEOUT);
+    cluster.skiff(&["annotate", "configmap", "shared", "manifests.skiff.io/node-2=maps.yaml"]);
+
+    // Errors are reported at the end of a pass, so each Event shows that nothing was pruned.
+    write(&maps, "kind: [");
+    wait_event("InvalidManifest");
+    assert!(exists(&cluster, &["configmap", "own"]));
+    write(&maps, &config_map("other", "a").replace("ConfigMap", "ConfigMpa"));
+    wait_event("ApplyManifestFailed");
+    assert!(exists(&cluster, &["configmap", "own"]));
+
+    std::fs::remove_file(maps).expect("removes");
+    wait_gone(&cluster, &["configmap", "own"]);
+    let summary = format!("{{.metadata.name}}{owner}");
+    cluster.wait_field(&["configmap", "shared"], &summary, "shared", TIMEOUT);
+}

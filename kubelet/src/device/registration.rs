@@ -1,0 +1,141 @@
+//! Serves `kubelet.sock`, on which plugins register, and follows the devices of each plugin.
+
+use std::convert::Infallible;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use prost::Message;
+use skiff_kit::backoff::Backoff;
+use skiff_proto::grpc::deviceplugin::RegisterRequest;
+use tokio::net::{UnixListener, UnixStream};
+use tonic::Status;
+
+use super::plan::is_extended_resource;
+use super::plugin::Plugin;
+use super::{DeviceError, unary};
+use crate::csi::DriverError;
+use crate::pod::context::Context;
+
+const VERSION: &str = "v1beta1";
+const SOCKET: &str = "kubelet.sock";
+const MAX_CONNECTIONS: usize = 64;
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(120);
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const LAST_RETRY: Duration = Duration::from_secs(300);
+/// Some plugins register a moment before they listen.
+const CONNECT_ATTEMPTS: u32 = 100;
+const CONNECT_RETRY: Duration = Duration::from_millis(100);
+
+/// Runs until the kubelet stops.
+pub async fn serve(ctx: Arc<Context>) {
+    let dir = ctx.config.device_plugin_dir();
+    let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+    loop {
+        let Err(why) = listen(&ctx, &dir).await;
+        tracing::error!("device plugins cannot register in {}; retrying: {why}", dir.display());
+        tokio::time::sleep(backoff.next()).await;
+    }
+}
+
+async fn listen(ctx: &Arc<Context>, dir: &Path) -> io::Result<Infallible> {
+    fs::DirBuilder::new().recursive(true).mode(0o750).create(dir)?;
+    // A socket's path is limited to 107 bytes, and plugins choose names that fit only into
+    // upstream's directory. A path through the open directory is shorter than that.
+    let opened = File::open(dir)?;
+    let short = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    if UnixStream::connect(short.join(SOCKET)).await.is_ok() {
+        let why = "another kubelet is using this directory";
+        return Err(io::Error::new(io::ErrorKind::AddrInUse, why));
+    }
+    // Plugins register again when their socket disappears, or when ours is created.
+    for entry in fs::read_dir(dir)?.flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_socket()) {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    let listener = UnixListener::bind(short.join(SOCKET))?;
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
+                connections.push(serve_connection(ctx, &short, accepted?.0));
+            }
+            Some(()) = connections.next() => {}
+        }
+    }
+}
+
+async fn serve_connection(ctx: &Arc<Context>, dir: &Path, connection: UnixStream) {
+    let served = unary::serve(connection, |message| handle(ctx, dir, message));
+    if let Ok(Err(why)) = tokio::time::timeout(CONNECTION_LIFETIME, served).await {
+        tracing::debug!("device plugin registration connection failed: {why}");
+    }
+}
+
+async fn handle(ctx: &Arc<Context>, dir: &Path, message: Vec<u8>) -> Result<(), Status> {
+    let request = RegisterRequest::decode(message.as_slice());
+    let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
+    let endpoint = Path::new(request.endpoint.trim_start_matches('/'));
+    let registered = if endpoint.components().all(|part| matches!(part, Component::Normal(_))) {
+        register(ctx, &request.resource_name, &[request.version], &dir.join(endpoint)).await
+    } else {
+        Err(DeviceError::Endpoint(request.endpoint.clone()))
+    };
+    registered.map_err(|why| {
+        tracing::warn!(resource = request.resource_name, "rejected a device plugin: {why}");
+        Status::unknown(why.to_string())
+    })
+}
+
+/// Connects to a plugin and follows its devices. It replaces an earlier plugin of the resource.
+pub async fn register(
+    ctx: &Arc<Context>,
+    resource: &str,
+    versions: &[String],
+    socket: &Path,
+) -> Result<(), DeviceError> {
+    if !versions.iter().any(|version| version == VERSION) {
+        return Err(DeviceError::Version(versions.join(", ")));
+    }
+    if !is_extended_resource(resource) {
+        return Err(DeviceError::ResourceName(resource.to_owned()));
+    }
+    let mut attempts = 1;
+    let plugin = loop {
+        match Plugin::connect(socket, ctx.shutdown.child_token()).await {
+            Err(DeviceError::Rpc(DriverError::Connect { .. })) if attempts < CONNECT_ATTEMPTS => {
+                attempts += 1;
+                tokio::time::sleep(CONNECT_RETRY).await;
+            }
+            connected => break Arc::new(connected?),
+        }
+    };
+    ctx.devices.connected(resource, plugin.clone())?;
+    tracing::info!(resource, "device plugin registered");
+    let (ctx, resource) = (ctx.clone(), resource.to_owned());
+    skiff_kit::spawn(async move {
+        let follow = async {
+            let mut lists = plugin.list_and_watch().await?;
+            while let Some(list) = lists.message().await? {
+                ctx.devices.listed(&resource, &plugin, list.devices);
+            }
+            Ok::<_, Status>(())
+        };
+        if let Some(ended) = plugin.replaced.run_until_cancelled(follow).await {
+            let why = ended.err().map_or("the stream ended".into(), |why| why.message().to_owned());
+            tracing::warn!(
+                resource,
+                "device plugin disconnected; its devices are unhealthy: {why}"
+            );
+            ctx.devices.disconnected(&resource, &plugin);
+        }
+    });
+    Ok(())
+}

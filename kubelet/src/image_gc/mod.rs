@@ -1,0 +1,226 @@
+//! Image garbage collection. `plan` chooses the images, and this module removes them.
+//!
+//! The image filesystem is measured whenever a pod starts or ends, and every five minutes. Images
+//! are listed only if it is above the high threshold, or periodically if a maximum age is set.
+
+pub mod plan;
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use skiff_kit::backoff::Backoff;
+use skiff_proto::ObjectReference;
+use skiff_proto::model::Pod;
+use tokio::sync::Notify;
+
+use self::plan::Usage;
+use crate::pod::context::Context;
+use crate::ports::RuntimeError;
+
+pub use self::plan::Policy;
+
+/// Between periodic checks, and between reports of a failure that persists.
+const PERIOD: Duration = Duration::from_secs(300);
+/// After a failure, pod changes wait this long, so that a full disk does not cost a pass for each.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LAST_PAUSE: Duration = Duration::from_secs(30);
+
+pub struct ImageGc {
+    usage: Mutex<Usage>,
+    /// What the runtime protects. `None` until the first successful call.
+    protected: tokio::sync::Mutex<Option<BTreeSet<String>>>,
+    /// Held during a pass, so that eviction and the collector do not run one at the same time.
+    pass: tokio::sync::Mutex<()>,
+    wake: Notify,
+    started: Instant,
+}
+
+impl Default for ImageGc {
+    fn default() -> Self {
+        Self {
+            usage: Mutex::default(),
+            protected: tokio::sync::Mutex::default(),
+            pass: tokio::sync::Mutex::default(),
+            wake: Notify::new(),
+            started: Instant::now(),
+        }
+    }
+}
+
+impl ImageGc {
+    /// Triggers a check of the disk usage. Call it when images may have been added.
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum GcError {
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("invalid capacity 0 on image filesystem")]
+    InvalidCapacity,
+    #[error("{0}")]
+    InsufficientSpace(String),
+}
+
+/// Protects a pod's images from removal. Call it before the pod looks for them.
+pub async fn protect(ctx: &Context, pod: &Pod) {
+    set_references(ctx, &pod.metadata.uid, plan::references(pod)).await;
+}
+
+/// Ends the protection for a pod that starts no more containers.
+pub async fn release(ctx: &Context, uid: &str) {
+    set_references(ctx, uid, BTreeSet::new()).await;
+}
+
+async fn set_references(ctx: &Context, uid: &str, references: BTreeSet<String>) {
+    let changed = ctx.image_gc.usage().set(uid, references, SystemTime::now());
+    if !changed {
+        return;
+    }
+    if let Err(error) = publish(ctx).await {
+        tracing::warn!("failed to protect the images of pods from removal: {error}");
+    }
+    ctx.image_gc.wake();
+}
+
+async fn publish(ctx: &Context) -> Result<(), RuntimeError> {
+    let mut protected = ctx.image_gc.protected.lock().await;
+    let needed = ctx.image_gc.usage().needed();
+    if protected.as_ref() != Some(&needed) {
+        *protected = None;
+        ctx.runtime.protect_images(&needed).await?;
+        *protected = Some(needed);
+    }
+    Ok(())
+}
+
+/// Removes partial pulls, and all images that are unused, not pinned and older than the minimum
+/// age. Returns by how many bytes the free space on the image filesystem has grown.
+pub async fn delete_unused(ctx: &Context) -> u64 {
+    let deleted = async {
+        let _pass = ctx.image_gc.pass.lock().await;
+        let before = ctx.runtime.image_disk_space().await?.available_bytes;
+        if let Err(error) = ctx.runtime.remove_partial_pulls().await {
+            tracing::warn!("{error}");
+        }
+        if let Err(error) = remove_images(ctx, u64::MAX).await {
+            tracing::warn!("failed to delete some unused images: {error}");
+        }
+        let after = ctx.runtime.image_disk_space().await?.available_bytes;
+        Ok::<_, RuntimeError>(after.saturating_sub(before))
+    };
+    deleted.await.unwrap_or_else(|error| {
+        tracing::warn!("failed to delete unused images: {error}");
+        0
+    })
+}
+
+/// Applies the policy for as long as the kubelet runs. Start it once the node's pods are known.
+pub async fn collect_forever(ctx: &Context) {
+    // Replaces what a previous run protected, even if this node has no pods.
+    if let Err(error) = publish(ctx).await {
+        tracing::warn!("failed to protect the images of pods from removal: {error}");
+    }
+    let policy = &ctx.config.image_gc;
+    if policy.is_disabled() {
+        return;
+    }
+    let period = policy.max_age.map_or(PERIOD, |age| age.clamp(FIRST_PAUSE, PERIOD));
+    let mut timer = tokio::time::interval(period);
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut pauses = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
+    let (mut reported_at, mut is_failing) = (None::<Instant>, false);
+    loop {
+        let check_ages = tokio::select! {
+            biased;
+            _ = timer.tick() => policy.max_age.is_some(),
+            () = ctx.image_gc.wake.notified() => false,
+        };
+        let Err(error) = collect(ctx, check_ages).await else {
+            pauses.reset();
+            is_failing = false;
+            continue;
+        };
+        if reported_at.is_none_or(|time| time.elapsed() >= PERIOD) {
+            report(ctx, &error, is_failing);
+            reported_at = Some(Instant::now());
+        }
+        is_failing = true;
+        tokio::time::sleep(pauses.next()).await;
+    }
+}
+
+async fn collect(ctx: &Context, check_ages: bool) -> Result<(), GcError> {
+    let _pass = ctx.image_gc.pass.lock().await;
+    let before = ctx.runtime.image_disk_space().await?;
+    if before.capacity_bytes == 0 {
+        return Err(GcError::InvalidCapacity);
+    }
+    let target_bytes = ctx.config.image_gc.target_available_bytes(before).unwrap_or(0);
+    if target_bytes == 0 && !check_ages {
+        return Ok(());
+    }
+    if remove_images(ctx, target_bytes).await? {
+        return Ok(());
+    }
+    let after = ctx.runtime.image_disk_space().await?;
+    let freed_bytes = after.available_bytes.saturating_sub(before.available_bytes);
+    Err(GcError::InsufficientSpace(plan::insufficient_space_message(before, freed_bytes)))
+}
+
+/// Removes the expired images, and others until `target_bytes` are available. Returns whether they
+/// are. The disk is measured after each image, because shared layers make sizes meaningless.
+async fn remove_images(ctx: &Context, target_bytes: u64) -> Result<bool, RuntimeError> {
+    publish(ctx).await?;
+    let images = ctx.runtime.stored_images().await?;
+    let candidates = {
+        let (mut usage, now) = (ctx.image_gc.usage(), SystemTime::now());
+        usage.observe(&images, now);
+        usage.candidates(images, &ctx.config.image_gc, now, ctx.image_gc.started.elapsed())
+    };
+    let mut failure = None;
+    for plan::Candidate { image, expired } in candidates {
+        if !expired && ctx.runtime.image_disk_space().await?.available_bytes >= target_bytes {
+            // Expired images come first, so none is left.
+            return failure.map_or(Ok(true), Err);
+        }
+        match ctx.runtime.remove_unused_image(&image).await {
+            Ok(true) => {
+                let reason = if expired { "age" } else { "space" };
+                tracing::info!(image = image.names.join(", "), reason, "removed an unused image");
+            }
+            Ok(false) => {}
+            // One image that cannot be removed must not keep the others.
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    let available_bytes = ctx.runtime.image_disk_space().await?.available_bytes;
+    failure.map_or(Ok(available_bytes >= target_bytes), Err)
+}
+
+fn report(ctx: &Context, error: &GcError, is_repeated: bool) {
+    let name = &ctx.config.node_name;
+    let node = ObjectReference {
+        api_version: "v1".into(),
+        kind: "Node".into(),
+        name: name.clone(),
+        uid: name.clone(),
+        ..Default::default()
+    };
+    let reason = match error {
+        GcError::InvalidCapacity => Some("InvalidDiskCapacity"),
+        GcError::InsufficientSpace(_) => Some("FreeDiskSpaceFailed"),
+        GcError::Runtime(_) => None,
+    };
+    for reason in reason.into_iter().chain(is_repeated.then_some("ImageGCFailed")) {
+        ctx.recorder.warning(&node, reason, error.to_string());
+    }
+    tracing::warn!("image garbage collection failed: {error}");
+}

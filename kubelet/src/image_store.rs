@@ -1,0 +1,79 @@
+//! The part of the runtime port that imports, pins and garbage collection need.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+
+use crate::ports::{Image, RuntimeError};
+
+/// An image on this node, with all of its names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredImage {
+    /// Digest of the manifest or index.
+    pub id: String,
+    /// Normalized references.
+    pub names: Vec<String>,
+    /// Garbage collection never removes a pinned image.
+    pub pinned: bool,
+    /// A container or an image volume uses it, or it is protected for a pod.
+    pub in_use: bool,
+    /// When it was last pulled, imported, pinned or unpinned.
+    pub updated_at: SystemTime,
+}
+
+impl StoredImage {
+    /// True if `reference` is one of the image's names, or ends with its digest.
+    pub fn matches(&self, reference: &str) -> bool {
+        reference.ends_with(&self.id) || self.names.iter().any(|name| name == reference)
+    }
+}
+
+/// The size of the filesystem that holds the images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    pub capacity_bytes: u64,
+    pub available_bytes: u64,
+}
+
+/// An OCI or Docker archive to import, plain or gzipped.
+pub struct Archive {
+    /// Appears in errors. An image without a name is named after the file.
+    pub path: PathBuf,
+    /// Read once, on a thread that may block.
+    pub content: Box<dyn Read + Send>,
+    pub pin: bool,
+}
+
+impl Archive {
+    pub fn open(path: &Path, pin: bool) -> Result<Self, RuntimeError> {
+        let file = std::fs::File::open(path).map_err(|error| RuntimeError::Failed {
+            operation: format!("import image archive {}", path.display()),
+            why: format!("open: {error}"),
+        })?;
+        Ok(Self { path: path.to_owned(), content: Box::new(file), pin })
+    }
+}
+
+#[async_trait]
+pub trait ImageStore: Send + Sync {
+    /// Returns one image for each name in the archive.
+    async fn import_archive(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError>;
+
+    async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
+
+    /// Replaces the set of normalized references that pods need. Once this returns, no process
+    /// removes a matching image through `remove_unused_image`.
+    async fn protect_images(&self, references: &BTreeSet<String>) -> Result<(), RuntimeError>;
+
+    /// Removes all names of an image that `stored_images` reported as unused, and waits until its
+    /// layers are deleted. Returns false if it has been protected, pinned or replaced since.
+    async fn remove_unused_image(&self, image: &StoredImage) -> Result<bool, RuntimeError>;
+
+    /// Deletes the layers that failed pulls have kept for their next attempt.
+    async fn remove_partial_pulls(&self) -> Result<(), RuntimeError>;
+
+    async fn image_disk_space(&self) -> Result<DiskSpace, RuntimeError>;
+}

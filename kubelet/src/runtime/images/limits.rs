@@ -1,0 +1,148 @@
+//! Keeps a pull from filling the disk. containerd limits neither a download nor what a layer expands to.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use containerd_client::services::v1 as api;
+use containerd_client::types::Mount;
+use nix::sys::statvfs::statvfs;
+use tonic::{Code, Status};
+
+use super::super::connection::Connection;
+
+/// A pull leaves this much free, or 2% of a smaller file system.
+const RESERVE_BYTES: u64 = 256 << 20;
+const RESERVE_INODES: u64 = 10_000;
+/// Real layers expand about threefold. gzip reaches 1000, and zstd much more.
+const MAX_EXPANSION: u64 = 100;
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Unpacking may take this long, plus a second for every `MIN_UNPACK_RATE_BYTES` of the layer.
+const UNPACK_BASE_TIMEOUT: Duration = Duration::from_secs(1800);
+const MIN_UNPACK_RATE_BYTES: u64 = 100_000;
+
+/// What a pull may still use on a file system.
+struct Headroom {
+    bytes: u64,
+    has_inodes: bool,
+}
+
+/// `None` if skiff cannot see the directory, as when containerd runs in another mount namespace.
+fn headroom(dir: &Path) -> Option<Headroom> {
+    let stats = statvfs(dir).ok()?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+    let reserve = RESERVE_BYTES.min(bytes(stats.blocks()) / 50);
+    (stats.blocks() > 0).then(|| Headroom {
+        bytes: bytes(stats.blocks_available()).saturating_sub(reserve),
+        // Some file systems have no inode limit, and report zeros.
+        has_inodes: stats.files_available() >= RESERVE_INODES.min(stats.files() / 50),
+    })
+}
+
+/// The directory of containerd's content store.
+pub(super) async fn content_dir(connection: &Connection) -> Option<PathBuf> {
+    let filters = vec!["type==io.containerd.content.v1".to_owned()];
+    let request = connection.request(api::PluginsRequest { filters });
+    let plugins = connection.introspection().plugins(request).await.ok()?.into_inner().plugins;
+    plugins.iter().find_map(|plugin| plugin.exports.get("root").map(PathBuf::from))
+}
+
+/// Fails if a download of this size does not fit.
+pub(super) fn check_fits(dir: Option<&Path>, needed_bytes: u64) -> Result<(), Status> {
+    let Some(dir) = dir else { return Ok(()) };
+    match headroom(dir) {
+        Some(free) if free.bytes < needed_bytes => Err(Status::resource_exhausted(format!(
+            "not enough disk space in {}: {needed_bytes} bytes are needed and {} are available",
+            dir.display(),
+            free.bytes
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// True for the errors of this module, and for a full disk.
+pub(super) fn is_exceeded(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted || status.message().contains("no space left on device")
+}
+
+/// Where a snapshot's new files are written.
+pub(super) fn writable_dir(mounts: &[Mount]) -> Option<PathBuf> {
+    let mount = mounts.first()?;
+    let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
+    upper.or((mount.r#type == "bind").then_some(mount.source.as_str())).map(PathBuf::from)
+}
+
+/// The limits for unpacking one layer.
+#[derive(Clone, Copy)]
+pub(super) struct UnpackLimit {
+    compressed_bytes: u64,
+    max_bytes: u64,
+}
+
+impl UnpackLimit {
+    /// The layer may expand to `allowance_bytes`, whatever its compressed size.
+    pub fn new(compressed_bytes: u64, allowance_bytes: u64) -> Self {
+        let max_bytes = compressed_bytes.saturating_mul(MAX_EXPANSION).max(allowance_bytes);
+        Self { compressed_bytes, max_bytes }
+    }
+
+    /// How much of the image's allowance the layer has used.
+    pub fn allowance_used_bytes(self, unpacked_bytes: u64) -> u64 {
+        let within_ratio = unpacked_bytes <= self.compressed_bytes.saturating_mul(MAX_EXPANSION);
+        if within_ratio { 0 } else { unpacked_bytes }
+    }
+
+    pub fn check(self, unpacked_bytes: u64) -> Result<(), Status> {
+        if unpacked_bytes <= self.max_bytes {
+            return Ok(());
+        }
+        Err(Status::resource_exhausted(format!(
+            "a layer of {} bytes expands to more than {} bytes and may be a decompression bomb; if you trust the image, load it with `skiff image import`",
+            self.compressed_bytes, self.max_bytes
+        )))
+    }
+
+    /// Returns when the layer that is being unpacked into `dir` exceeds a limit.
+    pub async fn watch<F>(self, dir: Option<PathBuf>, usage_bytes: impl Fn() -> F) -> Status
+    where
+        F: Future<Output = Option<u64>>,
+    {
+        let extra = Duration::from_secs(self.compressed_bytes / MIN_UNPACK_RATE_BYTES);
+        let timeout = UNPACK_BASE_TIMEOUT + extra;
+        let exceeded = tokio::time::timeout(timeout, self.watch_disk(dir, usage_bytes)).await;
+        exceeded.unwrap_or_else(|_| {
+            Status::resource_exhausted(format!("a layer was not unpacked within {timeout:?}"))
+        })
+    }
+
+    async fn watch_disk<F>(self, dir: Option<PathBuf>, usage_bytes: impl Fn() -> F) -> Status
+    where
+        F: Future<Output = Option<u64>>,
+    {
+        let measure = || dir.as_deref().and_then(headroom);
+        // An upper bound for the layer's size: other programs write to the disk too.
+        let mut estimate_bytes = 0;
+        let mut previous = measure();
+        while let Some(before) = previous {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            previous = measure();
+            let Some(now) = &previous else { break };
+            if now.bytes == 0 || !now.has_inodes {
+                let lacking = if now.has_inodes { "disk space" } else { "inodes" };
+                return Status::resource_exhausted(format!(
+                    "not enough {lacking} to unpack a layer"
+                ));
+            }
+            estimate_bytes += before.bytes.saturating_sub(now.bytes);
+            // The exact size takes a walk over all files, so it only confirms the estimate.
+            if estimate_bytes > self.max_bytes
+                && let Some(exact_bytes) = usage_bytes().await
+            {
+                estimate_bytes = exact_bytes;
+                if let Err(exceeded) = self.check(exact_bytes) {
+                    return exceeded;
+                }
+            }
+        }
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,328 @@
+//! One pull: resolves the name, downloads the layers in parallel, unpacks each as soon as it and
+//! those below it have arrived, and records the image.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use containerd_client::services::v1 as api;
+use futures_util::{StreamExt, stream};
+use prost_types::FieldMask;
+use tokio::sync::{oneshot, watch};
+use tonic::Status;
+
+use super::super::connection::{Lease, already_exists, is_not_found};
+use super::super::reference::Reference;
+use super::super::{Config, Containerd};
+use super::limits::{self, UnpackLimit};
+use super::manifest::Descriptor;
+use super::registry::config_file::{Loaded, RegistriesFile};
+use super::registry::{Downloader, Manifests, Registry, RegistryError};
+use super::retention::{LABEL_COLLECTABLE, Retention};
+use super::{Images, Resolved, TransferError, access, content, digest_of, lease, unpack};
+use crate::ports::{Image, RegistryAuth, RuntimeError};
+
+/// The same as containerd's default.
+const PARALLEL_DOWNLOADS: usize = 3;
+
+/// Where images are pulled from, and the limits of a pull.
+#[derive(Debug, Clone)]
+pub struct PullOptions {
+    /// A file in the format of k3s's `registries.yaml`. It need not exist.
+    pub registries_file: PathBuf,
+    /// Whether a registry is contacted itself after all of its mirrors have failed.
+    pub default_endpoint: bool,
+    /// How long a registry may take for a response, or for the next 16 KiB of a blob.
+    pub stall_timeout: Duration,
+    /// The total size up to which an image's layers may expand by any ratio.
+    pub unpack_allowance_bytes: u64,
+}
+
+impl Default for PullOptions {
+    fn default() -> Self {
+        Self {
+            registries_file: "/etc/skiff/registries.yaml".into(),
+            default_endpoint: true,
+            stall_timeout: Duration::from_secs(60),
+            unpack_allowance_bytes: 1 << 30,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct PullProgress {
+    /// Bottom first. Empty until the manifest has arrived, and if the image is up to date.
+    pub layers: Vec<LayerProgress>,
+    /// Problems with `registries.yaml`.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct LayerProgress {
+    pub size_bytes: u64,
+    pub downloaded_bytes: u64,
+    pub unpacked: bool,
+}
+
+pub(super) struct Settings {
+    options: PullOptions,
+    file: Arc<RegistriesFile>,
+}
+
+impl Settings {
+    pub fn new(config: &Config) -> Self {
+        let file = RegistriesFile::new(&config.pull.registries_file, &config.data_dir);
+        Self { options: config.pull.clone(), file: Arc::new(file) }
+    }
+}
+
+impl Containerd {
+    /// Like `Runtime::pull` without a pull secret, and publishes its progress.
+    pub async fn pull_with_progress(
+        &self,
+        reference: &str,
+        progress: &watch::Sender<PullProgress>,
+    ) -> Result<Image, RuntimeError> {
+        self.inner.images.pull_now(&Reference::parse(reference)?, None, progress).await
+    }
+
+    /// Reads `registries.yaml` before the first pull needs it, and logs its problems.
+    pub fn check_registries_file(&self) {
+        if let Err(error) = self.inner.images.pull_settings.file.load() {
+            tracing::error!(%error, "image pulls fail until the registry configuration is fixed");
+        }
+    }
+}
+
+impl Images {
+    pub(super) async fn pull_now(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryAuth>,
+        progress: &watch::Sender<PullProgress>,
+    ) -> Result<Image, RuntimeError> {
+        let failed = |why: String| RuntimeError::Pull {
+            reference: reference.to_string(),
+            why: format!("failed to pull and unpack image \"{reference}\": {why}"),
+        };
+        let file = self.pull_settings.file.clone();
+        let loaded = tokio::task::spawn_blocking(move || file.load()).await;
+        let loaded = loaded.map_err(|error| failed(error.to_string()))?;
+        let Loaded { registries, warnings } = loaded.map_err(|error| failed(error.to_string()))?;
+        progress.send_modify(|progress| progress.warnings.clone_from(&warnings));
+        let options = &self.pull_settings.options;
+        let registry = Registry::new(reference, &registries, options, auth.as_ref());
+        let name = reference.to_string();
+        self.pull_from(&registry, &name, auth.as_ref(), progress).await.map_err(|error| {
+            let notes: String = warnings.iter().map(|note| format!(" (note: {note})")).collect();
+            failed(format!("{error}{notes}"))
+        })
+    }
+
+    async fn pull_from(
+        &self,
+        registry: &Registry<'_>,
+        name: &str,
+        auth: Option<&RegistryAuth>,
+        progress: &watch::Sender<PullProgress>,
+    ) -> Result<Image, TransferError> {
+        let known = self.complete_record(name).await?;
+        let Some(manifests) = registry.resolve(known.as_ref().map(digest_of)).await? else {
+            let record = known.ok_or_else(|| Status::internal("the image has no record"))?;
+            self.grant_access(&record, auth).await?;
+            return Ok(self.describe(&record).await?);
+        };
+        let lease = content::create_lease(&self.connection).await?;
+        let work = async {
+            self.download_and_unpack(registry, &manifests, &lease, progress).await?;
+            let record = self.register_pulled(name, &manifests.target, auth).await?;
+            Ok::<_, TransferError>(self.describe(&record).await?)
+        };
+        let result = lease::renew_during(&self.connection, &lease, Box::pin(work)).await;
+        match &result {
+            Err(error) if !exceeds_limit(error) => {
+                lease::keep_partial(&self.connection, &lease, name).await;
+            }
+            _ => {
+                content::delete_lease(&self.connection, &lease).await;
+                lease::drop_partial(&self.connection, name).await;
+            }
+        }
+        result
+    }
+
+    async fn download_and_unpack(
+        &self,
+        registry: &Registry<'_>,
+        manifests: &Manifests,
+        lease: &Lease,
+        progress: &watch::Sender<PullProgress>,
+    ) -> Result<(), TransferError> {
+        for (bytes, labels) in &manifests.documents {
+            content::write_document(&self.connection, lease, bytes.to_vec(), labels.clone())
+                .await?;
+        }
+        let downloader = Downloader {
+            connection: &self.connection,
+            lease,
+            locks: &self.blobs,
+            content_dir: limits::content_dir(&self.connection).await,
+            registry,
+            first_endpoint: manifests.endpoint,
+        };
+        downloader.download(&manifests.config, &|_| {}).await?;
+        let image = self.resolve(&manifests.target.digest).await?;
+        let layer = |layer: &Descriptor| LayerProgress {
+            size_bytes: layer.size.unsigned_abs(),
+            ..Default::default()
+        };
+        progress.send_modify(|progress| progress.layers = image.layers.iter().map(layer).collect());
+
+        let (senders, receivers): (Vec<_>, Vec<_>) =
+            (0..image.layers.len()).map(|_| oneshot::channel()).unzip();
+        let (downloader, layers) = (&downloader, &image.layers);
+        let downloads = stream::iter(senders.into_iter().enumerate()).for_each_concurrent(
+            PARALLEL_DOWNLOADS,
+            |(at, done)| async move {
+                let report =
+                    |bytes| progress.send_modify(|all| all.layers[at].downloaded_bytes = bytes);
+                // The receiver is gone if the pull has already failed.
+                let _ = done.send(downloader.download(&layers[at], &report).await);
+            },
+        );
+        // Errors surface in layer order, so the layers below a failed one are finished and kept.
+        let mut unpacking =
+            std::pin::pin!(self.unpack_in_order(&image, receivers, lease, progress));
+        tokio::select! {
+            result = &mut unpacking => result,
+            () = downloads => unpacking.await,
+        }
+    }
+
+    async fn unpack_in_order(
+        &self,
+        image: &Arc<Resolved>,
+        downloads: Vec<oneshot::Receiver<Result<(), RegistryError>>>,
+        lease: &Lease,
+        progress: &watch::Sender<PullProgress>,
+    ) -> Result<(), TransferError> {
+        let mut allowance_bytes = self.pull_settings.options.unpack_allowance_bytes;
+        for (at, download) in downloads.into_iter().enumerate() {
+            download.await.map_err(|_| Status::cancelled("the download was cancelled"))??;
+            let limit = UnpackLimit::new(image.layers[at].size.unsigned_abs(), allowance_bytes);
+            let bytes = self.unpacker.ensure_layer(image, at, lease, Some(limit)).await?;
+            allowance_bytes = allowance_bytes.saturating_sub(limit.allowance_used_bytes(bytes));
+            progress.send_modify(|progress| progress.layers[at].unpacked = true);
+        }
+        // All snapshots exist, so this only links them to the image.
+        Ok(self.unpacker.unpack(image, lease).await?)
+    }
+
+    /// The record with this name, if its image is ready to run.
+    async fn complete_record(&self, name: &str) -> Result<Option<api::Image>, Status> {
+        let Some(record) = self.record_named(name).await? else { return Ok(None) };
+        let Ok(image) = self.resolve(digest_of(&record)).await else { return Ok(None) };
+        let unpacked = match image.chain_ids.last() {
+            Some(top) => self.unpacker.has_snapshot(top).await?,
+            None => true,
+        };
+        Ok(unpacked.then_some(record))
+    }
+
+    async fn record_named(&self, name: &str) -> Result<Option<api::Image>, Status> {
+        let request = self.connection.request(api::GetImageRequest { name: name.to_owned() });
+        match self.connection.images().get(request).await {
+            Ok(response) => Ok(response.into_inner().image),
+            Err(status) if is_not_found(&status) => Ok(None),
+            Err(status) => Err(status),
+        }
+    }
+
+    async fn register_pulled(
+        &self,
+        name: &str,
+        target: &Descriptor,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<api::Image, Status> {
+        let label = Some(access::label_after_pull(None, auth)).filter(|label| !label.is_empty());
+        let mut labels = Retention::Unpinned.labels();
+        labels.extend(label.map(|label| (access::LABEL.to_owned(), label)));
+        let record = api::Image {
+            name: name.to_owned(),
+            target: Some(unpack::wire(target)),
+            labels,
+            ..Default::default()
+        };
+        let (images, image) = (self.connection.images(), Some(record.clone()));
+        let request = api::CreateImageRequest { image: image.clone(), source_date_epoch: None };
+        match images.create(self.connection.request(request)).await {
+            Err(status) if already_exists(&status) => {}
+            created => return created.map(|_| record),
+        }
+        if let Some(existing) = self.record_named(name).await?
+            && digest_of(&existing) == target.digest
+        {
+            self.grant_access(&existing, auth).await?;
+            return Ok(existing);
+        }
+        let update_mask = Some(pulled_fields());
+        let request = api::UpdateImageRequest { image, update_mask, ..Default::default() };
+        images.update(self.connection.request(request)).await.map(|_| record)
+    }
+
+    /// Records that the image can be pulled again, and that the registry has accepted these
+    /// credentials. Writes nothing if both are known.
+    async fn grant_access(
+        &self,
+        record: &api::Image,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<(), Status> {
+        let label = access::label_after_pull(Some(access_label(record)), auth);
+        if label == access_label(record) && record.labels.contains_key(LABEL_COLLECTABLE) {
+            return Ok(());
+        }
+        // With the target, so that the label cannot land on a newer image of the same name.
+        let mut labels = Retention::Unpinned.labels();
+        labels.insert(access::LABEL.to_owned(), label);
+        let request = api::UpdateImageRequest {
+            image: Some(api::Image { labels, ..record.clone() }),
+            update_mask: Some(pulled_fields()),
+            ..Default::default()
+        };
+        self.connection.images().update(self.connection.request(request)).await.map(drop)
+    }
+
+    pub async fn accessible(
+        &self,
+        image: &Image,
+        credentials: &[RegistryAuth],
+    ) -> Result<bool, RuntimeError> {
+        let record = self.record_named(&image.reference).await;
+        let record =
+            record.map_err(|status| self.failed("get image", &image.reference, &status))?;
+        Ok(record.is_some_and(|record| {
+            digest_of(&record) == image.id && access::allows(access_label(&record), credentials)
+        }))
+    }
+}
+
+/// What a pull changes in an existing record. The record keeps an explicit pin.
+fn pulled_fields() -> FieldMask {
+    let labels = [LABEL_COLLECTABLE, access::LABEL].map(|label| format!("labels.{label}"));
+    FieldMask { paths: labels.into_iter().chain(["target".to_owned()]).collect() }
+}
+
+fn access_label(record: &api::Image) -> &str {
+    record.labels.get(access::LABEL).map_or("", String::as_str)
+}
+
+/// Such a pull keeps nothing, because its data is what fills the disk.
+fn exceeds_limit(error: &TransferError) -> bool {
+    match error {
+        TransferError::Store(status)
+        | TransferError::Registry(RegistryError::Store { why: status, .. }) => {
+            limits::is_exceeded(status)
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,191 @@
+//! `POST /images`: imports the archive in the request body. Only the API server may call it, after
+//! it has authorized `create` on `nodes/images`.
+
+use std::io::{self, Read};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::BodyExt;
+use percent_encoding::percent_decode_str;
+use serde_json::json;
+use tokio::sync::{Semaphore, mpsc};
+use tonic::body::Body;
+
+use super::pages::{JSON, failure, page};
+use crate::edge;
+use crate::image_store::Archive;
+use crate::pod::context::Context;
+use crate::ports::{Image, RuntimeError};
+
+/// More are rejected, not queued: an unread body would stall the API server's connection.
+const MAX_IMPORTS: usize = 4;
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const QUEUED_CHUNKS: usize = 8;
+const FILE_NAME_MAX_BYTES: usize = 255;
+
+static IMPORTS: Semaphore = Semaphore::const_new(MAX_IMPORTS);
+
+pub fn is_import<B>(request: &Request<B>) -> bool {
+    request.method() == Method::POST && request.uri().path() == "/images"
+}
+
+pub async fn import(ctx: Arc<Context>, request: Request<Body>) -> Response<Body> {
+    match receive(ctx, request).await {
+        Ok(images) => {
+            let describe = |image: &Image| json!({"name": image.reference, "id": image.id});
+            let images: Vec<_> = images.iter().map(describe).collect();
+            let body =
+                json!({"apiVersion": "skiff.dev/v1", "kind": "NodeImages", "images": images});
+            page(JSON, body.to_string())
+        }
+        Err(error) => failure(error.status_code(), error),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error("invalid query parameter {0:?}: expected fileName=NAME, pin=true or pin=false")]
+    Query(String),
+    #[error("the node is already importing {MAX_IMPORTS} archives: try again later")]
+    Busy,
+    #[error("the archive has {size_bytes} bytes, but the node has only {available_bytes} free")]
+    NoSpace { size_bytes: u64, available_bytes: u64 },
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("{0}")]
+    Panicked(String),
+}
+
+impl ImportError {
+    fn status_code(&self) -> StatusCode {
+        match self {
+            Self::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Self::NoSpace { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Runtime(RuntimeError::Unavailable { .. }) | Self::Panicked(_) => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            Self::Query(_) | Self::Runtime(_) => StatusCode::BAD_REQUEST,
+        }
+    }
+}
+
+async fn receive(ctx: Arc<Context>, request: Request<Body>) -> Result<Vec<Image>, ImportError> {
+    let (head, body) = request.into_parts();
+    let (path, pin) = parse_query(head.uri.query().unwrap_or_default())?;
+    let permit = IMPORTS.try_acquire().map_err(|_| ImportError::Busy)?;
+    let length = head.headers.get(header::CONTENT_LENGTH);
+    let size_bytes = length.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
+    let available_bytes = ctx.runtime.image_disk_space().await?.available_bytes;
+    if size_bytes > available_bytes {
+        return Err(ImportError::NoSpace { size_bytes, available_bytes });
+    }
+
+    let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+    let content = Box::new(Upload { chunks, pending: Bytes::new(), is_complete: false });
+    let name = path.display().to_string();
+    // A task of its own, so that it deletes the partial content if the client disconnects.
+    let task = skiff_kit::spawn(async move {
+        let _permit = permit;
+        let imported = ctx.runtime.import_archive(Archive { path, content, pin });
+        let imported = edge::caught("kubelet-import", &name, imported).await;
+        let images = imported.map_err(|panic| ImportError::Panicked(panic.to_string()))??;
+        let names: Vec<_> = images.iter().map(|image| &image.reference).collect();
+        tracing::info!(archive = name, images = ?names, pin, "imported images");
+        ctx.image_gc.wake();
+        Ok::<_, ImportError>(images)
+    });
+    forward(body, sender).await;
+    task.await.map_err(|error| ImportError::Panicked(error.to_string()))?
+}
+
+/// Returns the archive's file name, and whether to pin its images.
+fn parse_query(query: &str) -> Result<(PathBuf, bool), ImportError> {
+    let (mut path, mut pin) = (PathBuf::new(), true);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let decoded = percent_decode_str(pair).decode_utf8_lossy();
+        match decoded.split_once('=') {
+            Some(("fileName", name)) if name.len() <= FILE_NAME_MAX_BYTES => path = name.into(),
+            Some(("pin", "true")) => pin = true,
+            Some(("pin", "false")) => pin = false,
+            _ => return Err(ImportError::Query(decoded.chars().take(80).collect())),
+        }
+    }
+    Ok((path, pin))
+}
+
+/// `Ok(None)` marks the end of the body. A channel that closes without it was interrupted.
+type Chunk = io::Result<Option<Bytes>>;
+
+/// Returns at the end of the body, or when the import stops reading.
+async fn forward(mut body: Body, sender: mpsc::Sender<Chunk>) {
+    loop {
+        let frame = tokio::select! {
+            frame = tokio::time::timeout(STALL_TIMEOUT, body.frame()) => frame,
+            () = sender.closed() => return,
+        };
+        let chunk = match frame {
+            Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
+            Ok(None) => Ok(None),
+            Ok(Some(Err(status))) => Err(io::Error::other(status.message().to_owned())),
+            Err(_) => Err(io::Error::other(format!("no data arrived for {STALL_TIMEOUT:?}"))),
+        };
+        let is_last = !matches!(chunk, Ok(Some(_)));
+        if sender.send(chunk).await.is_err() || is_last {
+            return;
+        }
+    }
+}
+
+/// The request body for a thread that may block.
+struct Upload {
+    chunks: mpsc::Receiver<Chunk>,
+    pending: Bytes,
+    is_complete: bool,
+}
+
+impl Read for Upload {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.pending.is_empty() && !self.is_complete {
+            let interrupted = || io::Error::other("the upload was interrupted");
+            match self.chunks.blocking_recv().ok_or_else(interrupted)?? {
+                Some(chunk) => self.pending = chunk,
+                None => self.is_complete = true,
+            }
+        }
+        let count = self.pending.len().min(buffer.len());
+        self.pending.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_query_parameters_are_rejected() {
+        assert_eq!(parse_query("").expect("valid"), (PathBuf::new(), true));
+        let parsed = parse_query("fileName=a%26b%3D.tar&pin=false").expect("valid");
+        assert_eq!(parsed, ("a&b=.tar".into(), false));
+        for query in ["dryRun=All", "pin=no", "pin", &format!("fileName={}", "a".repeat(256))] {
+            assert!(parse_query(query).is_err(), "{query}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_upload_is_an_error_and_not_the_end_of_the_archive() {
+        let read = |sent: Vec<Option<&'static str>>| {
+            let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+            for chunk in sent {
+                sender.try_send(Ok(chunk.map(Bytes::from))).expect("capacity");
+            }
+            drop(sender);
+            io::read_to_string(Upload { chunks, pending: Bytes::new(), is_complete: false })
+        };
+        assert_eq!(read(vec![Some("a"), Some(""), Some("b"), None]).expect("complete"), "ab");
+        assert!(read(vec![Some("a")]).is_err());
+    }
+}

@@ -1,0 +1,223 @@
+//! Follows the directory, the pod workers and the mirror pods. Each has its own loop, so that an
+//! unreachable API server delays nothing else.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use skiff_client::{DeleteOptions, Target, WriteOptions};
+use skiff_kit::backoff::Backoff;
+use skiff_proto::{ObjectKey, Status, resource};
+
+use super::manifest::{StaticPod, is_static_uid};
+use super::plan::{MirrorAction, PodAction, Started, resumes};
+use crate::edge;
+use crate::manifest_dir::{self, Files, ManifestDir, Reporter};
+use crate::pod::context::Context;
+use crate::pod::orphans;
+use crate::pod::pods::Pods;
+
+const INVALID: &str = "InvalidStaticPod";
+const MIRROR_FAILED: &str = "FailedMirrorPod";
+/// How long the pods wait at startup for their last status and for the Service variables.
+const API_WAIT: Duration = Duration::from_secs(3);
+const FIRST_RETRY: Duration = Duration::from_millis(500);
+const LAST_FILE_RETRY: Duration = Duration::from_secs(300);
+const LAST_MIRROR_RETRY: Duration = Duration::from_secs(30);
+/// Earlier failures are usually a cache that lags, or a Node that is not registered yet.
+const QUIET_MIRROR_FAILURES: u32 = 3;
+
+/// The last valid pod of each file.
+type Manifests = BTreeMap<String, Arc<StaticPod>>;
+
+/// Runs until the kubelet stops.
+pub async fn run(ctx: Arc<Context>, pods: Arc<Pods>) {
+    tokio::join!(
+        edge::forever("kubelet", "static pod manifests", || follow_directory(&ctx, &pods)),
+        edge::forever("kubelet", "static pods", || follow_workers(&ctx, &pods)),
+        edge::forever("kubelet", "mirror pods", || follow_mirrors(&ctx, &pods)),
+    );
+}
+
+async fn follow_directory(ctx: &Context, pods: &Arc<Pods>) {
+    let (shared, path) = (&ctx.static_pods, &ctx.config.static_pod_dir());
+    let mut reporter = Reporter::new(ctx.recorder.clone(), &ctx.config.node_name);
+    let mut backoff = Backoff::new(FIRST_RETRY, LAST_FILE_RETRY);
+    let (mut watched, mut manifests) = (None, Manifests::new());
+    loop {
+        let files = read(path, &mut watched).await;
+        let is_readable = files.is_ok();
+        let errors = match files {
+            Ok(files) => parse(ctx, files, &mut manifests),
+            Err(why) => vec![(INVALID, format!("cannot read {}: {why}", path.display()))],
+        };
+        reporter.report(&errors);
+        if is_readable {
+            shared.state().desired =
+                manifests.values().map(|pod| (pod.key(), pod.clone())).collect();
+            if !shared.listed.is_cancelled() {
+                remove_leftovers(ctx, &manifests).await;
+                if !manifests.is_empty() {
+                    let _ = tokio::time::timeout(API_WAIT, shared.mirrors_known.cancelled()).await;
+                }
+            }
+            sync_workers(ctx, pods);
+            shared.listed.cancel();
+        }
+        shared.loaded.cancel();
+        if errors.is_empty() {
+            backoff.reset();
+        }
+        match &mut watched {
+            Some(dir) => dir.wait((!errors.is_empty()).then(|| backoff.next())).await,
+            None => tokio::time::sleep(backoff.next()).await,
+        }
+    }
+}
+
+async fn read(path: &std::path::Path, watched: &mut Option<ManifestDir>) -> io::Result<Files> {
+    manifest_dir::create(path)?;
+    let dir = match watched {
+        Some(dir) => dir,
+        None => watched.insert(ManifestDir::new(path, false)?),
+    };
+    dir.read().await
+}
+
+/// Updates `manifests` and returns the errors. A file with an error keeps its last valid pod.
+fn parse(ctx: &Context, files: Files, manifests: &mut Manifests) -> Vec<(&'static str, String)> {
+    let mut before = std::mem::take(manifests);
+    let mut errors = Vec::new();
+    for (file, text) in files {
+        let path = ctx.config.static_pod_dir().join(&file);
+        let mut reject = |why: String| errors.push((INVALID, format!("{}: {why}", path.display())));
+        let parsed = text.map_err(|why| why.to_string()).and_then(|text| {
+            let pod = StaticPod::parse(&text, &ctx.config.node_name, SystemTime::now());
+            pod.map(Arc::new).map_err(|why| why.to_string())
+        });
+        let Some(pod) = parsed.map_err(&mut reject).ok().or_else(|| before.remove(&file)) else {
+            continue;
+        };
+        match manifests.iter().find(|(_, other)| other.key() == pod.key()) {
+            Some((first, _)) => reject(format!("{first} already defines the pod {}", pod.key())),
+            None => drop(manifests.insert(file, pod)),
+        }
+    }
+    errors
+}
+
+/// Removes static pods whose manifest changed or went away while the kubelet was stopped. The
+/// general sweep for orphans needs the API server, and their successors need their ports now.
+async fn remove_leftovers(ctx: &Context, manifests: &Manifests) {
+    let keep = |uid: &str| !is_static_uid(uid) || manifests.values().any(|pod| pod.uid() == uid);
+    let dirs = std::fs::read_dir(ctx.config.root_dir.join("pods")).into_iter().flatten().flatten();
+    let uids: Vec<_> = dirs.map(|dir| dir.file_name()).collect();
+    if uids.iter().any(|uid| !keep(&uid.to_string_lossy())) {
+        orphans::sweep(ctx, &keep).await;
+    }
+}
+
+async fn follow_workers(ctx: &Context, pods: &Arc<Pods>) {
+    loop {
+        ctx.static_pods.wake_pods.notified().await;
+        sync_workers(ctx, pods);
+    }
+}
+
+fn sync_workers(ctx: &Context, pods: &Arc<Pods>) {
+    // Workers also end when the kubelet stops, but their pods keep running.
+    if ctx.shutdown.is_cancelled() {
+        return;
+    }
+    let is_startup = !ctx.static_pods.listed.is_cancelled();
+    let mut state = ctx.static_pods.state();
+    state.started.retain(|_, started| pods.has(started.pod.uid()));
+    for action in state.pod_actions() {
+        match action {
+            PodAction::Stop(key) => {
+                let Some(started) = state.started.get_mut(&key) else { continue };
+                tracing::info!(pod = %key, "stopping a static pod");
+                started.stopping = true;
+                pods.remove_static(started.pod.uid());
+            }
+            PodAction::Start(key) => {
+                let Some(desired) = state.desired.get(&key).cloned() else { continue };
+                let (mut pod, mut outdated_mirror) = (desired.pod.clone(), None);
+                match state.mirrors.get(&key) {
+                    Some(mirror) if is_startup && resumes(&desired, mirror) => {
+                        pod.status = mirror.status.clone();
+                    }
+                    Some(mirror) => outdated_mirror = Some(mirror.metadata.uid.clone()),
+                    None => {}
+                }
+                tracing::info!(pod = %key, "starting a static pod");
+                pods.add_static(Arc::new(pod));
+                let started = Started { pod: desired, stopping: false, outdated_mirror };
+                state.started.insert(key, started);
+            }
+        }
+    }
+    ctx.static_pods.wake_mirrors.notify_one();
+}
+
+async fn follow_mirrors(ctx: &Context, pods: &Pods) {
+    let shared = &ctx.static_pods;
+    shared.mirrors_known.cancelled().await;
+    shared.listed.cancelled().await;
+    let mut reporter = Reporter::new(ctx.recorder.clone(), &ctx.config.node_name);
+    let (mut backoff, mut failures) = (Backoff::new(FIRST_RETRY, LAST_MIRROR_RETRY), 0_u32);
+    loop {
+        let actions = {
+            let state = shared.state();
+            for (key, started) in &state.started {
+                if let Some(mirror) = state.current_mirror(key) {
+                    pods.set_mirror(started.pod.uid(), mirror);
+                }
+            }
+            state.mirror_actions()
+        };
+        let (mut errors, mut failed) = (Vec::new(), false);
+        for action in actions {
+            let (verb, key, result) = match &action {
+                MirrorAction::Create(key) => ("create", key, create_mirror(ctx, key).await),
+                MirrorAction::Delete { key, uid } => {
+                    ("delete", key, delete_mirror(ctx, key, uid).await)
+                }
+            };
+            let Err(why) = result else { continue };
+            failed = true;
+            if failures >= QUIET_MIRROR_FAILURES && !why.is_unavailable() {
+                errors.push((MIRROR_FAILED, format!("cannot {verb} the mirror pod {key}: {why}")));
+            }
+        }
+        reporter.report(&errors);
+        if failed {
+            failures = failures.saturating_add(1);
+            let _ = tokio::time::timeout(backoff.next(), shared.wake_mirrors.notified()).await;
+        } else {
+            failures = 0;
+            backoff.reset();
+            shared.wake_mirrors.notified().await;
+        }
+    }
+}
+
+async fn create_mirror(ctx: &Context, key: &ObjectKey) -> Result<(), Status> {
+    let pod = ctx.static_pods.state().started.get(key).map(|started| started.pod.clone());
+    let Some(pod) = pod else { return Ok(()) };
+    let node = ctx.api.get(&Target::one(&resource::NODES, "", &ctx.config.node_name)).await?;
+    let body = pod.mirror(node.uid()).to_string();
+    let target = Target::all(&resource::PODS, &key.namespace);
+    ctx.api.create(&target, body.into(), &WriteOptions::default()).await.map(drop)
+}
+
+async fn delete_mirror(ctx: &Context, key: &ObjectKey, uid: &str) -> Result<(), Status> {
+    let target = Target::one(&resource::PODS, &key.namespace, &key.name);
+    let options =
+        DeleteOptions { grace_period_seconds: Some(0), uid: uid.into(), ..Default::default() };
+    match ctx.api.delete(&target, &options).await {
+        Err(why) if !why.is_not_found() && !why.is_conflict() => Err(why),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,92 @@
+//! Static pods: pods that the kubelet runs from a directory of manifests, with or without an API
+//! server.
+//!
+//! A static pod has an ordinary pod worker, and its UID is a hash of its manifest. Its mirror pod
+//! is a read-only copy in the API with a UID of its own. Mirror pods never get a worker: they
+//! receive the static pod's status, and requests for them are redirected to the static pod.
+
+mod driver;
+mod manifest;
+mod plan;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use skiff_client::Change;
+use skiff_proto::model::Pod;
+use skiff_proto::static_pod::mirrored_uid;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+pub use driver::run;
+
+#[derive(Default)]
+pub struct StaticPods {
+    state: Mutex<plan::State>,
+    wake_pods: Notify,
+    wake_mirrors: Notify,
+    /// Cancelled once the node's pods have been listed from the API.
+    mirrors_known: CancellationToken,
+    /// Cancelled after the first attempt to read the directory, even if it failed.
+    loaded: CancellationToken,
+    /// Cancelled once the pods of the first directory listing have workers.
+    listed: CancellationToken,
+}
+
+/// True if the pod comes from a manifest on this node. A pod from the API cannot fake that.
+pub fn is_static(pod: &Pod) -> bool {
+    manifest::is_static_uid(&pod.metadata.uid)
+        && pod.metadata.annotations.contains_key(manifest::SOURCE)
+}
+
+impl StaticPods {
+    fn state(&self) -> MutexGuard<'_, plan::State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a change to one of the node's pods in the API, and returns it without the sides
+    /// that are mirror pods.
+    pub fn take_mirrors<'a>(&self, change: &Change<'a, Pod>) -> Change<'a, Pod> {
+        let is_mirror = |pod: &Arc<Pod>| mirrored_uid(pod).is_some();
+        if let Some(new) = change.new.filter(|new| is_mirror(&new.value)) {
+            self.state().mirrors.insert(change.key.clone(), new.value.clone());
+            self.wake_mirrors.notify_one();
+        } else if change.old.is_some_and(|old| is_mirror(&old.value)) {
+            self.state().mirrors.remove(change.key);
+            self.wake_mirrors.notify_one();
+        }
+        Change {
+            key: change.key,
+            old: change.old.filter(|old| !is_mirror(&old.value)),
+            new: change.new.filter(|new| !is_mirror(&new.value)),
+        }
+    }
+
+    pub fn api_synced(&self) {
+        self.mirrors_known.cancel();
+    }
+
+    /// Returns when the static pods have workers, or the directory has turned out to be unreadable.
+    pub async fn loaded(&self) {
+        self.loaded.cancelled().await;
+    }
+
+    /// True for any static pod until the directory has been read, because it may still be wanted.
+    pub fn may_be_wanted(&self, uid: &str) -> bool {
+        manifest::is_static_uid(uid) && !self.listed.is_cancelled()
+    }
+
+    pub fn worker_ended(&self, uid: &str) {
+        if manifest::is_static_uid(uid) {
+            self.wake_pods.notify_one();
+        }
+    }
+
+    /// The UID under which the runtime knows the pod that has this UID in the API.
+    pub fn runtime_uid(&self, api_uid: &str) -> String {
+        let state = self.state();
+        let mirrored = state.started.iter().find(|(key, _)| {
+            state.current_mirror(key).is_some_and(|mirror| mirror.metadata.uid == api_uid)
+        });
+        mirrored.map_or(api_uid, |(_, started)| started.pod.uid()).to_owned()
+    }
+}

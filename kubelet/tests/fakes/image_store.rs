@@ -1,0 +1,41 @@
+//! The fake runtime stores only the images that a test adds, and reports an empty disk.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use skiff_kubelet::image_store::{Archive, DiskSpace, ImageStore, StoredImage};
+use skiff_kubelet::ports::{Image, RuntimeError};
+
+use super::runtime::FakeRuntime;
+
+#[async_trait]
+impl ImageStore for FakeRuntime {
+    async fn import_archive(&self, _: Archive) -> Result<Vec<Image>, RuntimeError> {
+        Ok(Vec::new())
+    }
+
+    async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        let stored = self.stored.lock().expect("lock");
+        Ok(stored.iter().map(|(image, _)| image.clone()).collect())
+    }
+
+    async fn protect_images(&self, _: &BTreeSet<String>) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    async fn remove_unused_image(&self, image: &StoredImage) -> Result<bool, RuntimeError> {
+        let mut stored = self.stored.lock().expect("lock");
+        let Some(at) = stored.iter().position(|(one, _)| one == image) else { return Ok(false) };
+        let (_, file) = stored.remove(at);
+        std::fs::remove_file(file).expect("the image's file");
+        Ok(true)
+    }
+
+    async fn remove_partial_pulls(&self) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    async fn image_disk_space(&self) -> Result<DiskSpace, RuntimeError> {
+        Ok(DiskSpace { capacity_bytes: 1 << 30, available_bytes: 1 << 30 })
+    }
+}

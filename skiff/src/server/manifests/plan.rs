@@ -1,0 +1,210 @@
+//! Decides in which order objects are applied, and which objects may be pruned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use skiff_client::{ResourceInfo, Target};
+use skiff_proto::Resource;
+use skiff_proto::resource::{CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES};
+
+/// Each server marks the objects in its directory with an annotation under this prefix.
+pub const OWNER_PREFIX: &str = "manifests.skiff.io/";
+/// With the value `false`, the object stays when its manifest is removed.
+const PRUNE: &str = "skiff.io/prune";
+const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
+
+/// Identifies an object in any API version.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectId {
+    pub group: String,
+    pub resource: String,
+    pub namespace: String,
+    pub name: String,
+}
+
+impl ObjectId {
+    pub fn of(target: &Target) -> Self {
+        Self {
+            group: target.resource.group.to_string(),
+            resource: target.resource.plural.to_string(),
+            namespace: target.namespace.clone(),
+            name: target.name.clone(),
+        }
+    }
+
+    fn is(&self, resource: &Resource) -> bool {
+        resource.is_named(&self.group, &self.resource)
+    }
+
+    /// The name of the CRD, if this is a custom object.
+    pub fn crd_name(&self) -> String {
+        format!("{}.{}", self.resource, self.group)
+    }
+
+    /// True if deleting this object deletes the other one too.
+    fn contains(&self, other: &Self) -> bool {
+        self.is(&NAMESPACES) && self.name == other.namespace
+            || self.is(&CUSTOM_RESOURCE_DEFINITIONS) && self.name == other.crd_name()
+    }
+}
+
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.namespace.is_empty() { "" } else { "/" };
+        write!(f, "{} {}{separator}{}", self.resource, self.namespace, self.name)
+    }
+}
+
+/// The file that each object comes from.
+pub type Objects = BTreeMap<ObjectId, String>;
+
+pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
+fn group_and_version(object: &Value) -> (&str, &str) {
+    let api_version = text(object, "/apiVersion");
+    api_version.split_once('/').unwrap_or(("", api_version))
+}
+
+/// Objects are applied in ascending order of this, so that they find what they refer to.
+pub fn rank(object: &Value) -> u8 {
+    match text(object, "/kind") {
+        "Namespace" | "CustomResourceDefinition" => 0,
+        "ServiceAccount" | "Secret" | "ConfigMap" | "LimitRange" | "ResourceQuota"
+        | "PriorityClass" | "RuntimeClass" | "StorageClass" | "IngressClass" => 1,
+        _ => 2,
+    }
+}
+
+/// True if `crd` is the CRD of the object's kind.
+pub fn defines(crd: &Value, object: &Value) -> bool {
+    crd["kind"] == "CustomResourceDefinition"
+        && crd["spec"]["names"]["kind"] == object["kind"]
+        && crd["spec"]["group"] == group_and_version(object).0
+}
+
+/// Where to apply an object, or `None` if its kind is not served.
+pub fn target(object: &Value, served: &[ResourceInfo]) -> Option<Target> {
+    let (group, version) = group_and_version(object);
+    let info = served.iter().find(|i| i.resource.group == group && object["kind"] == *i.kind)?;
+    let namespace = match text(object, "/metadata/namespace") {
+        _ if !info.namespaced => "",
+        "" => "default",
+        namespace => namespace,
+    };
+    let resource = Resource { version: version.to_owned().into(), ..info.resource.clone() };
+    Some(Target::one(&resource, namespace, text(object, "/metadata/name")))
+}
+
+/// What went wrong in one pass over the directory.
+#[derive(Default)]
+pub struct Failures {
+    /// A file could not be read or parsed, so it might contain any object.
+    pub unreadable: bool,
+    /// The files and the names of the objects that could not be applied.
+    pub files: BTreeSet<String>,
+    pub names: BTreeSet<String>,
+}
+
+/// The objects that were applied before and are in no manifest now, in the order of deletion.
+/// An object is left out if an error might explain its absence, or if deleting it would delete an
+/// object that stays.
+pub fn prunable(applied: &Objects, desired: &Objects, failures: &Failures) -> Vec<ObjectId> {
+    let (mut stale, kept): (Vec<_>, Vec<_>) = applied.iter().partition(|(id, file)| {
+        let is_in_doubt = failures.unreadable
+            || failures.files.contains(*file)
+            || failures.names.contains(&id.name);
+        !desired.contains_key(*id) && !is_in_doubt
+    });
+    let staying = || kept.iter().map(|(id, _)| *id).chain(desired.keys());
+    stale.retain(|(id, _)| !staying().any(|other| id.contains(other)));
+    stale.sort_by_key(|(id, _)| id.is(&NAMESPACES) || id.is(&CUSTOM_RESOURCE_DEFINITIONS));
+    stale.into_iter().map(|(id, _)| id.clone()).collect()
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Prune {
+    Delete,
+    /// Remove this server's annotation and keep the object.
+    Release,
+    /// The object does not come from this server's directory.
+    Forget,
+}
+
+/// `owner` is the key of this server's annotation.
+pub fn prune(id: &ObjectId, annotations: &BTreeMap<String, String>, owner: &str) -> Prune {
+    let is_shared = annotations.keys().any(|key| key.starts_with(OWNER_PREFIX) && key != owner);
+    let is_protected = annotations.get(PRUNE).is_some_and(|value| value == "false")
+        || id.is(&NODES)
+        || id.is(&NAMESPACES) && SYSTEM_NAMESPACES.contains(&id.name.as_str());
+    if !annotations.contains_key(owner) {
+        Prune::Forget
+    } else if is_shared || is_protected {
+        Prune::Release
+    } else {
+        Prune::Delete
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_proto::resource::CONFIG_MAPS;
+
+    use super::*;
+
+    const WIDGETS: Resource = Resource::new("example.com", "v1", "widgets");
+
+    fn id(resource: &Resource, namespace: &str, name: &str) -> ObjectId {
+        ObjectId::of(&Target::one(resource, namespace, name))
+    }
+
+    /// Checks what is pruned when only the objects with the `desired` names remain.
+    #[track_caller]
+    fn check(desired: &[&str], failures: Failures, expected: &[&str]) {
+        let applied = Objects::from([
+            (id(&NAMESPACES, "", "shop"), "base.yaml".into()),
+            (id(&CUSTOM_RESOURCE_DEFINITIONS, "", "widgets.example.com"), "base.yaml".into()),
+            (id(&CONFIG_MAPS, "shop", "settings"), "shop.yaml".into()),
+            (id(&WIDGETS, "default", "small"), "widgets.yaml".into()),
+        ]);
+        let mut remaining = applied.clone();
+        remaining.retain(|id, _| desired.contains(&id.name.as_str()));
+        let pruned = prunable(&applied, &remaining, &failures);
+        assert_eq!(pruned.iter().map(|id| &id.name).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn namespaces_and_crds_are_pruned_last_and_only_when_unused() {
+        check(&[], Failures::default(), &["settings", "small", "shop", "widgets.example.com"]);
+        check(&["settings"], Failures::default(), &["small", "widgets.example.com"]);
+        check(&["small"], Failures::default(), &["settings", "shop"]);
+    }
+
+    #[test]
+    fn an_error_protects_what_it_might_hide() {
+        check(&[], Failures { unreadable: true, ..Default::default() }, &[]);
+        let files = ["shop.yaml".to_owned()].into();
+        check(&[], Failures { files, ..Default::default() }, &["small", "widgets.example.com"]);
+        let names = ["small".to_owned()].into();
+        check(&[], Failures { names, ..Default::default() }, &["settings", "shop"]);
+    }
+
+    #[test]
+    fn only_an_object_that_no_other_server_has_is_deleted() {
+        let (own, other) = ("manifests.skiff.io/a", "manifests.skiff.io/b");
+        let decide = |id: &ObjectId, keys: &[&str]| {
+            let annotations = keys.iter().map(|key| ((*key).to_owned(), "false".to_owned()));
+            prune(id, &annotations.collect(), own)
+        };
+        let map = id(&CONFIG_MAPS, "shop", "settings");
+        assert_eq!(decide(&map, &[own]), Prune::Delete);
+        assert_eq!(decide(&map, &[own, other]), Prune::Release);
+        assert_eq!(decide(&map, &[own, PRUNE]), Prune::Release);
+        assert_eq!(decide(&map, &[other]), Prune::Forget);
+        assert_eq!(decide(&id(&NAMESPACES, "", "kube-system"), &[own]), Prune::Release);
+        assert_eq!(decide(&id(&NODES, "", "node-1"), &[own]), Prune::Release);
+    }
+}
