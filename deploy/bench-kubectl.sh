@@ -79,6 +79,6 @@ if [ "${2:-}" = rest ]; then
     stop
     printf '\nskiff\n'
     host "$bench_api" rest "${3:-3}"
-    printf "\nkube-apiserver (its processor time is without etcd's)\n"
+    printf "\nkube-apiserver (CPU time excludes etcd)\n"
     host "$bench_api" other "${3:-3}" "$theirs" "$tls" "${peers[1]}"
 fi

@@ -79,7 +79,7 @@ PY
     done
     kill "${watchers[@]}" 2>/dev/null || true
     row "skiff agent to node Ready, joining included, ms" "$(median <<<"$times") of$times"
-    row "a new node's routes on each other node, ms, the longest" "$(tr ' ' '\n' <<<"$routes" | sort -n | tail -n 1) of $(wc -w <<<"$routes")"
+    row "routes to a new node on all other nodes, ms" "$(tr ' ' '\n' <<<"$routes" | sort -n | tail -n 1) of $(wc -w <<<"$routes")"
     for n in 3 4 5 6 7; do lab remove agents "agent-$n" >/dev/null; done
 }
 
@@ -185,7 +185,7 @@ bench_stream() {
     done
     row "one TCP stream between two hosts, Gbit/s" "$(median <<<"$plain") of$plain"
     row "the same between pods on them (VXLAN)" "$(median <<<"$tunnel") of$tunnel"
-    row "the same way made by hand, without skiff" "$(median <<<"$without") of$without"
+    row "the same path configured manually, without skiff" "$(median <<<"$without") of$without"
     "$bin" delete deployment on-server-1 on-server-2 >/dev/null
 }
 
@@ -207,7 +207,7 @@ bench_replace() {
         "$bin" delete deployment ten >/dev/null
         until [[ $("$bin" get node "$lost" --no-headers) == *" Ready "* ]]; do sleep 0.1; done
     done
-    row "pods of a dead node replaced, ms after the time that they tolerate it" "$(median <<<"$times") of$times"
+    row "pods of a dead node replaced, ms after their toleration expires" "$(median <<<"$times") of$times"
 }
 
 case "$what" in
@@ -217,5 +217,5 @@ case "$what" in
     stream) bench_stream ;;
     replace) bench_replace ;;
     all) bench_join; bench_stream; bench_replace; bench_idle ;;
-    *) echo "bench: $what is none of start, join, idle, stream, replace, all" >&2; exit 2 ;;
+    *) echo "bench: unknown benchmark $what; choose one of start, join, idle, stream, replace, all" >&2; exit 2 ;;
 esac

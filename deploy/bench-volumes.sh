@@ -100,7 +100,7 @@ a_thousand_claims() {
     kill "$watcher" 2>/dev/null || true
     exec {watch}<&-
     sleep "$rest"
-    row "memory at rest before them and after, MiB" "$before $(resident)"
+    row "idle memory before and after, MiB" "$before $(resident)"
 }
 
 # For each pod, the time when the log first says that its volumes are known.
@@ -121,9 +121,9 @@ the_next_start() {
         known=$(recognised | wc -l)
     done
     last=$(recognised | tail -n 1)
-    row "the server starts again and knows the volumes of $known pods, ms" "$(($(date -d "$last" +%s%3N) - begin))"
+    row "restart until the server has recovered the volumes of $known pods, ms" "$(($(date -d "$last" +%s%3N) - begin))"
     mounts >"$work/after"
-    row "mounts of volumes, and lines of them that changed" "$(grep -c . "$work/before") $(diff "$work/before" "$work/after" | grep -c '^[<>]')"
+    row "volume mounts, and how many changed" "$(grep -c . "$work/before") $(diff "$work/before" "$work/after" | grep -c '^[<>]')"
 }
 
 server --max-pods 250

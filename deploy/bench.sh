@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures the first table of docs/benchmarks.md, with the release build, on a host of its own (a
-# network namespace). Five runs each, medians. ./dev bench [build|start|idle|pods|churn|services|names|volumes|kubectl|all]
+# network namespace). Five runs each, medians. ./dev bench [build|start|idle|pods|churn|services|names|scrape|volumes|kubectl|all]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -14,7 +14,7 @@ if [ "$what" = build ]; then
     target=$(mktemp -d)
     trap 'rm -rf "$target"' EXIT
     begin=$(millis)
-    CARGO_TARGET_DIR=$target cargo build --release --quiet -p skiff
+    CARGO_TARGET_DIR=$target cargo build --release -p skiff
     row "clean release build, s" "$((($(millis) - begin) / 1000))"
     row "size of that binary, MB" "$(($(stat -c %s "$target/release/skiff") / 1000000))"
     exit
@@ -74,7 +74,7 @@ bench_start() {
         times="$times $(($(millis) - begin))"
         stop; clean
     done
-    row "cold start to node Ready, containerd's included, ms" "$(tr ' ' '\n' <<<"$times" | grep . | median) of$times"
+    row "cold start to node Ready, including containerd, ms" "$(tr ' ' '\n' <<<"$times" | grep . | median) of$times"
 }
 
 idle_figures() { # SECONDS
@@ -83,9 +83,9 @@ idle_figures() { # SECONDS
     sleep "$1"
     ticks1=$(awk '{print $14+$15}' "/proc/$pid/stat"); bytes1=$(awk '/^write_bytes/ {print $2}' "/proc/$pid/io")
     row "idle: memory resident, MiB" "$(awk '/^VmRSS/ {printf "%.1f", $2/1024}' "/proc/$pid/status")"
-    row "idle: of that, private and dirty, MiB" "$(awk '/^Private_Dirty/ {s+=$2} END {printf "%.1f", s/1024}' "/proc/$pid/smaps_rollup")"
+    row "idle: private dirty memory, MiB" "$(awk '/^Private_Dirty/ {s+=$2} END {printf "%.1f", s/1024}' "/proc/$pid/smaps_rollup")"
     row "idle: CPU, % of a core" "$(awk -v t=$((ticks1 - ticks0)) -v s="$1" 'BEGIN {printf "%.2f", t/s}')"
-    row "idle: written to disk, MB a day" "$(awk -v b=$((bytes1 - bytes0)) -v s="$1" 'BEGIN {printf "%.1f", b*86400/s/1e6}')"
+    row "idle: written to disk, MB/day" "$(awk -v b=$((bytes1 - bytes0)) -v s="$1" 'BEGIN {printf "%.1f", b*86400/s/1e6}')"
 }
 
 bench_idle() {
@@ -138,8 +138,8 @@ bench_pods() {
         host "$bin" delete pods -l app=bench --grace-period 0 >/dev/null
         settled
     done
-    row "20 pods at once, median of the twenty, ms" "$(tr ' ' '\n' <<<"$each" | grep . | median) of$each"
-    row "20 pods at once, the last one, ms" "$(tr ' ' '\n' <<<"$all" | grep . | median) of$all"
+    row "20 pods at once, the median pod, ms" "$(tr ' ' '\n' <<<"$each" | grep . | median) of$each"
+    row "20 pods at once, the last pod, ms" "$(tr ' ' '\n' <<<"$all" | grep . | median) of$all"
     stop; clean
 }
 
@@ -156,11 +156,11 @@ watch_peak() { # FILE
 }
 
 memory_rows() { # WHAT PEAK-FILE
-    row "$1: memory at most, MiB" "$(awk '{printf "%.1f", $1/1024}' "$2")"
-    row "$1: the store's folder at most, MiB" "$(awk '{printf "%.1f", $2/1024}' "$2")"
+    row "$1: peak memory, MiB" "$(awk '{printf "%.1f", $1/1024}' "$2")"
+    row "$1: peak store size on disk, MiB" "$(awk '{printf "%.1f", $2/1024}' "$2")"
     sleep 120
-    row "$1: memory two minutes after, MiB" "$(awk '/^VmRSS/ {r=$2} /^RssAnon/ {a=$2} END {printf "%.1f, %.1f of it the process\047s own", r/1024, a/1024}' "/proc/$pid/status")"
-    row "$1: the store's folder two minutes after, MiB" "$(du -sk "$work/data/store" | awk '{printf "%.1f", $1/1024}')"
+    row "$1: memory two minutes later, MiB" "$(awk '/^VmRSS/ {r=$2} /^RssAnon/ {a=$2} END {printf "%.1f, %.1f of it anonymous", r/1024, a/1024}' "/proc/$pid/status")"
+    row "$1: store size on disk two minutes later, MiB" "$(du -sk "$work/data/store" | awk '{printf "%.1f", $1/1024}')"
 }
 
 deployment() { # NAME REPLICAS
@@ -193,7 +193,7 @@ bench_churn() { # SECONDS
     kill "$lives" 2>/dev/null || true
     local pods; pods=$(awk '{print $1}' "$work/lives" | sort -u | wc -l)
     row "churn: rounds and pods in $limit s" "$rounds $pods"
-    row "churn: processor time of the server for a pod's life, ms" "$(awk -v t=$((ticks1 - ticks0)) -v p="$pods" 'BEGIN {printf "%.1f", t*10/p}')"
+    row "churn: server CPU time per pod, ms" "$(awk -v t=$((ticks1 - ticks0)) -v p="$pods" 'BEGIN {printf "%.1f", t*10/p}')"
     memory_rows churn "$peak"
     kill "$watcher" 2>/dev/null || true
     stop; clean
@@ -225,7 +225,7 @@ bench_names() {
     server
     started
     times=$(host python3 deploy/bench-names.py "$KUBECONFIG")
-    row "a Service created to its name answering, ms" "$(tr ' ' '\n' <<<"$times" | median) of $times"
+    row "Service created to name resolving, ms" "$(tr ' ' '\n' <<<"$times" | median) of $times"
     python3 deploy/demo/image.py "$work/images" >/dev/null
     image import "$work/images/demo-web-1.tar" >/dev/null
     host "$bin" create deployment web --image skiff.local/demo-web:1 --replicas 3 >/dev/null
@@ -251,8 +251,9 @@ case "$what" in
     churn) bench_churn "${2:-}" ;;
     services) bench_services ;;
     names) bench_names ;;
+    scrape) . deploy/bench-scrape.sh ;;
     volumes) . deploy/bench-volumes.sh ;;
     kubectl) . deploy/bench-kubectl.sh ;;
     all) bench_start; bench_pods; bench_idle ;;
-    *) echo "bench: $what is none of build, start, idle, pods, churn, services, names, volumes, kubectl, all" >&2; exit 2 ;;
+    *) echo "bench: unknown benchmark $what; choose one of build, start, idle, pods, churn, services, names, scrape, volumes, kubectl, all" >&2; exit 2 ;;
 esac

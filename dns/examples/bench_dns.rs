@@ -133,12 +133,12 @@ fn measure(name: &str, pid: u32, port: u16, seconds: f64) {
     let [answers, lost, ..] = load(port, seconds, f64::INFINITY);
     let cpu = processor_seconds(pid) - cpu;
     println!(
-        "{name}: {:.0} answers/s, {lost} lost, {:.3} s of processor time per 100,000",
+        "{name}: {:.0} answers/s, {lost} lost, {:.3} s of CPU time per 100,000",
         answers / seconds,
         cpu / answers * 1e5,
     );
     let [.., median, slow] = load(port, seconds, answers / seconds / 2.0);
-    println!("{name}: at half that pace {median:.3} ms at the median, {slow:.3} ms at the 99th");
+    println!("{name}: latency at half that rate: p50 {median:.3} ms, p99 {slow:.3} ms");
 }
 
 /// What `ask` says in a process of its own: answers, those lost, and the times of single questions in milliseconds.

@@ -128,7 +128,7 @@ fn thousands(pod: &Pod) -> Result<(), serde_json::Error> {
     println!("{INGRESSES} Ingresses: {} KiB, {:?}", resident_kib() - before, begin.elapsed());
     let begin = Instant::now();
     (1..=100).for_each(|_| set(INGRESSES));
-    println!("a change of one of them: {:?}", begin.elapsed() / 100);
+    println!("changing one of them: {:?}", begin.elapsed() / 100);
     Ok(())
 }
 
@@ -234,7 +234,7 @@ impl Took {
     fn for_100_000(&self, requests: &str) -> String {
         let part = 1e5 / number(requests);
         let (all, in_kernel) = (self.all * part, self.in_kernel * part);
-        format!("{all:.2} s of processor time for 100,000, {in_kernel:.2} of it in the kernel")
+        format!("{all:.2} s of CPU time per 100,000, {in_kernel:.2} of it in the kernel")
     }
 }
 
@@ -268,7 +268,7 @@ fn measure(name: &str, pids: &[u32], [plain, tls]: [u16; 2], seconds: u64) {
         timed(pids, || (0..seconds).for_each(|_| drop(load(&["-n", &count, "-c", &count]))));
     let connections = (CONNECTIONS * seconds) as f64;
     println!(
-        "{name:<8} TLS: {:.3} ms of processor time for a new connection, {:.3} of it in the kernel",
+        "{name:<8} TLS: {:.3} ms of CPU time per new connection, {:.3} of it in the kernel",
         took.all * 1e3 / connections,
         took.in_kernel * 1e3 / connections,
     );

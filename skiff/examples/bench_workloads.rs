@@ -220,7 +220,7 @@ fn used() -> (f64, f64) {
 
 fn tell(what: &str, goal: &str, took: Duration, before: f64) {
     let cpu = used().0 - before;
-    println!("{what:<58} {:>7.2} s, {cpu:>6.2} s of processors   goal {goal}", took.as_secs_f64());
+    println!("{what:<58} {:>7.2} s, {cpu:>6.2} s of CPU time   goal {goal}", took.as_secs_f64());
 }
 
 async fn job() -> Result<()> {
@@ -344,7 +344,7 @@ async fn idle() -> Result<()> {
     tokio::time::sleep(settle).await;
     let (cpu, now) = used();
     println!(
-        "5,000 idle workloads: {:.1} MiB more, {:.0} ms of processors in {settle:?}   goal 12 MiB, none",
+        "5,000 idle workloads: {:.1} MiB more, {:.0} ms of CPU time in {settle:?}   goal 12 MiB, none",
         now - memory,
         (cpu - before) * 1000.0
     );

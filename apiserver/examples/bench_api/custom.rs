@@ -29,7 +29,7 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
     for n in 0..10 {
         served.push(define(&*api, n).await?);
     }
-    figures.millis("a kind is served after its definition's create", quantile(&mut served, 0.5));
+    figures.millis("CRD created to kind served", quantile(&mut served, 0.5));
 
     // In turns, so that both see the store and the machine alike.
     let custom = (resource(0), format!("{GROUP}/v1"), "Kind0");
@@ -47,10 +47,12 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
             *(if kind == "ConfigMap" { &mut plain_cpu } else { &mut custom_cpu }) += used;
         }
     }
-    figures.each("a ConfigMap's create", plain_cpu, CREATED);
-    figures.each("a custom object's create", custom_cpu, CREATED);
-    figures
-        .add("a custom object's create, of a ConfigMap's", custom_cpu.div_duration_f64(plain_cpu));
+    figures.each("ConfigMap create", plain_cpu, CREATED);
+    figures.each("custom object create", custom_cpu, CREATED);
+    figures.add(
+        "custom object create, CPU relative to a ConfigMap",
+        custom_cpu.div_duration_f64(plain_cpu),
+    );
 
     tokio::time::sleep(REST).await;
     let before = server.memory("VmRSS")?;
@@ -58,7 +60,7 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
         define(&*api, n).await?;
     }
     tokio::time::sleep(REST).await;
-    figures.add("500 definitions, MiB", server.memory("VmRSS")? - before);
+    figures.add("500 CRDs, MiB", server.memory("VmRSS")? - before);
     Ok(())
 }
 

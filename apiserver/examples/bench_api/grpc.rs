@@ -28,8 +28,8 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
     let transport = Transport::Grpc(pods.clone());
     let mut creates =
         create_all(&server.endpoint, &transport, (0..PODS_CREATED).map(objects::pod)).await?;
-    figures.add("gRPC: pods created by 32 clients, a second", creates.per_second);
-    figures.millis("gRPC: a create, 99th of 100", quantile(&mut creates.each, 0.99));
+    figures.add("gRPC: pod creates/s, 32 clients", creates.per_second);
+    figures.millis("gRPC: create latency, p99", quantile(&mut creates.each, 0.99));
     figures.each("gRPC: a create", server.cpu()? - cpu, PODS_CREATED);
 
     let cpu = server.cpu()?;
@@ -72,7 +72,7 @@ async fn fan_out(server: &Served, api: &dyn Api, figures: &mut Figures) -> Resul
     }
     ensure!(events == WATCHERS * CHANGES, "{events} events came");
     let per_second = events as f64 / began.elapsed().as_secs_f64();
-    figures.add("gRPC: events to 100 watchers, a second", per_second);
+    figures.add("gRPC: watch events/s, 100 watchers", per_second);
     figures.each("gRPC: an event to one watcher", server.cpu()? - cpu, events);
     Ok(())
 }

@@ -46,7 +46,7 @@ fn main() -> Result<()> {
         return other::run(&arguments.collect::<Vec<_>>());
     }
     if !["grpc", "rest", "memory", "custom", "all"].contains(&&*what) {
-        bail!("{what} is none of grpc, rest, memory, custom, all");
+        bail!("unknown benchmark {what}; choose one of grpc, rest, memory, custom, all");
     }
     let rounds = arguments.next().map_or(Ok(ROUNDS), |text| text.parse())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

@@ -17,15 +17,15 @@ const PODS_CREATED: usize = 15_000;
 const REST: Duration = Duration::from_secs(20);
 
 pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
-    figures.add("memory: at first, MiB", server.memory("VmRSS")?);
+    figures.add("memory: at start, MiB", server.memory("VmRSS")?);
     objects::create_account(&*GrpcApi::connect(&server.endpoint).await?).await?;
     let watches = rest::watch(server).await?;
     let transport = Transport::Grpc(Target::all(&PODS, "default"));
     create_all(&server.endpoint, &transport, (0..PODS_CREATED).map(objects::pod)).await?;
     figures.add("memory: 15,000 pods created and 100 watchers, MiB", server.memory("VmRSS")?);
-    figures.add("memory: the same at most, MiB", server.memory("VmHWM")?);
+    figures.add("memory: peak, MiB", server.memory("VmHWM")?);
     tokio::time::sleep(REST).await;
-    figures.add("memory: 20 seconds after, MiB", server.memory("VmRSS")?);
+    figures.add("memory: 20 seconds later, MiB", server.memory("VmRSS")?);
     drop(watches);
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::served::Served;
 
 pub fn run(arguments: &[String]) -> Result<()> {
     let [rounds, url, tls, pid] = arguments else {
-        bail!("expected: other ROUNDS URL FOLDER_OF_CERTIFICATES PID");
+        bail!("expected: other ROUNDS URL CERTIFICATE_DIR PID");
     };
     let server = Served::running(url, tls.as_ref(), pid.parse()?)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -29,10 +29,10 @@ async fn round(server: &Served, figures: &mut Figures) -> Result<()> {
     rest::create_and_list(server, figures).await?;
     // kube-apiserver ends watches that it cannot serve in time. The other figures still hold.
     if let Err(why) = rest::fan_out(server, figures).await {
-        println!("a round has no figure of events a second: {why:#}");
+        println!("failed to measure the event rate in this round: {why:#}");
     }
     if let Err(why) = rest::latency(server, figures).await {
-        println!("a round has no figure of the time to an event: {why:#}");
+        println!("failed to measure watch latency in this round: {why:#}");
     }
     rest::delete_pods(server, figures).await?;
     delete_config_maps(server).await

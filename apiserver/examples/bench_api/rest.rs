@@ -47,8 +47,8 @@ pub async fn create_and_list(server: &Served, figures: &mut Figures) -> Result<(
     let transport = Transport::Rest(PODS.into());
     let mut creates =
         create_all(&server.endpoint, &transport, (0..PODS_CREATED).map(objects::pod)).await?;
-    figures.add("REST: pods created by 32 clients, a second", creates.per_second);
-    figures.millis("REST: a create, 99th of 100", quantile(&mut creates.each, 0.99));
+    figures.add("REST: pod creates/s, 32 clients", creates.per_second);
+    figures.millis("REST: create latency, p99", quantile(&mut creates.each, 0.99));
     figures.each("REST: a create", server.cpu()? - cpu, PODS_CREATED);
 
     let connection = Connection::open(&server.endpoint).await?;
@@ -81,7 +81,7 @@ pub async fn delete_pods(server: &Served, figures: &mut Figures) -> Result<()> {
     collect(&mut body).await?;
     ensure!(status == StatusCode::OK, "deleting all pods: {status}");
     figures.millis("REST: a collection of 5,300 pods deleted", began.elapsed());
-    figures.each("REST: one of that collection", server.cpu()? - cpu, PODS_CREATED);
+    figures.each("REST: one pod of that collection", server.cpu()? - cpu, PODS_CREATED);
     Ok(())
 }
 
@@ -112,7 +112,7 @@ pub async fn fan_out(server: &Served, figures: &mut Figures) -> Result<()> {
         tokio::spawn(async move {
             let mut events = 0;
             while events < CHANGES {
-                let data = next(&mut body).await?.context("a watch that ends early")?;
+                let data = next(&mut body).await?.context("the watch ended early")?;
                 events += data.iter().filter(|byte| **byte == b'\n').count();
             }
             anyhow::Ok(events)
@@ -126,7 +126,7 @@ pub async fn fan_out(server: &Served, figures: &mut Figures) -> Result<()> {
         events += watch.await??;
     }
     let per_second = events as f64 / began.elapsed().as_secs_f64();
-    figures.add("REST: events to 100 watchers, a second", per_second);
+    figures.add("REST: watch events/s, 100 watchers", per_second);
     figures.each("REST: an event to one watcher", server.cpu()? - cpu, events);
     Ok(())
 }
@@ -147,7 +147,7 @@ pub async fn latency(server: &Served, figures: &mut Figures) -> Result<()> {
         tokio::spawn(async move {
             let (mut each, mut rest) = (Vec::new(), Vec::new());
             while each.len() < PACED_CHANGES {
-                let data = next(&mut body).await?.context("a watch that ends early")?;
+                let data = next(&mut body).await?.context("the watch ended early")?;
                 let now = began.elapsed();
                 rest.extend_from_slice(&data);
                 while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
@@ -175,7 +175,7 @@ pub async fn latency(server: &Served, figures: &mut Figures) -> Result<()> {
     for watch in watching {
         each.extend(watch.await??);
     }
-    let row = "REST: from a write to its event, 5,000 events a second, 99th of 100";
+    let row = "REST: watch latency at 5,000 events/s, p99";
     figures.millis(row, quantile(&mut each, 0.99));
     Ok(())
 }

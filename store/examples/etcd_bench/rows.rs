@@ -296,15 +296,19 @@ async fn overwrites(
     }
     let at_rest = at_rest(member).await?;
     let count = settings.overwrites / 1000;
-    let row = |what: &str| format!("{count},000 overwrites of them: {what}");
+    let row = |what: &str| format!("{count} thousand overwrites: {what}");
     figures.add(row("disk, times the live data"), Goal::AtMostAlone(5.0), at_rest / live);
-    figures.add(row("most on the way, times"), Goal::Shown { more_is_better: false }, most / live);
+    figures.add(
+        row("peak disk, times the live data"),
+        Goal::Shown { more_is_better: false },
+        most / live,
+    );
     let shown = Goal::Shown { more_is_better: false };
     figures.add(row("memory before, MiB"), shown, before);
     figures.add(row("memory after, MiB"), shown, member.resident_mib()?);
     let begun = Instant::now();
     load::maintenance(member.port).await?.defragment(pb::DefragmentRequest {}).await?;
-    figures.add(row("s for a defragmentation"), shown, begun.elapsed().as_secs_f64());
+    figures.add(row("defragmentation, s"), shown, begun.elapsed().as_secs_f64());
     figures.add(row("disk after it, times the live data"), shown, member.disk_mib()? / live);
     Ok(())
 }
