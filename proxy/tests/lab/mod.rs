@@ -14,7 +14,8 @@
 
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::process::Command;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use skiff_proxy::counters::Counts;
 use skiff_proxy::policy::builtin::Builtins;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
+use socket2::{Domain, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
 /// How long to wait for a response that must come, even on a busy host.
@@ -95,7 +97,7 @@ impl Space {
     pub fn ask_within(&self, target: &str, time: Duration) -> io::Result<String> {
         let target: SocketAddr = target.parse().unwrap();
         self.within(|| {
-            let mut stream = TcpStream::connect_timeout(&target, time)?;
+            let mut stream = connect_from_new_port(target, time)?;
             stream.set_read_timeout(Some(time.max(Duration::from_secs(5))))?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
@@ -113,6 +115,29 @@ impl Space {
         })
         .unwrap()
     }
+}
+
+/// Connects from a source port that no recent connection has used.
+///
+/// The kernel may pick the same port for different destinations. If two such connections overlap and IPVS sends both
+/// to one endpoint, it cannot tell their replies apart, and the older connection hangs.
+fn connect_from_new_port(target: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    // Below the NodePorts and the ephemeral ports.
+    const PORTS: Range<u32> = 11_000..30_000;
+    static CONNECTIONS: AtomicU32 = AtomicU32::new(0);
+    let any: IpAddr =
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = Socket::new(Domain::for_address(target), Type::STREAM, None)?;
+    for _ in PORTS {
+        let port = PORTS.start + CONNECTIONS.fetch_add(1, Ordering::Relaxed) % PORTS.len() as u32;
+        match socket.bind(&SocketAddr::new(any, port as u16).into()) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => continue,
+            result => result?,
+        }
+        socket.connect_timeout(&target.into(), timeout)?;
+        return Ok(socket.into());
+    }
+    Err(io::ErrorKind::AddrInUse.into())
 }
 
 /// Sends on a UDP socket and reads the answer.

@@ -198,7 +198,12 @@ fn cell(from: &Space, who: &str, to: &str, family: fn(&str) -> String, time: Dur
     let answer = match from.ask_within(&to.to_string(), time) {
         Ok(answer) => answer,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return "-".to_owned(),
-        Err(_) => return ".".to_owned(),
+        Err(error) => {
+            if time == RESPONSE_TIMEOUT {
+                eprintln!("{who} to {to}: {error}");
+            }
+            return ".".to_owned();
+        }
     };
     match answer.strip_prefix("one ") {
         // A relay has accepted, and then found nobody.
