@@ -28,6 +28,9 @@ fn descend(field: &Field, value: &mut Value) {
         (Shape::Objects(table), Value::Array(list)) if table.has_defaults => {
             list.iter_mut().filter_map(Value::as_object_mut).for_each(|o| apply(table, o));
         }
+        (Shape::ObjectMap(table), Value::Object(map)) => {
+            map.values_mut().filter_map(Value::as_object_mut).for_each(|o| apply(table, o));
+        }
         _ => {}
     }
 }

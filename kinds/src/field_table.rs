@@ -90,6 +90,8 @@ pub enum Shape {
     Scalars(Scalar),
     Objects(&'static FieldTable),
     Map(Scalar),
+    /// A map whose values are objects.
+    ObjectMap(&'static FieldTable),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,6 +236,14 @@ pub const fn objects(name: &'static str, table: &'static FieldTable) -> Field {
     field(name, Shape::Objects(table))
 }
 
+pub const fn object_map(name: &'static str, table: &'static FieldTable) -> Field {
+    field(name, Shape::ObjectMap(table))
+}
+
+pub const fn quantity_list(name: &'static str) -> Field {
+    field(name, Shape::Scalars(Scalar::Quantity))
+}
+
 pub const fn strings(name: &'static str) -> Field {
     field(name, Shape::Scalars(Scalar::String))
 }
@@ -346,7 +356,9 @@ impl Field {
     /// Whether a default stands at or below this field.
     pub const fn has_defaults(&self) -> bool {
         let below = match self.shape {
-            Shape::Object(table) | Shape::Objects(table) => table.has_defaults,
+            Shape::Object(table) | Shape::Objects(table) | Shape::ObjectMap(table) => {
+                table.has_defaults
+            }
             _ => false,
         };
         below || !matches!(self.default, FieldDefault::None)
@@ -364,6 +376,7 @@ impl Field {
             Shape::Objects(table) => format!("[]v1.{}", table.name),
             Shape::Scalars(one) => format!("[]{}", scalar(one)),
             Shape::Map(_) if !self.type_name.is_empty() => format!("v1.{}", self.type_name),
+            Shape::ObjectMap(table) => format!("map[string]v1.{}", table.name),
             Shape::Map(one) => format!("map[string]{}", one.type_text()),
         }
     }

@@ -188,7 +188,7 @@ fn expected(schema: Schema<'_>) -> Expected {
         Schema::One(scalar) => of_scalar(scalar),
         Schema::Field(Field { shape, .. }) => match *shape {
             Shape::One(scalar) => of_scalar(scalar),
-            Shape::Object(_) | Shape::Map(_) => Expected::Map,
+            Shape::Object(_) | Shape::Map(_) | Shape::ObjectMap(_) => Expected::Map,
             Shape::Objects(_) | Shape::Scalars(_) => Expected::List,
         },
         Schema::Custom { type_, .. } => match type_.shape {

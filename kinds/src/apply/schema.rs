@@ -94,7 +94,7 @@ impl<'s> Schema<'s> {
             Self::Struct(table) => table.map == MapType::Granular,
             Self::Field(field) => match field.shape {
                 Shape::Object(table) => field.map.unwrap_or(table.map) == MapType::Granular,
-                Shape::Map(_) => field.map != Some(MapType::Atomic),
+                Shape::Map(_) | Shape::ObjectMap(_) => field.map != Some(MapType::Atomic),
                 _ => false,
             },
             Self::Custom { type_, .. } => {
@@ -157,6 +157,9 @@ impl<'s> Schema<'s> {
         match self {
             Self::Field(Field { shape: Shape::Map(scalar), .. }) => {
                 Some((Self::One(*scalar), false))
+            }
+            Self::Field(Field { shape: Shape::ObjectMap(table), .. }) => {
+                Some((Self::Struct(table), false))
             }
             Self::Custom { resource: true, .. } if name == "metadata" => {
                 Some((Self::Struct(&OBJECT_META), true))

@@ -122,19 +122,8 @@ impl Decoder<'_> {
                 Ok(Some(Value::Object(self.object(table, path)?)))
             }
             (Shape::Objects(table), Next::Array) => {
-                let list = self.list(path, |decoder, next, path| match next {
-                    Next::Null => {
-                        decoder.reader.literal()?;
-                        Ok(Some(Value::Object(Map::new())))
-                    }
-                    Next::Object => Ok(Some(Value::Object(decoder.object(table, path)?))),
-                    next => {
-                        let type_text = format!("v1.{}", table.name);
-                        decoder.wrong_type(next.name(), owner, &type_text, path);
-                        decoder.reader.skip()?;
-                        Ok(None)
-                    }
-                })?;
+                let list = self
+                    .list(path, |decoder, next, path| decoder.member(table, next, owner, path))?;
                 Ok((keep_empty || !list.is_empty()).then_some(Value::Array(list)))
             }
             (Shape::Scalars(scalar), Next::Array) => {
@@ -143,11 +132,40 @@ impl Decoder<'_> {
                 Ok((keep_empty || !list.is_empty()).then_some(Value::Array(list)))
             }
             (Shape::Map(scalar), Next::Object) => {
-                let map = self.map(scalar, owner, path)?;
+                // Type errors inside a map tell the field that holds the map.
+                let map =
+                    self.map(path, |decoder, next, _| decoder.scalar(scalar, next, owner, path))?;
+                Ok((keep_empty || !map.is_empty()).then_some(Value::Object(map)))
+            }
+            (Shape::ObjectMap(table), Next::Object) => {
+                let map =
+                    self.map(path, |decoder, next, path| decoder.member(table, next, owner, path))?;
                 Ok((keep_empty || !map.is_empty()).then_some(Value::Object(map)))
             }
             (_, next) => {
                 self.wrong_type(next.name(), owner, &owner.field.type_text(), path);
+                self.reader.skip()?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// An object in a list or map, `None` if it has the wrong type. A null is an empty object.
+    fn member(
+        &mut self,
+        table: &'static FieldTable,
+        next: Next,
+        owner: Owner,
+        path: &Path<'_>,
+    ) -> Result<Option<Value>, Syntax> {
+        match next {
+            Next::Null => {
+                self.reader.literal()?;
+                Ok(Some(Value::Object(Map::new())))
+            }
+            Next::Object => Ok(Some(Value::Object(self.object(table, path)?))),
+            next => {
+                self.wrong_type(next.name(), owner, &format!("v1.{}", table.name), path);
                 self.reader.skip()?;
                 Ok(None)
             }
@@ -172,9 +190,8 @@ impl Decoder<'_> {
 
     fn map(
         &mut self,
-        scalar: Scalar,
-        owner: Owner,
         path: &Path<'_>,
+        mut entry: impl FnMut(&mut Self, Next, &Path<'_>) -> Result<Option<Value>, Syntax>,
     ) -> Result<Map<String, Value>, Syntax> {
         self.reader.enter()?;
         let mut map = Map::new();
@@ -182,8 +199,7 @@ impl Decoder<'_> {
         while let Some(key) = self.reader.key(first)? {
             first = false;
             let next = self.reader.peek()?;
-            // Type errors inside a map tell the field that holds the map.
-            let value = self.scalar(scalar, next, owner, path)?;
+            let value = entry(self, next, &path.field(&key))?;
             if map.contains_key(key.as_ref()) {
                 self.strict_error(|| format!("duplicate field \"{}\"", path.field(&key)));
             }

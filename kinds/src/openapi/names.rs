@@ -45,7 +45,9 @@ impl Names {
         }
         self.0.insert(address(table), format!("{package}.{}", table.name));
         for field in table.fields {
-            if let Shape::Object(below) | Shape::Objects(below) = field.shape {
+            if let Shape::Object(below) | Shape::Objects(below) | Shape::ObjectMap(below) =
+                field.shape
+            {
                 self.add(below, package);
             }
         }

@@ -147,6 +147,9 @@ impl Schemas {
             Shape::Object(table) => self.table(table),
             Shape::Scalars(scalar) => array(self.element(scalar, field)),
             Shape::Objects(table) => array(self.table(table)),
+            Shape::ObjectMap(table) => {
+                json!({"type": "object", "additionalProperties": self.table(table)})
+            }
             Shape::Map(scalar) => {
                 json!({"type": "object", "additionalProperties": self.scalar(scalar)})
             }

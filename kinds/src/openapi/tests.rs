@@ -182,7 +182,9 @@ fn tables() -> BTreeMap<&'static str, Vec<&'static FieldTable>> {
         }
         known.push(table);
         for field in table.fields {
-            if let Shape::Object(below) | Shape::Objects(below) = field.shape {
+            if let Shape::Object(below) | Shape::Objects(below) | Shape::ObjectMap(below) =
+                field.shape
+            {
                 add(below, all);
             }
         }

@@ -137,24 +137,30 @@ fn field(
                 list(into, field.name)?.push(element);
             }
         },
-        Shape::Map(scalar) => {
-            let Wire::Bytes(entry) = value else { return None };
-            let (mut key, mut held) = (String::new(), None);
-            for (number, part) in fields(entry)? {
-                match (number, part) {
-                    (1, Wire::Bytes(bytes)) => key = text(bytes)?,
-                    (2, part) => held = Some(one(scalar, part)?),
-                    _ => {}
-                }
-            }
-            let held = match held {
-                Some(held) => held,
-                None => one(scalar, Wire::Bytes(&[]))?,
-            };
-            let map = into.entry(field.name).or_insert_with(|| json!({}));
-            map.as_object_mut()?.insert(key, held);
+        Shape::Map(scalar) => map_entry(into, field.name, value, |held| one(scalar, held))?,
+        Shape::ObjectMap(table) => map_entry(into, field.name, value, |held| object(table, held))?,
+    }
+    Some(())
+}
+
+/// Adds one entry, a message of key and value, to the map `name`.
+fn map_entry<'w>(
+    into: &mut Map<String, Value>,
+    name: &str,
+    entry: Wire<'w>,
+    read: impl FnOnce(Wire<'w>) -> Option<Value>,
+) -> Option<()> {
+    let Wire::Bytes(entry) = entry else { return None };
+    let (mut key, mut held) = (String::new(), Wire::Bytes(&[]));
+    for (number, part) in fields(entry)? {
+        match (number, part) {
+            (1, Wire::Bytes(bytes)) => key = text(bytes)?,
+            (2, part) => held = part,
+            _ => {}
         }
     }
+    let map = into.entry(name).or_insert_with(|| json!({}));
+    map.as_object_mut()?.insert(key, read(held)?);
     Some(())
 }
 

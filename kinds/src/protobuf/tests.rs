@@ -73,7 +73,9 @@ fn every_field_of_a_built_in_kind_has_a_number_of_its_own() {
             }
             let is_own = field.number > 0 && taken.insert((field.inside, field.number));
             assert!(is_own, "{}.{}", table.name, field.name);
-            if let Shape::Object(below) | Shape::Objects(below) = field.shape {
+            if let Shape::Object(below) | Shape::Objects(below) | Shape::ObjectMap(below) =
+                field.shape
+            {
                 walk(below);
             }
         }

@@ -244,6 +244,9 @@ impl Slot<'_> {
             Holds::Map(scalar) => self.entries(text, |text, out| {
                 Slot { number: 2, holds: Holds::One(scalar), out }.read(text)
             }),
+            Holds::MessageMap(message) => self.entries(text, |text, out| {
+                Slot { number: 2, holds: Holds::Message(message), out }.read(text)
+            }),
             Holds::Lists => self.entries(text, |text, out| {
                 let holds = Holds::Scalars(Scalar::String);
                 nested(out, 2, |out| Slot { number: 1, holds, out }.read(text))

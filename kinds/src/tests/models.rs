@@ -26,6 +26,7 @@ fn filled_field(field: &Field) -> Value {
         Shape::Object(table) => filled(table),
         Shape::Scalars(scalar) => json!([filled_scalar(scalar)]),
         Shape::Objects(table) => json!([filled(table)]),
+        Shape::ObjectMap(table) => json!({"k": filled(table)}),
         Shape::Map(scalar) => json!({"k": filled_scalar(scalar)}),
     }
 }
@@ -48,7 +49,7 @@ fn zero(field: &Field) -> Option<Value> {
         Shape::One(Scalar::Int32 | Scalar::Int64 | Scalar::IntOrString) => json!(0),
         Shape::One(Scalar::Bool) => json!(false),
         Shape::One(_) => return None,
-        Shape::Object(_) | Shape::Map(_) => json!({}),
+        Shape::Object(_) | Shape::Map(_) | Shape::ObjectMap(_) => json!({}),
         Shape::Scalars(_) | Shape::Objects(_) => json!([]),
     })
 }

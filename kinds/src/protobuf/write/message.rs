@@ -33,6 +33,7 @@ pub enum Holds {
     Lists,
     Message(&'static Message),
     Messages(&'static Message),
+    MessageMap(&'static Message),
 }
 
 /// Made once and kept, as tables are: there are some hundred if every kind is asked for.
@@ -90,6 +91,7 @@ impl MessageField {
                 Shape::Scalars(scalar) => Holds::Scalars(scalar),
                 Shape::Map(scalar) => Holds::Map(scalar),
                 Shape::Object(table) => Holds::Message(Message::of(table)),
+                Shape::ObjectMap(table) => Holds::MessageMap(Message::of(table)),
                 Shape::Objects(table) => Holds::Messages(Message::of(table)),
             }
         })

@@ -68,6 +68,10 @@ fn value(random: &mut Random, field: &'static Field, depth: usize) -> Option<Val
         Shape::Map(one) => (0..=random.below(3))
             .map(|_| (random.pick(&["a", "b", "c", "d"]).to_owned(), scalar(random, one)))
             .collect(),
+        Shape::ObjectMap(table) => {
+            let entry = Value::Object(object(random, table, depth + 1));
+            [(random.pick(&["a", "b"]).to_owned(), entry)].into_iter().collect()
+        }
         Shape::Objects(table) => {
             (0..=random.below(3)).map(|_| element(random, field, table, depth)).collect()
         }
