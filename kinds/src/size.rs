@@ -29,7 +29,7 @@ pub fn check_objects(json: &[u8]) -> Result<(), Status> {
 }
 
 /// The opening braces outside of strings.
-fn objects(json: &[u8]) -> usize {
+pub(crate) fn objects(json: &[u8]) -> usize {
     let (mut count, mut at, mut quoted) = (0, 0, false);
     while let Some(byte) = json.get(at) {
         match byte {

@@ -4,6 +4,7 @@
 //! The tables say what a field holds and which number it has. A field that this build does not know
 //! is left out, as upstream's decoders do.
 
+mod crd;
 pub mod wire;
 pub mod write;
 
@@ -36,6 +37,9 @@ fn document(body: &[u8], size: &mut Size) -> Option<Value> {
     let table = table_of(api_version, kind)?;
     let mut object = Map::new();
     message(table, 0, raw, &mut object, 0, size)?;
+    if crd::is_crd(table) {
+        object.extend(crd::read(raw, size)?);
+    }
     object.insert("apiVersion".into(), api_version.into());
     object.insert("kind".into(), kind.into());
     Some(Value::Object(object))

@@ -57,9 +57,9 @@ fn a_pod_reads_as_in_json() {
     }
 }
 
-/// Definitions are sent as JSON by everybody: their schemas have no fixed shape. So are the kinds of
-/// the autoscaler project, which are definitions elsewhere.
-const AS_JSON: [&str; 2] = ["apiextensions.k8s.io", "autoscaling.k8s.io"];
+/// CRDs have their numbers in other tables. The kinds of the autoscaler project are custom resources
+/// upstream, so they have none.
+const UNNUMBERED: [&str; 2] = ["apiextensions.k8s.io", "autoscaling.k8s.io"];
 
 /// A field without a number could not be sent, and one with another's would be taken for that.
 #[test]
@@ -80,7 +80,7 @@ fn every_field_of_a_built_in_kind_has_a_number_of_its_own() {
             }
         }
     }
-    let numbered = kinds().iter().filter(|kind| !AS_JSON.contains(&&*kind.resource.group));
+    let numbered = kinds().iter().filter(|kind| !UNNUMBERED.contains(&&*kind.resource.group));
     numbered.for_each(|kind| walk(kind.fields));
 }
 
@@ -90,7 +90,7 @@ fn what_is_written_reads_as_it_was() {
     for kind in kinds() {
         let api_version = kind.resource.api_version();
         if !write::is_known(&api_version, kind.kind) {
-            assert!(AS_JSON.contains(&&*kind.resource.group), "{}", kind.kind);
+            assert!(UNNUMBERED.contains(&&*kind.resource.group), "{}", kind.kind);
             continue;
         }
         for seed in 0..ROUNDS {

@@ -5,6 +5,8 @@ const MAGIC: &[u8] = b"k8s\0";
 
 pub enum Wire<'a> {
     Number(u64),
+    /// The bits of a double.
+    Fixed64(u64),
     Bytes(&'a [u8]),
 }
 
@@ -33,13 +35,18 @@ fn bytes<'a>(fields: &[(u64, Wire<'a>)], wanted: u64) -> Option<&'a [u8]> {
     })
 }
 
-/// The fields of a message; groups and fixed numbers are in none of these.
+/// The fields of a message; Kubernetes uses neither groups nor 32-bit fixed numbers.
 pub fn fields(mut from: &[u8]) -> Option<Vec<(u64, Wire<'_>)>> {
     let mut fields = Vec::new();
     while !from.is_empty() {
         let tag = varint(&mut from)?;
         let value = match tag & 7 {
             0 => Wire::Number(varint(&mut from)?),
+            1 => {
+                let (bits, rest) = from.split_first_chunk()?;
+                from = rest;
+                Wire::Fixed64(u64::from_le_bytes(*bits))
+            }
             2 => {
                 let length = usize::try_from(varint(&mut from)?).ok()?;
                 let (bytes, rest) = from.split_at_checked(length)?;
@@ -102,6 +109,11 @@ pub fn nested<T>(out: &mut Vec<u8>, number: u64, write: impl FnOnce(&mut Vec<u8>
 pub fn put_number(out: &mut Vec<u8>, number: u64, value: u64) {
     put_varint(out, number << 3);
     put_varint(out, value);
+}
+
+pub fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
+    put_varint(out, (number << 3) | 1);
+    out.extend_from_slice(&value.to_le_bytes());
 }
 
 fn put_varint(out: &mut Vec<u8>, mut value: u64) {

@@ -11,10 +11,10 @@ use serde_json::Value;
 use skiff_proto::Timestamp;
 use skiff_proto::json::{Next, Reader, Syntax};
 
-use super::table_of;
 use super::wire::{envelope, nested, put_bytes, put_number};
+use super::{crd, table_of};
 use crate::builtin::shared::meta::OBJECT_META;
-use crate::field_table::{Scalar, tables};
+use crate::field_table::{FieldTable, Scalar, tables};
 use message::{Holds, Message};
 
 tables! {
@@ -63,7 +63,7 @@ pub struct Document<'a> {
 
 /// Whether there is a message for documents of this kind.
 pub fn is_known(api_version: &str, kind: &str) -> bool {
-    message_of(api_version, kind).is_some()
+    response_table(api_version, kind).is_some()
 }
 
 /// A document in its envelope; `None`: there is no message for it.
@@ -110,19 +110,20 @@ pub fn event(kind: &str, object: Document<'_>) -> Option<Vec<u8>> {
     Some(event)
 }
 
-fn message_of(api_version: &str, kind: &str) -> Option<&'static Message> {
-    let table = match (api_version, kind) {
-        ("v1", "Status") => &STATUS,
-        ("meta.k8s.io/v1", "PartialObjectMetadata") => &PARTIAL_OBJECT_METADATA,
-        _ => table_of(api_version, kind)?,
-    };
-    Some(Message::of(table))
+fn response_table(api_version: &str, kind: &str) -> Option<&'static FieldTable> {
+    match (api_version, kind) {
+        ("v1", "Status") => Some(&STATUS),
+        ("meta.k8s.io/v1", "PartialObjectMetadata") => Some(&PARTIAL_OBJECT_METADATA),
+        _ => table_of(api_version, kind),
+    }
 }
 
 impl Document<'_> {
     /// `None`: there is no message for it, or it is no JSON.
     fn write(&self, out: &mut Vec<u8>) -> Option<()> {
-        fill(message_of(self.api_version, self.kind)?, self.json, out)
+        let table = response_table(self.api_version, self.kind)?;
+        fill(Message::of(table), self.json, out)?;
+        if crd::is_crd(table) { crd::write(self.json, out) } else { Some(()) }
     }
 }
 
@@ -157,6 +158,30 @@ fn fields(
         put_bytes(out, inlined, &inside);
     }
     Ok(())
+}
+
+/// Reads a JSON object. `member` gets each key and must read its value.
+pub(super) fn members(
+    text: &mut Reader<'_>,
+    mut member: impl FnMut(&mut Reader<'_>, &str) -> Result<(), Syntax>,
+) -> Result<(), Syntax> {
+    let mut first = true;
+    text.enter()?;
+    while let Some(key) = text.key(first)? {
+        first = false;
+        member(text, &key)?;
+    }
+    Ok(())
+}
+
+/// Writes the next JSON value as the field `number`.
+pub(super) fn put_scalar(
+    number: u64,
+    scalar: Scalar,
+    text: &mut Reader<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Syntax> {
+    Slot { number, holds: Holds::One(scalar), out }.read(text)
 }
 
 /// Where the next value of the text goes. One of another type than its field has is left out.
@@ -241,9 +266,7 @@ impl Slot<'_> {
             Holds::Message(message) => {
                 nested(self.out, self.number, |out| fields(message, text, out))
             }
-            Holds::Map(scalar) => self.entries(text, |text, out| {
-                Slot { number: 2, holds: Holds::One(scalar), out }.read(text)
-            }),
+            Holds::Map(scalar) => self.entries(text, |text, out| put_scalar(2, scalar, text, out)),
             Holds::MessageMap(message) => self.entries(text, |text, out| {
                 Slot { number: 2, holds: Holds::Message(message), out }.read(text)
             }),
@@ -261,15 +284,11 @@ impl Slot<'_> {
         text: &mut Reader<'_>,
         value: impl Fn(&mut Reader<'_>, &mut Vec<u8>) -> Result<(), Syntax>,
     ) -> Result<(), Syntax> {
-        let mut first = true;
-        text.enter()?;
-        while let Some(key) = text.key(first)? {
-            first = false;
+        members(text, |text, key| {
             nested(self.out, self.number, |out| {
                 put_bytes(out, 1, key.as_bytes());
                 value(text, out)
-            })?;
-        }
-        Ok(())
+            })
+        })
     }
 }

@@ -48,7 +48,7 @@ tables! {
     pub(crate) static CUSTOM_RESOURCE_DEFINITION = "CustomResourceDefinition" {
         string("apiVersion"),
         string("kind"),
-        object("metadata", &OBJECT_META),
+        1: object("metadata", &OBJECT_META),
         object("spec", &SPEC),
         object("status", &STATUS),
     }

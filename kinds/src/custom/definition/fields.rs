@@ -31,6 +31,8 @@ pub(crate) struct Table {
 }
 
 pub(crate) struct Field {
+    /// Its number in protobuf.
+    pub number: u8,
     pub name: &'static str,
     pub shape: Shape,
     /// Its zero value differs from its absence.
@@ -50,12 +52,12 @@ impl Table {
     }
 }
 
-const fn field(name: &'static str, shape: Shape) -> Field {
-    Field { name, shape, pointer: false, help: "" }
+const fn field(number: u8, name: &'static str, shape: Shape) -> Field {
+    Field { number, name, shape, pointer: false, help: "" }
 }
 
-const fn pointer(name: &'static str, shape: Shape) -> Field {
-    Field { name, shape, pointer: true, help: "" }
+const fn pointer(number: u8, name: &'static str, shape: Shape) -> Field {
+    Field { number, name, shape, pointer: true, help: "" }
 }
 
 use Shape::*;
@@ -63,20 +65,20 @@ use Shape::*;
 pub(crate) static DEFINITION: Table = Table {
     name: "CustomResourceDefinition",
     help: "Adds a custom resource to the API. Its name must be PLURAL.GROUP.",
-    fields: &[field("spec", Object(&SPEC)), field("status", Object(&STATUS))],
+    fields: &[field(2, "spec", Object(&SPEC)), field(3, "status", Object(&STATUS))],
 };
 
 static SPEC: Table = Table {
     name: "CustomResourceDefinitionSpec",
     help: "The names, scope and versions of a custom resource.",
     fields: &[
-        field("group", Text).help("API group of the resource, such as example.com."),
-        field("names", Object(&NAMES)).help("Plural, kind and other names of the resource."),
-        field("scope", Text).help("Namespaced or Cluster."),
-        field("versions", Objects(&VERSION)).help("API versions, each with its schema."),
-        field("conversion", Object(&CONVERSION))
+        field(1, "group", Text).help("API group of the resource, such as example.com."),
+        field(3, "names", Object(&NAMES)).help("Plural, kind and other names of the resource."),
+        field(4, "scope", Text).help("Namespaced or Cluster."),
+        field(7, "versions", Objects(&VERSION)).help("API versions, each with its schema."),
+        field(9, "conversion", Object(&CONVERSION))
             .help("How objects are converted between versions."),
-        field("preserveUnknownFields", Bool)
+        field(10, "preserveUnknownFields", Bool)
             .help("Deprecated. Set x-kubernetes-preserve-unknown-fields in the schema instead."),
     ],
 };
@@ -85,12 +87,12 @@ static NAMES: Table = Table {
     name: "CustomResourceDefinitionNames",
     help: "The names of a custom resource.",
     fields: &[
-        field("plural", Text).help("Lowercase plural, used in URLs, such as widgets."),
-        field("singular", Text).help("Lowercase singular. Defaults to the kind in lowercase."),
-        field("shortNames", Texts).help("Abbreviations for the command line."),
-        field("kind", Text).help("CamelCase kind of the objects, such as Widget."),
-        field("listKind", Text).help("Kind of a list of the objects, such as WidgetList."),
-        field("categories", Texts).help("Categories that include the resource, such as all."),
+        field(1, "plural", Text).help("Lowercase plural, used in URLs, such as widgets."),
+        field(2, "singular", Text).help("Lowercase singular. Defaults to the kind in lowercase."),
+        field(3, "shortNames", Texts).help("Abbreviations for the command line."),
+        field(4, "kind", Text).help("CamelCase kind of the objects, such as Widget."),
+        field(5, "listKind", Text).help("Kind of a list of the objects, such as WidgetList."),
+        field(6, "categories", Texts).help("Categories that include the resource, such as all."),
     ],
 };
 
@@ -98,17 +100,18 @@ static VERSION: Table = Table {
     name: "CustomResourceDefinitionVersion",
     help: "One API version of a custom resource.",
     fields: &[
-        field("name", Text).help("Name of the version, such as v1 or v1beta1."),
-        pointer("served", Bool).help("Whether the API serves this version."),
-        pointer("storage", Bool).help("Store objects in this version. Set it on exactly one."),
-        field("deprecated", Bool).help("Whether requests for this version return a warning."),
-        pointer("deprecationWarning", Text).help("Replaces the default text of that warning."),
-        field("schema", Object(&VALIDATION)).help("Schema for validation, pruning and defaulting."),
-        field("subresources", Object(&SUBRESOURCES))
+        field(1, "name", Text).help("Name of the version, such as v1 or v1beta1."),
+        pointer(2, "served", Bool).help("Whether the API serves this version."),
+        pointer(3, "storage", Bool).help("Store objects in this version. Set it on exactly one."),
+        field(7, "deprecated", Bool).help("Whether requests for this version return a warning."),
+        pointer(8, "deprecationWarning", Text).help("Replaces the default text of that warning."),
+        field(4, "schema", Object(&VALIDATION))
+            .help("Schema for validation, pruning and defaulting."),
+        field(5, "subresources", Object(&SUBRESOURCES))
             .help("Enables the status and scale subresources."),
-        field("additionalPrinterColumns", Objects(&COLUMN))
+        field(6, "additionalPrinterColumns", Objects(&COLUMN))
             .help("Columns that kubectl get shows after the name."),
-        field("selectableFields", Objects(&SELECTABLE))
+        field(9, "selectableFields", Objects(&SELECTABLE))
             .help("Fields that field selectors can use."),
     ],
 };
@@ -116,7 +119,7 @@ static VERSION: Table = Table {
 static VALIDATION: Table = Table {
     name: "CustomResourceValidation",
     help: "The schema of a version.",
-    fields: &[field("openAPIV3Schema", Object(&SCHEMA))
+    fields: &[field(1, "openAPIV3Schema", Object(&SCHEMA))
         .help("Structural OpenAPI v3 schema of the objects.")],
 };
 
@@ -124,9 +127,9 @@ static SUBRESOURCES: Table = Table {
     name: "CustomResourceSubresources",
     help: "The subresources of a version.",
     fields: &[
-        field("status", Object(&STATUS_SUBRESOURCE))
+        field(1, "status", Object(&STATUS_SUBRESOURCE))
             .help("Set to {} to enable the status subresource."),
-        field("scale", Object(&SCALE)).help("Enables kubectl scale and autoscaling."),
+        field(2, "scale", Object(&SCALE)).help("Enables kubectl scale and autoscaling."),
     ],
 };
 
@@ -140,9 +143,10 @@ static SCALE: Table = Table {
     name: "CustomResourceSubresourceScale",
     help: "Maps the scale subresource to fields of the object.",
     fields: &[
-        field("specReplicasPath", Text).help("Path of the desired count, such as .spec.replicas."),
-        field("statusReplicasPath", Text).help("Path of the observed count, under .status."),
-        pointer("labelSelectorPath", Text)
+        field(1, "specReplicasPath", Text)
+            .help("Path of the desired count, such as .spec.replicas."),
+        field(2, "statusReplicasPath", Text).help("Path of the observed count, under .status."),
+        pointer(3, "labelSelectorPath", Text)
             .help("Path of the pod selector string. Needed for autoscaling."),
     ],
 };
@@ -151,27 +155,28 @@ static COLUMN: Table = Table {
     name: "CustomResourceColumnDefinition",
     help: "A column of kubectl get.",
     fields: &[
-        field("name", Text).help("Column heading."),
-        field("type", Text).help("integer, number, string, boolean or date."),
-        field("format", Text).help("OpenAPI format of the value, such as int32."),
-        field("description", Text).help("Explanation of the column."),
-        field("priority", Int32).help("Columns above 0 appear only with -o wide."),
-        field("jsonPath", Text).help("Path of the value, such as .spec.replicas."),
+        field(1, "name", Text).help("Column heading."),
+        field(2, "type", Text).help("integer, number, string, boolean or date."),
+        field(3, "format", Text).help("OpenAPI format of the value, such as int32."),
+        field(4, "description", Text).help("Explanation of the column."),
+        field(5, "priority", Int32).help("Columns above 0 appear only with -o wide."),
+        field(6, "jsonPath", Text).help("Path of the value, such as .spec.replicas."),
     ],
 };
 
 static SELECTABLE: Table = Table {
     name: "SelectableField",
     help: "A field that field selectors can use.",
-    fields: &[field("jsonPath", Text).help("Path of a string, integer or boolean field.")],
+    fields: &[field(1, "jsonPath", Text).help("Path of a string, integer or boolean field.")],
 };
 
 static CONVERSION: Table = Table {
     name: "CustomResourceConversion",
     help: "How objects are converted between versions.",
     fields: &[
-        field("strategy", Text).help("None changes only apiVersion. skiff treats Webhook as None."),
-        field("webhook", Object(&WEBHOOK)).help("Conversion webhook. skiff does not call it."),
+        field(1, "strategy", Text)
+            .help("None changes only apiVersion. skiff treats Webhook as None."),
+        field(2, "webhook", Object(&WEBHOOK)).help("Conversion webhook. skiff does not call it."),
     ],
 };
 
@@ -179,8 +184,8 @@ static WEBHOOK: Table = Table {
     name: "WebhookConversion",
     help: "A conversion webhook. skiff does not call it.",
     fields: &[
-        field("clientConfig", Object(&CLIENT_CONFIG)).help("How to connect to the webhook."),
-        field("conversionReviewVersions", Texts)
+        field(2, "clientConfig", Object(&CLIENT_CONFIG)).help("How to connect to the webhook."),
+        field(3, "conversionReviewVersions", Texts)
             .help("ConversionReview versions that the webhook accepts."),
     ],
 };
@@ -189,9 +194,9 @@ static CLIENT_CONFIG: Table = Table {
     name: "WebhookClientConfig",
     help: "The address of a webhook. Set either url or service.",
     fields: &[
-        pointer("url", Text).help("HTTPS URL of the webhook."),
-        field("service", Object(&SERVICE)).help("Service that runs the webhook."),
-        field("caBundle", Bytes).help("CA certificates in PEM format, base64-encoded."),
+        pointer(3, "url", Text).help("HTTPS URL of the webhook."),
+        field(1, "service", Object(&SERVICE)).help("Service that runs the webhook."),
+        field(2, "caBundle", Bytes).help("CA certificates in PEM format, base64-encoded."),
     ],
 };
 
@@ -199,10 +204,10 @@ static SERVICE: Table = Table {
     name: "ServiceReference",
     help: "Identifies the Service of a webhook.",
     fields: &[
-        field("namespace", Text).help("Namespace of the Service."),
-        field("name", Text).help("Name of the Service."),
-        pointer("path", Text).help("URL path of the webhook."),
-        pointer("port", Int32).help("Port of the Service. Defaults to 443."),
+        field(1, "namespace", Text).help("Namespace of the Service."),
+        field(2, "name", Text).help("Name of the Service."),
+        pointer(3, "path", Text).help("URL path of the webhook."),
+        pointer(4, "port", Int32).help("Port of the Service. Defaults to 443."),
     ],
 };
 
@@ -210,11 +215,12 @@ static STATUS: Table = Table {
     name: "CustomResourceDefinitionStatus",
     help: "The state of a CRD.",
     fields: &[
-        pointer("conditions", Objects(&CONDITION))
+        pointer(1, "conditions", Objects(&CONDITION))
             .help("Conditions such as NamesAccepted and Established."),
-        field("acceptedNames", Object(&NAMES)).help("Names under which the resource is served."),
-        pointer("storedVersions", Texts).help("Versions that stored objects may still be in."),
-        field("observedGeneration", Int64).help("Generation that this status was computed from."),
+        field(2, "acceptedNames", Object(&NAMES)).help("Names under which the resource is served."),
+        pointer(3, "storedVersions", Texts).help("Versions that stored objects may still be in."),
+        field(4, "observedGeneration", Int64)
+            .help("Generation that this status was computed from."),
     ],
 };
 
@@ -222,12 +228,13 @@ static CONDITION: Table = Table {
     name: "CustomResourceDefinitionCondition",
     help: "One aspect of a CRD's state, and whether it currently holds.",
     fields: &[
-        field("type", Text).help("Name of the condition, such as Established."),
-        field("status", Text).help("True, False or Unknown."),
-        field("lastTransitionTime", Time).help("When the status last changed."),
-        field("reason", Text).help("CamelCase code that explains the status."),
-        field("message", Text).help("Explanation of the status, for people to read."),
-        field("observedGeneration", Int64).help("Generation that the condition was computed from."),
+        field(1, "type", Text).help("Name of the condition, such as Established."),
+        field(2, "status", Text).help("True, False or Unknown."),
+        field(3, "lastTransitionTime", Time).help("When the status last changed."),
+        field(4, "reason", Text).help("CamelCase code that explains the status."),
+        field(5, "message", Text).help("Explanation of the status, for people to read."),
+        field(6, "observedGeneration", Int64)
+            .help("Generation that the condition was computed from."),
     ],
 };
 
@@ -235,12 +242,12 @@ static RULE: Table = Table {
     name: "ValidationRule",
     help: "A CEL validation rule. skiff stores it but does not evaluate it.",
     fields: &[
-        field("rule", Text).help("CEL expression that must be true."),
-        field("message", Text).help("Error message if the rule fails."),
-        field("messageExpression", Text).help("CEL expression that builds the error message."),
-        pointer("reason", Text).help("Code of the error, such as FieldValueInvalid."),
-        field("fieldPath", Text).help("Field that the error is reported for."),
-        pointer("optionalOldSelf", Bool).help("Evaluate the rule even without an old value."),
+        field(1, "rule", Text).help("CEL expression that must be true."),
+        field(2, "message", Text).help("Error message if the rule fails."),
+        field(3, "messageExpression", Text).help("CEL expression that builds the error message."),
+        pointer(4, "reason", Text).help("Code of the error, such as FieldValueInvalid."),
+        field(5, "fieldPath", Text).help("Field that the error is reported for."),
+        pointer(6, "optionalOldSelf", Bool).help("Evaluate the rule even without an old value."),
     ],
 };
 
@@ -248,8 +255,8 @@ static EXTERNAL_DOCS: Table = Table {
     name: "ExternalDocumentation",
     help: "A link to further documentation.",
     fields: &[
-        field("description", Text).help("Text of the link."),
-        field("url", Text).help("URL of the documentation."),
+        field(1, "description", Text).help("Text of the link."),
+        field(2, "url", Text).help("URL of the documentation."),
     ],
 };
 
@@ -257,55 +264,55 @@ pub(crate) static SCHEMA: Table = Table {
     name: "JSONSchemaProps",
     help: "A JSON schema in the OpenAPI v3 dialect, with the Kubernetes extensions.",
     fields: &[
-        field("id", Text),
-        field("$schema", Text),
-        pointer("$ref", Text),
-        field("description", Text).help("Help that kubectl explain shows for the field."),
-        field("type", Text).help("object, array, string, integer, number or boolean."),
-        field("format", Text),
-        field("title", Text),
-        pointer("default", Any).help("Value to use if the field is omitted."),
-        pointer("maximum", Float),
-        field("exclusiveMaximum", Bool),
-        pointer("minimum", Float),
-        field("exclusiveMinimum", Bool),
-        pointer("maxLength", Int64),
-        pointer("minLength", Int64),
-        field("pattern", Text),
-        pointer("maxItems", Int64),
-        pointer("minItems", Int64),
-        field("uniqueItems", Bool),
-        pointer("multipleOf", Float),
-        field("enum", Anys),
-        pointer("maxProperties", Int64),
-        pointer("minProperties", Int64),
-        field("required", Texts),
-        pointer("items", SchemaOrSchemas),
-        field("allOf", Objects(&SCHEMA)),
-        field("oneOf", Objects(&SCHEMA)),
-        field("anyOf", Objects(&SCHEMA)),
-        field("not", Object(&SCHEMA)),
-        field("properties", MapOf(&SCHEMA)),
-        pointer("additionalProperties", SchemaOrBool),
-        field("patternProperties", MapOf(&SCHEMA)),
-        field("dependencies", MapOfSchemaOrTexts),
-        pointer("additionalItems", SchemaOrBool),
-        field("definitions", MapOf(&SCHEMA)),
-        field("externalDocs", Object(&EXTERNAL_DOCS)),
-        pointer("example", Any),
-        field("nullable", Bool).help("Allow null as a value."),
-        pointer("x-kubernetes-preserve-unknown-fields", Bool)
+        field(1, "id", Text),
+        field(2, "$schema", Text),
+        pointer(3, "$ref", Text),
+        field(4, "description", Text).help("Help that kubectl explain shows for the field."),
+        field(5, "type", Text).help("object, array, string, integer, number or boolean."),
+        field(6, "format", Text),
+        field(7, "title", Text),
+        pointer(8, "default", Any).help("Value to use if the field is omitted."),
+        pointer(9, "maximum", Float),
+        field(10, "exclusiveMaximum", Bool),
+        pointer(11, "minimum", Float),
+        field(12, "exclusiveMinimum", Bool),
+        pointer(13, "maxLength", Int64),
+        pointer(14, "minLength", Int64),
+        field(15, "pattern", Text),
+        pointer(16, "maxItems", Int64),
+        pointer(17, "minItems", Int64),
+        field(18, "uniqueItems", Bool),
+        pointer(19, "multipleOf", Float),
+        field(20, "enum", Anys),
+        pointer(21, "maxProperties", Int64),
+        pointer(22, "minProperties", Int64),
+        field(23, "required", Texts),
+        pointer(24, "items", SchemaOrSchemas),
+        field(25, "allOf", Objects(&SCHEMA)),
+        field(26, "oneOf", Objects(&SCHEMA)),
+        field(27, "anyOf", Objects(&SCHEMA)),
+        field(28, "not", Object(&SCHEMA)),
+        field(29, "properties", MapOf(&SCHEMA)),
+        pointer(30, "additionalProperties", SchemaOrBool),
+        field(31, "patternProperties", MapOf(&SCHEMA)),
+        field(32, "dependencies", MapOfSchemaOrTexts),
+        pointer(33, "additionalItems", SchemaOrBool),
+        field(34, "definitions", MapOf(&SCHEMA)),
+        field(35, "externalDocs", Object(&EXTERNAL_DOCS)),
+        pointer(36, "example", Any),
+        field(37, "nullable", Bool).help("Allow null as a value."),
+        pointer(38, "x-kubernetes-preserve-unknown-fields", Bool)
             .help("Keep fields that the schema does not list."),
-        field("x-kubernetes-embedded-resource", Bool)
+        field(39, "x-kubernetes-embedded-resource", Bool)
             .help("The value is an object with its own apiVersion, kind and metadata."),
-        field("x-kubernetes-int-or-string", Bool).help("Allow either an integer or a string."),
-        field("x-kubernetes-list-map-keys", Texts)
+        field(40, "x-kubernetes-int-or-string", Bool).help("Allow either an integer or a string."),
+        field(41, "x-kubernetes-list-map-keys", Texts)
             .help("Fields that identify an item in a list of type map."),
-        pointer("x-kubernetes-list-type", Text)
+        pointer(42, "x-kubernetes-list-type", Text)
             .help("How server-side apply merges the list: atomic (default), set or map."),
-        pointer("x-kubernetes-map-type", Text)
+        pointer(43, "x-kubernetes-map-type", Text)
             .help("How server-side apply merges the object: granular (default) or atomic."),
-        field("x-kubernetes-validations", Objects(&RULE))
+        field(44, "x-kubernetes-validations", Objects(&RULE))
             .help("CEL rules. skiff stores them but does not evaluate them."),
     ],
 };
