@@ -3,9 +3,13 @@
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::header::{self, HeaderValue};
 use http::{Response, StatusCode};
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
+use skiff_kinds::custom::CustomKind;
 use skiff_kinds::reviews::{self, Review};
 use skiff_kinds::{Catalog, KindRef, measured};
 use skiff_proto::Resource;
@@ -215,7 +219,7 @@ fn resources(kinds: &[Served], name: &str, version: &str) -> Option<Value> {
         if resource.version != version {
             continue;
         }
-        resources.push(json!({
+        let mut entry = json!({
             "name": &*resource.plural,
             "singularName": kind.singular(),
             "namespaced": kind.namespaced(),
@@ -223,7 +227,11 @@ fn resources(kinds: &[Served], name: &str, version: &str) -> Option<Value> {
             "verbs": kind.verbs(),
             "shortNames": kind.kind().map(KindRef::short_names).unwrap_or_default(),
             "categories": kind.kind().map(KindRef::categories).unwrap_or_default(),
-        }));
+        });
+        if let Served::Stored(KindRef::Custom(custom)) = kind {
+            entry["storageVersionHash"] = storage_version_hash(custom).into();
+        }
+        resources.push(entry);
         for subresource in kind.subresources() {
             let mut told = json!({
                 "name": format!("{}/{}", resource.plural, subresource.name),
@@ -245,6 +253,13 @@ fn resources(kinds: &[Served], name: &str, version: &str) -> Option<Value> {
         json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version,
             "resources": resources})
     })
+}
+
+/// Changes with the storage version, so that migration tools know when to rewrite objects.
+fn storage_version_hash(kind: &CustomKind) -> String {
+    let names = kind.names();
+    let stored = format!("{}/{}/{}", names.group, kind.storage_version().name, names.kind);
+    STANDARD.encode(&digest(&SHA256, stored.as_bytes()).as_ref()[..8])
 }
 
 /// `APIGroupDiscoveryList`

@@ -97,7 +97,7 @@ impl CustomKind {
         outdated
     }
 
-    fn storage_version(&self) -> &Version {
+    pub fn storage_version(&self) -> &Version {
         &self.definition.versions[self.storage]
     }
 }

@@ -1,14 +1,15 @@
-//! Custom resources: the schema of their definition as it was written, with the fields that every
-//! object has.
+//! Custom resources: the schema of their CRD, with the fields that every object has.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Form;
 use super::names::custom_package;
-use super::schemas::{Named, Schemas};
+use super::schemas::{Named, Schemas, help};
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::custom::CustomKind;
 use crate::validation::{flag, list, text};
+
+const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 
 pub fn add(schemas: &mut Schemas, kind: &CustomKind, definitions: &[Value]) -> Named {
     let (names, resource) = (kind.names(), &kind.resource);
@@ -16,56 +17,96 @@ pub fn add(schemas: &mut Schemas, kind: &CustomKind, definitions: &[Value]) -> N
     let definition = definitions.iter().find(|known| text(&known["metadata"], "name") == name);
     let versions = definition.map_or(&[][..], |known| list(&known["spec"], "versions"));
     let version = versions.iter().find(|known| text(known, "name") == &*resource.version);
-    let written = version.map_or(&Value::Null, |known| &known["schema"]["openAPIV3Schema"]);
-    let one = format!("{}.{}", custom_package(&resource.group, &resource.version), names.kind);
+    let version = version.unwrap_or(&Value::Null);
+    let package = custom_package(&resource.group, &resource.version);
+    let one = format!("{package}.{}", names.kind);
     schemas.reference(&one, |schemas| {
-        let mut schema = written.clone();
-        if schemas.form == Form::V2 {
-            simplify(&mut schema);
-        }
-        if !schema.is_object() {
-            schema = json!({"x-kubernetes-preserve-unknown-fields": true});
-        }
-        schema["type"] = json!("object");
-        // Of an object that may hold anything, version 2 tells no field: its readers would refuse
-        // all others.
-        if schemas.form == Form::V3 || !flag(&schema, "x-kubernetes-preserve-unknown-fields") {
-            let help = super::schemas::help("metadata", "");
-            let metadata = schemas.table(&OBJECT_META);
-            schema["properties"]["metadata"] = schemas.with(metadata, json!({"description": help}));
-            for field in ["apiVersion", "kind"] {
-                schema["properties"][field] = schemas.common(field);
-            }
+        let mut schema = root(schemas, &version["schema"]["openAPIV3Schema"]);
+        let selectable = list(version, "selectableFields").iter();
+        let paths = selectable.map(|field| text(field, "jsonPath").trim_start_matches('.'));
+        let fields: Vec<Value> = paths.map(|path| json!({"fieldPath": path})).collect();
+        if !fields.is_empty() {
+            schema["x-kubernetes-selectable-fields"] = fields.into();
         }
         schema
     });
     schemas.mark(&one, resource, &names.kind);
-    let list = schemas.list(&one, resource, &names.kind);
+    let list = format!("{package}.{}", names.list_kind);
+    schemas.list(&list, &one, resource, &names.list_kind);
     Named { one, list }
 }
 
-/// Leaves out what version 2 cannot say, and what its readers would take for more than it is.
-fn simplify(schema: &mut Value) {
+fn root(schemas: &mut Schemas, written: &Value) -> Value {
+    // Clients of version 2 reject every field that is not listed, unless none is.
+    if !written.is_object() || (schemas.form == Form::V2 && flag(written, PRESERVE_UNKNOWN)) {
+        return json!({"type": "object"});
+    }
+    let mut schema = written.clone();
+    publish(schemas, &mut schema);
+    schema["type"] = json!("object");
+    add_object_fields(schemas, &mut schema);
+    schema
+}
+
+/// Adapts a schema and those below it to the document.
+fn publish(schemas: &mut Schemas, schema: &mut Value) {
+    if schemas.form == Form::V2 {
+        simplify(schema);
+    }
     let Value::Object(fields) = schema else { return };
-    for key in ["allOf", "anyOf", "oneOf", "not", "x-kubernetes-validations"] {
-        fields.remove(key);
-    }
-    let is_set = |fields: &Map<String, Value>, key: &str| fields.get(key) == Some(&json!(true));
-    let nullable = is_set(fields, "nullable");
-    fields.remove("nullable");
-    let int_or_string = is_set(fields, "x-kubernetes-int-or-string");
-    if nullable || int_or_string {
-        fields.remove("type");
-    }
-    if nullable || is_set(fields, "x-kubernetes-preserve-unknown-fields") {
-        for key in ["items", "properties", "additionalProperties", "required"] {
-            fields.remove(key);
+    for (key, value) in fields {
+        match (key.as_str(), value) {
+            ("items" | "additionalProperties", below) => publish(schemas, below),
+            ("properties", Value::Object(properties)) => {
+                properties.values_mut().for_each(|below| publish(schemas, below));
+            }
+            _ => {}
         }
     }
-    for key in ["items", "additionalProperties"] {
-        fields.get_mut(key).into_iter().for_each(simplify);
+    let lists_fields =
+        schemas.form == Form::V3 || (schema["type"] == "object" && !flag(schema, PRESERVE_UNKNOWN));
+    if lists_fields && flag(schema, "x-kubernetes-embedded-resource") {
+        add_object_fields(schemas, schema);
+        let mut required = list(schema, "required").to_vec();
+        for field in ["kind", "apiVersion"].map(Value::from) {
+            if !required.contains(&field) {
+                required.push(field);
+            }
+        }
+        schema["required"] = required.into();
     }
-    if let Some(Value::Object(properties)) = fields.get_mut("properties") {
-        properties.values_mut().for_each(simplify);
+}
+
+fn add_object_fields(schemas: &mut Schemas, schema: &mut Value) {
+    let metadata = schemas.table(&OBJECT_META);
+    let description = json!({"description": help("metadata", "")});
+    schema["properties"]["metadata"] = schemas.with(metadata, description);
+    for field in ["apiVersion", "kind"] {
+        schema["properties"][field] = schemas.common(field);
+    }
+}
+
+/// Removes what OpenAPI 2 cannot express, and what would make its clients reject valid objects.
+fn simplify(schema: &mut Value) {
+    let is_open = flag(schema, "nullable") || flag(schema, PRESERVE_UNKNOWN);
+    let is_nullable = |name: &&Value| {
+        flag(&schema["additionalProperties"], "nullable")
+            || flag(&schema["properties"][name.as_str().unwrap_or_default()], "nullable")
+    };
+    let required = list(schema, "required").iter().filter(|name| !is_nullable(name));
+    let required: Vec<Value> = required.cloned().collect();
+    let is_untyped = flag(schema, "nullable")
+        || flag(schema, "x-kubernetes-int-or-string")
+        || (is_open && matches!(text(schema, "type"), "object" | "array"));
+    let Value::Object(fields) = schema else { return };
+    fields.retain(|key, _| match key.as_str() {
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "required" => false,
+        "default" | "example" | "externalDocs" => false,
+        "items" | "properties" => !is_open,
+        "type" => !is_untyped,
+        _ => true,
+    });
+    if !required.is_empty() {
+        fields.insert("required".into(), required.into());
     }
 }

@@ -65,7 +65,8 @@ impl Schemas {
             self.table(kind.fields);
         }
         self.mark(&one, &kind.resource, kind.kind);
-        let list = self.list(&one, &kind.resource, kind.kind);
+        let list = format!("{one}List");
+        self.list(&list, &one, &kind.resource, &format!("{}List", kind.kind));
         Named { one, list }
     }
 
@@ -76,10 +77,9 @@ impl Schemas {
         }
     }
 
-    pub fn list(&mut self, one: &str, resource: &skiff_proto::Resource, kind: &str) -> String {
-        let name = format!("{one}List");
-        let kind = format!("{kind}List");
-        self.reference(&name, |schemas| {
+    /// Adds the schema `name` of the list kind `kind`, whose items are of the schema `one`.
+    pub fn list(&mut self, name: &str, one: &str, resource: &skiff_proto::Resource, kind: &str) {
+        self.reference(name, |schemas| {
             let items = json!({"type": "array", "items": schemas.form.reference(one),
                 "description": "The objects in the list."});
             json!({
@@ -94,8 +94,7 @@ impl Schemas {
                 },
             })
         });
-        self.mark(&name, resource, &kind);
-        name
+        self.mark(name, resource, kind);
     }
 
     /// A field that every object has.
@@ -242,9 +241,10 @@ pub fn array(items: Value) -> Value {
 pub fn help<'a>(field: &str, own: &'a str) -> &'a str {
     match field {
         _ if !own.is_empty() => own,
-        "apiVersion" => "API group and version of the object, such as v1 or apps/v1.",
+        // The conformance tests look for the first words of this text and of that for metadata.
+        "apiVersion" => "APIVersion defines the group and version of the object, such as apps/v1.",
         "kind" => "Kind of the object, such as Pod or Deployment.",
-        "metadata" => "The object's name, namespace, labels and other metadata.",
+        "metadata" => "Standard object's metadata: name, namespace, labels and more.",
         "spec" => "The desired state of the object.",
         "status" => "The actual state of the object, as the cluster last reported it.",
         _ => "",

@@ -169,7 +169,7 @@ fn custom_resources_have_their_schema_as_written() {
     assert_eq!(
         spec(Form::V2),
         json!({"size": {"description": "How big it is."},
-            "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}})
+            "free": {"x-kubernetes-preserve-unknown-fields": true}})
     );
 }
 

@@ -27,7 +27,8 @@ tables! {
         6: string("resourceVersion"),
         /// Counter that the server increments when the desired state changes.
         7: int64("generation"),
-        /// When the object was created. Set by the server.
+        // The conformance tests look for the first four words.
+        /// CreationTimestamp is a timestamp that the server sets when it creates the object.
         8: time("creationTimestamp"),
         /// Set by the server when deletion is requested, to the end of the grace period. The object
         /// remains until its finalizers are removed.
