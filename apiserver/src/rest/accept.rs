@@ -29,12 +29,23 @@ struct Range<'a> {
 /// The first of the most wanted that there is. `typed`: the objects have messages in protobuf;
 /// metadata always has.
 pub fn negotiate(accept: &str, typed: bool) -> Result<(Format, Shape), Status> {
+    choose(accept, typed, true)
+}
+
+/// Fails with 406 if the client accepts only a Table. Reviews and other responses that are not stored
+/// objects have none.
+pub fn check_without_table(accept: &str) -> Result<(), Status> {
+    choose(accept, true, false).map(drop)
+}
+
+fn choose(accept: &str, typed: bool, has_table: bool) -> Result<(Format, Shape), Status> {
     let mut ranges: Vec<Range<'_>> = accept.split(',').filter_map(range).collect();
     if ranges.is_empty() {
         return Ok((Format::Json, Shape::Whole));
     }
     ranges.sort_by_key(|range| std::cmp::Reverse(range.preference));
-    ranges.iter().find_map(|range| range.served(typed)).ok_or_else(|| {
+    let mut served = ranges.iter().filter_map(|range| range.served(typed));
+    served.find(|(_, shape)| has_table || *shape != Shape::Table).ok_or_else(|| {
         let protobuf = if typed { ", application/vnd.kubernetes.protobuf" } else { "" };
         let message = format!(
             "only the following media types are accepted: application/json, application/yaml{protobuf}"

@@ -59,10 +59,21 @@ pub async fn to_json(content_type: &str, body: Bytes) -> Result<Bytes, Status> {
                 None => protobuf::read(&body)?,
                 question => question,
             };
-            read.map(|object| object.to_string().into())
-                .ok_or_else(|| unsupported(&["application/json", "application/yaml"]))
+            read.map(|object| object.to_string().into()).ok_or_else(|| unreadable_protobuf(&body))
         }
         _ => Err(unsupported(&["application/json", "application/yaml"])),
+    }
+}
+
+fn unreadable_protobuf(body: &[u8]) -> Status {
+    match protobuf::wire::Envelope::read(body) {
+        Some(sent) if protobuf::write::is_known(sent.api_version, sent.kind) => {
+            let kind = sent.kind;
+            Status::bad_request(format!(
+                "the protobuf of the {kind} is malformed or nested too deeply"
+            ))
+        }
+        _ => unsupported(&["application/json", "application/yaml"]),
     }
 }
 

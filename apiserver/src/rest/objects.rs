@@ -24,6 +24,7 @@ use tonic::body::Body;
 use super::accept;
 use super::query::Query;
 use super::reply::Reply;
+use super::stream::{logs, switch, upgrade};
 use super::view::{Include, View};
 use super::{Answer, Asked, body, method_not_allowed, options, reply, watch};
 use crate::core::Core;
@@ -74,9 +75,11 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, query: Query) -> A
     if verb == Verb::Watch {
         return call.watch(request).await;
     }
+    if verb == Verb::Get && call.is_log() {
+        return call.logs(request).await;
+    }
     let body = request.into_body();
     match verb {
-        Verb::Get if call.is_log() => call.logs().await,
         Verb::Get => call.get().await,
         Verb::List => call.list().await,
         Verb::Post if !named || !call.target.subresource.is_empty() => call.create(body).await,
@@ -195,7 +198,7 @@ impl Call {
             events => events?,
         };
         let view = self.view()?;
-        let mut response = match super::stream::upgrade::to_any_web_socket(&self.headers)? {
+        let mut response = match upgrade::to_any_web_socket(&self.headers)? {
             Some(upgrade) => watch::over_web_socket(&self.core, &upgrade, request, events, view)?,
             None => watch::answer(events, view),
         };
@@ -203,8 +206,13 @@ impl Call {
         Ok(response)
     }
 
-    async fn logs(&self) -> Answer {
+    async fn logs(&self, request: Request<Incoming>) -> Answer {
         let bytes = self.api.logs(&self.target, &options::logs(&self.query)?).await?;
+        if let Some(upgrade) = upgrade::to_web_socket(&self.headers, logs::PROTOCOLS)? {
+            let base64 = upgrade.protocol == logs::BASE64;
+            let serve = move |io| logs::serve(io, bytes, base64);
+            return switch(&self.core, &logs::CONNECTIONS, &upgrade, request, serve);
+        }
         let body = Body::new(StreamBody::new(bytes.map(|bytes| bytes.map(Frame::data))));
         Ok(reply::with_head(StatusCode::OK, "text/plain; charset=utf-8", body))
     }
@@ -220,17 +228,22 @@ impl Call {
 
     async fn create(&self, body: Incoming) -> Answer {
         let options = self.write_options()?;
+        let subresource = self.target.subresource.as_str();
+        // Upstream answers these with a Status, not with the pod.
+        let returns_status = matches!(subresource, "binding" | "eviction");
+        let is_review = matches!(subresource, "token" | "trace")
+            || reviews::find(&self.target.resource).is_some();
+        if returns_status || is_review {
+            accept::check_without_table(self.header(header::ACCEPT))?;
+        }
         let json = self.json(body).await?;
         let written = self.api.create(&self.target, json, &options).await?;
-        // Upstream answers these with a word, not with the pod.
-        if matches!(self.target.subresource.as_str(), "binding" | "eviction") {
+        if returns_status {
             let status = json!({"apiVersion": "v1", "kind": "Status", "metadata": {},
                 "status": "Success", "code": 201});
             return Ok(reply::json(StatusCode::CREATED, status.to_string()));
         }
-        // The answer to a question, which is no object of a kind.
-        let asks = matches!(self.target.subresource.as_str(), "token" | "trace");
-        if reviews::find(&self.target.resource).is_some() || asks {
+        if is_review {
             return Ok(reply::json(StatusCode::CREATED, written.object.json.bytes().into_owned()));
         }
         self.written(written)
@@ -309,7 +322,13 @@ impl Call {
         let kind = self.header(header::CONTENT_TYPE);
         let body = body::read(body).await?;
         // A delete need not say anything.
-        if body.is_empty() { Ok(body) } else { body::to_json(kind, body).await }
+        if body.is_empty() {
+            return Ok(body);
+        }
+        let resource = &self.target.resource;
+        let is_served = || self.core.kind(resource).is_ok() || reviews::find(resource).is_some();
+        let json = body::to_json(kind, body).await;
+        json.map_err(|unreadable| if is_served() { unreadable } else { super::not_found() })
     }
 
     fn written(&self, written: Written) -> Answer {

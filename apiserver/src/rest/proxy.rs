@@ -1,10 +1,14 @@
 //! `/api/v1/namespaces/NS/{pods,services}/[SCHEME:]NAME[:PORT]/proxy/...`: requests that are passed on
 //! to a pod or to an endpoint of a service, WebSockets too. What shows who the client is to the
-//! cluster stays here. Links in pages are left as they are; those of redirects lead here again.
+//! cluster stays here. Redirects and links in HTML are rewritten to lead through the proxy.
+
+mod html;
+mod links;
+mod response;
 
 use std::sync::Arc;
 
-use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use http::header::{self, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -23,6 +27,7 @@ use crate::core::Core;
 use crate::core::backend::{self, Backend, Io, unreachable};
 use crate::core::caller::Caller;
 use crate::server::connections::Connection;
+use links::Links;
 
 const PROXY: &str = "proxy";
 /// "", api, v1, namespaces, NS, pods, NAME, proxy
@@ -52,6 +57,8 @@ pub async fn answer(asked: Asked, target: Target) -> Answer {
         Method::PUT => "update",
         Method::PATCH => "patch",
         Method::DELETE => "delete",
+        // As upstream it has no verb, so only a rule for all verbs allows it.
+        Method::OPTIONS => "",
         _ => return Err(method_not_allowed()),
     };
     let (place, page) = split(request.uri().path(), PLACE_PARTS).ok_or_else(not_found)?;
@@ -65,9 +72,10 @@ pub async fn answer(asked: Asked, target: Target) -> Answer {
     let io = if https { encrypted(io).await? } else { io };
     let client = upgrading(&mut request);
     let request = passed_on(request, &place, &page)?;
-    let mut response = exchange(&core, io, request.map(Body::new), client, room).await?;
-    lead_here(response.headers_mut(), &place);
-    Ok(response.map(Body::new))
+    let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
+    let links = Links { host: host.unwrap_or_default().to_owned(), prefix: place };
+    let response = exchange(&core, io, request.map(Body::new), client, room).await?;
+    Ok(response::rewrite(response.map(Body::new), links))
 }
 
 /// The client's half of a connection that is to speak another protocol.
@@ -164,19 +172,6 @@ pub fn passed_on<B>(request: Request<B>, place: &str, page: &str) -> Result<Requ
     Ok(Request::from_parts(parts, body))
 }
 
-/// Redirects within the pod's own server stay within the proxy.
-fn lead_here(headers: &mut HeaderMap, place: &str) {
-    let Some(location) = headers.get(header::LOCATION).and_then(|value| value.to_str().ok()) else {
-        return;
-    };
-    if location.starts_with('/')
-        && !location.starts_with("//")
-        && let Ok(here) = HeaderValue::try_from(format!("{place}{location}"))
-    {
-        headers.insert(header::LOCATION, here);
-    }
-}
-
 /// Pods have certificates of anybody's: who they are the cluster's network says.
 async fn encrypted(io: Box<dyn Io>) -> Result<Box<dyn Io>, Status> {
     let config = tls::unverified::client().map_err(Status::internal)?;
@@ -229,21 +224,6 @@ mod tests {
         assert_eq!(header("x-forwarded-uri"), Some(&*format!("{PLACE}/a")));
         for name in ["authorization", "impersonate-user", "connection"] {
             assert_eq!(header(name), None, "{name}");
-        }
-    }
-
-    #[test]
-    fn redirects_stay_within_the_proxy() {
-        for (from, to) in [
-            ("/login", format!("{PLACE}/login")),
-            ("other", "other".to_owned()),
-            ("//elsewhere/", "//elsewhere/".to_owned()),
-            ("https://elsewhere/", "https://elsewhere/".to_owned()),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert(header::LOCATION, HeaderValue::from_static(from));
-            lead_here(&mut headers, PLACE);
-            assert_eq!(headers[header::LOCATION], to);
         }
     }
 }

@@ -11,7 +11,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
+use serde_json::json;
 use skiff_apiserver::{Config, join};
 use skiff_client::grpc::Said;
 use skiff_client::{Api, ListOptions, RestApi, Target, WatchEvent, WatchOptions, WriteOptions};
@@ -29,7 +29,7 @@ use crate::support::{Server, value};
 const THINGS: Resource = Resource::new("lab.example.com", "v1", "things");
 
 /// An address of this machine that others reach, too: endpoints have no others. Nothing is sent.
-fn own_address() -> IpAddr {
+pub fn own_address() -> IpAddr {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
     socket.connect("198.51.100.1:9").expect("a machine with a route");
     socket.local_addr().unwrap().ip()
@@ -106,6 +106,12 @@ async fn register(face: &TlsServer, name: &str, port: u16, ca: &Ca) {
     server.create(&API_SERVICES, "", registered).await.unwrap();
 }
 
+async fn set_available(face: &TlsServer, name: &str, status: &str) {
+    let target = Target::one(&API_SERVICES, "", &format!("v1.{name}.example.com"));
+    let patch = json!({"status": {"conditions": [{"type": "Available", "status": status}]}});
+    face.server.merge(&target.subresource("status"), patch).await.unwrap();
+}
+
 async fn face(ca: Arc<Ca>) -> TlsServer {
     let join = join::Config {
         ca: tokio::sync::watch::channel(ca).1,
@@ -129,6 +135,10 @@ async fn groups_of_another_server_are_asked_there() {
     let api = as_user("jane", Some("system:masters"));
 
     let thing = Target::one(&THINGS, "", "a");
+    assert_eq!(api.get(&thing).await.unwrap_err().code, 503);
+    set_available(&face, "lab", "False").await;
+    assert_eq!(api.get(&thing).await.unwrap_err().code, 503);
+    set_available(&face, "lab", "True").await;
     let told = value(&api.get(&thing).await.unwrap());
     assert_eq!(told["user"], "jane");
     assert_eq!(told["groups"], "system:masters system:authenticated");
@@ -175,15 +185,13 @@ async fn a_server_that_says_nothing_hides_no_other_group() {
     assert_eq!((of("lab.example.com"), of("silent.example.com"), of("apps") > 3), (1, 0, true));
     // Once the controller has said that they are gone, nobody waits for them.
     for name in ["silent", "closed"] {
-        let target = Target::one(&API_SERVICES, "", &format!("v1.{name}.example.com"));
-        let gone: Value = json!({"status": {"conditions": [{"type": "Available",
-            "status": "False", "reason": "FailedDiscoveryCheck", "message": "no answer"}]}});
-        face.server.merge(&target.subresource("status"), gone).await.unwrap();
+        set_available(&face, name, "False").await;
     }
     let began = Instant::now();
     api.discover().await.unwrap();
     // Waiting for the silent server would take its whole timeout of five seconds.
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    set_available(&face, "closed", "True").await;
     let closed = Target::one(&Resource::new("closed.example.com", "v1", "things"), "", "a");
     let refused = api.get(&closed).await.unwrap_err();
     assert_eq!((refused.code, &*refused.reason), (503, "ServiceUnavailable"), "{refused}");

@@ -1,7 +1,7 @@
 //! Looks at who serves a group when something about it changes, and again while it does not answer.
 
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use skiff_client::{Queue, Target};
@@ -10,15 +10,12 @@ use skiff_proto::model::{ApiService, EndpointSlice};
 use skiff_proto::resource::API_SERVICES;
 use skiff_proto::{ObjectKey, Resource, Timestamp};
 
-use super::plan::{Fault, check};
+use super::plan::{Fault, check, retry_delay};
 use crate::caches::{Caches, read, service_of, term};
 use crate::conditions;
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};
-
-/// As upstream: no event tells that a server answers again.
-const AGAIN: Duration = Duration::from_secs(30);
 
 static OUTAGES: CounterVec<2> = CounterVec::new(
     "aggregator_unavailable_apiservice_total",
@@ -121,6 +118,8 @@ impl Reconcile for ApiServiceController {
         };
         let mut status = service.value.status.clone();
         conditions::set(&mut status.conditions, condition);
+        let available = conditions::find(&status.conditions, "Available");
+        let since = available.and_then(|condition| condition.last_transition_time).unwrap_or(now);
         if status != service.value.status {
             let write = |value: &mut Value| value["status"] = json!(status);
             self.writer.update_status(&API_SERVICES, &service.object, write).await?;
@@ -131,6 +130,6 @@ impl Reconcile for ApiServiceController {
                 OUTAGES.add([&key.name, fault.reason], 1);
             }
         }
-        Ok(Activation::default().recheck(looked.is_err().then_some(AGAIN)))
+        Ok(Activation::default().recheck(looked.is_err().then(|| retry_delay(since, now))))
     }
 }

@@ -1,5 +1,8 @@
 //! Whether there is anybody to ask. Pure.
 
+use std::time::Duration;
+
+use skiff_proto::Timestamp;
 use skiff_proto::model::{EndpointSlice, Service, ServiceReference};
 
 /// Why a server is not available: upstream's reason and words.
@@ -7,6 +10,12 @@ use skiff_proto::model::{EndpointSlice, Service, ServiceReference};
 pub struct Fault {
     pub reason: &'static str,
     pub message: String,
+}
+
+/// When to check a server that has been unavailable `since`. No event reports its recovery, and its
+/// requests are rejected until then, so the delay starts at a second and doubles up to 30.
+pub fn retry_delay(since: Timestamp, now: Timestamp) -> Duration {
+    Duration::from_secs((now.unix() - since.unix()).clamp(1, 30).unsigned_abs())
 }
 
 pub fn check(
@@ -80,5 +89,12 @@ mod tests {
         checked(port(443), slice(false), missing);
         checked(port(443), slice(true), "ok");
         checked(Some(json!({"type": "ExternalName"})), none(), "ok");
+    }
+
+    #[test]
+    fn the_retry_delay_grows_with_the_outage() {
+        let at = |seconds| Timestamp::from_unix(seconds).expect("valid");
+        let delays = [90, 100, 108, 1000].map(|now| retry_delay(at(100), at(now)).as_secs());
+        assert_eq!(delays, [1, 1, 8, 30]);
     }
 }

@@ -34,6 +34,12 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, by: ApiService) ->
         Verb::Connect | Verb::Other => return Err(method_not_allowed()),
     };
     Caller::new(asked.core.clone(), asked.user.clone()).allow_elsewhere(verb, &target).await?;
+    // Discovery is exempt, because the controller that sets this condition reads it.
+    if !by.status.conditions.iter().any(|c| c.type_ == "Available" && c.status == "True") {
+        let name = &by.metadata.name;
+        let message = format!("service unavailable: the APIService {name} is not Available");
+        return Err(Status::unavailable(message));
+    }
     pass_on(asked, by).await
 }
 

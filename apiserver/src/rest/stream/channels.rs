@@ -1,6 +1,8 @@
-//! `v4.channel.k8s.io` and `v5.channel.k8s.io`: exec and attach over a WebSocket. A message's
-//! first byte says which stream the rest belongs to; since v5 a client can end one. Pure.
+//! Exec and attach over a WebSocket. A message's first byte says which stream the rest belongs to.
+//! Since `v5.channel.k8s.io` a client can end one. Pure.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
 
 pub const STDIN: u8 = 0;
@@ -12,8 +14,10 @@ pub const RESIZE: u8 = 4;
 /// Followed by the number of the stream that the client has ended.
 const CLOSE: u8 = 255;
 
-/// The protocols, the best first.
-pub const PROTOCOLS: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
+/// A message of the base64 protocols.
+pub fn encode_base64(channel: u8, data: &[u8]) -> String {
+    format!("{channel}{}", STANDARD.encode(data))
+}
 
 /// What a client says.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,16 +41,29 @@ pub struct Reader {
     /// Of the message under way.
     channel: Option<u8>,
     sizes: Sizes,
+    /// In the base64 protocols, the characters of an incomplete group of four.
+    base64: Option<Vec<u8>>,
 }
 
 impl Reader {
+    pub fn new(base64: bool) -> Self {
+        Self { base64: base64.then(Vec::new), ..Self::default() }
+    }
+
     /// `first`: a message begins with this piece.
     pub fn read(&mut self, mut data: Bytes, first: bool) -> Option<Said> {
         if first {
             self.channel = None;
+            self.base64.iter_mut().for_each(Vec::clear);
         }
         if self.channel.is_none() && !data.is_empty() {
-            self.channel = Some(data.get_u8());
+            let zero = if self.base64.is_some() { b'0' } else { 0 };
+            self.channel = Some(data.get_u8().wrapping_sub(zero));
+        }
+        if let Some(held) = &mut self.base64 {
+            held.extend(data.iter().filter(|byte| !matches!(byte, b'\r' | b'\n')));
+            let complete = held.drain(..held.len() / 4 * 4);
+            data = STANDARD.decode(complete.as_slice()).ok()?.into();
         }
         if data.is_empty() {
             return None;
@@ -130,6 +147,22 @@ mod tests {
                 Said::CloseStdin
             ]
         );
+    }
+
+    #[test]
+    fn base64_may_be_split_anywhere() {
+        let message = b"0aGVs\nbG8h/w==";
+        for at in 0..message.len() {
+            let mut reader = Reader::new(true);
+            assert_eq!(reader.read(Bytes::from_static(b"0not base64!"), true), None);
+            let mut stdin = Vec::new();
+            for (piece, first) in [(&message[..at], true), (&message[at..], false)] {
+                if let Some(Said::Stdin(data)) = reader.read(Bytes::copy_from_slice(piece), first) {
+                    stdin.extend(data);
+                }
+            }
+            assert_eq!(stdin, b"hello!\xff", "{at}");
+        }
     }
 
     /// No panic, and little is held.

@@ -15,18 +15,18 @@ use skiff_client::{
     Api, AttachOptions, ExecInput, ExecOptions, ExecOutput, ExecOutputStream, Target,
 };
 use skiff_proto::Status;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tonic::body::Body;
 
-use super::channels::{self, ERROR, PROTOCOLS, Reader, STDERR, STDOUT, Said, Sizes};
+use super::channels::{self, ERROR, Reader, STDERR, STDOUT, Said, Sizes};
+use super::protocol::{OVER_SPDY, OVER_WEB_SOCKET, Protocol};
 use super::query::Query;
 use super::spdy::{Input, Output, Session};
 use super::{STREAMS, WEB_SOCKET, switch, upgrade};
 use crate::core::Core;
 use crate::core::edge::Edge;
 
-/// Over SPDY the error stream's form is the same since v4.
-const SPDY_PROTOCOLS: &[&str] = &["v4.channel.k8s.io"];
 /// Pieces of input that wait for the container.
 const QUEUED_INPUT: usize = 16;
 /// How long a client may take to open the streams it asked for.
@@ -65,7 +65,7 @@ pub async fn answer(
         let why = "you must specify at least 1 of stdin, stdout, stderr";
         return Err(Status::bad_request(why));
     }
-    let upgrade = upgrade::negotiate(request.headers(), SPDY_PROTOCOLS, PROTOCOLS)?;
+    let upgrade = upgrade::negotiate(request.headers(), OVER_SPDY, OVER_WEB_SOCKET)?;
     let (input, said) = mpsc::channel(QUEUED_INPUT);
     let said = Box::pin(received(said));
     let container = query.text("container");
@@ -79,11 +79,11 @@ pub async fn answer(
         let options = ExecOptions { container, command, stdin: wanted.stdin, tty };
         caller.exec(&pod, &options, said).await?
     };
-    let wire = upgrade.wire;
+    let (wire, protocol) = (upgrade.wire, Protocol::named(&upgrade.protocol));
     switch(core, &STREAMS, &upgrade, request, move |io| async move {
         match wire {
-            Wire::WebSocket(_) => over_web_socket(io, wanted, input, output).await,
-            Wire::Plain => over_spdy(io, wanted, input, output).await,
+            Wire::WebSocket(_) => over_web_socket(io, protocol, wanted, input, output).await,
+            Wire::Plain => over_spdy(io, protocol, wanted, input, output).await,
         }
     })
 }
@@ -96,7 +96,8 @@ pub fn received<T: Send>(receiver: mpsc::Receiver<T>) -> impl Stream<Item = T> +
 }
 
 async fn over_web_socket(
-    io: TokioIo<Upgraded>,
+    io: impl AsyncRead + AsyncWrite + Send + 'static,
+    protocol: Protocol,
     wanted: Wanted,
     input: mpsc::Sender<ExecInput>,
     output: ExecOutputStream,
@@ -110,12 +111,12 @@ async fn over_web_socket(
     } else {
         ERROR
     };
-    let back = Back::Channels(sender);
+    let back = if protocol.base64 { Back::Base64Channels(sender) } else { Back::Channels(sender) };
     if back.write(first, &[]).await.is_err() {
         return;
     }
     let listen = async {
-        let mut reader = Reader::default();
+        let mut reader = Reader::new(protocol.base64);
         while let Ok(Some(piece)) = receiver.next().await {
             let Some(said) = reader.read(piece.data, piece.first) else { continue };
             // A command that does not read any more still has something to say.
@@ -124,7 +125,7 @@ async fn over_web_socket(
     };
     let tell = async {
         tokio::time::sleep(CLIENT_STREAMS).await;
-        back.tell(output, wanted).await;
+        back.tell(output, protocol, wanted).await;
     };
     tokio::select! {
         () = listen => return,
@@ -135,13 +136,14 @@ async fn over_web_socket(
 
 async fn over_spdy(
     io: TokioIo<Upgraded>,
+    protocol: Protocol,
     wanted: Wanted,
     input: mpsc::Sender<ExecInput>,
     output: ExecOutputStream,
 ) {
     let (sender, receiver) = upgraded::open(io, Wire::Plain);
     let mut opened = Session::start(sender, receiver);
-    let gathering = gather(&mut opened, wanted);
+    let gathering = gather(&mut opened, protocol, wanted);
     let Ok(Some(mut streams)) = tokio::time::timeout(STREAMS_TIMEOUT, gathering).await else {
         tracing::debug!("a client did not open the streams it asked for");
         return;
@@ -177,17 +179,19 @@ async fn over_spdy(
         () = stdin => {}
         () = resize => {}
         () = hung_up => {}
-        () = back.tell(output, wanted) => {}
+        () = back.tell(output, protocol, wanted) => {}
     }
 }
 
 /// The streams that a client has asked for, by their type; `None`: it has gone.
 async fn gather(
     opened: &mut mpsc::Receiver<super::spdy::Stream>,
+    protocol: Protocol,
     wanted: Wanted,
 ) -> Option<HashMap<String, super::spdy::Stream>> {
     let Wanted { stdin, stdout, stderr, tty } = wanted;
-    let count = 1 + [stdin, stdout, stderr, tty].into_iter().filter(|wanted| *wanted).count();
+    let resize = tty && protocol.has_resize_stream();
+    let count = 1 + [stdin, stdout, stderr, resize].into_iter().filter(|wanted| *wanted).count();
     let mut streams = HashMap::new();
     while streams.len() < count {
         let stream = opened.recv().await?;
@@ -199,6 +203,7 @@ async fn gather(
 /// The way back to the client.
 enum Back {
     Channels(upgraded::Sender),
+    Base64Channels(upgraded::Sender),
     Streams { error: Output, stdout: Option<Output>, stderr: Option<Output> },
 }
 
@@ -206,6 +211,9 @@ impl Back {
     async fn write(&self, channel: u8, data: &[u8]) -> Result<(), Gone> {
         match self {
             Self::Channels(sender) => sender.send(&[&[channel], data]).await,
+            Self::Base64Channels(sender) => {
+                sender.send_text(channels::encode_base64(channel, data).as_bytes()).await
+            }
             Self::Streams { error, stdout, stderr } => {
                 let stream = match channel {
                     STDOUT => stdout.as_ref(),
@@ -221,7 +229,7 @@ impl Back {
     }
 
     /// Everything that the container says, and how it ended.
-    async fn tell(self, mut output: ExecOutputStream, wanted: Wanted) {
+    async fn tell(self, mut output: ExecOutputStream, protocol: Protocol, wanted: Wanted) {
         let status = loop {
             let (channel, data) = match output.next().await {
                 Some(Ok(ExecOutput::Stdout(data))) if wanted.stdout => (STDOUT, data),
@@ -236,11 +244,13 @@ impl Back {
             }
         };
         // Who is gone misses the end.
-        let _ = self.end(&status).await;
+        let _ = self.end(&protocol.encode_status(&status)).await;
     }
 
-    async fn end(self, status: &serde_json::Value) -> Result<(), Gone> {
-        self.write(ERROR, status.to_string().as_bytes()).await?;
+    async fn end(self, status: &str) -> Result<(), Gone> {
+        if !status.is_empty() {
+            self.write(ERROR, status.as_bytes()).await?;
+        }
         let Self::Streams { error, stdout, stderr } = self else { return Ok(()) };
         for stream in [stdout, stderr, Some(error)].into_iter().flatten() {
             stream.finish().await?;
@@ -270,5 +280,52 @@ impl From<Said> for ExecInput {
             Said::CloseStdin => Self::CloseStdin,
             Said::Resize(channels::Size { width, height }) => Self::Resize { width, height },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use skiff_client::websocket::Speaker;
+
+    use super::*;
+
+    /// Sends one message to a command that echoes it and exits with `code`. Returns all messages
+    /// from the server.
+    async fn echo(protocol: &str, message: &[u8], code: i32) -> Vec<String> {
+        let (server, client) = tokio::io::duplex(4096);
+        let (input, stdin) = mpsc::channel(1);
+        let output = received(stdin).take(1).flat_map(move |input| {
+            let data = if let ExecInput::Stdin(data) = input { data } else { Bytes::new() };
+            futures_util::stream::iter([Ok(ExecOutput::Stdout(data)), Ok(ExecOutput::Exit(code))])
+        });
+        let wanted = Wanted { stdin: true, stdout: true, stderr: true, tty: false };
+        let protocol = Protocol::named(protocol);
+        tokio::spawn(over_web_socket(server, protocol, wanted, input, Box::pin(output)));
+        let (sender, mut receiver) = upgraded::open(client, Wire::WebSocket(Speaker::Client));
+        sender.send(&[message]).await.expect("connected");
+        let mut messages = Vec::new();
+        while let Some(piece) = receiver.next().await.expect("a message") {
+            messages.push(String::from_utf8_lossy(&piece.data).into_owned());
+        }
+        messages
+    }
+
+    #[tokio::test]
+    async fn before_version_4_only_a_failure_has_a_status() {
+        let failure = "\x03command terminated with non-zero exit code: exit status 7";
+        for protocol in ["", "channel.k8s.io"] {
+            assert_eq!(echo(protocol, b"\0hi", 0).await, ["\x01", "\x01hi"]);
+            assert_eq!(echo(protocol, b"\0hi", 7).await, ["\x01", "\x01hi", failure]);
+        }
+        let success = format!("\x03{}", ended(0));
+        assert_eq!(echo("v4.channel.k8s.io", b"\0hi", 0).await, ["\x01", "\x01hi", &success]);
+    }
+
+    #[tokio::test]
+    async fn base64_protocols_name_channels_by_digits() {
+        assert_eq!(echo("base64.channel.k8s.io", b"0aGk=", 0).await, ["1", "1aGk="]);
+        let success = "3eyJtZXRhZGF0YSI6e30sInN0YXR1cyI6IlN1Y2Nlc3MifQ==";
+        assert_eq!(echo("v4.base64.channel.k8s.io", b"0aGk=", 0).await, ["1", "1aGk=", success]);
     }
 }

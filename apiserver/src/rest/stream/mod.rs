@@ -13,6 +13,8 @@
 mod channels;
 mod command;
 mod forward;
+pub mod logs;
+mod protocol;
 mod query;
 mod spdy;
 pub mod upgrade;

@@ -39,8 +39,8 @@ pub fn negotiate(
     if !offers(headers, CONNECTION, "upgrade") {
         return Err(Status::bad_request("Upgrade request required"));
     }
-    if offers(headers, UPGRADE, WEB_SOCKET_UPGRADE) {
-        return handshake(headers, choose(headers, SEC_WEBSOCKET_PROTOCOL, web_socket)?.into());
+    if let Some(upgrade) = to_web_socket(headers, web_socket)? {
+        return Ok(upgrade);
     }
     if offers(headers, UPGRADE, SPDY) {
         let protocol = choose(headers, STREAM_PROTOCOL, spdy)?.into();
@@ -51,14 +51,29 @@ pub fn negotiate(
     )))
 }
 
+/// Chooses the first of `served` that the client offers. `None` if it asks for no WebSocket.
+pub fn to_web_socket(
+    headers: &HeaderMap,
+    served: &[&'static str],
+) -> Result<Option<Upgrade>, Status> {
+    if !is_web_socket(headers) {
+        return Ok(None);
+    }
+    handshake(headers, choose(headers, SEC_WEBSOCKET_PROTOCOL, served)?.into()).map(Some)
+}
+
 /// For a watch, whose messages are the same in every subprotocol: the client gets the first that it
 /// offers. `None`: it asks for no WebSocket.
 pub fn to_any_web_socket(headers: &HeaderMap) -> Result<Option<Upgrade>, Status> {
-    if !offers(headers, CONNECTION, "upgrade") || !offers(headers, UPGRADE, WEB_SOCKET_UPGRADE) {
+    if !is_web_socket(headers) {
         return Ok(None);
     }
     let protocol = values(headers, SEC_WEBSOCKET_PROTOCOL).next().unwrap_or_default();
     handshake(headers, protocol.to_owned().into()).map(Some)
+}
+
+fn is_web_socket(headers: &HeaderMap) -> bool {
+    offers(headers, CONNECTION, "upgrade") && offers(headers, UPGRADE, WEB_SOCKET_UPGRADE)
 }
 
 fn handshake(headers: &HeaderMap, protocol: Cow<'static, str>) -> Result<Upgrade, Status> {
@@ -77,17 +92,20 @@ fn offers(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     values(headers, name).any(|value| value.eq_ignore_ascii_case(wanted))
 }
 
+/// The empty name in `served` matches a client that offers nothing.
 fn choose(
     headers: &HeaderMap,
     name: HeaderName,
     served: &[&'static str],
 ) -> Result<&'static str, Status> {
     let offered: Vec<&str> = values(headers, name).collect();
-    served.iter().copied().find(|known| offered.contains(known)).ok_or_else(|| {
+    let is_offered =
+        |known: &&str| offered.contains(known) || (offered.is_empty() && known.is_empty());
+    served.iter().copied().find(is_offered).ok_or_else(|| {
         let message = format!(
             "unable to upgrade: unable to negotiate protocol: client supports [{}], server accepts [{}]",
             offered.join(" "),
-            served.join(" ")
+            served.join(" ").trim_end()
         );
         Status::new(reason::FORBIDDEN, message)
     })

@@ -63,9 +63,10 @@ impl Reader<'_> {
             (Shape::Time, wire) => one(Scalar::Time, wire),
             (Shape::Float, Wire::Fixed64(bits)) => number(f64::from_bits(bits)),
             (Shape::Any | Shape::Anys, Wire::Bytes(bytes)) => self.json(bytes),
-            (Shape::Object(table) | Shape::Objects(table) | Shape::MapOf(table), Wire::Bytes(bytes)) => {
-                self.message(table, bytes).map(Value::Object)
-            }
+            (
+                Shape::Object(table) | Shape::Objects(table) | Shape::MapOf(table),
+                Wire::Bytes(bytes),
+            ) => self.message(table, bytes).map(Value::Object),
             (Shape::MapOfSchemaOrTexts, Wire::Bytes(bytes)) => {
                 self.schema_or_list(Shape::Texts, bytes)
             }

@@ -1,0 +1,113 @@
+//! Protobuf for CRDs and APIServices, and requests for formats that do not exist.
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use serde_json::{Value, json};
+use skiff_apiserver::Config;
+use skiff_kinds::protobuf::wire::{self, Envelope, Wire};
+use skiff_kinds::protobuf::{self, write::Document};
+
+use crate::custom::certs;
+use crate::grpc::TlsServer;
+use crate::raw_http::{content, send};
+
+const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+const HEADERS: &[(&str, &str)] = &[("content-type", PROTOBUF), ("accept", PROTOBUF)];
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
+fn encode(object: &Value) -> Vec<u8> {
+    let (json, text) = (object.to_string(), |key: &str| object[key].as_str().unwrap());
+    let (api_version, kind) = (text("apiVersion"), text("kind"));
+    protobuf::write::one(Document { api_version, kind, json: json.as_bytes() }).unwrap()
+}
+
+fn decode(body: &[u8]) -> Value {
+    protobuf::read(body).unwrap().unwrap_or_else(|| panic!("{}", body.escape_ascii()))
+}
+
+/// The last field `number` of a message.
+fn field(message: &[u8], number: u64) -> &[u8] {
+    match wire::fields(message).unwrap().into_iter().rfind(|(found, _)| *found == number) {
+        Some((_, Wire::Bytes(bytes))) => bytes,
+        _ => panic!("no field {number}"),
+    }
+}
+
+async fn check_verbs(path: &str, object: Value) {
+    let server = TlsServer::with(Config::default()).await;
+    let call = async |method: &str, path: String, body: Vec<u8>| {
+        content(send(&server, method, &path, HEADERS, body).await).await
+    };
+    let name = object["metadata"]["name"].as_str().unwrap();
+    let created = decode(&call("POST", path.into(), encode(&object)).await);
+    let json = content(send(&server, "GET", &format!("{path}/{name}"), &[], "").await).await;
+    let spec = serde_json::from_slice::<Value>(&json).unwrap()["spec"].take();
+    assert_eq!(created["spec"], spec);
+    assert_eq!(spec["group"], object["spec"]["group"]);
+    assert_eq!(decode(&call("GET", format!("{path}/{name}"), vec![]).await)["spec"], spec);
+
+    let selected = format!("{path}?fieldSelector=metadata.name%3D{name}");
+    let list = call("GET", selected.clone(), vec![]).await;
+    let list = Envelope::read(&list).unwrap();
+    let (item, kind) = (field(list.raw, 2), list.kind.strip_suffix("List").unwrap());
+    let item = [&wire::envelope(list.api_version, kind, item.len())[..], item].concat();
+    assert_eq!(decode(&item)["spec"], spec);
+
+    let mut watch = send(&server, "GET", &format!("{selected}&watch=1"), HEADERS, "").await;
+    let mut events = Vec::new();
+    let event = loop {
+        let frame = watch.body_mut().frame().await.unwrap().unwrap();
+        events.extend(frame.into_data().unwrap());
+        if let Some((length, rest)) = events.split_first_chunk()
+            && let Some(event) = rest.get(..u32::from_be_bytes(*length) as usize)
+        {
+            break event.to_vec();
+        }
+    };
+    assert_eq!(field(&event, 1), b"ADDED");
+    assert_eq!(decode(field(field(&event, 2), 1))["spec"], spec);
+}
+
+#[tokio::test]
+async fn crds_in_protobuf() {
+    let mut crd = certs();
+    crd["apiVersion"] = "apiextensions.k8s.io/v1".into();
+    crd["kind"] = "CustomResourceDefinition".into();
+    check_verbs(CRDS, crd).await;
+}
+
+#[tokio::test]
+async fn api_services_in_protobuf() {
+    let service = json!({"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
+        "metadata": {"name": "v1.lab.example.com"},
+        "spec": {"group": "lab.example.com", "version": "v1", "caBundle": "AP8=",
+            "groupPriorityMinimum": 100, "versionPriority": 10,
+            "service": {"name": "lab", "namespace": "default"}}});
+    check_verbs("/apis/apiregistration.k8s.io/v1/apiservices", service).await;
+}
+
+#[tokio::test]
+async fn unreadable_protobuf_gets_the_code_of_its_cause() {
+    let server = TlsServer::with(Config::default()).await;
+    let body = |api_version, kind| [wire::envelope(api_version, kind, 1), vec![0xff]].concat();
+    for (path, body, code) in [
+        ("/apis/none.example.com/v1/things", body("none.example.com/v1", "Thing"), 404),
+        (CRDS, body("apiextensions.k8s.io/v1", "CustomResourceDefinition"), 400),
+        (CRDS, body("none.example.com/v1", "Thing"), 415),
+    ] {
+        assert_eq!(send(&server, "POST", path, HEADERS, body).await.status(), code, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_review_has_no_table() {
+    let server = TlsServer::with(Config::default()).await;
+    let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    let review =
+        Bytes::from(r#"{"spec": {"nonResourceAttributes": {"path": "/", "verb": "get"}}}"#);
+    let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    for (accept, code) in [(table, 406), (&format!("{table},application/json"), 201)] {
+        let response = send(&server, "POST", path, &[("accept", accept)], review.clone()).await;
+        assert_eq!(response.status(), code, "{accept}");
+    }
+}
