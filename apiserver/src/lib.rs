@@ -4,11 +4,14 @@
 // boxing it would only move the cost to every reader.
 #![allow(clippy::result_large_err)]
 
+pub mod admission;
 pub mod authn;
 pub mod authz;
 pub mod cache;
 mod caught_body;
+pub mod context;
 pub mod core;
+pub mod egress;
 pub mod grpc;
 pub mod join;
 pub mod rest;

@@ -39,8 +39,20 @@ pub struct Binding {
 impl Binding {
     /// Reads and validates the body of the request.
     pub fn decode(json: &[u8], validation: FieldValidation) -> Result<Self, Status> {
+        Self::from_body(&Self::decode_body(json, validation)?.0)
+    }
+
+    /// Returns the body of the request and the warnings.
+    pub fn decode_body(
+        json: &[u8],
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
         let identity = Identity { group: "", version: "v1", kind: "Binding" };
-        let (body, _) = decode_as(identity, &BINDING, json, validation)?;
+        decode_as(identity, &BINDING, json, validation)
+    }
+
+    /// Validates a decoded body.
+    pub fn from_body(body: &Value) -> Result<Self, Status> {
         let (metadata, target) = (&body["metadata"], &body["target"]);
         let kind = text(target, "kind");
         if !matches!(kind, "" | "Node") {

@@ -75,11 +75,25 @@ pub enum Verdict {
 impl Eviction {
     /// `pod` is the name in the request's path.
     pub fn decode(json: &[u8], pod: &str, validation: FieldValidation) -> Result<Self, Status> {
+        Self::from_body(&Self::decode_body(json, validation)?.0, pod)
+    }
+
+    /// Returns the body of the request as `policy/v1`, and the warnings.
+    pub fn decode_body(
+        json: &[u8],
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
         // Clients of before 1.22 know no other version, which says the same.
         let old = json.windows(14).any(|bytes| bytes == b"policy/v1beta1");
         let version = if old { "v1beta1" } else { "v1" };
         let identity = Identity { group: "policy", version, kind: "Eviction" };
-        let (body, _) = decode_as(identity, &EVICTION, json, validation)?;
+        let (mut body, warnings) = decode_as(identity, &EVICTION, json, validation)?;
+        body["apiVersion"] = "policy/v1".into();
+        Ok((body, warnings))
+    }
+
+    /// Validates a decoded body.
+    pub fn from_body(body: &Value, pod: &str) -> Result<Self, Status> {
         let name = text(&body["metadata"], "name");
         if !name.is_empty() && name != pod {
             return Err(Status::bad_request("name in URL does not match name in Eviction object"));

@@ -120,7 +120,9 @@ impl KindRef {
     pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Builtin(a), Builtin(b)) => std::ptr::eq(*a, *b),
-            (Custom(a), Custom(b)) => Arc::ptr_eq(a, b),
+            (Custom(a), Custom(b)) => {
+                Arc::ptr_eq(a.definition(), b.definition()) && a.resource == b.resource
+            }
             _ => false,
         }
     }

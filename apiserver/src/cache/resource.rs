@@ -150,6 +150,11 @@ impl ResourceCache {
         }
     }
 
+    /// The revision of the last change to this resource, or of the first list.
+    pub fn revision(&self) -> i64 {
+        self.read().revision
+    }
+
     pub fn get(&self, path: &str) -> Option<Arc<Entry>> {
         self.read().objects.get(path).cloned()
     }

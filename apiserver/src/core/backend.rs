@@ -130,7 +130,7 @@ impl Core {
     }
 
     /// A connection to an endpoint of a service, for the server itself.
-    pub(super) async fn connect_to_service(
+    pub async fn connect_to_service(
         &self,
         namespace: &str,
         name: &str,
