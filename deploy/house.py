@@ -24,11 +24,11 @@ CONFINED = {
     "cni-plugin": {"skiff-cni"},
 }
 # Crates that must stay without async runtime.
-SYNCHRONOUS = {"skiff-cni", "skiff-kinds", "skiff-proto"}
+SYNCHRONOUS = {"skiff-cel", "skiff-cni", "skiff-kinds", "skiff-proto"}
 # Files and folders of these names decide and touch nothing.
 PURE = {"plan", "render", "table", "tracker", "matcher", "zone", "mvcc", "machine"}
 # Whole crates that do.
-PURE_CRATES = {"kinds", "proto"}
+PURE_CRATES = {"cel", "kinds", "proto"}
 WORLD = re.compile(
     r"\btokio::|\basync fn\b|\.await\b|\bstd::fs\b|\bstd::process\b|\bstd::thread\b"
     r"|\b(Tcp|Udp|Unix)(Stream|Listener|Socket|Datagram)\b|\bInstant::now\b|\bSystemTime::now\b|\bnow_utc\b"

@@ -4,32 +4,6 @@ fn all_digits(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_digit())
 }
 
-/// Groups of 8, 4, 4, 4 and 12 hexadecimal digits, with or without each dash.
-pub(super) fn is_uuid(text: &str, version: Option<char>) -> bool {
-    let mut digits = String::with_capacity(32);
-    let mut rest = text;
-    for (at, length) in [8, 4, 4, 4, 12].into_iter().enumerate() {
-        if at > 0 {
-            rest = rest.strip_prefix('-').unwrap_or(rest);
-        }
-        let Some(group) = rest.get(..length) else { return false };
-        if !group.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return false;
-        }
-        digits.push_str(group);
-        rest = &rest[length..];
-    }
-    let (Some(kind), Some(variant)) = (digits.chars().nth(12), digits.chars().nth(16)) else {
-        return false;
-    };
-    let fits = match version {
-        None => true,
-        Some('3') => kind == '3',
-        Some(version) => kind == version && "89abAB".contains(variant),
-    };
-    rest.is_empty() && fits
-}
-
 /// Without the spaces and dashes that people write.
 fn compact(text: &str) -> String {
     text.chars().filter(|c| !matches!(c, '-' | ' ' | '\t' | '\n' | '\r' | '\x0c')).collect()
@@ -103,12 +77,4 @@ pub(super) fn is_rgb_color(text: &str) -> bool {
         let parts: Vec<&str> = inner.split(',').collect();
         parts.len() == 3 && parts.into_iter().all(part)
     })
-}
-
-/// Standard base64 with padding, of at least one byte.
-pub(super) fn is_base64(text: &str) -> bool {
-    let digits = text.trim_end_matches('=');
-    let padding = text.len() - digits.len();
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'+' || b == b'/';
-    !digits.is_empty() && padding <= 2 && text.len().is_multiple_of(4) && digits.bytes().all(plain)
 }

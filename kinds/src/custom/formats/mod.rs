@@ -3,7 +3,8 @@
 
 mod codes;
 mod net;
-mod time;
+
+use skiff_cel::syntax::{Url, is_base64, is_uuid, time};
 
 use super::schema::Shape;
 
@@ -102,17 +103,17 @@ impl Format {
     pub fn accepts(self, text: &str) -> bool {
         match self {
             Self::BsonObjectId => text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit()),
-            Self::Uri => net::is_request_uri(text),
+            Self::Uri => Url::parse(text).is_ok(),
             Self::Email => net::is_email(text),
             Self::Hostname => net::is_hostname(text),
             Self::Ipv4 => net::is_ipv4(text),
             Self::Ipv6 => net::is_ipv6(text),
             Self::Cidr => net::is_cidr(text),
             Self::Mac => net::is_mac(text),
-            Self::Uuid => codes::is_uuid(text, None),
-            Self::Uuid3 => codes::is_uuid(text, Some('3')),
-            Self::Uuid4 => codes::is_uuid(text, Some('4')),
-            Self::Uuid5 => codes::is_uuid(text, Some('5')),
+            Self::Uuid => is_uuid(text, None),
+            Self::Uuid3 => is_uuid(text, Some('3')),
+            Self::Uuid4 => is_uuid(text, Some('4')),
+            Self::Uuid5 => is_uuid(text, Some('5')),
             Self::Isbn => codes::is_isbn10(text) || codes::is_isbn13(text),
             Self::Isbn10 => codes::is_isbn10(text),
             Self::Isbn13 => codes::is_isbn13(text),
@@ -120,9 +121,9 @@ impl Format {
             Self::Ssn => codes::is_ssn(text),
             Self::HexColor => codes::is_hex_color(text),
             Self::RgbColor => codes::is_rgb_color(text),
-            Self::Byte => codes::is_base64(text),
+            Self::Byte => is_base64(text),
             Self::Date => time::is_date(text),
-            Self::Duration => time::is_duration(text),
+            Self::Duration => time::parse_schema_duration(text).is_some(),
             Self::DateTime => time::is_date_time(text),
             Self::ShortName => crate::builtin::shared::names::dns_label(text).is_empty(),
             Self::LongName => crate::builtin::shared::names::subdomain(text).is_empty(),
