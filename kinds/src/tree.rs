@@ -207,6 +207,16 @@ where
     // This skips empty documents, such as the one after a trailing `---`.
     let read: Result<Vec<Tree<STRICT>>, _> =
         serde_saphyr::from_multiple_with_options(text, options);
+    if booleans == Booleans::Yaml11
+        && let Err(error) = &read
+        && let serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } =
+            error.without_snippet()
+    {
+        let line = location.line();
+        return Err(format!(
+            "yaml: unmarshal errors:\n  line {line}: key {key:?} already set in map"
+        ));
+    }
     let mut documents = read.map_err(|error| match error.to_string() {
         // As go-yaml has it.
         text if text.contains("RecordedAnchorEvents") => {

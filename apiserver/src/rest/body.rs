@@ -50,10 +50,14 @@ async fn discard(mut body: Incoming) {
 }
 
 /// An object in the format that its content type names; none names JSON.
-pub async fn to_json(content_type: &str, body: Bytes) -> Result<Bytes, Status> {
+pub async fn to_json(
+    content_type: &str,
+    body: Bytes,
+    duplicates: Duplicates,
+) -> Result<Bytes, Status> {
     match media_type(content_type) {
         "" | "application/json" => Ok(body),
-        "application/yaml" => from_yaml(body, Duplicates::LastWins).await,
+        "application/yaml" => from_yaml(body, duplicates).await,
         "application/vnd.kubernetes.protobuf" => {
             let read = match reviews::question(&body) {
                 None => protobuf::read(&body)?,
@@ -121,7 +125,7 @@ mod tests {
     #[tokio::test]
     async fn formats() {
         let read = async |kind, text: &'static str| {
-            to_json(kind, Bytes::from_static(text.as_bytes())).await
+            to_json(kind, Bytes::from_static(text.as_bytes()), Duplicates::LastWins).await
         };
         assert_eq!(
             read("application/yaml", "a: [yes, 1]").await,

@@ -11,9 +11,7 @@ use http::{Request, StatusCode};
 use http_body_util::StreamBody;
 use hyper::body::{Frame, Incoming};
 use serde_json::{Value, json};
-use skiff_client::{
-    Api, Deleted, FieldValidation, List, Patch, Propagation, Target, WriteOptions, Written,
-};
+use skiff_client::{Api, Deleted, List, Patch, Propagation, Target, WriteOptions, Written};
 use skiff_kinds::protobuf::write as protobuf;
 use skiff_kinds::tree::Duplicates;
 use skiff_kinds::{KindRef, measured, reviews};
@@ -279,11 +277,7 @@ impl Call {
 
     async fn apply(&self, body: Incoming) -> Answer {
         let options = options::write(&self.query)?;
-        let duplicates = match options.field_validation {
-            FieldValidation::Strict => Duplicates::Refused,
-            FieldValidation::Warn | FieldValidation::Ignore => Duplicates::LastWins,
-        };
-        let json = body::from_yaml(body::read(body).await?, duplicates).await?;
+        let json = body::from_yaml(body::read(body).await?, self.duplicates()).await?;
         let patch = Patch::Apply { json, force: self.query.flag("force") };
         self.written(self.api.patch(&self.target, patch, &options).await?)
     }
@@ -318,6 +312,14 @@ impl Call {
         self.reply(StatusCode::OK, self.deprecation(), |view| view.list(&list))
     }
 
+    /// How to treat duplicate keys in YAML. They do not survive the conversion to JSON.
+    fn duplicates(&self) -> Duplicates {
+        match self.query.text("fieldValidation") {
+            "Strict" => Duplicates::Refused,
+            _ => Duplicates::LastWins,
+        }
+    }
+
     async fn json(&self, body: Incoming) -> Result<Bytes, skiff_proto::Status> {
         let kind = self.header(header::CONTENT_TYPE);
         let body = body::read(body).await?;
@@ -327,7 +329,7 @@ impl Call {
         }
         let resource = &self.target.resource;
         let is_served = || self.core.kind(resource).is_ok() || reviews::find(resource).is_some();
-        let json = body::to_json(kind, body).await;
+        let json = body::to_json(kind, body, self.duplicates()).await;
         json.map_err(|unreadable| if is_served() { unreadable } else { super::not_found() })
     }
 

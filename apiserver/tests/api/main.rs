@@ -21,6 +21,7 @@ mod headers;
 mod large_writes;
 mod media_types;
 mod namespaces;
+mod openapi;
 mod proxy;
 mod quotas;
 mod raw_http;

@@ -111,3 +111,22 @@ async fn a_review_has_no_table() {
         assert_eq!(response.status(), code, "{accept}");
     }
 }
+
+#[tokio::test]
+async fn strict_validation_rejects_duplicate_keys_in_yaml() {
+    let server = TlsServer::with(Config::default()).await;
+    let yaml = "{apiVersion: v1, kind: ConfigMap, metadata: {name: a}, data: {\n a: b,\n a: c}}";
+    for (method, name, content_type) in
+        [("POST", "", "application/yaml"), ("PATCH", "/a", "application/apply-patch+yaml")]
+    {
+        let write = async |validation: &str| {
+            let query = format!("dryRun=All&fieldManager=m&fieldValidation={validation}");
+            let path = format!("/api/v1/namespaces/default/configmaps{name}?{query}");
+            send(&server, method, &path, &[("content-type", content_type)], yaml).await
+        };
+        assert_eq!(write("Ignore").await.status(), 201);
+        let status: Value = serde_json::from_slice(&content(write("Strict").await).await).unwrap();
+        let message = status["message"].as_str().unwrap_or_default();
+        assert!(message.ends_with(r#"line 3: key "a" already set in map"#), "{status}");
+    }
+}

@@ -54,6 +54,7 @@ fn publish(schemas: &mut Schemas, schema: &mut Value) {
         simplify(schema);
     }
     let Value::Object(fields) = schema else { return };
+    fields.retain(|key, _| !matches!(key.as_str(), "example" | "externalDocs"));
     for (key, value) in fields {
         match (key.as_str(), value) {
             ("items" | "additionalProperties", below) => publish(schemas, below),
@@ -100,8 +101,7 @@ fn simplify(schema: &mut Value) {
         || (is_open && matches!(text(schema, "type"), "object" | "array"));
     let Value::Object(fields) = schema else { return };
     fields.retain(|key, _| match key.as_str() {
-        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "required" => false,
-        "default" | "example" | "externalDocs" => false,
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "required" | "default" => false,
         "items" | "properties" => !is_open,
         "type" => !is_untyped,
         _ => true,

@@ -91,7 +91,11 @@ async fn hashes(core: &Arc<Core>) -> Result<BTreeMap<String, String>, Status> {
             of.push_str(&format!(" {} {}", kind.resource.plural, kind.revision));
         }
     }
-    hashes.extend(custom.into_iter().map(|(place, of)| (place, hash(of.as_bytes()))));
+    for (place, crds) in custom {
+        // Documents are cached by hash, so two versions of the same CRDs must not share one.
+        let hash = hash(format!("{place} {crds}").as_bytes());
+        hashes.insert(place, hash);
+    }
     Ok(hashes)
 }
 
