@@ -10,6 +10,7 @@ mod quotas;
 mod refused;
 mod resize;
 mod validation;
+mod webhooks;
 mod workloads;
 
 use serde_json::Value;

@@ -11,6 +11,7 @@
 
 pub mod shared;
 
+pub mod admissionregistration;
 pub mod apiextensions {
     pub mod custom_resource_definition;
 }
@@ -148,6 +149,8 @@ pub(super) static KINDS: &[&Kind] = &[
     &node::runtime_class::KIND,
     &apiextensions::custom_resource_definition::KIND,
     &apiregistration::api_service::KIND,
+    &admissionregistration::webhook::MUTATING,
+    &admissionregistration::webhook::VALIDATING,
 ];
 
 /// The text of a field that objects may be selected by. Upstream compares the zero value's

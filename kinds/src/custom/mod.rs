@@ -3,6 +3,7 @@
 
 pub mod build;
 pub mod columns;
+pub mod conversion;
 pub mod defaults;
 pub mod definition;
 mod errors;

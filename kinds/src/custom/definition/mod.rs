@@ -18,6 +18,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::build::Interner;
+use super::conversion::ConversionWebhook;
 use super::version::{Names, Version};
 use crate::FieldError;
 use crate::validation::{flag, list, text};
@@ -40,8 +41,8 @@ pub struct Definition {
     pub versions: Box<[Version]>,
     /// Its names are accepted, so its objects are served.
     pub established: bool,
-    /// Conversion is a webhook's, which is not called yet: versions differ in name only.
-    pub webhook_conversion: bool,
+    /// `None` if the conversion strategy is `None`.
+    pub conversion_webhook: Option<Box<ConversionWebhook>>,
 }
 
 impl Definition {
@@ -88,7 +89,7 @@ impl Definition {
             versions: versions.iter().map(build).collect(),
             names,
             established: rules::is_established(object),
-            webhook_conversion: text(&spec["conversion"], "strategy") == "Webhook",
+            conversion_webhook: ConversionWebhook::of(&spec["conversion"]).map(Box::new),
         }
     }
 

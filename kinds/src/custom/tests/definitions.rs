@@ -222,8 +222,8 @@ fn conversions() {
             "clientConfig": {"url": "http://u@h/p?q"}}})),
         &[
             "spec.conversion.webhookClientConfig.url: Invalid value: \"http\": 'https' is the only allowed URL scheme; desired format: https://host[/path]",
-            "spec.conversion.webhookClientConfig.url: Invalid value: \"u\": user information is not permitted in the URL; desired format: https://host[/path]",
-            "spec.conversion.webhookClientConfig.url: Invalid value: \"q\": query parameters are not permitted in the URL; desired format: https://host[/path]",
+            "spec.conversion.webhookClientConfig.url: Invalid value: \"u\": user information is not permitted in the URL",
+            "spec.conversion.webhookClientConfig.url: Invalid value: \"q\": query parameters are not permitted in the URL",
         ],
     );
     check(
