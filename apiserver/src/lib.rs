@@ -10,14 +10,17 @@ pub mod authz;
 pub mod cache;
 mod caught_body;
 pub mod context;
+pub mod conversion_webhook;
 pub mod core;
 pub mod egress;
 pub mod grpc;
 pub mod join;
+pub mod json_patches;
 pub mod rest;
 pub mod server;
 pub mod storage;
 pub mod tunnels;
+pub mod webhook_client;
 
 pub use crate::core::{Config, Core, CoreError};
 pub use server::{ServeError, serve};

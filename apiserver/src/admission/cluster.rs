@@ -11,7 +11,7 @@ use super::informer::Informer;
 use crate::authn::User;
 use crate::authz::{Authorizers, Decision, Request};
 use crate::context::RequestContext;
-use crate::egress::{Egress, Io};
+use crate::egress::Egress;
 use crate::storage::Storage;
 
 /// Reads the watch caches, asks the authorizers and connects to Services. Cheap to clone.
@@ -83,15 +83,8 @@ impl Cluster {
         self.storage.codec().convert_one(object, to).await
     }
 
-    /// A TCP stream to a ready endpoint of a Service. A pod is reached through its kubelet, so this
-    /// works from a server without a node and through an agent's tunnel. The caller adds TLS and
-    /// a timeout.
-    pub async fn connect_to_service(
-        &self,
-        namespace: &str,
-        name: &str,
-        port: u16,
-    ) -> Result<Box<dyn Io>, Status> {
-        self.egress.connect_to_service(namespace, name, port).await
+    /// Connects to Services.
+    pub fn egress(&self) -> &Arc<Egress> {
+        &self.egress
     }
 }

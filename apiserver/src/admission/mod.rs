@@ -2,8 +2,11 @@
 
 mod cluster;
 mod informer;
+pub mod matcher;
+pub mod matching;
 mod plugin;
 mod request;
+pub mod webhook;
 
 pub use cluster::Cluster;
 pub use informer::Informer;

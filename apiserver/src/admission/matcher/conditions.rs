@@ -1,0 +1,111 @@
+//! `matchConditions`, and the `authorizer` variable of admission expressions.
+
+use serde_json::Value;
+use skiff_cel::{
+    AccessRequest, Bindings, Budget, CompileError, EvalError, MATCH_CONDITIONS_BUDGET, Program,
+    ResourceAttributes, ServiceAccount,
+};
+use skiff_proto::{FieldSelector, Selector};
+
+use crate::admission::{AdmissionRequest, Cluster};
+use crate::authn::User;
+use crate::authn::impersonation::{account_groups, account_user};
+use crate::authz::{self, Decision};
+
+/// A stored expression may not compile, for example after a downgrade. It then fails when evaluated.
+pub type Condition = Result<Program, CompileError>;
+
+/// True if all conditions hold. A false condition takes precedence over errors in the others. The
+/// caller applies the `failurePolicy` to an error, whose text is the message for the client.
+pub fn conditions_match(
+    conditions: &[Condition],
+    bindings: &mut Bindings<'_>,
+) -> Result<bool, String> {
+    let mut budget = Budget::new(MATCH_CONDITIONS_BUDGET);
+    let mut errors = Vec::new();
+    for condition in conditions {
+        let error = match condition {
+            Err(error) => format!("compilation error: {error}"),
+            Ok(program) => match program.eval(bindings, &mut budget) {
+                Ok(Value::Bool(false)) => return Ok(false),
+                Ok(_) => continue,
+                Err(error @ EvalError::OutOfBudget) => return Err(error.to_string()),
+                Err(error) => {
+                    format!("expression '{}' resulted in error: {error}", program.source())
+                }
+            },
+        };
+        if !errors.contains(&error) {
+            errors.push(error);
+        }
+    }
+    match errors.as_slice() {
+        [] => Ok(true),
+        [error] => Err(error.clone()),
+        errors => Err(format!("[{}]", errors.join(", "))),
+    }
+}
+
+/// Answers the `authorizer` checks of expressions about one request.
+pub struct RequestAuthorizer<'a> {
+    pub cluster: &'a Cluster,
+    pub request: &'a AdmissionRequest<'a>,
+}
+
+impl skiff_cel::Authorizer for RequestAuthorizer<'_> {
+    fn authorize(
+        &self,
+        service_account: Option<&ServiceAccount>,
+        request: &AccessRequest,
+    ) -> skiff_cel::Decision {
+        let account = service_account.map(|account| User {
+            name: account_user(&account.namespace, &account.name),
+            groups: account_groups(&account.namespace),
+            ..User::default()
+        });
+        let user = account.as_ref().unwrap_or(self.request.user());
+        match decide(self.cluster, user, request) {
+            Ok(decision) => {
+                let allowed = decision.allows();
+                let (Decision::Allow(why) | Decision::Deny(why) | Decision::NoOpinion(why)) =
+                    decision;
+                skiff_cel::Decision { allowed, reason: why.to_string(), error: None }
+            }
+            Err(error) => skiff_cel::Decision { error: Some(error), ..Default::default() },
+        }
+    }
+
+    fn request_resource(&self) -> ResourceAttributes {
+        let resource = self.request.resource;
+        ResourceAttributes {
+            group: resource.group.to_string(),
+            resource: resource.plural.to_string(),
+            subresource: self.request.subresource.to_owned(),
+            namespace: self.request.review_namespace().to_owned(),
+            name: self.request.name.to_owned(),
+            ..ResourceAttributes::default()
+        }
+    }
+}
+
+fn decide(cluster: &Cluster, user: &User, request: &AccessRequest) -> Result<Decision, String> {
+    let (verb, of) = match request {
+        AccessRequest::Path { verb, path } => {
+            return Ok(cluster.authorize(user, &authz::Request::Path { verb, path }));
+        }
+        AccessRequest::Resource { verb, attributes } => (verb, attributes),
+    };
+    // No authorizer looks at labels, but a malformed selector is still an error.
+    Selector::parse(&of.label_selector).map_err(|error| error.to_string())?;
+    let fields = FieldSelector::parse(&of.field_selector).map_err(|error| error.to_string())?;
+    let attributes = authz::Attributes {
+        verb,
+        group: &of.group,
+        resource: &of.resource,
+        subresource: &of.subresource,
+        namespace: &of.namespace,
+        name: &of.name,
+        fields: &fields.terms,
+    };
+    Ok(cluster.authorize(user, &authz::Request::Resource(attributes)))
+}

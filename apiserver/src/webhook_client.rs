@@ -1,0 +1,238 @@
+//! The HTTPS client for admission and conversion webhooks. It keeps connections open between calls.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
+use http::{Request, StatusCode, Uri};
+use http_body_util::{Full, LengthLimitError};
+use hyper::rt::ReadBufCursor;
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::pki_types::ServerName;
+use serde::de::DeserializeOwned;
+use skiff_kinds::builtin::admissionregistration::client_config::{ClientConfig, ServiceReference};
+use skiff_kit::tls::bundle;
+use skiff_proto::status::with_causes;
+use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
+use tokio_rustls::TlsConnector;
+use tower::BoxError;
+
+use crate::egress::{Egress, Io};
+
+/// Ends a connection attempt that has outlived its call.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+const MAX_IDLE_CONNECTIONS: usize = 32;
+/// How much of an error response's body the message quotes.
+const MAX_QUOTED_BYTES: usize = 2048;
+
+/// Why a call has no usable response. The messages follow those of Go's client, which tools match.
+#[derive(Debug, thiserror::Error)]
+pub enum CallError {
+    #[error("unable to load root certificates: {0}")]
+    Roots(String),
+    #[error("Post {url:?}: {reason}")]
+    Transport { url: String, reason: String },
+    #[error("Post {url:?}: context deadline exceeded")]
+    Timeout { url: String },
+    #[error("the server responded with {code}: {body:?}")]
+    Status { code: StatusCode, body: String },
+    #[error("the response is larger than {0} bytes")]
+    TooLarge(usize),
+    #[error("the response cannot be decoded: {0}")]
+    Decode(String),
+}
+
+#[derive(Clone, Copy)]
+pub struct CallLimits {
+    pub timeout: Duration,
+    pub max_response_bytes: usize,
+}
+
+type Pool = legacy::Client<Connector, Full<Bytes>>;
+
+/// The client of one webhook. It allocates nothing more until its first call.
+pub struct WebhookClient {
+    config: ClientConfig,
+    egress: Arc<Egress>,
+    tls: OnceCell<TlsConnector>,
+    pool: Mutex<Option<Arc<Pool>>>,
+}
+
+impl WebhookClient {
+    pub fn new(config: ClientConfig, egress: Arc<Egress>) -> Self {
+        Self { config, egress, tls: OnceCell::new(), pool: Mutex::default() }
+    }
+
+    pub fn config(&self) -> &ClientConfig {
+        &self.config
+    }
+
+    /// Posts a JSON document and decodes the response.
+    pub async fn post<T: DeserializeOwned>(
+        &self,
+        body: Bytes,
+        limits: CallLimits,
+    ) -> Result<T, CallError> {
+        let url = format!("{}?timeout={}s", self.config.url(), limits.timeout.as_secs());
+        let exchange = self.exchange(&url, body, limits.max_response_bytes);
+        let result = tokio::time::timeout(limits.timeout, exchange).await;
+        let result = result.unwrap_or(Err(CallError::Timeout { url }));
+        if matches!(result, Err(CallError::Transport { .. } | CallError::Timeout { .. })) {
+            // The idle connections probably lead to the same dead endpoint.
+            *self.lock_pool() = None;
+        }
+        let json = result?;
+        skiff_kinds::size::check_objects(&json).map_err(|e| CallError::Decode(e.message))?;
+        serde_json::from_slice(&json).map_err(|error| CallError::Decode(error.to_string()))
+    }
+
+    async fn exchange(&self, url: &str, body: Bytes, max_bytes: usize) -> Result<Bytes, CallError> {
+        let transport = |error: &(dyn std::error::Error + 'static)| CallError::Transport {
+            url: url.to_owned(),
+            reason: with_causes(&error.to_string(), error.source()),
+        };
+        let request = Request::post(url)
+            .header(CONTENT_TYPE, "application/json")
+            .header(ACCEPT, "application/json, */*")
+            .header(USER_AGENT, "kube-apiserver-admission")
+            .body(Full::new(body))
+            .map_err(|error| transport(&error))?;
+        let response = self.pool().await?.request(request).await;
+        // The outermost error says only "client error".
+        let response =
+            response.map_err(|e| transport(std::error::Error::source(&e).unwrap_or(&e)))?;
+        let code = response.status();
+        let body = skiff_kit::http::read_body(response.into_body(), max_bytes).await;
+        let body = body.map_err(|error| match error.is::<LengthLimitError>() {
+            true => CallError::TooLarge(max_bytes),
+            false => transport(&*error),
+        })?;
+        if !code.is_success() {
+            let body = String::from_utf8_lossy(&body[..body.len().min(MAX_QUOTED_BYTES)]);
+            return Err(CallError::Status { code, body: body.trim().to_owned() });
+        }
+        Ok(body)
+    }
+
+    fn lock_pool(&self) -> MutexGuard<'_, Option<Arc<Pool>>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn pool(&self) -> Result<Arc<Pool>, CallError> {
+        let tls = self.tls.get_or_try_init(|| tls_connector(&self.config.ca_bundle)).await;
+        let tls = tls.map_err(|error| CallError::Roots(error.to_string()))?;
+        let mut pool = self.lock_pool();
+        let pool = pool.get_or_insert_with(|| {
+            let service = self.config.service.clone();
+            let connector = Connector { tls: tls.clone(), service, egress: self.egress.clone() };
+            let mut builder = legacy::Client::builder(TokioExecutor::new());
+            builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+            Arc::new(builder.pool_max_idle_per_host(MAX_IDLE_CONNECTIONS).build(connector))
+        });
+        Ok(pool.clone())
+    }
+}
+
+/// Trusts the base64-encoded PEM bundle, or the host's CAs if it is blank.
+async fn tls_connector(ca_bundle: &str) -> Result<TlsConnector, BoxError> {
+    let pem = String::from_utf8(STANDARD.decode(ca_bundle)?)?;
+    let config = match pem.trim() {
+        "" => tokio::task::spawn_blocking(|| bundle::host_client(None, None)).await??,
+        _ => bundle::client(&pem, None)?,
+    };
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+#[derive(Clone)]
+struct Connector {
+    tls: TlsConnector,
+    service: Option<ServiceReference>,
+    egress: Arc<Egress>,
+}
+
+impl Connector {
+    async fn connect(self, url: Uri) -> Result<Stream, BoxError> {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let io = match self.service {
+            Some(ServiceReference { namespace, name, port, .. }) => {
+                let connected = self.egress.connect_to_service(&namespace, &name, port).await;
+                connected.map_err(|status| status.message)?
+            }
+            None => connect_tcp(&host, url.port_u16().unwrap_or(443)).await?,
+        };
+        let io = self.tls.connect(ServerName::try_from(host)?, io).await;
+        let io: Box<dyn Io> = Box::new(io.map_err(|error| format!("tls: {error}"))?);
+        Ok(Stream(TokioIo::new(io)))
+    }
+}
+
+pub async fn connect_tcp(host: &str, port: u16) -> io::Result<Box<dyn Io>> {
+    let stream = TcpStream::connect((host, port)).await.map_err(|error| {
+        io::Error::new(error.kind(), format!("dial tcp {host}:{port}: {error}"))
+    })?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = Stream;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Stream, BoxError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.clone().connect(url));
+        Box::pin(async move { connecting.await? })
+    }
+}
+
+/// Any byte stream as a connection of hyper's pool.
+struct Stream(TokioIo<Box<dyn Io>>);
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+impl hyper::rt::Read for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: ReadBufCursor<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl hyper::rt::Write for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, buffer)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
