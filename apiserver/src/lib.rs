@@ -1,21 +1,27 @@
-//! The API server: the core that gives the Kubernetes API its meaning, and the faces over it.
+//! The API server. `README.md` lists the modules in layers; each imports only those below it.
 
 // `Status` is upstream's, with everything a client may want to know; failures are rare and
 // boxing it would only move the cost to every reader.
 #![allow(clippy::result_large_err)]
 
 pub mod admission;
+mod attributes;
 pub mod authn;
 pub mod authz;
-pub mod cache;
 mod caught_body;
+pub mod config;
 pub mod context;
+mod controllers;
 pub mod conversion_webhook;
 pub mod core;
 pub mod egress;
+pub mod fairness;
 pub mod grpc;
 pub mod join;
 pub mod json_patches;
+pub mod meta;
+pub mod metrics;
+pub mod registry;
 pub mod rest;
 pub mod server;
 pub mod storage;

@@ -1,9 +1,6 @@
 //! The API's one port: TLS, HTTP/1.1 and HTTP/2, gRPC and plain requests together. The
 //! connection says who speaks; a request says what to do.
 
-pub mod fairness;
-pub mod metrics;
-
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
@@ -28,12 +25,13 @@ use tonic::body::Body;
 
 use crate::authn::{self, User};
 use crate::caught_body::CaughtBody;
+use crate::context::RequestContext;
 use crate::core::Core;
+use crate::fairness::{Fairness, Running, Seat};
+use crate::metrics::Labels;
 use crate::{grpc, join, rest};
 use connections::{Connection, Connections};
-use fairness::{Fairness, Running, Seat};
 use join::revoked::Shown;
-use metrics::Labels;
 
 /// Between two requests as well: a client that closes its idle connections after 90 seconds, as Go's
 /// do, never writes to one that is closed here. Strangers have less; see `connections`.
@@ -266,7 +264,7 @@ impl Faces {
             labels = noted.clone();
         }
         let code = if grpc { grpc::code(&response) } else { response.status().as_u16() };
-        let is_served = |resource: &_| self.core.serves(resource);
+        let is_served = |resource: &_| self.core.storage().serves(resource);
         self.core.requests().count(labels, code, begun.elapsed(), is_served);
         response
     }
@@ -289,7 +287,8 @@ impl Faces {
         };
         if let Some(node) = certificate.as_deref().and_then(User::node)
             && let Some(shown) = request.extensions().get::<Arc<Shown>>().cloned()
-            && let Err(status) = self.core.check_node_key(node, &shown.leaf).await
+            && let Err(status) =
+                self.core.gate().authenticators.check_node_key(node, &shown.leaf).await
         {
             return (refuse(status, grpc), None);
         }
@@ -314,13 +313,17 @@ impl Faces {
                 }
             },
         };
-        let response = match face {
+        let context = Arc::new(RequestContext::new(user.clone()));
+        request.extensions_mut().insert(context.clone());
+        let mut response = match face {
             Face::Grpc(_) => {
                 request.extensions_mut().insert(user);
                 self.grpc.answer(request).await
             }
             Face::Rest(info) => rest::answer(&self.core, request, info, user).await,
         };
+        // A successful write has returned its warnings. These are of failures and of other verbs.
+        rest::warn(response.headers_mut(), &context.take_warnings());
         let kept = admitted.filter(|_| seat == Seat::UntilRead);
         (response, kept.map(|admitted| admitted.running))
     }

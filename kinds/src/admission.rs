@@ -25,6 +25,13 @@ pub fn admit_pod(pod: &mut Value) {
     }
 }
 
+/// Adds the default tolerations to an updated pod that lacks them.
+pub fn add_default_tolerations(pod: &mut Value) {
+    if let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) {
+        tolerate_lost_nodes(spec);
+    }
+}
+
 /// Whether an Ingress says nothing of its class, neither as today nor as of old.
 pub fn wants_ingress_class(ingress: &Value) -> bool {
     let of_old = &ingress["metadata"]["annotations"]["kubernetes.io/ingress.class"];

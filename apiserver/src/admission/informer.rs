@@ -4,8 +4,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use skiff_proto::{Object, Resource, Status};
 
-use crate::cache::ResourceCache;
 use crate::storage::Storage;
+use crate::storage::cache::ResourceCache;
 
 /// It has no task: the value is rebuilt by the first request that needs it after a change.
 ///

@@ -1,14 +1,60 @@
 //! Admission control: the checks and mutations of a request beyond the rules of its own kind.
+//!
+//! ```text
+//! mutate:    built-in plugins, policies, webhooks; all once more if one requests it
+//! validate:  built-in plugins, policies, webhooks; then the quota
+//! ```
 
+pub mod builtin;
+mod chain;
 mod cluster;
 mod informer;
+mod lifecycle;
 pub mod matcher;
 pub mod matching;
 mod plugin;
+mod quota;
 mod request;
 pub mod webhook;
 
+use std::sync::Arc;
+
+use skiff_kinds::KindRef;
+use skiff_proto::resource::NAMESPACES;
+
+pub use chain::Chain;
 pub use cluster::Cluster;
 pub use informer::Informer;
+pub use lifecycle::Lifecycle;
 pub use plugin::{Phase, Plugin, Reinvocation};
+pub use quota::{Charged, Quota};
 pub use request::{AdmissionRequest, ObjectKind, Operation, Options};
+
+use crate::authz::rbac::Rbac;
+use crate::config::Config;
+
+pub struct Admission {
+    pub chain: Chain,
+    /// These two are not plugins, because they add to the transaction that writes the object.
+    pub lifecycle: Lifecycle,
+    pub quota: Quota,
+}
+
+impl Admission {
+    pub fn new(cluster: Cluster, rbac: Arc<Rbac>, config: Arc<Config>) -> Self {
+        let builtin = builtin::plugins(cluster.clone(), rbac, config);
+        // Policies, then webhooks.
+        let dynamic: Vec<Box<dyn Plugin>> = Vec::new();
+        Self {
+            chain: Chain::new(builtin, dynamic),
+            lifecycle: Lifecycle::new(cluster.storage.clone()),
+            quota: Quota::new(cluster.storage.clone()),
+        }
+    }
+}
+
+/// True if objects of this kind configure admission, so that a write must reach the watch cache
+/// before it returns. Namespace labels select webhooks, policies and Pod Security levels.
+pub fn is_configured_by(kind: &KindRef) -> bool {
+    kind.resource().group == "admissionregistration.k8s.io" || kind.is(&NAMESPACES)
+}

@@ -10,7 +10,7 @@ use skiff_proto::status::reason;
 use tonic::metadata::MetadataMap;
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User};
-use crate::authz::Attributes;
+use crate::attributes::Attributes;
 
 const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";

@@ -1,8 +1,9 @@
 //! Who speaks. Each request has one identity, found anew for each by a chain: the certificate of
 //! its connection, else its bearer token, else nobody; and from that another one, where the user
-//! may act as somebody else. The chain is `core/authenticators`, and both faces ask it through
-//! `Core::identify`: gRPC's metadata are the headers of REST.
+//! may act as somebody else. The chain is `authenticators`, and both faces ask it through
+//! `Gate::identify`: gRPC's metadata are the headers of REST.
 
+pub mod authenticators;
 pub mod impersonation;
 pub mod subprotocol;
 pub mod token;

@@ -2,17 +2,19 @@
 //! has no opinion says why. Administrators pass before that, in `Authorizers::decide` and nowhere
 //! else.
 
+mod gate;
 pub mod node;
 pub mod rbac;
 
 use std::fmt;
 use std::sync::Arc;
 
-use skiff_proto::selector::FieldTerm;
+use skiff_proto::Status;
 use skiff_proto::status::{Details, reason};
-use skiff_proto::{Resource, Status};
 
+pub use crate::attributes::Attributes;
 use crate::authn::{MASTERS, User};
+pub use gate::Gate;
 
 /// What is asked for: something done to objects, or to a path of the server.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -23,34 +25,6 @@ pub enum Request<'a> {
         verb: &'a str,
         path: &'a str,
     },
-}
-
-/// Something done to objects.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Attributes<'a> {
-    /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete`, `deletecollection`, and
-    /// those that only authorizers know: `impersonate`, `bind`, `escalate`.
-    pub verb: &'a str,
-    pub group: &'a str,
-    /// The plural.
-    pub resource: &'a str,
-    pub subresource: &'a str,
-    /// Empty: cluster-scoped, or all namespaces.
-    pub namespace: &'a str,
-    /// Empty: a collection.
-    pub name: &'a str,
-    /// What narrows a collection.
-    pub fields: &'a [FieldTerm],
-}
-
-impl<'a> Attributes<'a> {
-    pub fn of(verb: &'a str, resource: &'a Resource) -> Self {
-        Self { verb, group: &resource.group, resource: &resource.plural, ..Self::default() }
-    }
-
-    pub fn is_about(&self, resource: &Resource) -> bool {
-        self.resource == resource.plural && self.group == resource.group
-    }
 }
 
 /// Why. Texts that are known before are shared: most requests are allowed, and few ask why.
@@ -149,6 +123,8 @@ pub fn forbidden(user: &User, request: &Request<'_>, why: &str) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use skiff_proto::Resource;
+
     use skiff_proto::resource::{DEPLOYMENTS, NODES, PODS};
 
     use super::*;

@@ -27,11 +27,12 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Streaming};
 use tower::Service as _;
 
-use crate::authn::{self, User};
+use crate::authn;
+use crate::context::RequestContext;
 use crate::core::Core;
-use crate::core::edge::Edge;
-use crate::server::fairness::Seat;
-use crate::server::metrics::{Labels, Verb};
+use crate::fairness::Seat;
+use crate::metrics::{Labels, Verb};
+use crate::registry::edge::Edge;
 use crate::{join, tunnels};
 use chunks::Chunks;
 
@@ -41,8 +42,8 @@ const MAX_REQUEST_BYTES: usize = 4 << 20;
 type Answer<T> = Result<Response<T>, tonic::Status>;
 type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, tonic::Status>> + Send>>;
 
-/// Everything that speaks gRPC on the API's port. Requests carry their `Arc<User>` as an
-/// extension, put there by the connection.
+/// Everything that speaks gRPC on the API's port. Requests carry their `Arc<User>` and their
+/// `Arc<RequestContext>` as extensions.
 pub struct Services {
     api: ApiServer<ApiHandler>,
     handler: Arc<ApiHandler>,
@@ -62,9 +63,13 @@ pub fn services(core: Arc<Core>) -> Services {
     });
     let mut others = Routes::new(health);
     if let Some(config) = &core.config().join {
-        others = others.add_service(join::service(&core, config.clone()));
+        let (storage, revoked) = (core.storage().clone(), core.revoked().clone());
+        let (shutdown, core) = (core.config().shutdown.clone(), core.clone());
+        let api_of: join::ApiOf = Box::new(move |user| core.as_user(Arc::unwrap_or_clone(user)));
+        others =
+            others.add_service(join::service(api_of, storage, revoked, config.clone(), shutdown));
     }
-    let tunnels = core.tunnels().clone();
+    let tunnels = core.egress().tunnels().clone();
     others = others.add_service(tunnels::service(tunnels, core.config().shutdown.clone()));
     let handler = Arc::new(ApiHandler { core });
     let api = ApiServer::from_arc(handler.clone()).max_decoding_message_size(MAX_REQUEST_BYTES);
@@ -142,9 +147,9 @@ pub struct ApiHandler {
 
 impl ApiHandler {
     fn caller<T>(&self, request: &Request<T>) -> Result<Edge, tonic::Status> {
-        let user = request.extensions().get::<Arc<User>>();
-        let user = user.ok_or_else(|| tonic::Status::from(authn::unauthorized()))?;
-        Ok(self.core.caller(user.clone()))
+        let context = request.extensions().get::<Arc<RequestContext>>();
+        let context = context.ok_or_else(|| tonic::Status::from(authn::unauthorized()))?;
+        Ok(Edge::new(self.core.caller(context.clone())))
     }
 }
 

@@ -35,8 +35,8 @@ use tonic::server::NamedService;
 use tonic::{Request, Response};
 
 use crate::authn::{self, User, impersonation};
-use crate::core::Core;
-use crate::server::connections::Connection;
+use crate::storage::Storage;
+use skiff_kit::connections::Connection;
 
 pub use plan::{node_ips, taken};
 use revoked::{Revoked, Shown};
@@ -122,21 +122,24 @@ pub fn is_for_strangers(path: &str) -> bool {
         .is_some_and(|(service, _)| service == <JoinServer<JoinHandler> as NamedService>::NAME)
 }
 
-pub fn service(core: &Arc<Core>, config: Arc<Config>) -> JoinServer<JoinHandler> {
-    let revoked = core.revoked().clone();
-    let shutdown = core.config().shutdown.clone();
-    let handler = JoinHandler {
-        core: core.clone(),
-        api: core.as_user(User::server()),
-        config,
-        revoked,
-        shutdown,
-    };
+/// Returns the API as a user.
+pub type ApiOf = Box<dyn Fn(Arc<User>) -> Arc<dyn Api> + Send + Sync>;
+
+pub fn service(
+    api_of: ApiOf,
+    storage: Arc<Storage>,
+    revoked: Arc<Revoked>,
+    config: Arc<Config>,
+    shutdown: CancellationToken,
+) -> JoinServer<JoinHandler> {
+    let api = api_of(Arc::new(User::server()));
+    let handler = JoinHandler { api_of, storage, api, config, revoked, shutdown };
     JoinServer::new(handler).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
 pub struct JoinHandler {
-    core: Arc<Core>,
+    api_of: ApiOf,
+    storage: Arc<Storage>,
     api: Arc<dyn Api>,
     config: Arc<Config>,
     revoked: Arc<Revoked>,
@@ -210,8 +213,8 @@ impl Join for JoinHandler {
         // Each check appends to the Raft log, so it is not open to every pod.
         let user = request.extensions().get::<Arc<User>>().ok_or_else(authn::unauthorized)?;
         let one = ListOptions { resource_version: "0".into(), limit: 1, ..ListOptions::default() };
-        self.core.caller(user.clone()).list(&Target::all(&resource::NODES, ""), &one).await?;
-        self.core.check_writes().await?;
+        (self.api_of)(user.clone()).list(&Target::all(&resource::NODES, ""), &one).await?;
+        self.storage.check_writes().await?;
         Ok(Response::new(CheckWritesResponse {}))
     }
 

@@ -9,12 +9,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
-use skiff_kinds::KindRef;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::Leaf;
 use skiff_kit::tls::{TlsError, made_at, not_after, peer};
 use skiff_proto::model::MACHINE_KEY;
-use skiff_proto::resource::NODES;
 use skiff_proto::{Status, Timestamp};
 use skiff_store::kv::{
     KeyRange, Kv, KvError, Op, PutRequest, RangeRequest, TxnRequest, WatchMessage, WatchRequest,
@@ -122,11 +120,11 @@ impl Revoked {
     }
 }
 
-/// What is to be written together with the deletion of an object.
-pub fn with_deletion(kind: &KindRef, object: &Value) -> Option<KeyWrite> {
+/// What is to be written together with the deletion of a Node.
+pub fn with_deletion(object: &Value) -> Option<KeyWrite> {
     let metadata = &object["metadata"];
     // Only machines that joined have certificates that the cluster made for their Node.
-    let joined = kind.is(&NODES) && metadata["annotations"].get(MACHINE_KEY).is_some();
+    let joined = metadata["annotations"].get(MACHINE_KEY).is_some();
     if !joined {
         return None;
     }
@@ -188,7 +186,6 @@ fn seconds(time: SystemTime) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use skiff_proto::Resource;
 
     #[test]
     fn older_certificates_of_the_user_do_not_count() {
@@ -203,14 +200,10 @@ mod tests {
 
     #[test]
     fn a_machine_that_joined_goes_with_its_node() {
-        fn write(kind: &Resource, node: Value) -> Option<KeyWrite> {
-            with_deletion(&KindRef::builtin(kind).expect("a kind"), &node)
-        }
         let joined =
             serde_json::json!({"metadata": {"name": "n2", "annotations": {MACHINE_KEY: "k"}}});
-        let Some(KeyWrite::Put(key, _)) = write(&NODES, joined.clone()) else { panic!("written") };
+        let Some(KeyWrite::Put(key, _)) = with_deletion(&joined) else { panic!("written") };
         assert_eq!(key, "/skiff/revoked/system:node:n2");
-        assert_eq!(write(&skiff_proto::resource::PODS, joined), None);
-        assert_eq!(write(&NODES, serde_json::json!({"metadata": {"name": "n1"}})), None);
+        assert_eq!(with_deletion(&serde_json::json!({"metadata": {"name": "n1"}})), None);
     }
 }

@@ -8,6 +8,7 @@ use skiff_kit::tls::peer;
 use skiff_store::Store;
 
 use super::*;
+use crate::core::Core;
 
 async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
     let api = FakeApi::new();
@@ -23,10 +24,18 @@ async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
     let store = Store::open(skiff_store::Config::new("test", dir.join("store"))).await;
     let store = store.expect("a store");
     let core = Core::new(store, Default::default()).await.expect("a core");
-    let revoked = core.revoked().clone();
+    let (revoked, storage) = (core.revoked().clone(), core.storage().clone());
+    let api_of: ApiOf = Box::new(move |user| core.as_user(Arc::unwrap_or_clone(user)));
     (
         api.clone(),
-        JoinHandler { core, api, config: Arc::new(config), revoked, shutdown: Default::default() },
+        JoinHandler {
+            api_of,
+            storage,
+            api,
+            config: Arc::new(config),
+            revoked,
+            shutdown: Default::default(),
+        },
     )
 }
 

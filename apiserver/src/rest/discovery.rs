@@ -33,7 +33,7 @@ pub async fn answer(asked: Asked, level: &Level) -> Answer {
     {
         let (group, version) = (group.clone().into(), version.clone().into());
         let of = Resource { group, version, plural: "".into() };
-        let by = asked.core.extension(&of).await?.ok_or_else(not_found)?;
+        let by = asked.core.egress().extension(&of).await?.ok_or_else(not_found)?;
         return aggregated::pass_on(asked, by).await;
     }
     let Asked { core, user, request } = asked;
@@ -44,7 +44,7 @@ pub async fn answer(asked: Asked, level: &Level) -> Answer {
     let (accepted, known) = (header(header::ACCEPT), header(header::IF_NONE_MATCH));
     drop(request);
     let others = match level {
-        Level::Groups | Level::Group(_) => core.extensions().await?,
+        Level::Groups | Level::Group(_) => core.egress().extensions().await?,
         Level::Legacy | Level::Version { .. } => Vec::new(),
     };
     let in_one = accept::prefers(&accepted, "APIGroupDiscoveryList", "apidiscovery.k8s.io", "v2");

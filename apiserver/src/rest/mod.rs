@@ -43,10 +43,12 @@ use tonic::body::Body;
 
 use crate::authn::{self, User};
 use crate::authz;
+use crate::context::RequestContext;
 use crate::core::Core;
+use crate::registry::Caller;
 use path::Path;
 
-pub use reply::failure;
+pub use reply::{failure, warn};
 pub use request_info::RequestInfo;
 
 type Answer = Result<Response<Body>, Status>;
@@ -77,7 +79,7 @@ async fn route(asked: Asked, info: RequestInfo) -> Answer {
     }
     match path {
         Path::Objects(target) if stream::is_meant(&target) => {
-            stream::answer(&asked.core, asked.user, target, asked.request).await
+            stream::answer(&asked.core, asked.caller(), target, asked.request).await
         }
         Path::Objects(target) if node_images::is_meant(&target) => {
             node_images::answer(asked, target).await
@@ -86,7 +88,7 @@ async fn route(asked: Asked, info: RequestInfo) -> Answer {
         Path::Objects(target) if node_page::is_meant(&target) => {
             node_page::answer(asked, target).await
         }
-        Path::Objects(target) => match asked.core.extension(&target.resource).await? {
+        Path::Objects(target) => match asked.core.egress().extension(&target.resource).await? {
             Some(by) => aggregated::answer(asked, verb, target, by).await,
             None => objects::answer(asked, verb, target, query).await,
         },
@@ -106,13 +108,23 @@ async fn route(asked: Asked, info: RequestInfo) -> Answer {
 }
 
 impl Asked {
+    /// The context that the server attached to the request.
+    fn context(&self) -> Arc<RequestContext> {
+        let attached = self.request.extensions().get::<Arc<RequestContext>>().cloned();
+        attached.unwrap_or_else(|| Arc::new(RequestContext::new(self.user.clone())))
+    }
+
+    fn caller(&self) -> Caller {
+        self.core.caller(self.context())
+    }
+
     /// Whether the user may read the path; nothing else can be done to one.
     async fn may_read(&self) -> Result<(), Status> {
         let (method, path) = (self.request.method(), self.request.uri().path());
         let reads = matches!(*method, Method::GET | Method::HEAD);
         let verb = if reads { "get".to_owned() } else { method.as_str().to_ascii_lowercase() };
         let wanted = authz::Request::Path { verb: &verb, path };
-        self.core.authorize(&self.user, &wanted).await?;
+        self.core.gate().authorize(&self.user, &wanted, Some(&self.context())).await?;
         if reads { Ok(()) } else { Err(method_not_allowed()) }
     }
 }

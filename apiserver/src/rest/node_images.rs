@@ -6,20 +6,19 @@ use skiff_proto::resource::NODES;
 use tonic::body::Body;
 
 use super::{Answer, Asked, method_not_allowed, reply};
-use crate::core::caller::Caller;
 
 pub fn is_meant(target: &Target) -> bool {
     target.resource == NODES && target.namespace.is_empty() && target.subresource == "images"
 }
 
 pub async fn answer(asked: Asked, target: Target) -> Answer {
+    let caller = asked.caller();
     let (mut head, archive) = asked.request.into_parts();
     if head.method != Method::POST {
         return Err(method_not_allowed());
     }
     let length = head.headers.remove(header::CONTENT_LENGTH);
     let query = head.uri.query().unwrap_or_default();
-    let caller = Caller::new(asked.core, asked.user);
     let images = caller.import_images(&target, query, length, Body::new(archive)).await?;
     Ok(reply::json(StatusCode::CREATED, images))
 }

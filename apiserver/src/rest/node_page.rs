@@ -6,7 +6,6 @@ use skiff_client::Target;
 use skiff_proto::resource::NODES;
 
 use super::{Answer, Asked, method_not_allowed, not_found, proxy};
-use crate::core::caller::Caller;
 
 const PROXY: &str = "proxy";
 /// "", api, v1, nodes, NAME, proxy
@@ -26,5 +25,5 @@ pub async fn answer(asked: Asked, target: Target) -> Answer {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let page = format!("{}{query}", if page.is_empty() { "/" } else { page });
     let target = Target::one(&NODES, "", &target.name).subresource(PROXY);
-    Caller::new(asked.core, asked.user).node_page(&target, &page).await
+    asked.caller().node_page(&target, &page).await
 }

@@ -26,10 +26,10 @@ use super::stream::{logs, switch, upgrade};
 use super::view::{Include, View};
 use super::{Answer, Asked, body, method_not_allowed, options, reply, watch};
 use crate::core::Core;
-use crate::core::edge::Edge;
-use crate::core::list::parse_version;
-use crate::core::options::forbidden;
-use crate::server::metrics::Verb;
+use crate::metrics::Verb;
+use crate::registry::edge::Edge;
+use crate::registry::options::forbidden;
+use crate::storage::list::parse_version;
 
 /// A watch without a time ends by itself after one to two of these, as upstream's, so that
 /// clients spread over the servers again.
@@ -62,8 +62,8 @@ struct Call {
 }
 
 pub async fn answer(asked: Asked, verb: Verb, target: Target, query: Query) -> Answer {
-    let Asked { core, user, mut request } = asked;
-    let api = core.caller(user);
+    let api = Edge::new(asked.caller());
+    let Asked { core, mut request, .. } = asked;
     let headers = std::mem::take(request.headers_mut());
     let call = Call { core, api, target, query, headers };
     let named = !call.target.name.is_empty();
@@ -101,6 +101,13 @@ async fn in_parts(view: &View, list: &List) -> Result<Vec<Bytes>, skiff_proto::S
         items.push(part.await.map_err(skiff_proto::Status::internal)?);
     }
     Ok(view.enclosed(list, items))
+}
+
+/// The response to a create that stores no object.
+fn created(json: Bytes, written: &Written) -> http::Response<Body> {
+    let mut response = reply::json(StatusCode::CREATED, json);
+    reply::warn(response.headers_mut(), &written.warnings);
+    response
 }
 
 impl Call {
@@ -239,10 +246,10 @@ impl Call {
         if returns_status {
             let status = json!({"apiVersion": "v1", "kind": "Status", "metadata": {},
                 "status": "Success", "code": 201});
-            return Ok(reply::json(StatusCode::CREATED, status.to_string()));
+            return Ok(created(status.to_string().into(), &written));
         }
         if is_review {
-            return Ok(reply::json(StatusCode::CREATED, written.object.json.bytes().into_owned()));
+            return Ok(created(written.object.json.bytes().into_owned(), &written));
         }
         self.written(written)
     }

@@ -11,7 +11,7 @@ use skiff_proto::selector::SelectorError;
 use skiff_proto::{FieldSelector, Selector, Status};
 
 use super::query::Query;
-use crate::core::options::{MAX_MANAGER_BYTES, forbidden, invalid, unsupported};
+use crate::registry::options::{MAX_MANAGER_BYTES, forbidden, invalid, unsupported};
 
 pub fn list(query: &Query) -> Result<ListOptions, Status> {
     let (labels, fields) = selectors(query)?;

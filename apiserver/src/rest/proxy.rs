@@ -24,10 +24,9 @@ use tonic::body::Body;
 
 use super::{Answer, Asked, method_not_allowed, not_found};
 use crate::core::Core;
-use crate::core::backend::{self, Backend, Io, unreachable};
-use crate::core::caller::Caller;
-use crate::server::connections::Connection;
+use crate::egress::backend::{self, Backend, Io, unreachable};
 use links::Links;
+use skiff_kit::connections::Connection;
 
 const PROXY: &str = "proxy";
 /// "", api, v1, namespaces, NS, pods, NAME, proxy
@@ -50,7 +49,8 @@ pub fn is_meant(target: &Target) -> bool {
 }
 
 pub async fn answer(asked: Asked, target: Target) -> Answer {
-    let Asked { core, user, mut request } = asked;
+    let caller = asked.caller();
+    let Asked { core, mut request, .. } = asked;
     let verb = match *request.method() {
         Method::GET | Method::HEAD => "get",
         Method::POST => "create",
@@ -68,7 +68,7 @@ pub async fn answer(asked: Asked, target: Target) -> Answer {
     }
     let target = target.subresource(PROXY);
     let room = backend::room()?;
-    let Backend { io, https } = Caller::new(core.clone(), user).backend(verb, &target).await?;
+    let Backend { io, https } = caller.backend(verb, &target, &page).await?;
     let io = if https { encrypted(io).await? } else { io };
     let client = upgrading(&mut request);
     let request = passed_on(request, &place, &page)?;
@@ -92,7 +92,7 @@ pub async fn exchange(
     client: Option<OnUpgrade>,
     room: OwnedSemaphorePermit,
 ) -> Result<Response<Incoming>, Status> {
-    let mut response = core.send(io, request, room).await?;
+    let mut response = core.egress().send(io, request, room).await?;
     let switches = switches(client.is_some(), response.status())?;
     if let (Some(client), true) = (client, switches) {
         let server = hyper::upgrade::on(&mut response);

@@ -7,8 +7,8 @@ use skiff_client::Target;
 use super::path::Path;
 use super::query::Query;
 use super::{body, node_images, node_page, objects, proxy, stream};
-use crate::server::fairness::Seat;
-use crate::server::metrics::{Labels, Verb};
+use crate::fairness::Seat;
+use crate::metrics::{Labels, Verb};
 
 /// Paths beside the objects that metrics tell apart.
 const PAGES: [&str; 8] =

@@ -3,10 +3,34 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use skiff_proto::Resource;
+use skiff_kinds::KindRef;
+use skiff_proto::{Resource, Status};
 
 /// Everything of the API server lies under it.
 pub const ROOT: &str = "/registry/";
+
+/// An object, whether it exists or not.
+#[derive(Clone, Copy)]
+pub struct ObjectRef<'a> {
+    pub kind: &'a KindRef,
+    pub namespace: &'a str,
+    pub name: &'a str,
+}
+
+impl ObjectRef<'_> {
+    pub fn path(&self) -> String {
+        path(self.namespace, self.name)
+    }
+
+    /// Its key in the store.
+    pub fn key(&self) -> Bytes {
+        Bytes::from(prefix(self.kind.resource()) + &self.path())
+    }
+
+    pub fn not_found(&self) -> Status {
+        Status::not_found(self.kind.resource(), self.name)
+    }
+}
 
 /// The first segment below the root: `pods`, `deployments.apps`.
 pub fn segment(resource: &Resource) -> Cow<'_, str> {

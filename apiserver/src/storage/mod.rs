@@ -1,33 +1,93 @@
-//! Objects in the store: where they lie, how they are printed, what failures mean. The watch
-//! cache builds on this module, so nothing here may use the cache.
+//! Stored objects: their keys, the codec, the watch cache, and transactions. It knows nothing of
+//! users or admission.
 
+pub mod cache;
 pub mod codec;
-pub mod compactor;
+pub mod commit;
+mod compactor;
+mod converted;
+mod direct;
+pub mod entry;
 pub mod error;
+mod event_lease;
 pub mod key;
+pub mod list;
 mod other_keys;
 pub mod print;
-pub mod probe;
+mod probe;
+mod read;
 pub mod splice;
-
-pub use other_keys::{Guard, KeyWrite};
+pub mod wait;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use skiff_kinds::{Catalog, KindRef};
-use skiff_proto::{Object, Resource, Status};
+use skiff_proto::{Resource, Status};
+use skiff_store::kv::{Kv, KvError, LeaseId};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use crate::cache::{Entry, Hub};
+pub use key::ObjectRef;
+pub use other_keys::{Guard, KeyWrite};
+
+use cache::{Hub, Limits, Observer};
 use codec::Codec;
+use commit::{Outcome, Write};
+use entry::Prepared;
+use event_lease::EventLease;
+
+pub struct Settings {
+    pub limits: Limits,
+    pub compaction_interval: Duration,
+    pub event_ttl: Duration,
+    pub shutdown: CancellationToken,
+}
 
 pub struct Storage {
-    pub hub: Arc<Hub>,
-    pub codec: Codec,
-    pub catalog: watch::Receiver<Arc<Catalog>>,
+    kv: Arc<dyn Kv>,
+    hub: Arc<Hub>,
+    codec: Arc<Codec>,
+    /// The kinds that are served. It is replaced as a whole when a CRD changes.
+    catalog: watch::Sender<Arc<Catalog>>,
+    event_lease: EventLease,
+    event_ttl: Duration,
+    /// The revision of this server's newest write.
+    last_written: AtomicI64,
+    shutdown: CancellationToken,
 }
 
 impl Storage {
+    /// Starts the watch cache and compaction.
+    pub async fn start(
+        kv: Arc<dyn Kv>,
+        settings: Settings,
+        observers: Vec<Arc<dyn Observer>>,
+    ) -> Result<Arc<Self>, KvError> {
+        let Settings { limits, compaction_interval, event_ttl, shutdown } = settings;
+        let codec = Arc::new(Codec::default());
+        let start =
+            || Hub::start(kv.clone(), codec.clone(), limits, observers.clone(), shutdown.clone());
+        let hub = wait::retry(&shutdown, start).await?;
+        compactor::start(kv.clone(), hub.follow(), compaction_interval, shutdown.clone());
+        Ok(Arc::new(Self {
+            kv,
+            hub,
+            codec,
+            catalog: watch::Sender::new(Arc::default()),
+            event_lease: EventLease::default(),
+            event_ttl,
+            last_written: AtomicI64::new(0),
+            shutdown,
+        }))
+    }
+
+    /// For keys that are not objects, such as allocated IP addresses.
+    pub fn kv(&self) -> &dyn Kv {
+        &*self.kv
+    }
+
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
@@ -40,8 +100,31 @@ impl Storage {
         self.catalog.borrow().clone()
     }
 
+    pub fn follow_catalog(&self) -> watch::Receiver<Arc<Catalog>> {
+        self.catalog.subscribe()
+    }
+
+    pub fn replace_catalog(&self, change: impl FnOnce(&Catalog) -> Catalog) {
+        self.catalog.send_modify(|catalog| *catalog = Arc::new(change(catalog)));
+    }
+
+    /// The kind of a stored resource.
     pub fn kind(&self, resource: &Resource) -> Result<KindRef, Status> {
-        self.catalog().find(resource).ok_or_else(Status::not_served)
+        let found = KindRef::builtin(resource).or_else(|| self.catalog.borrow().find(resource));
+        found.ok_or_else(Status::not_served)
+    }
+
+    /// Like `kind`, including kinds that are computed on request, such as metrics.
+    pub fn read_kind(&self, resource: &Resource) -> Result<KindRef, Status> {
+        match skiff_kinds::measured::find(resource) {
+            Some(kind) => Ok(KindRef::Builtin(kind)),
+            None => self.kind(resource),
+        }
+    }
+
+    /// True if this server serves the resource itself, and not an aggregated API server.
+    pub fn serves(&self, resource: &Resource) -> bool {
+        self.read_kind(resource).is_ok() || skiff_kinds::reviews::find(resource).is_some()
     }
 
     /// The other served versions of a resource.
@@ -61,33 +144,25 @@ impl Storage {
         kinds
     }
 
-    pub async fn lookup(
-        &self,
-        resource: &Resource,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Arc<Entry>>, Status> {
-        let cache = self.hub.cache(&self.kind(resource)?).await?;
-        self.hub.fresh().await?;
-        Ok(cache.get(&key::path(namespace, name)))
+    /// Runs one write as one transaction.
+    pub async fn commit(&self, write: Write) -> Result<Outcome, Status> {
+        let outcome = commit::commit(&*self.kv, &self.hub, write).await?;
+        if let Outcome::Done { revision, .. } = outcome {
+            self.last_written.fetch_max(revision, Ordering::Relaxed);
+        }
+        Ok(outcome)
     }
 
-    pub async fn get_cached(
-        &self,
-        kind: &KindRef,
-        namespace: &str,
-        name: &str,
-    ) -> Result<Option<Arc<Object>>, Status> {
-        Ok(self.lookup(kind.resource(), namespace, name).await?.map(|entry| entry.object.clone()))
+    /// The store lease that expires an object, or 0 if objects of its kind do not expire.
+    pub async fn lease(&self, kind: &KindRef, object: &Prepared) -> Result<LeaseId, Status> {
+        if !kind.short_lived() {
+            return Ok(0);
+        }
+        self.event_lease.join(&*self.kv, self.event_ttl, object.value.len()).await
     }
 
-    pub async fn list_cached(
-        &self,
-        kind: &KindRef,
-        namespace: &str,
-    ) -> Result<Vec<Arc<Object>>, Status> {
-        let mut objects = Vec::new();
-        self.hub.cache(kind).await?.visit(namespace, |entry| objects.push(entry.object.clone()));
-        Ok(objects)
+    /// Fails with the store's error if it rejects writes.
+    pub async fn check_writes(&self) -> Result<(), Status> {
+        probe::check_writes(&*self.kv).await
     }
 }

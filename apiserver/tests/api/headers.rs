@@ -5,7 +5,7 @@ use http::HeaderMap;
 use serde_json::json;
 use skiff_apiserver::Config;
 use skiff_apiserver::authn::User;
-use skiff_apiserver::core::aggregated::identify;
+use skiff_apiserver::egress::aggregated::identify;
 use skiff_client::Api;
 use skiff_client::grpc::Said;
 use skiff_client::rest::Rest;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use skiff_apiserver::Config;
-use skiff_apiserver::server::fairness::Shares;
+use skiff_apiserver::fairness::Shares;
 use skiff_client::grpc::Said;
 use skiff_client::rest::Rest;
 use skiff_client::{Api, ListOptions, ResourceInfo, RestApi, Target, WatchOptions};

@@ -3,7 +3,7 @@
 use futures_util::StreamExt;
 use serde_json::json;
 use skiff_apiserver::Config;
-use skiff_apiserver::cache::Limits;
+use skiff_apiserver::storage::cache::Limits;
 use skiff_client::{ListOptions, Target, WatchEvent, WatchOptions};
 use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS, PODS};
 use skiff_proto::{FieldSelector, Selector};

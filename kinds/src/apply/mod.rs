@@ -114,6 +114,15 @@ fn create(kind: &KindRef, new: &Value, writer: &Writer<'_>) -> Option<Value> {
     Some(Value::Array(vec![managers::written(&manager, &writer.now.to_string(), fields.into())]))
 }
 
+/// Fails if `entries` is neither null nor a valid value of `metadata.managedFields`.
+pub fn check_managed_fields(entries: &Value) -> Result<(), String> {
+    match entries {
+        Value::Null => Ok(()),
+        Value::Array(list) => Managers::read(list).map(drop),
+        _ => Err("managedFields is not a list".to_owned()),
+    }
+}
+
 fn take_entries(object: &mut Value) -> Option<Value> {
     object.get_mut("metadata")?.as_object_mut()?.remove("managedFields")
 }

@@ -16,7 +16,7 @@ use skiff_proto::resource::{INGRESSES, NODES, PERSISTENT_VOLUMES, PODS};
 use super::rbac::{bootstrap, rules};
 use super::{Attributes, Authorizer, Decision, Reason, Request};
 use crate::authn::User;
-use crate::cache::{Entry, Observer};
+use crate::storage::cache::{Entry, Observer};
 use crate::storage::key;
 use graph::{Graph, VolumeSecrets};
 

@@ -13,7 +13,7 @@ use skiff_proto::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS,
 
 use super::{Authorizer, Decision, Request};
 use crate::authn::User;
-use crate::cache::{Entry, Observer};
+use crate::storage::cache::{Entry, Observer};
 use crate::storage::key;
 use index::Index;
 

@@ -6,7 +6,7 @@ use skiff_proto::model::ApiService;
 
 use crate::authn::User;
 use crate::core::Core;
-use crate::core::aggregated::path_of_version;
+use crate::egress::aggregated::path_of_version;
 
 /// Adds them to the groups of an `APIGroupList`.
 pub fn add_groups(groups: &mut Vec<Value>, extensions: &[ApiService]) {
@@ -34,7 +34,7 @@ pub async fn add_discovered(
             return None;
         }
         let path = path_of_version(&extension.spec);
-        let told = core.read_extension(extension, user, &path).await;
+        let told = core.egress().read_extension(extension, user, &path).await;
         told.ok().and_then(|json| serde_json::from_slice::<Value>(&json).ok())
     }));
     for (extension, told) in extensions.iter().zip(told.await) {

@@ -12,10 +12,9 @@ use tonic::body::Body;
 
 use super::proxy::{exchange, passed_on, upgrading};
 use super::{Answer, Asked, method_not_allowed};
-use crate::core::aggregated::identify;
-use crate::core::backend;
-use crate::core::caller::Caller;
-use crate::server::metrics::Verb;
+use crate::egress::aggregated::identify;
+use crate::egress::backend;
+use crate::metrics::Verb;
 
 /// Until an answer begins, as upstream. What follows may take longer, as a watch does.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -33,7 +32,7 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, by: ApiService) ->
         Verb::DeleteCollection => "deletecollection",
         Verb::Connect | Verb::Other => return Err(method_not_allowed()),
     };
-    Caller::new(asked.core.clone(), asked.user.clone()).allow_elsewhere(verb, &target).await?;
+    asked.caller().authorize_aggregated(verb, &target).await?;
     // Discovery is exempt, because the controller that sets this condition reads it.
     if !by.status.conditions.iter().any(|c| c.type_ == "Available" && c.status == "True") {
         let name = &by.metadata.name;
@@ -47,7 +46,7 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, by: ApiService) ->
 pub async fn pass_on(asked: Asked, by: ApiService) -> Answer {
     let Asked { core, user, mut request } = asked;
     let room = backend::room()?;
-    let io = core.reach(&by).await?;
+    let io = core.egress().reach(&by).await?;
     let client = upgrading(&mut request);
     let path = request.uri().path().to_owned();
     let mut request = passed_on(request, "", &path)?;

@@ -25,7 +25,7 @@ use super::query::Query;
 use super::spdy::{Input, Output, Session};
 use super::{STREAMS, WEB_SOCKET, switch, upgrade};
 use crate::core::Core;
-use crate::core::edge::Edge;
+use crate::registry::edge::Edge;
 
 /// Pieces of input that wait for the container.
 const QUEUED_INPUT: usize = 16;

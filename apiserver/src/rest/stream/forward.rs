@@ -23,7 +23,7 @@ use super::query::Query;
 use super::spdy::{Input, Session, Stream};
 use super::{STREAMS, WEB_SOCKET, switch, upgrade};
 use crate::core::Core;
-use crate::core::edge::Edge;
+use crate::registry::edge::Edge;
 
 const SPDY_PROTOCOLS: &[&str] = &["portforward.k8s.io"];
 /// The first byte of a WebSocket's message says which channel the rest is of.

@@ -36,10 +36,11 @@ use skiff_proto::status::reason;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 
-use crate::authn::User;
 use crate::core::Core;
 use crate::join::revoked::Shown;
-use crate::server::connections::Connection;
+use crate::registry::Caller;
+use crate::registry::edge::Edge;
+use skiff_kit::connections::Connection;
 use upgrade::Upgrade;
 
 /// How many connections of all clients may leave HTTP for one purpose.
@@ -66,11 +67,11 @@ pub fn is_meant(target: &Target) -> bool {
 /// Answers a request for `target`, whose subresource is one of `SUBRESOURCES`.
 pub async fn answer(
     core: &Arc<Core>,
-    user: Arc<User>,
+    caller: Caller,
     target: Target,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Status> {
-    let caller = core.caller(user);
+    let caller = Edge::new(caller);
     match target.subresource.as_str() {
         "portforward" => forward::answer(core, caller, target, request).await,
         _ => command::answer(core, caller, target, request).await,

@@ -230,14 +230,18 @@ fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
     errors.into_vec()
 }
 
-/// Who approves writes `Approved` and `Denied`, and who signs all else: what the other one writes
-/// stays as it was. Conditions get the times that they lack.
+/// Only `approval` can write the conditions `Approved` and `Denied`, and only `status` the
+/// certificate. Both write all other conditions. Conditions get the times that they lack.
 pub fn keep_status(new: &mut Value, old: &Value, approves: bool, now: Timestamp) {
-    let is_approvers = |condition: &Value| matches!(text(condition, "type"), "Approved" | "Denied");
+    let is_decision = |condition: &Value| matches!(text(condition, "type"), "Approved" | "Denied");
     let (given, before) = (list(&new["status"], "conditions"), list(&old["status"], "conditions"));
-    let own = given.iter().filter(|condition| is_approvers(condition) == approves);
-    let others = before.iter().filter(|condition| is_approvers(condition) != approves);
-    let mut conditions: Vec<Value> = others.chain(own).cloned().collect();
+    let mut conditions = given.to_vec();
+    if !approves {
+        let mut decisions = before.iter().filter(|condition| is_decision(condition));
+        let keep = |c: Value| if is_decision(&c) { decisions.next().cloned() } else { Some(c) };
+        conditions = conditions.into_iter().filter_map(keep).collect();
+        conditions.splice(..0, decisions.cloned());
+    }
     for condition in &mut conditions {
         let same = before.iter().find(|old| old["type"] == condition["type"]);
         for key in ["lastUpdateTime", "lastTransitionTime"] {
@@ -346,7 +350,7 @@ mod tests {
         let approved = json!({"type": "Approved", "status": "True", "lastUpdateTime": now, "lastTransitionTime": now});
         let old = json!({"status": {}});
         let mut new = json!({"status": {"certificate": "eA==",
-            "conditions": [{"type": "Approved", "status": "True"}, {"type": "Failed", "status": "True"}]}});
+            "conditions": [{"type": "Approved", "status": "True"}]}});
         keep_status(&mut new, &old, true, now);
         assert_eq!(new["status"], json!({"conditions": [approved]}));
 

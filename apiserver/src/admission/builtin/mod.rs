@@ -1,0 +1,154 @@
+//! The built-in plugins that decide from the watch caches without waiting.
+
+pub mod certificates;
+mod ingress_class;
+mod limit_ranger;
+mod node_identity;
+mod node_not_ready;
+mod node_restriction;
+mod own_ports;
+mod pod;
+mod priority;
+mod reserved_ports;
+mod role_escalation;
+mod runtime_class;
+mod service_account;
+mod storage_class;
+mod vertical_autoscaler;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde_json::Value;
+use skiff_proto::{Resource, Status};
+
+use super::cluster::Cluster;
+use super::plugin::{Phase, Plugin, Reinvocation};
+use super::request::{AdmissionRequest, Operation};
+use crate::authz::rbac::Rbac;
+use crate::config::Config;
+use crate::storage::cache::{Entry, ResourceCache};
+use crate::storage::key;
+
+/// In the order in which they run.
+static PLUGINS: &[&dyn BuiltinPlugin] = &[
+    &node_restriction::NodeRestriction,
+    &node_identity::NodeIdentity,
+    &node_not_ready::Taint,
+    &limit_ranger::LimitRanger,
+    &pod::Defaults,
+    &vertical_autoscaler::Recommended,
+    &service_account::Accounts,
+    &priority::Priorities,
+    &runtime_class::Runtimes,
+    &ingress_class::DefaultClass,
+    &storage_class::Claims,
+    &role_escalation::Escalation,
+    &certificates::Certificates,
+    &own_ports::OwnPorts,
+];
+
+pub(super) fn plugins(
+    cluster: Cluster,
+    rbac: Arc<Rbac>,
+    config: Arc<Config>,
+) -> Vec<Box<dyn Plugin>> {
+    let env = Arc::new(Env { cluster, rbac, config });
+    let adapters = PLUGINS.iter().map(|plugin| Adapter { plugin: *plugin, env: env.clone() });
+    adapters.map(|adapter| Box::new(adapter) as Box<dyn Plugin>).collect()
+}
+
+/// A synchronous `Plugin`. It is never called for CONNECT.
+trait BuiltinPlugin: Send + Sync {
+    fn handles(&self, phase: Phase, request: &AdmissionRequest<'_>) -> bool;
+
+    /// The resources whose caches must be filled.
+    fn reads(&self, _: &AdmissionRequest<'_>) -> &'static [Resource] {
+        &[]
+    }
+
+    /// True if a stale cache could make it mutate or allow the wrong thing.
+    fn needs_fresh_cache(&self, _: &AdmissionRequest<'_>, _object: &Value) -> bool {
+        false
+    }
+
+    fn mutate(&self, _: &Env, _: &AdmissionRequest<'_>, _object: &mut Value) -> Result<(), Status> {
+        Ok(())
+    }
+
+    /// After a rejection with caches that may be stale, it is called again with fresh ones.
+    fn validate(&self, _: &Env, _: &AdmissionRequest<'_>, _object: &Value) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+/// What these plugins read.
+struct Env {
+    cluster: Cluster,
+    rbac: Arc<Rbac>,
+    config: Arc<Config>,
+}
+
+impl Env {
+    /// The cache of a resource that the plugin lists in `reads`.
+    fn cache(&self, resource: &Resource) -> Option<Arc<ResourceCache>> {
+        self.cluster.storage.hub().filled(resource)
+    }
+
+    fn look(&self, resource: &Resource, namespace: &str, name: &str) -> Option<Arc<Entry>> {
+        self.cache(resource)?.get(&key::path(namespace, name))
+    }
+}
+
+struct Adapter {
+    plugin: &'static dyn BuiltinPlugin,
+    env: Arc<Env>,
+}
+
+impl Adapter {
+    async fn prepare_caches(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &Value,
+    ) -> Result<(), Status> {
+        let storage = &self.env.cluster.storage;
+        for resource in self.plugin.reads(request) {
+            if storage.hub().filled(resource).is_none() {
+                // Boxed, because filling a cache is rare and its future is large.
+                Box::pin(storage.hub().cache(&storage.kind(resource)?)).await?;
+            }
+        }
+        if self.plugin.needs_fresh_cache(request, object) {
+            self.env.cluster.refresh(request.context).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Plugin for Adapter {
+    fn handles(&self, phase: Phase, request: &AdmissionRequest<'_>) -> bool {
+        request.operation != Operation::Connect && self.plugin.handles(phase, request)
+    }
+
+    async fn mutate(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &mut Value,
+        _: &mut Reinvocation,
+    ) -> Result<(), Status> {
+        self.prepare_caches(request, object).await?;
+        self.plugin.mutate(&self.env, request, object)
+    }
+
+    async fn validate(&self, request: &AdmissionRequest<'_>, object: &Value) -> Result<(), Status> {
+        self.prepare_caches(request, object).await?;
+        let was_fresh = request.context.caches_are_fresh();
+        let verdict = self.plugin.validate(&self.env, request, object);
+        if verdict.is_ok() || was_fresh {
+            return verdict;
+        }
+        self.env.cluster.refresh(request.context).await?;
+        self.plugin.validate(&self.env, request, object)
+    }
+}

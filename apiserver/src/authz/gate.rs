@@ -1,0 +1,101 @@
+//! The gate: who speaks, and whether they may. Every face comes through here, with each request.
+//!
+//! ```text
+//! identify:  authenticators in order, else nobody  ->  impersonation  ->  User
+//! authorize: nobody? only health and version  ->  masters | authorizers in order  ->  Forbidden
+//! ```
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use skiff_proto::Status;
+
+use super::rbac::Rbac;
+use super::{Authorizers, Decision, Request, forbidden};
+use crate::authn::authenticators::{Authenticators, Credentials};
+use crate::authn::impersonation::Impersonation;
+use crate::authn::{self, User};
+use crate::context::RequestContext;
+use crate::storage::Storage;
+
+/// What is told to who shows no identity.
+const OPEN: &[&str] = &["/healthz", "/livez", "/readyz", "/version"];
+
+/// The audit annotations of authorization.
+const DECISION: &str = "authorization.k8s.io/decision";
+const REASON: &str = "authorization.k8s.io/reason";
+
+/// Authenticates and authorizes requests.
+pub struct Gate {
+    pub authenticators: Authenticators,
+    pub authorizers: Arc<Authorizers>,
+    pub rbac: Arc<Rbac>,
+    pub storage: Arc<Storage>,
+    pub anonymous_auth: bool,
+}
+
+impl Gate {
+    /// The one identity of a request. `certificate` is that of its connection; the headers may
+    /// name somebody else, for whom the user must be allowed to act.
+    pub async fn identify(
+        &self,
+        certificate: Option<&Arc<User>>,
+        headers: &HeaderMap,
+    ) -> Result<Arc<User>, Status> {
+        let shown = Credentials { certificate, bearer_token: bearer(headers), audiences: &[] };
+        let speaker = match self.authenticators.authenticate(shown).await {
+            Ok(Some(found)) => found.user,
+            Ok(None) => Arc::new(User::anonymous()),
+            Err(why) => {
+                tracing::debug!("authentication failed: {why}");
+                return Err(authn::unauthorized());
+            }
+        };
+        let Some(wanted) = Impersonation::read(headers)? else { return Ok(speaker) };
+        for permission in wanted.permissions() {
+            self.authorize(&speaker, &Request::Resource(permission), None).await?;
+        }
+        Ok(Arc::new(wanted.into_user()))
+    }
+
+    /// `Forbidden`, or `Unauthorized` for nobody, unless the user may do it.
+    pub async fn authorize(
+        &self,
+        user: &User,
+        request: &Request<'_>,
+        context: Option<&RequestContext>,
+    ) -> Result<(), Status> {
+        if user.is_anonymous() && !(self.anonymous_auth && is_open(request)) {
+            return Err(authn::unauthorized());
+        }
+        let decision = self.decide(user, request).await?;
+        let (Decision::Allow(why) | Decision::Deny(why) | Decision::NoOpinion(why)) = &decision;
+        if let Some(context) = context {
+            context
+                .annotate(DECISION, || if decision.allows() { "allow" } else { "forbid" }.into());
+            context.annotate(REASON, || why.to_string());
+        }
+        if decision.allows() { Ok(()) } else { Err(forbidden(user, request, &why.to_string())) }
+    }
+
+    /// What was granted a moment ago counts: a refusal is one only in the newest state.
+    pub async fn decide(&self, user: &User, request: &Request<'_>) -> Result<Decision, Status> {
+        let decision = self.authorizers.decide(user, request);
+        if decision.allows() {
+            return Ok(decision);
+        }
+        self.storage.hub().fresh().await?;
+        Ok(self.authorizers.decide(user, request))
+    }
+}
+
+/// The token of `Authorization: Bearer TOKEN`.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
+}
+
+fn is_open(request: &Request<'_>) -> bool {
+    matches!(request, Request::Path { path, .. } if OPEN.contains(&path.trim_end_matches('/')))
+}

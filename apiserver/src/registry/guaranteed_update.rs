@@ -1,0 +1,251 @@
+//! Changing what is stored: read, plan, write only if it is still as it was read, else again.
+//! Upstream calls this GuaranteedUpdate.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use skiff_kinds::{KindRef, apply};
+use skiff_proto::{Object, Status};
+
+use super::Registry;
+use super::allocation::Allocation;
+use crate::admission::Charged;
+use crate::meta;
+use crate::storage::ObjectRef;
+use crate::storage::commit::{Outcome, Write};
+use crate::storage::entry::Entry;
+
+/// Writers of one object that overtake each other; each round one of them wins.
+const MAX_ATTEMPTS: usize = 256;
+
+/// The object as it was read, in the requested version.
+#[derive(Debug)]
+pub struct Seen {
+    pub entry: Arc<Entry>,
+    /// Without resourceVersion, which is `entry.revision`, and of a delete without managedFields.
+    pub value: Value,
+}
+
+impl Seen {
+    /// A copy of the object with its resourceVersion.
+    pub fn versioned(&self) -> Value {
+        let mut value = self.value.clone();
+        meta::set(&mut value, "resourceVersion", self.entry.object.resource_version());
+        value
+    }
+}
+
+/// What is read of an object that is to be changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reads {
+    All,
+    /// The account of who has written which field is the larger half of an object's values. A delete
+    /// does not look at it, and leaves it as it is.
+    AllButManagers,
+}
+
+/// What to do about it.
+#[derive(Debug)]
+pub enum Next {
+    /// Nothing to write.
+    Keep,
+    Put(Value),
+    Remove,
+}
+
+#[derive(Debug)]
+pub struct Changed {
+    pub object: Arc<Object>,
+    pub gone: bool,
+}
+
+/// The attempts of one update. The caller plans from `current` and passes the plan to `commit`
+/// until that returns a result. The plan may be asynchronous, and no lock is held meanwhile.
+pub struct GuaranteedUpdate<'a> {
+    registry: &'a Registry,
+    target: ObjectRef<'a>,
+    dry_run: bool,
+    reads: Reads,
+    seen: Seen,
+    /// False while `seen` comes from a cache that may be stale.
+    is_newest: bool,
+    attempt: usize,
+}
+
+impl Registry {
+    pub(super) async fn begin_update<'a>(
+        &'a self,
+        target: ObjectRef<'a>,
+        dry_run: bool,
+        reads: Reads,
+    ) -> Result<GuaranteedUpdate<'a>, Status> {
+        let cached = match target.kind.is_cached() {
+            true => self.storage.hub().cache(target.kind).await?.get(&target.path()),
+            false => None,
+        };
+        let (entry, is_newest) = match cached {
+            Some(entry) => (entry, false),
+            None => (self.storage.read_stored(target).await?, true),
+        };
+        let seen = self.see(target.kind, entry, reads).await?;
+        Ok(GuaranteedUpdate { registry: self, target, dry_run, reads, seen, is_newest, attempt: 0 })
+    }
+
+    /// An update by the server itself, without admission or validation.
+    pub async fn change(
+        &self,
+        target: ObjectRef<'_>,
+        dry_run: bool,
+        mut plan: impl FnMut(&Seen) -> Result<Next, Status> + Send,
+    ) -> Result<Changed, Status> {
+        let mut update = self.begin_update(target, dry_run, Reads::All).await?;
+        loop {
+            let next = plan(update.current());
+            if let Some(changed) = update.commit(next).await? {
+                return Ok(changed);
+            }
+        }
+    }
+
+    /// Writes `new`, unless it changes nothing or removes the last finalizer of a terminating object.
+    pub fn settle(&self, kind: &KindRef, new: Value, seen: &Seen) -> Next {
+        let is_released = meta::has(&new, "deletionTimestamp")
+            && meta::number(&new, "deletionGracePeriodSeconds").unwrap_or(0) <= 0
+            && meta::finalizers(&new).is_empty()
+            && !self.hooks.of(kind).blocks_removal(&new);
+        if is_released {
+            return Next::Remove;
+        }
+        let same = apply::is_same(&new, &seen.value) && !seen.entry.outdated;
+        if same { Next::Keep } else { Next::Put(new) }
+    }
+
+    async fn see(&self, kind: &KindRef, entry: Arc<Entry>, reads: Reads) -> Result<Seen, Status> {
+        let entry = self.storage.convert_entry(kind, entry).await?;
+        let mut value = match reads {
+            Reads::All => entry.parse()?,
+            Reads::AllButManagers => entry.parse_unmanaged()?,
+        };
+        meta::remove(&mut value, "resourceVersion");
+        Ok(Seen { entry, value })
+    }
+}
+
+impl GuaranteedUpdate<'_> {
+    pub fn current(&self) -> &Seen {
+        &self.seen
+    }
+
+    /// Returns `None` if the caller must plan again. A plan that fails or changes nothing counts
+    /// only if it was made from the newest state.
+    pub async fn commit(&mut self, plan: Result<Next, Status>) -> Result<Option<Changed>, Status> {
+        let (registry, target) = (self.registry, self.target);
+        let planned = match plan {
+            Ok(next) => self.allocate(next).await,
+            Err(status) => Err(status),
+        };
+        if !self.is_newest && matches!(planned, Err(_) | Ok((Next::Keep, _))) {
+            let newest = registry.storage.read_stored(target).await?;
+            if newest.revision != self.seen.entry.revision {
+                return self.retry(newest).await;
+            }
+        }
+        let (new, allocation) = match planned? {
+            (Next::Keep, _) => {
+                return Ok(Some(Changed { object: self.seen.entry.object.clone(), gone: false }));
+            }
+            (Next::Put(new), allocation) => (Some(new), allocation),
+            (Next::Remove, allocation) => (None, allocation),
+        };
+        self.write(new, &allocation).await
+    }
+
+    /// Adds the IP addresses and ports that the object takes or gives back.
+    async fn allocate(&self, next: Next) -> Result<(Next, Allocation), Status> {
+        let (registry, old) = (self.registry, &self.seen.value);
+        match next {
+            Next::Keep => Ok((Next::Keep, Allocation::default())),
+            Next::Remove => Ok((Next::Remove, registry.release(self.target.kind, old))),
+            Next::Put(mut new) => {
+                let allocation =
+                    registry.allocate(self.target, &mut new, Some(old), self.attempt).await?;
+                if self.reads == Reads::AllButManagers
+                    && let Some(managers) = self.seen.entry.managers()
+                {
+                    meta::set(&mut new, "managedFields", managers);
+                }
+                Ok((Next::Put(new), allocation))
+            }
+        }
+    }
+
+    /// Writes `new`, or removes the object if it is `None`.
+    async fn write(
+        &mut self,
+        new: Option<Value>,
+        allocation: &Allocation,
+    ) -> Result<Option<Changed>, Status> {
+        let (registry, target, seen) = (self.registry, self.target, &self.seen);
+        let (storage, kind) = (&registry.storage, target.kind);
+        let (prepared, mut charged) = match &new {
+            Some(new) => (
+                Some(Arc::new(storage.codec().encode(kind, new).await?)),
+                registry.admission.quota.charge(target, new, Some(&seen.value)).await?,
+            ),
+            None => (None, Charged::default()),
+        };
+        let gone = new.is_none();
+        if self.dry_run {
+            registry.check_free(target, allocation).await?;
+            let planned = prepared.map(|prepared| prepared.object(Some(seen.entry.revision)));
+            let object = planned.unwrap_or_else(|| seen.entry.object.clone());
+            return Ok(Some(Changed { object, gone }));
+        }
+        let mut more = allocation.writes();
+        more.append(&mut charged.writes);
+        if gone {
+            more.extend(registry.hooks.of(kind).write_on_removal(&seen.value));
+        }
+        let write = Write {
+            key: target.key(),
+            expected: seen.entry.revision,
+            lease: match &prepared {
+                Some(object) => storage.lease(kind, object).await?,
+                None => 0,
+            },
+            object: prepared,
+            guards: allocation.guards().chain(std::mem::take(&mut charged.guards)).collect(),
+            more,
+        };
+        let outcome = registry.commit(kind, write).await?;
+        drop(charged);
+        match outcome {
+            Outcome::Done { revision, entry } => {
+                let object =
+                    entry.map_or_else(|| seen.entry.object_at(revision), |e| e.object.clone());
+                Ok(Some(Changed { object, gone }))
+            }
+            Outcome::Lost { object, guards } => {
+                allocation.lost(kind, target.name, &guards)?;
+                let stored = object.ok_or_else(|| target.not_found())?;
+                let newest = storage.codec().decode(
+                    kind,
+                    &target.path(),
+                    &stored.value,
+                    stored.mod_revision,
+                );
+                self.retry(newest.map_err(Status::internal)?).await
+            }
+        }
+    }
+
+    async fn retry(&mut self, newest: Arc<Entry>) -> Result<Option<Changed>, Status> {
+        self.attempt += 1;
+        if self.attempt == MAX_ATTEMPTS {
+            return Err(Status::modified(self.target.kind.resource(), self.target.name));
+        }
+        self.seen = self.registry.see(self.target.kind, newest, self.reads).await?;
+        self.is_newest = true;
+        Ok(None)
+    }
+}

@@ -1,0 +1,88 @@
+//! The verbs of the API. Every write takes the same steps, for every subresource and caller:
+//!
+//! ```text
+//! authorize -> decode, default -> mutate -> prepare -> validate the kind -> validate -> quota -> commit
+//! ```
+
+mod allocation;
+mod apply;
+mod caller;
+mod connect;
+mod create;
+mod delete;
+mod discovery;
+pub mod edge;
+mod field_managers;
+mod guaranteed_update;
+mod hooks;
+mod measured;
+pub mod options;
+mod patch;
+mod pod;
+mod request;
+mod reviews;
+mod scale;
+mod service_addresses;
+mod tokens;
+mod update;
+
+use std::sync::Arc;
+
+use skiff_client::Api;
+use skiff_kinds::KindRef;
+use skiff_proto::Status;
+
+pub use caller::Caller;
+pub use guaranteed_update::{Next, Seen};
+
+use crate::admission::{self, Admission};
+use crate::authn::User;
+use crate::authz::Gate;
+use crate::config::Config;
+use crate::egress::Egress;
+use crate::join::revoked::Revoked;
+use crate::storage::Storage;
+use crate::storage::commit::{Outcome, Write};
+use hooks::KindHooks;
+
+pub struct Registry {
+    pub(crate) config: Arc<Config>,
+    pub(crate) storage: Arc<Storage>,
+    pub(crate) gate: Gate,
+    pub(crate) egress: Arc<Egress>,
+    pub(crate) revoked: Arc<Revoked>,
+    admission: Admission,
+    hooks: KindHooks,
+}
+
+impl Registry {
+    pub fn new(
+        config: Arc<Config>,
+        storage: Arc<Storage>,
+        gate: Gate,
+        admission: Admission,
+        egress: Arc<Egress>,
+        revoked: Arc<Revoked>,
+    ) -> Self {
+        let hooks = KindHooks::new(&config, revoked.clone());
+        Self { config, storage, gate, egress, revoked, admission, hooks }
+    }
+
+    /// The API for a component in this process. Each call is a request of its own.
+    pub fn as_user(self: &Arc<Self>, user: User) -> Arc<dyn Api> {
+        Arc::new(edge::Edge::new(Caller::in_process(self.clone(), Arc::new(user))))
+    }
+
+    async fn commit(&self, kind: &KindRef, write: Write) -> Result<Outcome, Status> {
+        let outcome = self.storage.commit(write).await?;
+        if let Outcome::Done { revision, .. } = outcome
+            && admission::is_configured_by(kind)
+            && let Err(status) = self.storage.hub().reached(revision).await
+        {
+            tracing::debug!(
+                "the watch cache is behind a write that configures admission: {status}"
+            );
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,155 @@
+//! `serviceaccounts/NAME/token` gives a token of a service account, which
+//! `authenticators/service_account.rs` checks. Texts are upstream's.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use skiff_kinds::reviews::TOKEN_REQUEST;
+use skiff_proto::model::Pod;
+use skiff_proto::resource::{NODES, PODS, SECRETS};
+use skiff_proto::status::{Cause, Details, reason};
+use skiff_proto::{Object, Status, Timestamp};
+
+use super::Registry;
+use super::request::WriteRequest;
+use crate::admission::{ObjectKind, Operation};
+use crate::authn::token::{Bound, Claims, Reference};
+use crate::storage::ObjectRef;
+use crate::storage::cache::Entry;
+
+const MIN_SECONDS: i64 = 600;
+const MAX_SECONDS: i64 = 1 << 32;
+const DEFAULT_SECONDS: i64 = 3600;
+
+impl Registry {
+    /// `serviceaccounts/NAME/token`: answers with the request and the token in its status.
+    pub(super) async fn create_token(
+        &self,
+        write: WriteRequest<'_>,
+        json: &[u8],
+    ) -> Result<Arc<Object>, Status> {
+        let (target, issuer) = (write.target, self.gate.authenticators.issuer()?);
+        let decoded = TOKEN_REQUEST.decode(json, write.options.field_validation)?;
+        let account = self.storage.read(target).await?;
+        let admission = write.admission(Operation::Create, ObjectKind::Review(&TOKEN_REQUEST));
+        let mut request = self.mutate_body(&admission, decoded).await?;
+        let seconds = request["spec"]["expirationSeconds"].as_i64().unwrap_or(DEFAULT_SECONDS);
+        check_seconds(target.name, seconds)?;
+        self.admission.chain.validate(&admission, &request).await?;
+        let mut audiences: Vec<String> =
+            serde_json::from_value(request["spec"]["audiences"].take()).unwrap_or_default();
+        if audiences.is_empty() {
+            audiences.push(issuer.url.clone());
+        }
+        let mut bound = Bound {
+            namespace: target.namespace.into(),
+            serviceaccount: reference(&account),
+            ..Bound::default()
+        };
+        let to = request["spec"].get("boundObjectRef").filter(|to| to.is_object());
+        if let Some(to) = to {
+            self.bind_token(target, to, &mut bound).await?;
+        }
+        let now = Timestamp::seconds(SystemTime::now()).unix();
+        let claims = Claims {
+            aud: audiences.clone(),
+            exp: now + seconds,
+            iat: now,
+            nbf: now,
+            iss: issuer.url.clone(),
+            jti: uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string(),
+            kubernetes: bound,
+            sub: crate::authn::impersonation::account_user(target.namespace, target.name),
+        };
+        let token = issuer.sign(&claims).map_err(Status::internal)?;
+        let at = |seconds| Timestamp::from_unix(seconds).map(|at| at.to_string());
+        request["metadata"] = json!({"name": target.name, "namespace": target.namespace,
+                                     "creationTimestamp": at(now)});
+        request["spec"]["audiences"] = json!(audiences);
+        request["spec"]["expirationSeconds"] = json!(seconds);
+        request["status"] = json!({"token": token, "expirationTimestamp": at(now + seconds)});
+        answer(&request)
+    }
+
+    /// Whatever the token is bound to: it ends with it.
+    async fn bind_token(
+        &self,
+        target: ObjectRef<'_>,
+        to: &Value,
+        bound: &mut Bound,
+    ) -> Result<(), Status> {
+        let text = |key: &str| to[key].as_str().unwrap_or("");
+        let (kind, name, uid) = (text("kind"), text("name"), text("uid"));
+        let resource = match (text("apiVersion"), kind) {
+            ("v1", "Pod") => PODS,
+            ("v1", "Secret") => SECRETS,
+            ("v1", "Node") => NODES,
+            (version, kind) => {
+                let why = format!("cannot bind token to object of type {version}, Kind={kind}");
+                return Err(Status::bad_request(why));
+            }
+        };
+        let namespace = if resource == NODES { "" } else { target.namespace };
+        let entry = self.storage.lookup(&resource, namespace, name).await?;
+        let entry = entry.ok_or_else(|| Status::not_found(&resource, name))?;
+        if !uid.is_empty() && uid != entry.object.uid() {
+            let why = format!(
+                "the UID in the bound object reference ({uid}) does not match the UID in record. The object might have been deleted and then recreated"
+            );
+            return Err(Status::conflict(&resource, name, &why));
+        }
+        let reference = Some(reference(&entry));
+        match kind {
+            "Node" => bound.node = reference,
+            "Secret" => bound.secret = reference,
+            _ => {
+                let pod: Pod = entry.object.parse().map_err(Status::internal)?;
+                if pod.spec.service_account_name != target.name {
+                    return Err(Status::bad_request(format!(
+                        "cannot bind token for serviceaccount {:?} to pod running with different serviceaccount name.",
+                        target.name
+                    )));
+                }
+                bound.pod = reference;
+                let node = &pod.spec.node_name;
+                if !node.is_empty() {
+                    bound.node =
+                        self.storage.lookup(&NODES, "", node).await?.map(|n| self::reference(&n));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn reference(entry: &Entry) -> Reference {
+    Reference { name: entry.name().to_owned(), uid: entry.object.uid().to_owned() }
+}
+
+/// An answer that is no stored object.
+pub(super) fn answer(object: &Value) -> Result<Arc<Object>, Status> {
+    let json = Bytes::from(object.to_string());
+    Object::from_json(json).map(Arc::new).map_err(Status::internal)
+}
+
+fn check_seconds(name: &str, seconds: i64) -> Result<(), Status> {
+    let why = match seconds {
+        ..MIN_SECONDS => "may not specify a duration less than 10 minutes",
+        MIN_SECONDS..=MAX_SECONDS => return Ok(()),
+        _ => "may not specify a duration larger than 2^32 seconds",
+    };
+    let (field, message) = ("spec.expirationSeconds", format!("Invalid value: {seconds}: {why}"));
+    let text =
+        format!("TokenRequest.authentication.k8s.io {name:?} is invalid: {field}: {message}");
+    let cause = Cause { reason: "FieldValueInvalid".into(), message, field: field.into() };
+    let details = Details {
+        name: name.into(),
+        group: "authentication.k8s.io".into(),
+        kind: "TokenRequest".into(),
+        causes: vec![cause],
+        ..Details::default()
+    };
+    Err(Status { details: Some(Box::new(details)), ..Status::new(reason::INVALID, text) })
+}

@@ -1,0 +1,14 @@
+//! The watch cache: every object in memory once, lists and watches served from shared bytes.
+
+pub mod filter;
+pub mod history;
+pub mod hub;
+pub mod observer;
+pub mod resource;
+pub mod watchers;
+
+pub use crate::storage::entry::Entry;
+pub use filter::Filter;
+pub use hub::Hub;
+pub use observer::Observer;
+pub use resource::{Limits, Page, ResourceCache, Unread};
