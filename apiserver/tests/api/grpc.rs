@@ -28,7 +28,10 @@ impl TlsServer {
     }
 
     pub async fn with(config: Config) -> Self {
-        let server = Server::with(config).await;
+        Self::of(Server::with(config).await).await
+    }
+
+    pub async fn of(server: Server) -> Self {
         let ca = Ca::load_or_create(server.dir.path(), "ca").unwrap();
         let request = Request {
             common_name: "skiff".into(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
+use skiff_apiserver::admission::Plugin;
 use skiff_apiserver::authn::User;
 use skiff_apiserver::{Config, Core};
 use skiff_client::{
@@ -34,10 +35,22 @@ impl Server {
         Self::open(dir, config).await
     }
 
+    pub async fn with_plugins(config: Config, plugins: Vec<Box<dyn Plugin>>) -> Self {
+        Self::open_with(Arc::new(tempfile::tempdir().unwrap()), config, plugins).await
+    }
+
     pub async fn open(dir: Arc<tempfile::TempDir>, config: Config) -> Self {
+        Self::open_with(dir, config, Vec::new()).await
+    }
+
+    async fn open_with(
+        dir: Arc<tempfile::TempDir>,
+        config: Config,
+        plugins: Vec<Box<dyn Plugin>>,
+    ) -> Self {
         let store = Store::open(skiff_store::Config::new("test", dir.path())).await.unwrap();
         let kv: Arc<dyn Kv> = store.clone();
-        let core = Core::new(kv.clone(), config).await.unwrap();
+        let core = Core::with_plugins(kv.clone(), config, plugins).await.unwrap();
         let api = core.as_user(User::new("admin", &["system:masters"]));
         let server = Self { api, core, kv, dir, store };
         let account =
