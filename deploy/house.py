@@ -78,6 +78,36 @@ def code(path):
     return [(n, re.sub(r"//.*", "", line)) for n, line in enumerate(text.splitlines(), 1)]
 
 
+def layers():
+    """The layer of each module of the API server, from the table in its README. 0 is the top."""
+    section = (ROOT / "apiserver/README.md").read_text().split("## Modules", 1)[1].split("\n## ", 1)[0]
+    rows = re.findall(r"^\|\s*(`[^|]*)\|", section, re.M)
+    return {name: layer for layer, row in enumerate(rows) for name in re.findall(r"`(\w+)`", row)}
+
+
+def imports(path):
+    """The top-level modules that a file names through `crate::`."""
+    text = " ".join(line for _, line in code(path))
+    for one, group in re.findall(r"\bcrate::(?:(\w+)|\{([^;]*)\};)", text):
+        while "{" in group:
+            group = re.sub(r"\{[^{}]*\}", "", group)
+        yield from [one] if one else re.findall(r"(?:^|,)\s*(\w+)", group)
+
+
+def layering():
+    source, layer = ROOT / "apiserver/src", layers()
+    for path in source.rglob("*.rs"):
+        module = path.relative_to(source).parts[0].removesuffix(".rs")
+        if module == "lib" or path.stem == "tests":
+            continue
+        if module not in layer:
+            yield f"apiserver/README.md: the table of modules lacks `{module}`"
+            continue
+        for used in set(imports(path)) - {module}:
+            if layer.get(used, -1) <= layer[module]:
+                yield f"{path.relative_to(ROOT)}: `{used}` is not below `{module}` in apiserver/README.md"
+
+
 def is_pure(path):
     parts = path.relative_to(ROOT).parts
     named = path.stem in PURE or not PURE.isdisjoint(parts[:-1])
@@ -140,7 +170,7 @@ def origin():
 def main():
     packages = metadata("--no-deps")["packages"]
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
-    faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
+    faults = {*arrows(packages), *layering(), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)
     if faults:

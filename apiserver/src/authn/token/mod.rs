@@ -1,6 +1,6 @@
 //! Tokens of service accounts: signed by this cluster, read by everybody who knows its public
 //! key. What a token says is checked here; whether what it is bound to is still there,
-//! `Core::token_user` sees.
+//! `Authenticators::token_user` sees.
 
 pub mod jwt;
 
