@@ -1,4 +1,5 @@
 //! The order of the write pipeline, observed by an admission plugin of the test's own.
+#![allow(clippy::result_large_err)]
 
 use std::sync::{Arc, Mutex};
 
