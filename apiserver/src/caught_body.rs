@@ -10,7 +10,7 @@ use skiff_kit::panics;
 use skiff_proto::Status;
 use tonic::body::Body;
 
-use crate::fairness::Running;
+use crate::flowcontrol::Running;
 
 pub struct CaughtBody {
     /// What was asked, for the log.

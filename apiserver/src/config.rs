@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::authn::token::Issuer;
-use crate::fairness::Shares;
 use crate::join;
 use crate::storage::cache::Limits;
 use skiff_kit::connections;
@@ -26,6 +25,26 @@ pub struct ReadinessCheck {
     /// The message if it does not pass.
     pub failure: &'static str,
     pub passes: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// The limits of flow control that no API object sets.
+#[derive(Debug, Clone, Copy)]
+pub struct FlowLimits {
+    /// Requests that run at once, divided among the priority levels.
+    pub seats: u32,
+    /// Requests of one user in one priority level that have a seat, wait for one, or have an unread
+    /// response.
+    pub running_per_user: usize,
+    /// Further requests that wait for one of those to finish.
+    pub waiting_per_user: usize,
+    pub queue_timeout: Duration,
+}
+
+impl Default for FlowLimits {
+    fn default() -> Self {
+        let queue_timeout = Duration::from_secs(15);
+        Self { seats: 800, running_per_user: 128, waiting_per_user: 1024, queue_timeout }
+    }
 }
 
 #[derive(Clone)]
@@ -63,8 +82,7 @@ pub struct Config {
     pub version: VersionInfo,
     pub limits: Limits,
     pub connections: connections::Limits,
-    /// How much one user may ask at once.
-    pub shares: Shares,
+    pub flow_control: FlowLimits,
     /// Changes older than this are given back to the store's disk.
     pub compaction_interval: Duration,
     /// How long Events live.
@@ -103,7 +121,7 @@ impl Default for Config {
                 queue_bytes: crate::storage::cache::watchers::QUEUE_BYTES,
             },
             connections: connections::Limits::default(),
-            shares: Shares::default(),
+            flow_control: FlowLimits::default(),
             compaction_interval: Duration::from_secs(300),
             event_ttl: Duration::from_secs(3600),
             shutdown: CancellationToken::new(),

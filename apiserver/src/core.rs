@@ -22,15 +22,18 @@ use crate::authz::{Authorizers, Gate};
 use crate::context::RequestContext;
 use crate::controllers;
 use crate::egress::Egress;
+use crate::flowcontrol::FlowControl;
 use crate::join::revoked::Revoked;
 use crate::metrics::Requests;
 use crate::registry::{Caller, Registry};
+use crate::service_cidrs::ServiceCidrs;
 use crate::storage::cache::{Hub, Observer};
 use crate::storage::{self, Storage, wait};
 
 /// The API server without its listener.
 pub struct Core {
     registry: Arc<Registry>,
+    flow_control: Arc<FlowControl>,
     requests: Requests,
 }
 
@@ -67,7 +70,10 @@ impl Core {
 
             let rbac = Arc::new(Rbac::default());
             let nodes = Arc::new(NodeAuthorizer::default());
-            let observers: Vec<Arc<dyn Observer>> = vec![rbac.clone(), nodes.clone()];
+            let flow_control = Arc::new(FlowControl::new(config.flow_control));
+            let service_cidrs = Arc::new(ServiceCidrs::new(config.service_cidr));
+            let observers: Vec<Arc<dyn Observer>> =
+                vec![rbac.clone(), nodes.clone(), flow_control.clone(), service_cidrs.clone()];
             let settings = storage::Settings {
                 limits: config.limits,
                 compaction_interval: config.compaction_interval,
@@ -79,7 +85,8 @@ impl Core {
             let authorizers = Arc::new(Authorizers(vec![nodes, rbac.clone()]));
             let egress = Arc::new(Egress::new(storage.clone(), config.clone()));
             let cluster = Cluster::new(storage.clone(), authorizers.clone(), egress.clone());
-            let mut admission = Admission::new(cluster, rbac.clone(), config.clone());
+            let mut admission =
+                Admission::new(cluster, rbac.clone(), config.clone(), service_cidrs.clone());
             plugins.into_iter().for_each(|plugin| admission.chain.push(plugin));
             let gate = Gate {
                 authenticators: Authenticators::new(storage.clone(), config.tokens.clone()),
@@ -88,10 +95,17 @@ impl Core {
                 storage: storage.clone(),
                 anonymous_auth: config.anonymous_auth,
             };
-            let registry =
-                Arc::new(Registry::new(config, storage, gate, admission, egress, revoked));
+            let registry = Arc::new(Registry::new(
+                config,
+                storage,
+                gate,
+                admission,
+                egress,
+                revoked,
+                service_cidrs,
+            ));
             controllers::start(&registry).await;
-            Ok(Arc::new(Self { registry, requests: Requests::default() }))
+            Ok(Arc::new(Self { registry, flow_control, requests: Requests::default() }))
         })
     }
 
@@ -123,6 +137,10 @@ impl Core {
 
     pub fn revoked(&self) -> &Arc<Revoked> {
         &self.registry.revoked
+    }
+
+    pub fn flow_control(&self) -> &FlowControl {
+        &self.flow_control
     }
 
     pub fn requests(&self) -> &Requests {

@@ -1,6 +1,8 @@
 //! The API's one port: TLS, HTTP/1.1 and HTTP/2, gRPC and plain requests together. The
 //! connection says who speaks; a request says what to do.
 
+mod flow;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
@@ -27,7 +29,7 @@ use crate::authn::{self, User};
 use crate::caught_body::CaughtBody;
 use crate::context::RequestContext;
 use crate::core::Core;
-use crate::fairness::{Fairness, Running, Seat};
+use crate::flowcontrol::{Client, Running, Seat};
 use crate::metrics::Labels;
 use crate::{grpc, join, rest};
 use connections::{Connection, Connections};
@@ -64,11 +66,7 @@ pub fn serve(
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
         let server = Server {
-            faces: Arc::new(Faces {
-                grpc: grpc::services(core.clone()),
-                fairness: Fairness::new(core.config().shares),
-                core: core.clone(),
-            }),
+            faces: Arc::new(Faces { grpc: grpc::services(core.clone()), core: core.clone() }),
             acceptor: TlsAcceptor::from(tls),
             shutdown: shutdown.clone(),
         };
@@ -121,7 +119,6 @@ struct Server {
 struct Faces {
     core: Arc<Core>,
     grpc: grpc::Services,
-    fairness: Fairness,
 }
 
 /// Who answers one request, with what its head says.
@@ -303,29 +300,23 @@ impl Faces {
             return (refuse(authn::unauthorized(), grpc), None);
         }
         let address = connection.map_or(IpAddr::from([0, 0, 0, 0]), |known| known.address);
-        let admitted = match seat {
-            Seat::None => None,
-            _ => match self.fairness.admit(&user, address).await {
-                Ok(admitted) => Some(admitted),
-                Err(status) => {
-                    self.core.requests().count_termination();
-                    return (refuse(status, grpc), None);
-                }
-            },
-        };
         let context = Arc::new(RequestContext::new(user.clone()));
         request.extensions_mut().insert(context.clone());
-        let mut response = match face {
+        let (flow, client) = (flow::Gate::new(&self.core, seat), Client { user: &user, address });
+        let served = match face {
             Face::Grpc(_) => {
-                request.extensions_mut().insert(user);
-                self.grpc.answer(request).await
+                request.extensions_mut().insert(user.clone());
+                flow.grpc(client, request, |request| self.grpc.answer(request)).await
             }
-            Face::Rest(info) => rest::answer(&self.core, request, info, user).await,
+            Face::Rest(info) => {
+                let answer = |request, info| rest::answer(&self.core, request, info, user.clone());
+                flow.rest(client, request, info, answer).await
+            }
         };
+        let (mut response, running) = served.unwrap_or_else(|status| (refuse(status, grpc), None));
         // A successful write has returned its warnings. These are of failures and of other verbs.
         rest::warn(response.headers_mut(), &context.take_warnings());
-        let kept = admitted.filter(|_| seat == Seat::UntilRead);
-        (response, kept.map(|admitted| admitted.running))
+        (response, running)
     }
 }
 

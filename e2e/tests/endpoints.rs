@@ -61,6 +61,24 @@ spec: {{rules: [{{host: outside.test, http: {{paths: [{{path: /, pathType: Prefi
     let ingress = format!("http://{address}/");
     eventually("an answer at the address", SOON, || asks("http://10.43.0.77/", None));
     eventually("an answer at the ingress", SOON, || asks(&ingress, Some("outside.test")));
+    cluster.apply(&format!(
+        r#"apiVersion: networking.k8s.io/v1
+kind: ServiceCIDR
+metadata: {{name: more}}
+spec: {{cidrs: [10.44.0.0/24]}}
+---
+apiVersion: v1
+kind: Service
+metadata: {{name: added}}
+spec: {{clusterIP: 10.44.0.77, ports: [{{port: 80, targetPort: {PORT}}}]}}
+---
+apiVersion: v1
+kind: Endpoints
+metadata: {{name: added}}
+subsets: [{{addresses: [{{ip: {address}}}], ports: [{{port: {PORT}}}]}}]
+"#
+    ));
+    eventually("a response in an added ServiceCIDR", SOON, || asks("http://10.44.0.77/", None));
     let slices = ["endpointslices", "-l", "kubernetes.io/service-name=outside"];
     let labels = "{.items[*].metadata.labels}";
     let said =

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde_json::Value;
-use skiff_proto::resource::ENDPOINTS;
+use skiff_proto::resource::{ENDPOINTS, IP_ADDRESSES};
 use skiff_proto::{FieldValidation, Resource, Status, Timestamp};
 
 use crate::custom::CustomKind;
@@ -111,9 +111,9 @@ impl KindRef {
     }
 
     /// Whether a server keeps its objects in memory. Not those that are written often and read
-    /// seldom: Events, and Endpoints, which say again what EndpointSlices say.
+    /// seldom: Events, and Endpoints and IPAddresses, which repeat EndpointSlices and Services.
     pub fn is_cached(&self) -> bool {
-        !self.short_lived() && !self.is(&ENDPOINTS)
+        !self.short_lived() && !self.is(&ENDPOINTS) && !self.is(&IP_ADDRESSES)
     }
 
     /// Whether both are the same kind, made of the same definition.

@@ -1,11 +1,10 @@
-//! Kinds of which nothing is stored: what pods and nodes use, whether the control plane is well, and
-//! which addresses Services have, seen when somebody asks. They can be read alone.
+//! Kinds of which nothing is stored: what pods and nodes use, and whether the control plane is well,
+//! seen when somebody asks. They can be read alone.
 
 use serde_json::Value;
 use skiff_proto::{Quantity, Resource, resource};
 
-use crate::builtin::shared::meta::{CONDITION, OBJECT_META};
-use crate::columns::since;
+use crate::builtin::shared::meta::OBJECT_META;
 use crate::field_table::{FieldTable, tables};
 use crate::rules::Rules;
 use crate::validation::text;
@@ -64,29 +63,8 @@ pub static COMPONENT_STATUS: Kind = readable(
     &OF_COMPONENTS,
 );
 
-/// An address of a Service. Upstream stores one for each to keep others from taking it.
-pub static IP_ADDRESS: Kind = readable(
-    resource::IP_ADDRESSES,
-    "IPAddress",
-    ("ipaddress", &["ip"]),
-    false,
-    &IP_ADDRESS_FIELDS,
-    &OF_ADDRESSES,
-);
-
-/// Where the addresses of Services come from, which the server is told at its start.
-pub static SERVICE_CIDR: Kind = readable(
-    resource::SERVICE_CIDRS,
-    "ServiceCIDR",
-    ("servicecidr", &[]),
-    false,
-    &SERVICE_CIDR_FIELDS,
-    &OF_RANGES,
-);
-
 /// In discovery order.
-pub static KINDS: [&Kind; 5] =
-    [&COMPONENT_STATUS, &IP_ADDRESS, &SERVICE_CIDR, &NODE_METRICS, &POD_METRICS];
+pub static KINDS: [&Kind; 3] = [&COMPONENT_STATUS, &NODE_METRICS, &POD_METRICS];
 
 pub const VERBS: &[&str] = &["get", "list"];
 
@@ -149,79 +127,7 @@ tables! {
         /// The error, if the health check failed.
         string("error"),
     }
-
-    /// An IP address allocated to a Service. Read-only in skiff.
-    static IP_ADDRESS_FIELDS = "IPAddress" {
-        string("apiVersion"),
-        string("kind"),
-        object("metadata", &OBJECT_META),
-        object("spec", &IP_ADDRESS_SPEC),
-    }
-
-    /// What an IP address is allocated to.
-    static IP_ADDRESS_SPEC = "IPAddressSpec" {
-        /// Object that holds the address.
-        object("parentRef", &PARENT_REFERENCE).required(),
-    }
-
-    /// Identifies the object that holds an IP address.
-    static PARENT_REFERENCE = "ParentReference" {
-        /// API group of the object.
-        string("group"),
-        /// Plural resource name, such as services.
-        string("resource").required(),
-        /// Namespace of the object.
-        string("namespace"),
-        /// Name of the object.
-        string("name").required(),
-    }
-
-    /// The ranges that cluster IPs are allocated from. Read-only in skiff, where --service-cidr
-    /// sets them.
-    static SERVICE_CIDR_FIELDS = "ServiceCIDR" {
-        string("apiVersion"),
-        string("kind"),
-        object("metadata", &OBJECT_META),
-        object("spec", &SERVICE_CIDR_SPEC),
-        object("status", &SERVICE_CIDR_STATUS),
-    }
-
-    /// The ranges of a ServiceCIDR.
-    static SERVICE_CIDR_SPEC = "ServiceCIDRSpec" {
-        /// Ranges in CIDR notation, one per IP family.
-        strings("cidrs"),
-    }
-
-    /// The state of a ServiceCIDR.
-    static SERVICE_CIDR_STATUS = "ServiceCIDRStatus" {
-        /// Conditions of the ServiceCIDR.
-        objects("conditions", &CONDITION).keyed(&["type"]),
-    }
 }
-
-static OF_ADDRESSES: Columns = Columns {
-    columns: &[Column::NAME, Column::text("ParentRef", "Object that holds the address.")],
-    cells: |object, _| {
-        let parent = &object["spec"]["parentRef"];
-        let (group, resource) = (text(parent, "group"), text(parent, "resource"));
-        let dot = if group.is_empty() { "" } else { "." };
-        let place = [text(parent, "namespace"), text(parent, "name")];
-        let place = place.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
-        let name = text(&object["metadata"], "name");
-        vec![name.into(), format!("{resource}{dot}{group}/{place}").into()]
-    },
-};
-
-static OF_RANGES: Columns = Columns {
-    columns: &[Column::NAME, Column::text("CIDRs", "Ranges for cluster IPs."), Column::AGE],
-    cells: |object, now| {
-        let metadata = &object["metadata"];
-        let ranges = object["spec"]["cidrs"].as_array().into_iter().flatten();
-        let ranges: Vec<&str> = ranges.filter_map(Value::as_str).collect();
-        let age = since(text(metadata, "creationTimestamp"), now);
-        vec![text(metadata, "name").into(), ranges.join(",").into(), age.into()]
-    },
-};
 
 static OF_COMPONENTS: Columns = Columns {
     columns: &[

@@ -20,7 +20,7 @@ pub mod webhook;
 use std::sync::Arc;
 
 use skiff_kinds::KindRef;
-use skiff_proto::resource::NAMESPACES;
+use skiff_proto::resource::{NAMESPACES, SERVICE_CIDRS};
 
 pub use chain::Chain;
 pub use cluster::Cluster;
@@ -32,6 +32,7 @@ pub use request::{AdmissionRequest, ObjectKind, Operation, Options};
 
 use crate::authz::rbac::Rbac;
 use crate::config::Config;
+use crate::service_cidrs::ServiceCidrs;
 
 pub struct Admission {
     pub chain: Chain,
@@ -41,8 +42,13 @@ pub struct Admission {
 }
 
 impl Admission {
-    pub fn new(cluster: Cluster, rbac: Arc<Rbac>, config: Arc<Config>) -> Self {
-        let builtin = builtin::plugins(cluster.clone(), rbac, config);
+    pub fn new(
+        cluster: Cluster,
+        rbac: Arc<Rbac>,
+        config: Arc<Config>,
+        service_cidrs: Arc<ServiceCidrs>,
+    ) -> Self {
+        let builtin = builtin::plugins(cluster.clone(), rbac, config, service_cidrs);
         // Policies, then webhooks.
         let dynamic: Vec<Box<dyn Plugin>> = Vec::new();
         Self {
@@ -55,6 +61,9 @@ impl Admission {
 
 /// True if objects of this kind configure admission, so that a write must reach the watch cache
 /// before it returns. Namespace labels select webhooks, policies and Pod Security levels.
+/// ServiceCIDRs decide which addresses a Service may have.
 pub fn is_configured_by(kind: &KindRef) -> bool {
-    kind.resource().group == "admissionregistration.k8s.io" || kind.is(&NAMESPACES)
+    kind.resource().group == "admissionregistration.k8s.io"
+        || kind.is(&NAMESPACES)
+        || kind.is(&SERVICE_CIDRS)
 }

@@ -2,11 +2,15 @@
 
 mod bootstrap;
 mod crds;
+mod flow_control;
 mod own_groups;
+mod reconciler;
 mod roles;
+mod service_cidrs;
 
 use std::sync::Arc;
 
+use crate::authn::User;
 use crate::registry::Registry;
 
 /// Returns once the CRDs are loaded and the default objects have been tried once.
@@ -15,4 +19,7 @@ pub async fn start(registry: &Arc<Registry>) {
     crds::start(registry).await;
     bootstrap::start(registry).await;
     own_groups::start(registry);
+    let (api, config) = (registry.as_user(User::server()), &registry.config);
+    flow_control::start(api.clone(), config.shutdown.clone());
+    service_cidrs::start(config.service_cidr, api, config.shutdown.clone());
 }

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hyper::body::Incoming;
 use skiff_proto::WireObject;
 use skiff_proto::grpc::api::WriteResponse;
 use skiff_proto::grpc::api::api_server::Api as _;
@@ -74,7 +73,7 @@ pub fn applies<B>(request: &http::Request<B>, method: &str, users: &[String]) ->
 }
 
 /// Serves a write for which [`applies`] is true.
-pub async fn serve(api: &ApiHandler, request: http::Request<Incoming>) -> http::Response<Body> {
+pub async fn serve(api: &ApiHandler, request: http::Request<Body>) -> http::Response<Body> {
     match request.uri().path().rsplit('/').next() {
         Some("Create") => unary(request, |message| api.create(message)).await,
         Some("Update") => unary(request, |message| api.update(message)).await,
@@ -83,7 +82,7 @@ pub async fn serve(api: &ApiHandler, request: http::Request<Incoming>) -> http::
 }
 
 async fn unary<M, F>(
-    request: http::Request<Incoming>,
+    request: http::Request<Body>,
     write: impl Fn(tonic::Request<M>) -> F,
 ) -> http::Response<Body>
 where

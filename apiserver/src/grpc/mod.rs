@@ -1,6 +1,7 @@
 //! The gRPC face: `skiff.api.v1.Api` over the core. It reads a request, calls the core as the
 //! connection's user, and writes the answer; nothing is decided here.
 
+pub mod call;
 mod chunks;
 mod convert;
 pub mod legacy;
@@ -10,7 +11,6 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::{Stream, StreamExt};
-use hyper::body::Incoming;
 use skiff_client::{
     Api, AttachOptions, Deleted, ExecInput, ExecOptions, ExecOutput, ListOptions, WatchOptions,
     WriteOptions,
@@ -30,7 +30,7 @@ use tower::Service as _;
 use crate::authn;
 use crate::context::RequestContext;
 use crate::core::Core;
-use crate::fairness::Seat;
+use crate::flowcontrol::Seat;
 use crate::metrics::{Labels, Verb};
 use crate::registry::edge::Edge;
 use crate::{join, tunnels};
@@ -77,7 +77,7 @@ pub fn services(core: Arc<Core>) -> Services {
 }
 
 impl Services {
-    pub async fn answer(&self, request: http::Request<Incoming>) -> http::Response<Body> {
+    pub async fn answer(&self, request: http::Request<Body>) -> http::Response<Body> {
         let service = request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/'));
         let config = self.handler.core.config();
         let answer = match service {

@@ -226,8 +226,11 @@ impl GuaranteedUpdate<'_> {
                 Ok(Some(Changed { object, gone }))
             }
             Outcome::Lost { object, guards } => {
-                allocation.lost(kind, target.name, &guards)?;
                 let stored = object.ok_or_else(|| target.not_found())?;
+                // Otherwise the object's newer state may be what holds the addresses and ports.
+                if stored.mod_revision == seen.entry.revision {
+                    allocation.lost(kind, target.name, &guards)?;
+                }
                 let newest = storage.codec().decode(
                     kind,
                     &target.path(),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use skiff_client::{List, ListOptions, Target};
 use skiff_kinds::Kind;
 use skiff_proto::grpc::node::{ContainerUsage, NodeStats, NodeStatsRequest, Usage};
-use skiff_proto::resource::{COMPONENT_STATUSES, IP_ADDRESSES, NODES, PODS, SERVICE_CIDRS};
+use skiff_proto::resource::{COMPONENT_STATUSES, NODES, PODS};
 use skiff_proto::selector::FieldTerm;
 use skiff_proto::{FieldSelector, Object, Quantity, Status, Timestamp};
 use tokio::time::timeout;
@@ -75,11 +75,8 @@ impl Registry {
         namespace: &str,
         options: &ListOptions,
     ) -> Result<List, Status> {
-        match &kind.resource {
-            of if *of == COMPONENT_STATUSES => return self.components(options).await,
-            of if *of == IP_ADDRESSES => return self.service_addresses(options).await,
-            of if *of == SERVICE_CIDRS => return self.service_ranges(options).await,
-            _ => {}
+        if kind.resource == COMPONENT_STATUSES {
+            return self.components(options).await;
         }
         let (labels, mut fields) = (options.labels.clone(), options.fields.clone());
         let of_pods = kind.namespaced;

@@ -22,7 +22,6 @@ mod pod;
 mod request;
 mod reviews;
 mod scale;
-mod service_addresses;
 mod tokens;
 mod update;
 
@@ -41,6 +40,7 @@ use crate::authz::Gate;
 use crate::config::Config;
 use crate::egress::Egress;
 use crate::join::revoked::Revoked;
+use crate::service_cidrs::ServiceCidrs;
 use crate::storage::Storage;
 use crate::storage::commit::{Outcome, Write};
 use hooks::KindHooks;
@@ -63,8 +63,9 @@ impl Registry {
         admission: Admission,
         egress: Arc<Egress>,
         revoked: Arc<Revoked>,
+        service_cidrs: Arc<ServiceCidrs>,
     ) -> Self {
-        let hooks = KindHooks::new(&config, revoked.clone());
+        let hooks = KindHooks::new(&config, service_cidrs, revoked.clone());
         Self { config, storage, gate, egress, revoked, admission, hooks }
     }
 

@@ -14,6 +14,7 @@ pub fn text(core: &Core) -> String {
     let mut resources: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     let mut page = Page::default();
     process::write(&mut page);
+    core.flow_control().write_metrics(&mut page);
     for cache in core.hub().caches() {
         if cache.kind.is(&API_SERVICES) {
             cache.visit("", |entry| {

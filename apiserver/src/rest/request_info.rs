@@ -1,5 +1,5 @@
-//! What a request asks for, read once from its method, path and query. Fairness, metrics and the
-//! handlers all go by this reading, so no request counts as one thing and runs as another. Pure.
+//! What a request asks for, read once from its method, path and query. Flow control, metrics and
+//! the handlers all go by this reading, so no request counts as one thing and runs as another. Pure.
 
 use http::{Method, Request, header};
 use skiff_client::Target;
@@ -7,7 +7,8 @@ use skiff_client::Target;
 use super::path::Path;
 use super::query::Query;
 use super::{body, node_images, node_page, objects, proxy, stream};
-use crate::fairness::Seat;
+use crate::authz::{self, Attributes};
+use crate::flowcontrol::Seat;
 use crate::metrics::{Labels, Verb};
 
 /// Paths beside the objects that metrics tell apart.
@@ -65,6 +66,24 @@ impl RequestInfo {
         }
     }
 
+    /// The request as FlowSchemas see it. `path` is that of its URI.
+    pub fn flow_attributes<'a>(&'a self, path: &'a str) -> authz::Request<'a> {
+        let Path::Objects(target) = &self.path else {
+            let verb = match self.verb {
+                Verb::Post => "post",
+                Verb::Put => "put",
+                other => rule_verb(other),
+            };
+            return authz::Request::Path { verb, path };
+        };
+        authz::Request::Resource(Attributes {
+            subresource: &target.subresource,
+            namespace: &target.namespace,
+            name: &target.name,
+            ..Attributes::of(rule_verb(self.verb), &target.resource)
+        })
+    }
+
     /// `path`: as the request has it.
     pub fn labels(&self, path: &str) -> Labels {
         let labels = Labels::rest(self.verb);
@@ -75,6 +94,20 @@ impl RequestInfo {
         let first = path.split('/').nth(1);
         let page = PAGES.into_iter().find(|page| page.strip_prefix('/') == first);
         Labels { subresource: page.unwrap_or_default(), ..labels }
+    }
+}
+
+fn rule_verb(verb: Verb) -> &'static str {
+    match verb {
+        Verb::Get => "get",
+        Verb::List => "list",
+        Verb::Watch => "watch",
+        Verb::Post => "create",
+        Verb::Put => "update",
+        Verb::Patch | Verb::Apply => "patch",
+        Verb::Delete => "delete",
+        Verb::DeleteCollection => "deletecollection",
+        Verb::Connect | Verb::Other => "",
     }
 }
 

@@ -10,12 +10,13 @@ use skiff_kinds::KindRef;
 use skiff_kinds::custom::{CustomKind, Definition};
 use skiff_kit::panics;
 use skiff_proto::object::Index;
+use skiff_proto::resource::IP_ADDRESSES;
 use skiff_proto::{Object, Status};
 
 use super::entry::{Entry, Fields, Prepared, build, fields_of};
-use super::key;
 use super::print::{Printed, print};
 use super::splice::VersionSpan;
+use super::{ip_address, key};
 
 /// Limits of one call to a `Converter`. A larger object is a batch of its own.
 pub(super) const BATCH_OBJECTS: usize = 256;
@@ -72,7 +73,10 @@ impl Codec {
         // One damaged object must not make the others unreadable.
         let read = panics::catch(|| {
             panics::drill("apiserver-cache", format_args!("{}/{path}", kind.resource().plural));
-            let entry = self.parse(kind, bytes, revision)?;
+            let of_service =
+                kind.is(&IP_ADDRESSES).then(|| ip_address::of_service(path, bytes, revision));
+            let entry =
+                self.parse(kind, of_service.flatten().as_deref().unwrap_or(bytes), revision)?;
             check_path(&entry.object.index, path).map(|()| Arc::new(entry))
         });
         let read = read.unwrap_or_else(|panicked| {

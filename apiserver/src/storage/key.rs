@@ -4,10 +4,13 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use skiff_kinds::KindRef;
+use skiff_proto::resource::IP_ADDRESSES;
 use skiff_proto::{Resource, Status};
 
 /// Everything of the API server lies under it.
 pub const ROOT: &str = "/registry/";
+/// IPAddresses are stored at the allocation keys of cluster IPs: see `ip_address`.
+const IP_ADDRESS_SEGMENT: &str = "ranges/serviceips";
 
 /// An object, whether it exists or not.
 #[derive(Clone, Copy)]
@@ -38,6 +41,9 @@ pub fn segment(resource: &Resource) -> Cow<'_, str> {
     if resource.group.is_empty() || resource.is_named("events.k8s.io", "events") {
         return Cow::Borrowed(&resource.plural);
     }
+    if *resource == IP_ADDRESSES {
+        return Cow::Borrowed(IP_ADDRESS_SEGMENT);
+    }
     Cow::Owned([&resource.plural, ".", &resource.group].concat())
 }
 
@@ -53,7 +59,11 @@ pub fn path(namespace: &str, name: &str) -> String {
 
 /// Splits a key of the store into resource segment and path.
 pub fn split(key: &[u8]) -> Option<(&str, &str)> {
-    std::str::from_utf8(key).ok()?.strip_prefix(ROOT)?.split_once('/')
+    let key = std::str::from_utf8(key).ok()?.strip_prefix(ROOT)?;
+    match key.strip_prefix(IP_ADDRESS_SEGMENT).and_then(|rest| rest.strip_prefix('/')) {
+        Some(ip) => Some((IP_ADDRESS_SEGMENT, ip)),
+        None => key.split_once('/'),
+    }
 }
 
 /// The key of what an object takes from a range, such as `serviceips` or `servicenodeports`.
@@ -74,6 +84,8 @@ mod tests {
         assert_eq!(prefix(&NODES) + &path("", "n1"), "/registry/nodes/n1");
         assert_eq!(prefix(&Resource::new("events.k8s.io", "v1", "events")), "/registry/events/");
         assert_eq!(split(b"/registry/pods/default/web"), Some(("pods", "default/web")));
+        assert_eq!(item("serviceips", "::7"), prefix(&IP_ADDRESSES) + "::7");
+        assert_eq!(split(&item("serviceips", "::7")), Some(("ranges/serviceips", "::7")));
         assert_eq!(split(b"/other/pods/x"), None);
         assert_eq!(split(b"/registry/pods"), None);
     }

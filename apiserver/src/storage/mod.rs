@@ -10,6 +10,7 @@ mod direct;
 pub mod entry;
 pub mod error;
 mod event_lease;
+pub mod ip_address;
 pub mod key;
 pub mod list;
 mod other_keys;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use skiff_apiserver::Config;
-use skiff_apiserver::fairness::Shares;
+use skiff_apiserver::config::FlowLimits;
 use skiff_client::grpc::Said;
 use skiff_client::rest::Rest;
 use skiff_client::{Api, ListOptions, ResourceInfo, RestApi, Target, WatchOptions};
@@ -80,11 +80,19 @@ fn admin(face: &TlsServer) -> Rest {
     Rest::new(&face.endpoint("admin", Some("system:masters")), &Said::default()).unwrap()
 }
 
+/// A user who may do everything, but is not exempt from flow control.
+async fn limited_to(running_per_user: usize) -> (TlsServer, Rest, &'static str) {
+    let user = "system:kube-controller-manager";
+    let flow_control =
+        FlowLimits { running_per_user, waiting_per_user: 0, ..FlowLimits::default() };
+    let face = TlsServer::with(Config { flow_control, ..Config::default() }).await;
+    let rest = Rest::new(&face.endpoint(user, None), &Said::default()).unwrap();
+    (face, rest, user)
+}
+
 #[tokio::test]
 async fn who_has_no_share_left_cannot_talk_past_it() {
-    let shares = Shares { running: 0, waiting: 0, ..Shares::default() };
-    let face = TlsServer::with(Config { shares, ..Config::default() }).await;
-    let rest = admin(&face);
+    let (_face, rest, _) = limited_to(0).await;
     for (method, path, code) in [
         ("GET", "/api/v1/pods?follow=1", 429),
         ("GET", "/api/v1/pods?watch=1", 429),
@@ -99,9 +107,8 @@ async fn who_has_no_share_left_cannot_talk_past_it() {
 
 #[tokio::test]
 async fn watches_that_have_begun_take_nothing_of_a_share() {
-    let shares = Shares { running: 1, waiting: 0, ..Shares::default() };
-    let face = TlsServer::with(Config { shares, ..Config::default() }).await;
-    let (rest, grpc) = (admin(&face), face.api("admin", Some("system:masters")).await);
+    let (face, rest, user) = limited_to(1).await;
+    let grpc = face.api(user, None).await;
     let first = rest.send("GET", "/api/v1/pods?watch=1", "", Bytes::new()).await.unwrap();
     assert_eq!(first.code, 200);
     let _second = grpc.watch(&Target::all(&PODS, ""), &WatchOptions::default()).await.unwrap();

@@ -167,3 +167,25 @@ pub async fn next(stream: &mut WatchStream) -> String {
         Err(status) => format!("ERROR {} {}", status.reason, status.code),
     }
 }
+
+/// Waits until a cluster-scoped object exists and passes the test, and returns it.
+pub async fn until(
+    server: &Server,
+    resource: &Resource,
+    name: &str,
+    passes: impl Fn(&Value) -> bool,
+) -> Value {
+    let target = Target::one(resource, "", name);
+    // A watch starts from the cache, which must have this test's earlier writes.
+    server.core.ready().await.unwrap();
+    let mut events = server.api.watch(&target, &WatchOptions::default()).await.unwrap();
+    loop {
+        let event = tokio::time::timeout(std::time::Duration::from_secs(60), events.next()).await;
+        if let WatchEvent::Added(object) | WatchEvent::Modified(object) =
+            event.expect("an event within 60 s").expect("an open watch").unwrap()
+            && passes(&value(&object))
+        {
+            return value(&object);
+        }
+    }
+}

@@ -69,6 +69,11 @@ async fn third_party_manifests_become_the_same_objects() {
 }
 
 #[tokio::test]
+async fn flow_control_and_address_kinds_have_the_same_defaults_and_errors() {
+    play("traffic.txt", &[differs(": null", "an empty list is one")]).await;
+}
+
+#[tokio::test]
 async fn faults_are_found_and_told_in_the_same_words() {
     let differences = [
         differs(": null", "an empty list is one"),

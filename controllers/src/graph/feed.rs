@@ -10,8 +10,8 @@ use skiff_client::watcher::{Step, Watcher};
 use skiff_client::{Api, ListOptions, Queue, ResourceInfo, Target, WatchEvent};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
-use skiff_proto::resource::CUSTOM_RESOURCE_DEFINITIONS;
-use skiff_proto::{Object, ObjectKey, Resource};
+use skiff_proto::resource::{CUSTOM_RESOURCE_DEFINITIONS, IP_ADDRESSES};
+use skiff_proto::{Object, ObjectKey, Resource, Selector};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -287,7 +287,7 @@ impl Followers {
             match change.resource {
                 Some(resource) => {
                     let target = Target::all(&resource, "");
-                    let watcher = Watcher::new(api.clone(), target, ListOptions::default());
+                    let watcher = Watcher::new(api.clone(), target, selection(&resource));
                     let follower = self.tasks.spawn(feed.clone().follow(at, watcher, first));
                     self.by_place.insert(at, follower);
                 }
@@ -295,6 +295,13 @@ impl Followers {
             }
         }
     }
+}
+
+/// Leaves out the IPAddress of each Service, which has no owners and is deleted with its Service.
+fn selection(resource: &Resource) -> ListOptions {
+    const NOT_OF_SERVICES: &str = "ipaddress.kubernetes.io/managed-by!=ipallocator.k8s.io";
+    let labels = if *resource == IP_ADDRESSES { NOT_OF_SERVICES } else { "" };
+    ListOptions { labels: Selector::parse(labels).unwrap_or_default(), ..ListOptions::default() }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -64,10 +64,13 @@ pub mod discovery {
 pub mod events {
     pub mod event;
 }
+pub mod flowcontrol;
 pub mod networking {
     pub mod ingress;
     pub mod ingress_class;
+    pub mod ip_address;
     pub mod network_policy;
+    pub mod service_cidr;
 }
 pub mod node {
     pub mod runtime_class;
@@ -134,6 +137,8 @@ pub(super) static KINDS: &[&Kind] = &[
     &networking::ingress::KIND,
     &networking::ingress_class::KIND,
     &networking::network_policy::KIND,
+    &networking::ip_address::KIND,
+    &networking::service_cidr::KIND,
     &rbac::role::KIND,
     &rbac::role_binding::KIND,
     &rbac::cluster_role::KIND,
@@ -147,6 +152,8 @@ pub(super) static KINDS: &[&Kind] = &[
     &autoscaling::vertical_pod_autoscaler_checkpoint::KIND,
     &scheduling::priority_class::KIND,
     &node::runtime_class::KIND,
+    &flowcontrol::flow_schema::KIND,
+    &flowcontrol::priority_level_configuration::KIND,
     &apiextensions::custom_resource_definition::KIND,
     &apiregistration::api_service::KIND,
     &admissionregistration::webhook::MUTATING,

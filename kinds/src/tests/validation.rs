@@ -20,6 +20,12 @@ fn valid(name: &str) -> Value {
             {"path": "/", "pathType": "Prefix",
              "backend": {"service": {"name": "web", "port": {"number": 80}}}}]}}]}}),
         "IngressClass" => json!({"spec": {"controller": "skiff.io/ingress"}}),
+        "IPAddress" => json!({"spec": {"parentRef": {"resource": "services", "name": "web"}}}),
+        "ServiceCIDR" => json!({"spec": {"cidrs": ["10.50.0.0/24"]}}),
+        "FlowSchema" => json!({"spec": {"priorityLevelConfiguration": {"name": "web"}}}),
+        "PriorityLevelConfiguration" => {
+            json!({"spec": {"type": "Limited", "limited": {"limitResponse": {"type": "Reject"}}}})
+        }
         "PersistentVolume" => json!({"spec": {
             "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
             "hostPath": {"path": "/data"}}}),
@@ -67,6 +73,7 @@ fn valid(name: &str) -> Value {
     let called = match name {
         "CustomResourceDefinition" => "webs.example.com",
         "APIService" => "v1beta1.custom.metrics.k8s.io",
+        "IPAddress" => "10.43.0.7",
         _ => "web",
     };
     object["metadata"] = json!({"name": called});

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 mod ingress_class;
+mod ip_address;
 mod limit_ranger;
 mod node_identity;
 mod node_not_ready;
@@ -27,6 +28,7 @@ use super::plugin::{Phase, Plugin, Reinvocation};
 use super::request::{AdmissionRequest, Operation};
 use crate::authz::rbac::Rbac;
 use crate::config::Config;
+use crate::service_cidrs::ServiceCidrs;
 use crate::storage::cache::{Entry, ResourceCache};
 use crate::storage::key;
 
@@ -46,14 +48,16 @@ static PLUGINS: &[&dyn BuiltinPlugin] = &[
     &role_escalation::Escalation,
     &certificates::Certificates,
     &own_ports::OwnPorts,
+    &ip_address::ServiceAddresses,
 ];
 
 pub(super) fn plugins(
     cluster: Cluster,
     rbac: Arc<Rbac>,
     config: Arc<Config>,
+    service_cidrs: Arc<ServiceCidrs>,
 ) -> Vec<Box<dyn Plugin>> {
-    let env = Arc::new(Env { cluster, rbac, config });
+    let env = Arc::new(Env { cluster, rbac, config, service_cidrs });
     let adapters = PLUGINS.iter().map(|plugin| Adapter { plugin: *plugin, env: env.clone() });
     adapters.map(|adapter| Box::new(adapter) as Box<dyn Plugin>).collect()
 }
@@ -87,6 +91,7 @@ struct Env {
     cluster: Cluster,
     rbac: Arc<Rbac>,
     config: Arc<Config>,
+    service_cidrs: Arc<ServiceCidrs>,
 }
 
 impl Env {

@@ -50,7 +50,7 @@ impl BuiltinPlugin for OwnPorts {
             _ => errors.retain(|error| error.field.starts_with("status.")),
         }
         if request.subresource.is_empty() {
-            errors.extend(reserved_ports::inside(object, &env.config.service_cidr));
+            errors.extend(reserved_ports::inside(object, &env.service_cidrs));
         }
         if errors.is_empty() {
             return Ok(());

@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 use skiff_kinds::FieldError;
-use skiff_kit::cidr::Ranges;
 use skiff_proto::model::Node;
 use skiff_proto::resource::NODES;
 
 use super::Env;
 use crate::config::SERVICE_PORT;
+use crate::service_cidrs::ServiceCidrs;
 
 /// One port at one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,12 +166,12 @@ pub fn errors(service: &Value, own: &[OwnPort]) -> Vec<FieldError> {
 }
 
 /// External addresses within the ranges of Services would take another's connections.
-pub fn inside(service: &Value, ranges: &Ranges) -> Vec<FieldError> {
+pub fn inside(service: &Value, ranges: &ServiceCidrs) -> Vec<FieldError> {
     let listed = service.pointer("/spec/externalIPs").and_then(Value::as_array);
     let listed = listed.into_iter().flatten().enumerate();
     let within = |address: &Value| {
         let ip = address.as_str().and_then(|text| text.parse().ok());
-        ip.is_some_and(|ip| ranges.with(ip).is_some())
+        ip.is_some_and(|ip| ranges.contains(ip))
     };
     let inside = listed.filter(|(_, address)| within(address));
     let error = |(n, address): (usize, &Value)| FieldError {
@@ -208,7 +208,8 @@ mod tests {
     #[test]
     fn nobody_takes_the_address_of_another_service() {
         let service = json!({"spec": {"externalIPs": ["192.0.2.1", "10.43.7.7", "fd43::7"]}});
-        let refused = inside(&service, &"10.43.0.0/16,fd43::/112".parse().expect("two ranges"));
+        let ranges = ServiceCidrs::new("10.43.0.0/16,fd43::/112".parse().expect("two ranges"));
+        let refused = inside(&service, &ranges);
         let fields: Vec<&str> = refused.iter().map(|e| &*e.field).collect();
         assert_eq!(fields, ["spec.externalIPs[1]", "spec.externalIPs[2]"]);
     }

@@ -1,6 +1,7 @@
 //! The cluster IPs and node ports of Services.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rand::Rng;
@@ -10,6 +11,7 @@ use skiff_kit::cidr::Cidr;
 
 use super::{Allocation, Allocator, Refusal, Taken, ip_families};
 use crate::config::Config;
+use crate::service_cidrs::ServiceCidrs;
 use crate::storage::key;
 
 const IPS: &str = "serviceips";
@@ -19,8 +21,7 @@ const HEALTH_CHECK: &str = "healthCheckNodePort";
 /// The ranges that addresses come from.
 #[derive(Debug, Clone)]
 pub struct Addresses {
-    /// Of each family that the cluster has, the preferred one first.
-    ranges: Vec<Range>,
+    cidrs: Arc<ServiceCidrs>,
     ports: (u16, u16),
     /// Their ports are given to nobody: a node port is at every address.
     sockets: Vec<(String, SocketAddr)>,
@@ -34,16 +35,8 @@ struct Range {
 }
 
 impl Addresses {
-    pub fn new(config: &Config) -> Self {
-        let range = |cidr: Cidr| {
-            let others = if cidr.is_ipv4() { 2 } else { 1 };
-            Range { cidr, last: cidr.size().unwrap_or(0).saturating_sub(others) }
-        };
-        Self {
-            ranges: config.service_cidr.iter().map(range).collect(),
-            ports: config.node_port_range,
-            sockets: config.sockets.clone(),
-        }
+    pub fn new(config: &Config, cidrs: Arc<ServiceCidrs>) -> Self {
+        Self { cidrs, ports: config.node_port_range, sockets: config.sockets.clone() }
     }
 
     fn allocate_ips(
@@ -63,7 +56,8 @@ impl Addresses {
             return Ok(());
         }
         let old = old.filter(|old| type_of(old) != "ExternalName");
-        let cluster: Vec<&'static str> = self.ranges.iter().map(Range::family).collect();
+        let family_of = |cidr: Cidr| if cidr.is_ipv4() { "IPv4" } else { "IPv6" };
+        let cluster: Vec<&'static str> = self.cidrs.configured().iter().map(family_of).collect();
         ip_families::settle(service, old, &cluster).map_err(Refusal::Invalid)?;
         let mut ips = cluster_ips(service);
         if ips.first().is_some_and(|ip| ip == "None") {
@@ -74,11 +68,15 @@ impl Addresses {
         let asked = ips.clone();
         for (n, ip) in ips.iter_mut().enumerate() {
             let family = service["spec"]["ipFamilies"][n].as_str().unwrap_or_default();
-            let range = self.ranges.iter().find(|range| range.family() == family);
+            // Families are those of the cluster, but for what was stored when it had others.
+            let is_served = cluster.contains(&family);
+            let ranges = self.cidrs.allocatable(family == "IPv4");
             if ip.is_empty() {
-                // Families are those of the cluster, but for what was stored when it had others.
-                let Some(range) = range else { continue };
-                *ip = range.free(taken).ok_or(Refusal::Full("serviceIP"))?.to_string();
+                if !is_served {
+                    continue;
+                }
+                let free = ranges.iter().find_map(|cidr| Range::new(*cidr).free(taken));
+                *ip = free.ok_or(Refusal::Full("serviceIP"))?.to_string();
                 allocation.take(key::item(IPS, ip), None);
                 continue;
             }
@@ -87,8 +85,8 @@ impl Addresses {
             if held.contains(&key) {
                 continue;
             }
-            if let Some(range) = range.filter(|range| !range.has(ip)) {
-                return Err(Refusal::Invalid(vec![ip_error(&asked, ip, &range.outside(ip))]));
+            if is_served && !ranges.iter().any(|cidr| Range::new(*cidr).has(ip)) {
+                return Err(Refusal::Invalid(vec![ip_error(&asked, ip, &outside(ip, &ranges))]));
             }
             let why = "provided IP is already allocated";
             allocation.take(key, Some(ip_error(&asked, ip, why)));
@@ -206,8 +204,9 @@ impl Addresses {
 }
 
 impl Range {
-    fn family(&self) -> &'static str {
-        if self.cidr.is_ipv4() { "IPv4" } else { "IPv6" }
+    fn new(cidr: Cidr) -> Self {
+        let others = if cidr.is_ipv4() { 2 } else { 1 };
+        Self { cidr, last: cidr.size().unwrap_or(u128::MAX).saturating_sub(others) }
     }
 
     /// As upstream, the lower part of the range is left to those who ask for an address.
@@ -224,13 +223,15 @@ impl Range {
         let number = ip.parse().ok().and_then(|ip| self.cidr.number(ip));
         number.is_some_and(|number| (1..=self.last).contains(&number))
     }
+}
 
-    fn outside(&self, ip: &str) -> String {
-        format!(
-            "the provided IP ({ip}) is not in the valid range. The range of valid IPs is {}",
-            self.cidr
-        )
+fn outside(ip: &str, ranges: &[Cidr]) -> String {
+    if ranges.is_empty() {
+        return "every ServiceCIDR of this IP family is being deleted".to_owned();
     }
+    let ranges: Vec<String> = ranges.iter().map(Cidr::to_string).collect();
+    let ranges = ranges.join(", ");
+    format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {ranges}")
 }
 
 /// 53/TCP and 53/UDP share a node port. Upstream: `initNodePorts`.
@@ -320,8 +321,12 @@ fn number(port: &Value, key: &str) -> i64 {
 mod tests {
     use super::*;
 
+    fn configured(config: &Config) -> Addresses {
+        Addresses::new(config, Arc::new(ServiceCidrs::new(config.service_cidr)))
+    }
+
     fn addresses() -> Addresses {
-        Addresses::new(&Config::default())
+        configured(&Config::default())
     }
 
     fn keys(allocation: &Allocation) -> Vec<String> {
@@ -354,7 +359,7 @@ mod tests {
     #[test]
     fn both_families_are_taken_and_given_back_together() {
         let service_cidr = "10.43.0.0/16,fd43::/112".parse().expect("two ranges");
-        let addresses = Addresses::new(&Config { service_cidr, ..Config::default() });
+        let addresses = configured(&Config { service_cidr, ..Config::default() });
         let mut service = json!({"spec": {"ipFamilyPolicy": "RequireDualStack",
             "clusterIP": "10.43.0.9", "clusterIPs": ["10.43.0.9", "fd43:0::0009"]}});
         let allocation = addresses.allocate(&mut service, None, &Taken::new()).expect("allocates");
@@ -383,7 +388,7 @@ mod tests {
     #[test]
     fn an_address_must_be_of_its_familys_range() {
         let service_cidr = "fd43::/112".parse().expect("a range");
-        let addresses = Addresses::new(&Config { service_cidr, ..Config::default() });
+        let addresses = configured(&Config { service_cidr, ..Config::default() });
         for (ip, why) in [
             ("fd44::9", "is not in the valid range. The range of valid IPs is fd43::/112"),
             ("fd43::", "is not in the valid range. The range of valid IPs is fd43::/112"),
@@ -465,7 +470,7 @@ mod tests {
             sockets: vec![("the API server".into(), "0.0.0.0:6443".parse().expect("an address"))],
             ..Config::default()
         };
-        let addresses = Addresses::new(&config);
+        let addresses = configured(&config);
         let mut service = json!({"spec": {"type": "NodePort", "ports": [{"port": 1}]}});
         addresses.allocate(&mut service, None, &Taken::new()).expect("allocates");
         assert_eq!(service["spec"]["ports"][0]["nodePort"], 6444);
@@ -484,7 +489,7 @@ mod tests {
     #[test]
     fn a_full_range_says_so() {
         let config = Config { node_port_range: (30000, 30000), ..Config::default() };
-        let addresses = Addresses::new(&config);
+        let addresses = configured(&config);
         let taken = Taken::from([key::item(PORTS, "30000")]);
         let mut service = json!({"spec": {"type": "NodePort", "ports": [{"port": 1}]}});
         assert_eq!(addresses.allocate(&mut service, None, &taken), Err(Refusal::Full("nodePort")));

@@ -21,6 +21,7 @@ use super::allocation::Allocator;
 use super::allocation::service::Addresses;
 use crate::config::Config;
 use crate::join::revoked::{self, Revoked};
+use crate::service_cidrs::ServiceCidrs;
 use crate::storage::KeyWrite;
 
 /// Every method has a default that suits most kinds.
@@ -88,11 +89,11 @@ pub trait Hooks: Send + Sync {
 pub struct KindHooks(Vec<(Resource, Box<dyn Hooks>)>);
 
 impl KindHooks {
-    pub fn new(config: &Config, revoked: Arc<Revoked>) -> Self {
+    pub fn new(config: &Config, service_cidrs: Arc<ServiceCidrs>, revoked: Arc<Revoked>) -> Self {
         let signer = certificates::Signer { join: config.join.clone(), revoked };
         Self(vec![
             (PODS, Box::new(pod::Pods)),
-            (SERVICES, Box::new(Services(Addresses::new(config)))),
+            (SERVICES, Box::new(Services(Addresses::new(config, service_cidrs)))),
             (NODES, Box::new(Nodes)),
             (NAMESPACES, Box::new(namespace::Namespaces)),
             (PERSISTENT_VOLUMES, Box::new(persistent_volume::PersistentVolumes)),

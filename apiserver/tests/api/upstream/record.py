@@ -276,9 +276,15 @@ def fields(value, path=()):
 
 
 def objects(cluster):
-    recording, seen = Recording(cluster, "objects.txt"), set()
-    for n, seed in enumerate(documents(HERE / "seeds.yaml")):
-        recording.begin(f"{(HERE / 'seeds.yaml').relative_to(ROOT)} {n}", seed)
+    recording = Recording(cluster, "objects.txt")
+    record_seeds(recording, HERE / "seeds.yaml")
+    recording.write()
+
+
+def record_seeds(recording, file, verbs=True):
+    cluster, seen = recording.cluster, set()
+    for n, seed in enumerate(documents(file)):
+        recording.begin(f"{file.relative_to(ROOT)} {n}", seed)
         asked = cluster.path(seed) + "?dryRun=All"
         recording.ask("POST", asked)
         for path, value in fields(seed):
@@ -297,6 +303,8 @@ def objects(cluster):
                     seen.add(sort)
                     pointer = "".join(f"/{str(key).replace('~', '~0').replace('/', '~1')}" for key in path)
                     recording.lines += [f"FAULT {pointer} {fault}", *lines]
+        if not verbs:
+            continue
         # What each verb says of an object that isn't there, and of one that is.
         path = cluster.path(seed, one=True)
         recording.ask("PUT", path)
@@ -309,7 +317,6 @@ def objects(cluster):
             cluster.ask("DELETE", path)
         else:
             recording.ask("DELETE", path + "?gracePeriodSeconds=0")
-    recording.write()
 
 
 # What several managers do to one object, one after the other.
