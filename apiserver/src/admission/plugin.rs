@@ -21,7 +21,7 @@ pub enum Phase {
 #[async_trait]
 pub trait Plugin: Send + Sync {
     /// True if `mutate` or `validate` has to run. It is called for every write, so it must be
-    /// cheap and must not allocate.
+    /// cheap and must not allocate. It must not depend on `request.old`, which may not be read yet.
     fn handles(&self, phase: Phase, request: &AdmissionRequest<'_>) -> bool;
 
     /// A new object has no uid, creation timestamp or generated name yet.

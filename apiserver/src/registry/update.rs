@@ -109,9 +109,7 @@ impl Registry {
         };
         set_version(&mut new);
         self.admission.chain.mutate(&admission, &mut new).await?;
-        if is_dynamic {
-            check_identity(target, &mut new, seen)?;
-        }
+        check_identity(target, &mut new, seen)?;
 
         let entries = field_managers::take(&mut new);
         let errors = self.prepare_and_validate(kind, subresource, &mut new, old);

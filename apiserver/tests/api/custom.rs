@@ -286,9 +286,12 @@ async fn two_versions_of_one_object_and_its_scale() {
     assert_eq!(made.warnings, [warning]);
     let shown = value(&made.object);
     assert_eq!(shown["apiVersion"], "metrics.example.com/v1alpha1");
-    assert_eq!(shown["spec"]["any"]["thing"], 1);
     assert_eq!(next(&mut watch).await, "ADDED web");
-    // The stored version does not know the field, so it is gone.
+    // The storage version does not know the field, so the response and every read lack it.
+    assert_eq!(
+        shown["spec"],
+        value(&server.api.get(&one(&OLD_MONITORS, "web")).await.unwrap())["spec"]
+    );
     for resource in [&MONITORS, &OLD_MONITORS] {
         let read = server.api.get(&one(resource, "web")).await.unwrap();
         let object = value(&read);

@@ -1,7 +1,7 @@
 //! Reads of a custom resource in a version other than the one that the watch cache holds.
 
 use serde_json::{Value, json};
-use skiff_client::{ListOptions, WatchOptions};
+use skiff_client::{ListOptions, Target, WatchOptions};
 use skiff_proto::{FieldSelector, Resource};
 
 use crate::custom::define;
@@ -49,13 +49,14 @@ async fn all_versions_share_one_cache() {
 #[tokio::test]
 async fn field_selectors_apply_after_conversion() {
     let server = server().await;
-    let first = server.create(&STORED, "default", shirt("a", "red")).await.unwrap();
+    server.create(&STORED, "default", shirt("a", "red")).await.unwrap();
     server.create(&STORED, "default", shirt("b", "blue")).await.unwrap();
     let fields = FieldSelector::equal("color", "red");
     let options = ListOptions { fields: fields.clone(), ..ListOptions::default() };
-    assert_eq!(server.names(&SERVED, "default", &options).await, ["a"]);
+    let list = server.api.list(&Target::all(&SERVED, "default"), &options).await.unwrap();
+    assert_eq!(list.items.iter().map(|shirt| shirt.name()).collect::<Vec<_>>(), ["a"]);
 
-    let resource_version = first.resource_version().to_owned();
+    let resource_version = list.resource_version;
     let options = WatchOptions { fields, resource_version, ..WatchOptions::default() };
     let mut events = server.watch(&SERVED, options).await.unwrap();
     for (name, patch) in [
