@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 mod access;
+mod admission_webhooks;
 mod aggregated;
 mod applies;
 mod conformance;
 mod connections;
+mod conversion_webhooks;
 mod custom;
 mod custom_changes;
 mod damage;
@@ -36,4 +38,5 @@ mod upstream;
 mod versions;
 mod watches;
 mod web_sockets;
+mod webhook_server;
 mod writes;
