@@ -20,7 +20,8 @@ const LIMITS: CallLimits =
     CallLimits { timeout: Duration::from_secs(30), max_response_bytes: 16 << 20 };
 
 pub struct WebhookConverter {
-    egress: Arc<Egress>,
+    /// Weak, because it holds the storage whose codec owns this converter.
+    egress: Weak<Egress>,
     /// By the name of the CRD.
     clients: Mutex<HashMap<Box<str>, CachedClient>>,
 }
@@ -31,8 +32,8 @@ struct CachedClient {
 }
 
 impl WebhookConverter {
-    pub fn new(egress: Arc<Egress>) -> Self {
-        Self { egress, clients: Mutex::default() }
+    pub fn new(egress: &Arc<Egress>) -> Self {
+        Self { egress: Arc::downgrade(egress), clients: Mutex::default() }
     }
 
     fn client(&self, crd: &Arc<Definition>, webhook: &ConversionWebhook) -> Arc<WebhookClient> {

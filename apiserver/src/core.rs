@@ -21,6 +21,7 @@ use crate::authz::rbac::Rbac;
 use crate::authz::{Authorizers, Gate};
 use crate::context::RequestContext;
 use crate::controllers;
+use crate::conversion_webhook::WebhookConverter;
 use crate::egress::Egress;
 use crate::flowcontrol::FlowControl;
 use crate::join::revoked::Revoked;
@@ -84,6 +85,7 @@ impl Core {
 
             let authorizers = Arc::new(Authorizers(vec![nodes, rbac.clone()]));
             let egress = Arc::new(Egress::new(storage.clone(), config.clone()));
+            storage.codec().set_converter(Box::new(WebhookConverter::new(&egress)));
             let cluster = Cluster::new(storage.clone(), authorizers.clone(), egress.clone());
             let mut admission =
                 Admission::new(cluster, rbac.clone(), config.clone(), service_cidrs.clone());

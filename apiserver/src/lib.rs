@@ -12,7 +12,7 @@ mod caught_body;
 pub mod config;
 pub mod context;
 mod controllers;
-pub mod conversion_webhook;
+mod conversion_webhook;
 pub mod core;
 pub mod egress;
 pub mod flowcontrol;
@@ -27,7 +27,7 @@ pub mod server;
 pub mod service_cidrs;
 pub mod storage;
 pub mod tunnels;
-pub mod webhook_client;
+mod webhook_client;
 
 pub use crate::core::{Config, Core, CoreError};
 pub use server::{ServeError, serve};

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use skiff_kinds::builtin::admissionregistration::client_config::{ClientConfig, ServiceReference};
 use skiff_kit::tls::bundle;
+use skiff_proto::Status;
 use skiff_proto::status::with_causes;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
@@ -64,13 +65,13 @@ type Pool = legacy::Client<Connector, Full<Bytes>>;
 /// The client of one webhook. It allocates nothing more until its first call.
 pub struct WebhookClient {
     config: ClientConfig,
-    egress: Arc<Egress>,
+    egress: Weak<Egress>,
     tls: OnceCell<TlsConnector>,
     pool: Mutex<Option<Arc<Pool>>>,
 }
 
 impl WebhookClient {
-    pub fn new(config: ClientConfig, egress: Arc<Egress>) -> Self {
+    pub fn new(config: ClientConfig, egress: Weak<Egress>) -> Self {
         Self { config, egress, tls: OnceCell::new(), pool: Mutex::default() }
     }
 
@@ -158,17 +159,14 @@ async fn tls_connector(ca_bundle: &str) -> Result<TlsConnector, BoxError> {
 struct Connector {
     tls: TlsConnector,
     service: Option<ServiceReference>,
-    egress: Arc<Egress>,
+    egress: Weak<Egress>,
 }
 
 impl Connector {
     async fn connect(self, url: Uri) -> Result<Stream, BoxError> {
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let io = match self.service {
-            Some(ServiceReference { namespace, name, port, .. }) => {
-                let connected = self.egress.connect_to_service(&namespace, &name, port).await;
-                connected.map_err(|status| status.message)?
-            }
+            Some(service) => connect_to_service(&self.egress, &service).await?,
             None => connect_tcp(&host, url.port_u16().unwrap_or(443)).await?,
         };
         let io = self.tls.connect(ServerName::try_from(host)?, io).await;
@@ -177,7 +175,20 @@ impl Connector {
     }
 }
 
-pub async fn connect_tcp(host: &str, port: u16) -> io::Result<Box<dyn Io>> {
+async fn connect_to_service(
+    egress: &Weak<Egress>,
+    service: &ServiceReference,
+) -> Result<Box<dyn Io>, BoxError> {
+    let ServiceReference { namespace, name, port, .. } = service;
+    let egress = egress.upgrade().ok_or("the API server is shutting down")?;
+    let message = |status: Status| status.message;
+    Ok(match egress.external_name(namespace, name).await.map_err(message)? {
+        Some(host) => connect_tcp(&host, *port).await?,
+        None => egress.connect_to_service(namespace, name, *port).await.map_err(message)?,
+    })
+}
+
+async fn connect_tcp(host: &str, port: u16) -> io::Result<Box<dyn Io>> {
     let stream = TcpStream::connect((host, port)).await.map_err(|error| {
         io::Error::new(error.kind(), format!("dial tcp {host}:{port}: {error}"))
     })?;

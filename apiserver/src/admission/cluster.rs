@@ -73,7 +73,7 @@ impl Cluster {
         self.authorizers.decide(user, request)
     }
 
-    /// The other served versions of the same objects, for `matchPolicy: Equivalent`.
+    /// The other versions of the same objects, for `matchPolicy: Equivalent`.
     pub fn equivalent_kinds(&self, resource: &Resource) -> Vec<KindRef> {
         self.storage.equivalent_kinds(resource)
     }

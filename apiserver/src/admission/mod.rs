@@ -15,7 +15,7 @@ pub mod matching;
 mod plugin;
 mod quota;
 mod request;
-pub mod webhook;
+mod webhook;
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Admission {
     ) -> Self {
         let builtin = builtin::plugins(cluster.clone(), rbac, config, service_cidrs);
         // Policies, then webhooks.
-        let dynamic: Vec<Box<dyn Plugin>> = Vec::new();
+        let dynamic: Vec<Box<dyn Plugin>> = vec![Box::new(webhook::Webhooks::new(&cluster))];
         Self {
             chain: Chain::new(builtin, dynamic),
             lifecycle: Lifecycle::new(cluster.storage.clone()),

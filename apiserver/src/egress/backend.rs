@@ -139,6 +139,19 @@ impl Egress {
         self.connect(namespace, endpoint).await
     }
 
+    /// The host that a Service of type ExternalName stands for.
+    pub async fn external_name(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>, Status> {
+        let Some(entry) = self.storage.lookup(&SERVICES, namespace, name).await? else {
+            return Ok(None);
+        };
+        let Service { spec, .. } = entry.object.parse().map_err(Status::internal)?;
+        Ok((spec.type_ == "ExternalName").then_some(spec.external_name))
+    }
+
     /// The port that is asked for, else the first that a container names.
     async fn port_of_pod(&self, namespace: &str, asked: &Asked<'_>) -> Result<Endpoint, Status> {
         let (pod, _) = self.scheduled_pod(namespace, asked.name).await?;
@@ -196,7 +209,11 @@ impl Egress {
                 }
                 let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address));
                 match connected.await {
-                    Ok(connected) => Ok(Box::new(connected.map_err(Status::internal)?)),
+                    Ok(connected) => {
+                        let stream = connected.map_err(Status::internal)?;
+                        stream.set_nodelay(true).map_err(Status::internal)?;
+                        Ok(Box::new(stream))
+                    }
                     Err(_) => Err(Status::unavailable(format!("dial tcp {address}: i/o timeout"))),
                 }
             }

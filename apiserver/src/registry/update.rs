@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use skiff_kinds::path::Path;
+use skiff_kinds::validation::Errors;
 use skiff_kinds::{FieldError, KindRef, keep_immutable_meta};
 use skiff_proto::{Object, Status};
 
@@ -109,6 +111,9 @@ impl Registry {
         };
         set_version(&mut new);
         self.admission.chain.mutate(&admission, &mut new).await?;
+        if is_dynamic {
+            check_not_renamed(target, &new, old)?;
+        }
         check_identity(target, &mut new, seen)?;
 
         let entries = field_managers::take(&mut new);
@@ -169,6 +174,20 @@ fn check_identity(target: ObjectRef<'_>, new: &mut Value, seen: &Seen) -> Result
     }
     keep_immutable_meta(new, old);
     Ok(())
+}
+
+/// A name or uid that admission changed is an invalid change, not a request for another object.
+fn check_not_renamed(target: ObjectRef<'_>, new: &Value, old: &Value) -> Result<(), Status> {
+    let mut errors = Errors::default();
+    for key in ["name", "uid"].into_iter().filter(|key| !meta::text(new, key).is_empty()) {
+        let (new, old) = (new["metadata"].get(key), old["metadata"].get(key));
+        errors.immutable(&Path::ROOT.field("metadata").field(key), new, old);
+    }
+    if errors.count() == 0 {
+        Ok(())
+    } else {
+        Err(target.kind.invalid(target.name, &errors.into_vec()))
+    }
 }
 
 pub(super) fn check_name(new: &Value, name: &str) -> Result<(), Status> {

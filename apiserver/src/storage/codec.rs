@@ -1,6 +1,6 @@
 //! The one place where stored bytes become objects and back, and where objects change version.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use serde::Deserialize;
@@ -20,7 +20,7 @@ use super::{ip_address, key};
 
 /// Limits of one call to a `Converter`. A larger object is a batch of its own.
 pub(super) const BATCH_OBJECTS: usize = 256;
-const BATCH_BYTES: usize = 3 << 20;
+const BATCH_BYTES: usize = 512 << 10;
 
 /// Why stored bytes cannot be an object.
 #[derive(Debug, thiserror::Error)]
@@ -50,14 +50,13 @@ pub trait Converter: Send + Sync {
 
 #[derive(Default)]
 pub struct Codec {
-    /// Weak, because a converter reads Services from the storage that owns this codec.
-    converter: OnceLock<Weak<dyn Converter>>,
+    converter: OnceLock<Box<dyn Converter>>,
 }
 
 impl Codec {
-    /// Call it once, before any CRD is loaded. The caller keeps the converter alive.
-    pub fn set_converter(&self, converter: &Arc<dyn Converter>) {
-        self.converter.get_or_init(|| Arc::downgrade(converter));
+    /// Call it once, before any CRD is loaded.
+    pub fn set_converter(&self, converter: Box<dyn Converter>) {
+        self.converter.get_or_init(|| converter);
     }
 
     /// Reads stored bytes without calling a converter. A built-in object comes out in the version
@@ -200,9 +199,9 @@ impl Codec {
         Ok(())
     }
 
-    fn converter(&self, kind: &KindRef) -> Option<Arc<dyn Converter>> {
+    fn converter(&self, kind: &KindRef) -> Option<&dyn Converter> {
         let KindRef::Custom(kind) = kind else { return None };
-        self.converter.get()?.upgrade().filter(|converter| converter.handles(kind.definition()))
+        Some(&**self.converter.get()?).filter(|converter| converter.handles(kind.definition()))
     }
 
     /// Replaces the objects of other versions with the converter's results, if `to` has one.

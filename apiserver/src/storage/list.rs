@@ -2,13 +2,15 @@
 //! (`direct`). A list that is read in pages stays at the revision of its first page: from the cache
 //! while nothing of the kind changed, else from the store's history, until that is compacted.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use skiff_client::{List, ListOptions, VersionMatch, WatchOptions, WatchStream};
-use skiff_proto::{FieldSelector, Selector, Status};
+use skiff_proto::{FieldSelector, Object, Selector, Status};
 use skiff_store::kv::{KeyRange, KvError, RangeRequest};
 
 use super::Storage;
@@ -145,6 +147,28 @@ impl Storage {
             Some(conversion) => conversion.watch(watch),
             None => Box::pin(watch.map_ok(|delivery| delivery.event)),
         })
+    }
+
+    /// All objects of a cached kind and their later changes, in whichever version each is stored.
+    pub async fn follow_stored(
+        &self,
+        kind: &KindRef,
+    ) -> Result<(Vec<Arc<Object>>, WatchStream), Status> {
+        let (labels, fields) = (Selector::default(), FieldSelector::default());
+        let mut attempts = 0;
+        loop {
+            let cache = self.hub.cache(kind).await?;
+            let progress = self.hub.fresh().await?;
+            let filter = Filter::new(&cache.kind, "", &labels, &fields)?;
+            let page = cache.list(&filter, None, usize::MAX, progress);
+            attempts += 1;
+            let watch = match cache.subscribe(filter, Some(page.revision), false, progress) {
+                Err(_) if cache.is_closed() && attempts < MAX_CACHES => continue,
+                watch => watch?,
+            };
+            let objects = page.entries.iter().map(|entry| entry.object.clone()).collect();
+            return Ok((objects, Box::pin(watch.map_ok(|delivery| delivery.event))));
+        }
     }
 
     /// Waits until the cache may answer a list of this version; returns the progress.

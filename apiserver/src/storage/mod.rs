@@ -128,16 +128,10 @@ impl Storage {
         self.read_kind(resource).is_ok() || skiff_kinds::reviews::find(resource).is_some()
     }
 
-    /// The other served versions of a resource.
+    /// The other versions of a resource, including those of a CRD that are not served.
     pub fn equivalent_kinds(&self, resource: &Resource) -> Vec<KindRef> {
         let mut kinds: Vec<KindRef> = match self.kind(resource) {
-            Ok(KindRef::Custom(kind)) => {
-                let versions = kind.definition().served().into_iter();
-                let find = |version: String| {
-                    self.kind(&Resource { version: version.into(), ..resource.clone() }).ok()
-                };
-                versions.filter_map(|version| find(version.name.to_string())).collect()
-            }
+            Ok(KindRef::Custom(kind)) => kind.all_versions().map(KindRef::Custom).collect(),
             Ok(kind) => codec::builtin_versions(&kind).collect(),
             Err(_) => Vec::new(),
         };

@@ -58,6 +58,12 @@ impl CustomKind {
         Self { resource, subresources, revision, definition: definition.clone(), at, storage }
     }
 
+    /// The kinds of all versions of the CRD, served or not.
+    pub fn all_versions(&self) -> impl Iterator<Item = Arc<Self>> {
+        let kind = |at| Arc::new(Self::new(&self.definition, self.revision, at, self.storage));
+        (0..self.definition.versions.len()).map(kind)
+    }
+
     pub fn version(&self) -> &Version {
         &self.definition.versions[self.at]
     }

@@ -44,7 +44,7 @@ pub fn load(
             // Every call with the default fails, so the failurePolicy applies to a damaged one.
             let config = ClientConfig::deserialize(&webhook["clientConfig"]).unwrap_or_default();
             let client = clients.entry(config).or_insert_with_key(|config| {
-                Arc::new(WebhookClient::new(config.clone(), cluster.egress().clone()))
+                Arc::new(WebhookClient::new(config.clone(), Arc::downgrade(cluster.egress())))
             });
             let conditions = list(webhook, "matchConditions").iter();
             webhooks.push(Webhook {

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use futures_util::StreamExt;
 use serde_json::Value;
-use skiff_client::{DeleteOptions, ListOptions, WatchEvent, WatchOptions};
+use skiff_client::{DeleteOptions, WatchEvent};
 use skiff_kinds::KindRef;
 use skiff_kinds::custom::definition::{CLEANUP_FINALIZER, names};
 use skiff_kit::backoff::Backoff;
@@ -69,17 +69,12 @@ impl Cleanup {
     async fn remove_all(&self, kind: &KindRef) -> Result<bool, Status> {
         let options = DeleteOptions::default();
         self.registry.delete_all_unreadable(kind, "", &options).await?;
-        let list = self.registry.storage.list(kind, "", &ListOptions::default()).await?;
-        let mut left: HashSet<ObjectKey> = list.items.iter().map(|object| object.key()).collect();
+        let (objects, mut events) = self.registry.storage.follow_stored(kind).await?;
+        let mut left: HashSet<ObjectKey> = objects.iter().map(|object| object.key()).collect();
         if left.is_empty() {
             return Ok(true);
         }
-        let watch = WatchOptions {
-            resource_version: list.resource_version.clone(),
-            ..WatchOptions::default()
-        };
-        let mut events = self.registry.storage.watch(kind, "", &watch).await?;
-        let deletes = list.items.into_iter().filter(|object| !object.is_terminating());
+        let deletes = objects.into_iter().filter(|object| !object.is_terminating());
         let deletes = deletes.map(|object| self.remove(kind, object));
         let done: Vec<Result<(), Status>> =
             futures_util::stream::iter(deletes).buffer_unordered(PARALLEL_DELETES).collect().await;
@@ -95,7 +90,12 @@ impl Cleanup {
         Ok(false)
     }
 
+    /// Deletes the object in the version that it is stored in, which needs no conversion webhook.
     async fn remove(&self, kind: &KindRef, object: Arc<Object>) -> Result<(), Status> {
+        let others = self.registry.storage.equivalent_kinds(kind.resource());
+        let is_stored =
+            |other: &&KindRef| other.resource().api_version() == object.index.api_version;
+        let kind = others.iter().find(is_stored).unwrap_or(kind);
         let target = ObjectRef { kind, namespace: object.namespace(), name: object.name() };
         match self.registry.delete_without_admission(target).await {
             Err(status) if !status.is_not_found() => Err(status),

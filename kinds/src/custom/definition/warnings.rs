@@ -31,11 +31,6 @@ fn of(object: &Value) -> Vec<String> {
             found.rules
         ));
     }
-    if text(&object["spec"]["conversion"], "strategy") == "Webhook" {
-        warnings.push(
-            "spec.conversion.strategy: the webhook is not called yet: objects are converted as with strategy None".to_owned(),
-        );
-    }
     warnings
 }
 

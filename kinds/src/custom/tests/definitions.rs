@@ -9,18 +9,16 @@ use crate::custom::definition::{apply_defaults, decode, warnings};
 
 #[test]
 fn what_is_not_served_is_warned_about() {
-    let mut object = widgets(spec_schema(json!({"type": "object", "properties": {
+    let object = widgets(spec_schema(json!({"type": "object", "properties": {
         "a": {"type": "string", "format": "nobody-knows", "x-kubernetes-validations": [{"rule": "x"}, {"rule": "y"}]},
         "b": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "object", "x-kubernetes-map-type": "atomic"}},
     }})));
-    object["spec"]["conversion"] = json!({"strategy": "Webhook"});
     assert_eq!(
         warnings(&object, None),
         [
             "unrecognized format \"nobody-knows\"",
             "x-kubernetes-list-type: set for items of type \"object\" is not supported by server-side apply or CEL validation rules",
             "x-kubernetes-validations: 2 rules are kept, but not enforced yet",
-            "spec.conversion.strategy: the webhook is not called yet: objects are converted as with strategy None",
         ]
     );
     assert_eq!(warnings(&object, Some(&object)), Vec::<String>::new());
