@@ -318,9 +318,9 @@ async fn a_mutation_cannot_change_identity_or_break_the_object() {
         server.api.update(&target, body, &managed()).await
     };
     for (patch, code) in [
-        (json!({"metadata": {"name": "b"}}), 400),
+        (json!({"metadata": {"name": "b"}}), 422),
         (json!({"metadata": {"namespace": "kube-system"}}), 400),
-        (json!({"metadata": {"uid": "other"}}), 409),
+        (json!({"metadata": {"uid": "other"}}), 422),
         (json!({"metadata": {"labels": {"a": "not a label"}}}), 422),
         (json!({"data": 7}), 500),
         (json!([]), 500),
