@@ -12,7 +12,7 @@ pub(super) fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let root = Path::ROOT;
     let path = root.field("spec");
-    super::keeps_mirror(&mut errors, new, old);
+    super::immutable_annotations(&mut errors, new, old);
     let (new, old) = (&new["spec"], &old["spec"]);
     if new == old {
         return errors.into_vec();

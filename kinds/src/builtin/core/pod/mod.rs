@@ -5,6 +5,8 @@ pub(crate) mod columns;
 pub(crate) mod resize;
 pub(crate) mod status;
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use skiff_proto::Model;
 use skiff_proto::model::PodSpec;
@@ -185,15 +187,24 @@ fn validate_new(pod: &Value) -> Vec<FieldError> {
 /// On the copy of a pod that a node runs by itself.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 
-/// `drain` passes over mirror pods: no other may become one.
-fn keeps_mirror(errors: &mut Errors, new: &Value, old: &Value) {
+/// Followed by a container's name. The kubelet still honours this deprecated annotation.
+pub const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
+
+/// The annotations that are fixed when a pod is created. `drain` skips mirror pods, and Pod
+/// Security does not check an update of annotations.
+fn immutable_annotations(errors: &mut Errors, new: &Value, old: &Value) {
     let (new, old) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
-    let why = match (new.get(MIRROR), old.get(MIRROR)) {
-        (new, old) if new == old => return,
-        (_, None) => "may not add mirror pod annotation",
-        _ => "may not remove or update mirror pod annotation",
-    };
-    errors.forbidden(&Path::ROOT.field("metadata").field("annotations").key(MIRROR), why);
+    let keys = [old, new].into_iter().filter_map(Value::as_object).flat_map(|all| all.keys());
+    for key in keys.filter(|key| new[key] != old[key]).collect::<BTreeSet<_>>() {
+        let what = match key.as_str() {
+            MIRROR => "mirror pod annotation",
+            key if key.starts_with(APP_ARMOR_ANNOTATION) => "AppArmor annotations",
+            _ => continue,
+        };
+        let change = if old[key].is_null() { "add" } else { "remove or update" };
+        let why = format!("may not {change} {what}");
+        errors.forbidden(&Path::ROOT.field("metadata").field("annotations").key(key), &why);
+    }
 }
 
 /// The annotations that mean something to the cluster.
@@ -222,7 +233,7 @@ fn is_padded(number: &str) -> bool {
 
 fn validate_status(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    keeps_mirror(&mut errors, new, old);
+    immutable_annotations(&mut errors, new, old);
     let root = Path::ROOT;
     let (status, path) = (&new["status"], root.field("status"));
     addresses::one_of_each_family(&mut errors, &path.field("podIPs"), list(status, "podIPs"));
