@@ -38,6 +38,8 @@ pub struct Rules {
     pub decode: Decode,
     pub prepare_create: fn(&mut Value),
     pub prepare_update: fn(&mut Value, &Value),
+    /// Runs on a write to `status`, with the old object.
+    pub prepare_status: fn(&mut Value, &Value),
     /// Rules of one object, on create and on update.
     pub validate: fn(&Value) -> Vec<FieldError>,
     /// Rules of a new object alone.
@@ -67,6 +69,7 @@ impl Rules {
         decode: decode::decode,
         prepare_create: |_| {},
         prepare_update: |_, _| {},
+        prepare_status: |_, _| {},
         validate: |_| Vec::new(),
         validate_new: |_| Vec::new(),
         validate_change: |_, _| Vec::new(),
@@ -152,6 +155,7 @@ impl Kind {
                 members.insert(key.clone(), value.clone());
             }
         }
+        (self.rules.prepare_status)(new, old);
         let Some(metadata) = new.get_mut("metadata") else { return };
         for &key in self.rules.status_keeps.iter().chain(&["managedFields"]) {
             let before = old.get("metadata").and_then(|m| m.get(key));

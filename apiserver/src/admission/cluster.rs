@@ -32,6 +32,10 @@ impl Cluster {
         self.storage.catalog()
     }
 
+    pub fn kind(&self, resource: &Resource) -> Result<KindRef, Status> {
+        self.storage.kind(resource)
+    }
+
     /// Follows all objects of a built-in resource.
     pub fn informer<T>(&self, resource: &Resource) -> Informer<T> {
         Informer::new(self.storage.clone(), resource.clone())

@@ -8,11 +8,13 @@
 pub mod builtin;
 mod chain;
 mod cluster;
+mod devices;
 mod informer;
 mod lifecycle;
 pub mod matcher;
 pub mod matching;
 mod plugin;
+mod pod_security;
 mod quota;
 mod request;
 mod webhook;
@@ -48,7 +50,9 @@ impl Admission {
         config: Arc<Config>,
         service_cidrs: Arc<ServiceCidrs>,
     ) -> Self {
-        let builtin = builtin::plugins(cluster.clone(), rbac, config, service_cidrs);
+        let mut builtin = builtin::plugins(cluster.clone(), rbac, config, service_cidrs);
+        builtin.push(Box::new(devices::Devices(cluster.clone())));
+        builtin.push(Box::new(pod_security::PodSecurity(cluster.clone())));
         // Policies, then webhooks.
         let dynamic: Vec<Box<dyn Plugin>> = vec![Box::new(webhook::Webhooks::new(&cluster))];
         Self {

@@ -10,7 +10,7 @@ use skiff_store::kv::{Op, PutRequest, TxnRequest};
 use crate::support::{Server, next, one, passed_in_child, value};
 
 /// Past the API, as a fault of the disk or another program would.
-async fn put(server: &Server, key: &str, value: &'static [u8]) {
+pub async fn put(server: &Server, key: &str, value: &'static [u8]) {
     let put = PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::from_static(value),

@@ -86,6 +86,11 @@ async fn faults_are_found_and_told_in_the_same_words() {
 }
 
 #[tokio::test]
+async fn device_kinds_are_defaulted_and_validated_alike() {
+    play("devices.txt", &[differs(": null", "an empty list is not stored")]).await;
+}
+
+#[tokio::test]
 async fn several_managers_come_to_own_the_same_fields() {
     play("histories.txt", &[]).await;
 }

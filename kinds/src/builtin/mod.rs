@@ -84,6 +84,7 @@ pub mod rbac {
     pub mod role;
     pub mod role_binding;
 }
+pub mod resource;
 pub mod scheduling {
     pub mod priority_class;
 }
@@ -154,6 +155,10 @@ pub(super) static KINDS: &[&Kind] = &[
     &node::runtime_class::KIND,
     &flowcontrol::flow_schema::KIND,
     &flowcontrol::priority_level_configuration::KIND,
+    &resource::device_class::KIND,
+    &resource::resource_claim::KIND,
+    &resource::resource_claim_template::KIND,
+    &resource::resource_slice::KIND,
     &apiextensions::custom_resource_definition::KIND,
     &apiregistration::api_service::KIND,
     &admissionregistration::webhook::MUTATING,

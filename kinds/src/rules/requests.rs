@@ -11,6 +11,9 @@ use skiff_proto::resource::{
 };
 use skiff_proto::{Resource, Status};
 
+use crate::builtin::resource::{
+    DEVICE_CLASSES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES,
+};
 use crate::custom::invalid;
 use crate::{FieldError, KindRef};
 
@@ -48,11 +51,15 @@ const CREATED_BY_UPDATE: &[Resource] = &[
 const SHOWN_WHEN_DELETED: &[Resource] = &[
     CSI_DRIVERS,
     CSI_NODES,
+    DEVICE_CLASSES,
     PERSISTENT_VOLUMES,
     PERSISTENT_VOLUME_CLAIMS,
     PODS,
     POD_TEMPLATES,
+    RESOURCE_CLAIMS,
+    RESOURCE_CLAIM_TEMPLATES,
     RESOURCE_QUOTAS,
+    RESOURCE_SLICES,
     SERVICES,
     SERVICE_ACCOUNTS,
     STORAGE_CLASSES,

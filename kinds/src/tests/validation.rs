@@ -61,6 +61,8 @@ fn valid(name: &str) -> Value {
         "APIService" => json!({"spec": {
             "group": "custom.metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100,
             "versionPriority": 100, "service": {"namespace": "monitoring", "name": "adapter"}}}),
+        "ResourceSlice" => json!({"spec": {"driver": "gpu.example.com", "nodeName": "node-1",
+            "pool": {"name": "node-1", "resourceSliceCount": 1}}}),
         "RuntimeClass" => json!({"handler": "runc"}),
         "PodTemplate" => json!({"template": template}),
         "HorizontalPodAutoscaler" => json!({"spec": {

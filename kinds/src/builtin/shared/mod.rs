@@ -1,6 +1,7 @@
 //! Types that kinds of several groups hold, each with its fields and its rules.
 
 pub mod addresses;
+pub mod conditions;
 pub mod enums;
 pub mod meta;
 pub mod names;

@@ -77,7 +77,7 @@ tables! {
     }
 }
 
-const DRIVER_NAME_MAX: usize = 63;
+pub(crate) const DRIVER_NAME_MAX: usize = 63;
 const TOKEN_SECONDS_MIN: i64 = 600;
 
 pub(crate) fn driver_name(errors: &mut Errors, path: &Path<'_>, name: &str) {

@@ -312,10 +312,7 @@ pub static ROLES: &[RoleTable] = &[
 const APPROVE: Rule = on(CERTIFICATES, &["signers"], &["approve"]);
 
 /// What the kinds do not say themselves (`kinds`): subresources that act, and kinds not served.
-const VIEW: &[Rule] = &[
-    on(CORE, &["bindings", "pods/log"], READ),
-    on(RESOURCE, &["resourceclaims", "resourceclaims/status", "resourceclaimtemplates"], READ),
-];
+const VIEW: &[Rule] = &[on(CORE, &["bindings", "pods/log"], READ)];
 
 /// The same.
 const EDIT: &[Rule] = &[
@@ -328,7 +325,6 @@ const EDIT: &[Rule] = &[
     on(CORE, &["serviceaccounts"], &["impersonate"]),
     on(CORE, &["pods/eviction", "serviceaccounts/token"], CREATE),
     on(APPS, &["deployments/rollback"], WRITE),
-    on(RESOURCE, &["resourceclaims", "resourceclaimtemplates"], WRITE),
 ];
 
 /// Bound to nobody: the node authorizer goes by these rules, and narrows them to what a node has
@@ -358,8 +354,6 @@ pub const NODE: &[Rule] = &[
     on(STORAGE, &["csidrivers"], READ),
     on(STORAGE, &["csinodes"], &["create", "delete", "get", "patch", "update"]),
     on(&["node.k8s.io"], &["runtimeclasses"], READ),
-    on(RESOURCE, &["resourceclaims"], &["get"]),
-    on(RESOURCE, &["resourceslices"], &["deletecollection"]),
     on(CORE, &["serviceaccounts"], &["get"]),
 ];
 
@@ -396,6 +390,7 @@ const SCHEDULER: &[Rule] = &[
     on(CORE, &["namespaces"], READ),
     on(RESOURCE, &["deviceclasses", "resourceslices"], READ),
     on(RESOURCE, &["resourceclaims", "resourceclaims/status"], READ_UPDATE),
+    on(RESOURCE, &["resourceclaims/binding"], CHANGE),
     on(CORE, &["pods/finalizers"], &["update"]),
 ];
 
