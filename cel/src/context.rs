@@ -14,6 +14,8 @@ use crate::value::Value;
 
 /// The work that is allowed for each unit of cost.
 const WORK_PER_COST: u64 = 4;
+/// The work of starting an evaluation, which bounds how many of them a budget allows.
+const START_WORK: u64 = 16;
 const BYTES_PER_WORK: usize = 8;
 
 pub(crate) struct Context<'a> {
@@ -27,7 +29,7 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub fn new(limit: u64, authorizer: Option<&'a dyn Authorizer>) -> Self {
-        Self { cost: 0, work: 0, limit, authorizer, regexes: BTreeMap::new() }
+        Self { cost: 0, work: START_WORK, limit, authorizer, regexes: BTreeMap::new() }
     }
 
     /// What the evaluation takes from the budget.

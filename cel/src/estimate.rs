@@ -53,7 +53,10 @@ impl Estimator<'_> {
             Node::Select(operand, field, _) => {
                 let operand = self.visit(operand);
                 let step = Step::Field(unescape(field).unwrap_or_default().into_owned());
-                Estimate { cost: operand.cost.saturating_add(1), ..self.below(&operand, step) }
+                Estimate {
+                    cost: operand.cost.saturating_add(operand.path.is_some().into()),
+                    ..self.below(&operand, step)
+                }
             }
             Node::Call(overloads, args) => self.call(overloads, args),
             Node::Logic(_, terms) => unknown(self.sum(0, &mut terms.iter())),
@@ -108,7 +111,7 @@ impl Estimator<'_> {
         let size = match overloads.first().map_or("", |overload| overload.name) {
             "_[_]" => return Estimate { cost, ..self.element(&args[0], true) },
             "_+_" => size(0).saturating_add(size(1)),
-            "dyn" | "lowerAscii" | "upperAscii" | "trim" | "substring" | "findAll" => size(0),
+            "lowerAscii" | "upperAscii" | "trim" | "substring" | "findAll" => size(0),
             "split" if args.len() == 2 => size(0),
             _ => 0,
         };

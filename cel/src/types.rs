@@ -144,6 +144,9 @@ impl Type {
 
     /// Whether the types are equal, whatever the kinds of their lists.
     pub(crate) fn is_exactly(&self, other: &Type) -> bool {
+        if matches!(self, Self::Param(_)) || matches!(other, Self::Param(_)) {
+            return self == other;
+        }
         self.name() == other.name()
             && self.parameters().zip(other.parameters()).all(|(a, b)| a.is_exactly(b))
     }

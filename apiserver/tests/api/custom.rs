@@ -1,7 +1,6 @@
 //! Custom resources as their users see them: a definition of somebody else's shape goes in, and
 //! its objects are kept as those of any kind.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use skiff_client::{
     WriteOptions, Written,
 };
 use skiff_proto::resource::CUSTOM_RESOURCE_DEFINITIONS as CRDS;
-use skiff_proto::{FieldSelector, Object, Resource, Selector, Status};
+use skiff_proto::{FieldSelector, Resource, Selector, Status};
 
 use crate::support::{Server, next, one, value};
 
@@ -339,13 +338,11 @@ pub async fn stored(server: &Server, key: &str) -> Value {
 #[tokio::test]
 async fn warnings_about_a_definition_reach_its_writer() {
     let server = Server::start().await;
-    let route: Value = serde_json::from_str(ROUTE).unwrap();
+    let mut route: Value = serde_json::from_str(ROUTE).unwrap();
+    route["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["color"] =
+        json!({"type": "string", "format": "color"});
     let json = Bytes::from(route.to_string());
     let all = Target::all(&CRDS, "");
     let made = server.api.create(&all, json, &WriteOptions::default()).await.unwrap();
-    assert_eq!(made.warnings, ["x-kubernetes-validations: 2 rules are kept, but not enforced yet"]);
-    let kept: Arc<Object> = made.object;
-    let schema = &value(&kept)["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    let rules = &schema["properties"]["spec"]["properties"]["rules"]["x-kubernetes-validations"];
-    assert_eq!(rules[0]["message"], "there must be a rule");
+    assert_eq!(made.warnings, ["unrecognized format \"color\""]);
 }

@@ -11,6 +11,7 @@ mod connections;
 mod conversion_webhooks;
 mod custom;
 mod custom_changes;
+mod custom_rules;
 mod damage;
 mod deletes;
 mod devices;

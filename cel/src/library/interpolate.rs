@@ -151,7 +151,7 @@ fn float(verb: char, precision: usize, number: f64) -> String {
         let (minus, digits) = exponent.strip_prefix('-').map_or(("", exponent), |rest| ("⁻", rest));
         let raise = |digit: char| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(digit.to_digit(10)? as usize);
         let raised: String = format!("{digits:0>2}").chars().filter_map(raise).collect();
-        return format!("{mantissa}\u{202f}×\u{202f}10{minus}{raised}");
+        return format!("{mantissa}×10{minus}{raised}");
     }
     let mut text = format!("{:.precision$}", number.abs());
     for comma in (1..text.find('.').unwrap_or(text.len())).rev().skip(2).step_by(3) {

@@ -1,7 +1,7 @@
 //! URLs, IP addresses and CIDRs.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 
@@ -105,6 +105,10 @@ fn ip(value: &Value<'_>) -> Result<IpAddr> {
         return Ok(*address);
     }
     let text = value.as_str()?;
+    if text.split_once('%').is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok()) {
+        let text = quote(text);
+        return Err(EvalError::new(format!("IP address {text} with zone value is not allowed")));
+    }
     let address = text.parse().map_err(|why| {
         let text = quote(text);
         EvalError::new(format!(

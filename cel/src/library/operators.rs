@@ -14,7 +14,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("_==_(A, A) -> bool", ScanShorter, |cx, a| Ok(equal(cx, &a[0], &a[1])?.into())),
     ("_!=_(A, A) -> bool", ScanShorter, |cx, a| Ok((!equal(cx, &a[0], &a[1])?).into())),
     ("!_(bool) -> bool", UNIT, |_, a| Ok((!a[0].as_bool()?).into())),
-    ("-_(T) -> T for int double", UNIT, negate),
+    ("-_(T) -> T for double int", UNIT, negate),
     ("_<_(T, T) -> bool for ordered", ScanShorter, less),
     ("_<_(int, T) -> bool for uint double", UNIT, less),
     ("_<_(uint, T) -> bool for int double", UNIT, less),
@@ -31,8 +31,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("_>=_(int, T) -> bool for uint double", UNIT, at_least),
     ("_>=_(uint, T) -> bool for int double", UNIT, at_least),
     ("_>=_(double, T) -> bool for int uint", UNIT, at_least),
-    ("_+_(T, T) -> T for int uint double duration list<A>", UNIT, add),
-    ("_+_(T, T) -> T for string bytes", ScanBoth, add),
+    ("_+_(T, T) -> T for bytes string", ScanBoth, add),
+    ("_+_(T, T) -> T for double duration int uint list<A>", UNIT, add),
     ("_+_(timestamp, duration) -> timestamp", UNIT, add),
     ("_+_(duration, timestamp) -> timestamp", UNIT, add),
     ("_-_(T, T) -> T for int uint double duration", UNIT, subtract),
@@ -196,6 +196,9 @@ pub(crate) fn select<'a>(
     key: &Value<'_>,
     selection: Selection,
 ) -> Result<Value<'a>> {
+    if !matches!(key, Value::String(_) | Value::Bool(_) | Int(_) | Uint(_) | Double(_)) {
+        return Err(EvalError::new(format!("invalid qualifier type: {}", key.type_name())));
+    }
     let (container, is_optional) = match operand {
         Value::Optional(value) => (value.as_deref(), true),
         other => (Some(other), selection == Selection::Optional),

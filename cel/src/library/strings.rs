@@ -198,8 +198,8 @@ fn find_all<'a>(cx: &mut Context, args: &[Value<'a>]) -> Result<Value<'a>> {
     let (regex, text) = (regex(cx, args, "Illegal regex: ")?, args[0].as_str()?);
     let mut found = Vec::new();
     for part in regex.find_all(text).take(limit(args.get(2))?) {
-        // At worst, each search reads the rest of the text. Few do.
-        cx.work(1 + regex.search_work(text.len()) / 16)?;
+        // At worst, each search reads the rest of the text, which is half of it on average.
+        cx.work(1 + regex.search_work(text.len()) / 2)?;
         found.push(part);
     }
     cx.strings(found)

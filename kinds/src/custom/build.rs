@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+use super::field_path;
 use super::formats::Format;
 use super::pattern::Pattern;
 use super::schema::*;
@@ -36,6 +37,8 @@ impl Interner {
         let unique = matches!(type_.list, ListType::Set | ListType::Map);
         type_.has_unique_lists =
             unique || structural_children(&type_).any(|child| child.has_unique_lists);
+        type_.has_rules =
+            !type_.rules().is_empty() || structural_children(&type_).any(|child| child.has_rules);
         type_.hash = content_hash(&type_);
         match self.0.get(&type_) {
             Some(known) => known.clone(),
@@ -115,7 +118,10 @@ impl Interner {
             required: texts(schema, "required"),
             logic: self.logic(schema, depth),
             list_keys: texts(schema, "x-kubernetes-list-map-keys"),
-            rules: list(schema, "x-kubernetes-validations").iter().map(rule).collect(),
+            rules: list(schema, "x-kubernetes-validations")
+                .iter()
+                .map(|r| rule(r, schema))
+                .collect(),
         };
         (checks != Checks::default()).then(|| Box::new(checks))
     }
@@ -177,13 +183,14 @@ fn texts(schema: &Value, key: &str) -> Box<[Box<str>]> {
     list(schema, key).iter().filter_map(Value::as_str).map(Box::from).collect()
 }
 
-fn rule(rule: &Value) -> Rule {
+fn rule(rule: &Value, schema: &Value) -> Rule {
+    let field_path = field_path::resolve(text(rule, "fieldPath"), schema, true);
     Rule {
         rule: text(rule, "rule").into(),
         message: text(rule, "message").into(),
         message_expression: text(rule, "messageExpression").into(),
         reason: text(rule, "reason").into(),
-        field_path: text(rule, "fieldPath").into(),
+        field_path: field_path.map(|(path, _)| path.into()).unwrap_or_default(),
         optional_old_self: rule.get("optionalOldSelf").and_then(Value::as_bool),
     }
 }

@@ -33,6 +33,10 @@ impl Errors {
         self.list.is_empty()
     }
 
+    pub(super) fn has_reason(&self, reasons: &[&str]) -> bool {
+        self.list.iter().any(|error| reasons.contains(&error.reason))
+    }
+
     pub(super) fn push(&mut self, error: FieldError) {
         if self.list.len() < MAX_ERRORS { self.list.push(error) } else { self.untold += 1 }
     }

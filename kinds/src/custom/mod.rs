@@ -2,11 +2,13 @@
 //! prune, complete and check objects by them. Pure, like all of this crate. See README.md.
 
 pub mod build;
+mod cel;
 pub mod columns;
 pub mod conversion;
 pub mod defaults;
 pub mod definition;
 mod errors;
+mod field_path;
 pub mod formats;
 mod json;
 mod kind;

@@ -10,7 +10,7 @@ use skiff_cel::syntax::Regex;
 #[derive(Debug)]
 pub struct Pattern {
     text: Box<str>,
-    compiled: OnceLock<Option<Regex>>,
+    compiled: OnceLock<Option<Box<Regex>>>,
 }
 
 impl PartialEq for Pattern {
@@ -39,7 +39,7 @@ impl Pattern {
     /// Whether the expression matches somewhere in `text`. One that is broken matches nothing;
     /// `check` has refused it before.
     pub fn matches(&self, text: &str) -> bool {
-        let compiled = self.compiled.get_or_init(|| Regex::new(&self.text).ok());
+        let compiled = self.compiled.get_or_init(|| Regex::new(&self.text).ok().map(Box::new));
         compiled.as_ref().is_some_and(|regex| regex.is_match(text))
     }
 

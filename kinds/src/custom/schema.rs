@@ -33,6 +33,8 @@ pub struct Type {
     pub has_embedded: bool,
     /// Whether a list whose elements must differ stands at or below this type.
     pub has_unique_lists: bool,
+    /// Whether there are CEL rules at or below this type.
+    pub has_rules: bool,
     pub list: ListType,
     pub map: MapType,
     /// Sorted by name.
@@ -110,7 +112,7 @@ pub struct Checks {
     pub logic: Option<Box<Logic>>,
     /// `x-kubernetes-list-map-keys`
     pub list_keys: Box<[Box<str>]>,
-    /// `x-kubernetes-validations`. Kept, not evaluated.
+    /// `x-kubernetes-validations`
     pub rules: Box<[Rule]>,
 }
 
@@ -153,6 +155,7 @@ pub struct Rule {
     pub message: Box<str>,
     pub message_expression: Box<str>,
     pub reason: Box<str>,
+    /// As errors show it: `spec.limits[cpu]`.
     pub field_path: Box<str>,
     pub optional_old_self: Option<bool>,
 }
@@ -229,6 +232,14 @@ impl Type {
 
     pub fn list_keys(&self) -> &[Box<str>] {
         self.checks.as_ref().map_or(&[], |checks| &checks.list_keys)
+    }
+
+    pub fn format(&self) -> Option<Format> {
+        self.checks.as_ref()?.format
+    }
+
+    pub fn rules(&self) -> &[Rule] {
+        self.checks.as_ref().map_or(&[], |checks| &checks.rules)
     }
 
     /// Every type right below this one, those of `anyOf` and its like included.

@@ -1,14 +1,15 @@
 //! One served version of a custom kind: how its objects are read, completed and checked.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde_json::Value;
 use skiff_proto::status::{Cause, Details, reason};
 use skiff_proto::{FieldValidation, Status};
 
+use super::cel::Validator;
 use super::columns::{Cell, Column, columns};
-use super::errors::Errors;
+use super::errors::{Errors, error};
 use super::metadata::{Document, cannot_be_handled, judge, read_document};
 use super::scale::Scale;
 use super::schema::Type;
@@ -46,6 +47,7 @@ pub struct Version {
     pub scale: Option<Scale>,
     pub columns: Box<[Column]>,
     pub selectable: Box<[Selectable]>,
+    rules: OnceLock<Option<Box<Validator>>>,
 }
 
 /// A field that objects may be selected by: `spec.color`.
@@ -74,6 +76,7 @@ impl Version {
             scale: Scale::of_version(version),
             columns: columns(version),
             selectable: selectable.collect(),
+            rules: OnceLock::new(),
         }
     }
 
@@ -204,6 +207,7 @@ impl Version {
         }
         errors.extend(metadata::validate_embedded(object, &self.type_, false));
         errors.extend(lists::validate(object, &self.type_));
+        self.validate_rules(&mut errors, object, None);
         errors.into_vec()
     }
 
@@ -223,6 +227,7 @@ impl Version {
         }
         errors.extend(metadata::validate_embedded(new, &self.type_, false));
         self.validate_lists_update(&mut errors, new, old);
+        self.validate_rules(&mut errors, new, Some(old));
         errors.into_vec()
     }
 
@@ -243,7 +248,29 @@ impl Version {
             scale.validate_status(&mut errors, new);
         }
         self.validate_lists_update(&mut errors, new, old);
+        self.validate_rules(&mut errors, new, Some(old));
         errors.into_vec()
+    }
+
+    fn rules(&self) -> Option<&Validator> {
+        self.rules.get_or_init(|| Validator::new(&self.type_).map(Box::new)).as_deref()
+    }
+
+    /// Rules rely on the types and size limits of the schema, so they run only if those hold.
+    fn validate_rules(&self, errors: &mut Errors, new: &Value, old: Option<&Value>) {
+        const BLOCKING: [&str; 5] = [
+            "FieldValueNotSupported",
+            "FieldValueRequired",
+            "FieldValueTooLong",
+            "FieldValueTooMany",
+            "FieldValueTypeInvalid",
+        ];
+        let Some(rules) = self.rules() else { return };
+        if errors.has_reason(&BLOCKING) {
+            let message = "Invalid value: null: some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
+            return errors.push(error("<nil>".into(), "FieldValueInvalid", message.into()));
+        }
+        errors.extend(rules.validate(new, old).errors);
     }
 
     fn validate_lists_update(&self, errors: &mut Errors, new: &Value, old: &Value) {
@@ -266,7 +293,14 @@ impl Version {
     /// Warnings about an object that is about to be written.
     pub fn warnings(&self, new: &Value, old: Option<&Value>) -> Vec<String> {
         let deprecation = self.deprecation.as_deref().map(str::to_owned);
-        deprecation.into_iter().chain(metadata::finalizer_warnings(new, old)).collect()
+        let rules = old.and_then(|_| self.rules());
+        let ratcheted = rules.into_iter().flat_map(|rules| rules.validate(new, old).ratcheted);
+        let ratcheted = ratcheted.map(|error| format!("{}: {}", error.field, error.message));
+        deprecation
+            .into_iter()
+            .chain(metadata::finalizer_warnings(new, old))
+            .chain(ratcheted)
+            .collect()
     }
 
     /// `Invalid` with its causes, in upstream's words.

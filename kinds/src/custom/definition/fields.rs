@@ -240,7 +240,7 @@ static CONDITION: Table = Table {
 
 static RULE: Table = Table {
     name: "ValidationRule",
-    help: "A CEL validation rule. skiff stores it but does not evaluate it.",
+    help: "A CEL validation rule.",
     fields: &[
         field(1, "rule", Text).help("CEL expression that must be true."),
         field(2, "message", Text).help("Error message if the rule fails."),
@@ -313,6 +313,6 @@ pub(crate) static SCHEMA: Table = Table {
         pointer(43, "x-kubernetes-map-type", Text)
             .help("How server-side apply merges the object: granular (default) or atomic."),
         field(44, "x-kubernetes-validations", Objects(&RULE))
-            .help("CEL rules. skiff stores them but does not evaluate them."),
+            .help("CEL rules that the value must pass."),
     ],
 };

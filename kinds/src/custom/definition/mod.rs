@@ -2,7 +2,6 @@
 
 pub mod decode;
 mod default_rules;
-mod field_path;
 pub(crate) mod fields;
 pub mod help;
 pub mod names;

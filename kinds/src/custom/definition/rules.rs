@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{default_rules, field_path, schema_rules, structural};
+use super::{default_rules, schema_rules, structural};
 use crate::FieldError;
 use crate::builtin::shared::names::{dns_1035_label, subdomain};
 use crate::custom::build;

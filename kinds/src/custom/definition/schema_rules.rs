@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use super::field_path;
 use crate::custom::errors::Errors;
+use crate::custom::field_path;
 use crate::custom::schema::MAX_DEPTH;
 use crate::path::Path;
 use crate::validation::{flag, list, map, text};
@@ -269,7 +269,7 @@ fn key_fields(errors: &mut Errors, items: &Value, keys: &[Value], path: &Path<'_
 const REASONS: [&str; 4] =
     ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// The outside of rules in the Common Expression Language. What they say is not looked at.
+/// The fields of CEL rules. `custom::cel` checks their expressions.
 fn rules(errors: &mut Errors, schema: &Value, path: &Path<'_>) {
     let has_break = |text: &str| text.contains(['\n', '\r']);
     let here = path.field("x-kubernetes-validations");

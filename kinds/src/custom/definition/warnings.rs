@@ -24,13 +24,6 @@ fn of(object: &Value) -> Vec<String> {
     let mut warnings = found.formats;
     found.sets.sort_unstable();
     warnings.extend(found.sets);
-    if found.rules > 0 {
-        let (rules, are) = if found.rules == 1 { ("rule", "is") } else { ("rules", "are") };
-        warnings.push(format!(
-            "x-kubernetes-validations: {} {rules} {are} kept, but not enforced yet",
-            found.rules
-        ));
-    }
     warnings
 }
 
@@ -38,7 +31,6 @@ fn of(object: &Value) -> Vec<String> {
 struct Found {
     formats: Vec<String>,
     sets: Vec<String>,
-    rules: usize,
 }
 
 impl Found {
@@ -60,7 +52,6 @@ impl Found {
             );
             once(&mut self.sets, warning);
         }
-        self.rules += list(schema, "x-kubernetes-validations").len();
         children(schema).for_each(|child| self.look(child, depth + 1));
     }
 }

@@ -10,7 +10,7 @@ use crate::custom::definition::{apply_defaults, decode, warnings};
 #[test]
 fn what_is_not_served_is_warned_about() {
     let object = widgets(spec_schema(json!({"type": "object", "properties": {
-        "a": {"type": "string", "format": "nobody-knows", "x-kubernetes-validations": [{"rule": "x"}, {"rule": "y"}]},
+        "a": {"type": "string", "format": "nobody-knows"},
         "b": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "object", "x-kubernetes-map-type": "atomic"}},
     }})));
     assert_eq!(
@@ -18,7 +18,6 @@ fn what_is_not_served_is_warned_about() {
         [
             "unrecognized format \"nobody-knows\"",
             "x-kubernetes-list-type: set for items of type \"object\" is not supported by server-side apply or CEL validation rules",
-            "x-kubernetes-validations: 2 rules are kept, but not enforced yet",
         ]
     );
     assert_eq!(warnings(&object, Some(&object)), Vec::<String>::new());

@@ -273,10 +273,7 @@ fn a_status_begins_with_its_default() {
 #[test]
 fn a_route() {
     let (object, definition) = definition(ROUTE);
-    assert_eq!(
-        warnings(&object, None),
-        ["x-kubernetes-validations: 2 rules are kept, but not enforced yet"]
-    );
+    assert_eq!(warnings(&object, None), Vec::<String>::new());
     let version = first(&definition);
     let route = |spec: Value| {
         json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Route",
@@ -311,6 +308,7 @@ fn a_route() {
             "spec.rules[0].matches[0].path.value: Invalid value: \"x\": spec.rules[0].matches[0].path.value in body should match '^/'",
             "<nil>: Invalid value: \"\": \"spec.rules[0].matches[0].path\" must validate all the schemas (allOf). None validated",
             "spec.rules[0].matches[0].headers[1]: Duplicate value: {\"name\":\"h\"}",
+            "<nil>: Invalid value: null: some validation rules were not checked because the object was invalid; correct the existing errors to complete validation",
         ].map(str::to_owned).to_vec())
     );
 }

@@ -1,5 +1,6 @@
 //! Definitions and objects of theirs, from the first byte to the last error.
 
+mod cel;
 mod definitions;
 mod golden;
 mod memory;

@@ -357,20 +357,20 @@ fn choice(value: &Value) -> String {
 
 /// The elements of a list as they were, found by their keys. Elements of other lists have no
 /// identity, so nothing is forgiven them one by one.
-struct Correlated<'a> {
+pub(super) struct Correlated<'a> {
     keys: &'a [Box<str>],
     elements: HashMap<Vec<Option<&'a Value>>, &'a Value>,
 }
 
 impl<'a> Correlated<'a> {
-    fn new(type_: &'a Type, old: Option<&'a Value>) -> Self {
+    pub(super) fn new(type_: &'a Type, old: Option<&'a Value>) -> Self {
         let keys = type_.list_keys();
         let old = old.and_then(Value::as_array).filter(|_| type_.list == ListType::Map);
         let elements = old.into_iter().flatten();
         Self { keys, elements: elements.map(|value| (key_of(keys, value), value)).collect() }
     }
 
-    fn of(&self, value: &'a Value) -> Option<&'a Value> {
+    pub(super) fn of(&self, value: &'a Value) -> Option<&'a Value> {
         if self.elements.is_empty() {
             return None;
         }

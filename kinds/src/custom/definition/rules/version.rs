@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::{build, default_rules, field_path, schema_rules, structural};
-use crate::custom::columns;
-use crate::custom::errors::Errors;
+use super::{build, default_rules, schema_rules, structural};
+use crate::custom::errors::{Errors, MAX_ERRORS};
+use crate::custom::{cel, columns, field_path};
 use crate::path::Path;
 use crate::validation::{flag, list, text};
 
@@ -31,7 +31,8 @@ pub(super) fn validate(
             if before.and_then(|before| before.get("schema")) != version.get("schema")
                 || has_status(before.unwrap_or(&Value::Null)) != has_status(version)
             {
-                validate_schema(errors, schema, has_status(version), &schema_path);
+                let old = before.map(|before| &before["schema"]["openAPIV3Schema"]);
+                validate_schema(errors, schema, old, has_status(version), &schema_path);
             }
         }
         None => errors.required(schema_path, ""),
@@ -107,7 +108,13 @@ const AT_ROOT: [&str; 22] = [
 ];
 const AT_ROOT_TOLD: &str = "[Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example XPreserveUnknownFields XValidations]";
 
-fn validate_schema(errors: &mut Errors, schema: &Value, status: bool, path: &Path<'_>) {
+fn validate_schema(
+    errors: &mut Errors,
+    schema: &Value,
+    old: Option<&Value>,
+    status: bool,
+    path: &Path<'_>,
+) {
     let mut found = Errors::default();
     if status {
         root_of_status(&mut found, schema, path);
@@ -116,10 +123,11 @@ fn validate_schema(errors: &mut Errors, schema: &Value, status: bool, path: &Pat
         found.forbidden(path.field("nullable"), "nullable cannot be true at the root");
     }
     let unsupported = structural::unsupported(schema);
+    let type_ = build::build(schema);
     if unsupported.is_none() {
         let broken = structural::validate(schema, path);
         if broken.is_empty() {
-            default_rules::validate(&mut found, &build::build(schema), path);
+            default_rules::validate(&mut found, &type_, path);
         }
         found.extend(broken);
     }
@@ -127,6 +135,16 @@ fn validate_schema(errors: &mut Errors, schema: &Value, status: bool, path: &Pat
     // These are mostly told above in better words.
     if let Some(why) = unsupported.filter(|_| found.is_empty()) {
         found.invalid_text(path, "", &why);
+    }
+    if found.is_empty() {
+        let mut problems = cel::check(&type_, path);
+        // An earlier release stored rules without checking them. Their problems do not block an
+        // update, unless there are too many to tell whether one is new.
+        if let Some(old) = old.filter(|_| (1..MAX_ERRORS).contains(&problems.len())) {
+            let known = cel::check(&build::build(old), path);
+            problems.retain(|problem| !known.contains(problem));
+        }
+        found.extend(problems);
     }
     errors.extend(found.into_vec());
 }
