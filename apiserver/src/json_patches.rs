@@ -137,6 +137,19 @@ mod tests {
     }
 
     #[test]
+    fn moves_cannot_nest_an_object_without_limit() {
+        let one_level = [
+            json!({"op": "add", "path": "/b", "value": {}}),
+            json!({"op": "move", "from": "/a", "path": "/b/a"}),
+            json!({"op": "move", "from": "/b", "path": "/a"}),
+        ];
+        let nest = |levels: usize| one_level.iter().cycle().take(3 * levels).cloned().collect();
+        assert_eq!(apply(&mut json!({"a": 1}), nest(100)), Ok(()));
+        let error = apply(&mut json!({"a": 1}), nest(3000)).expect_err("too deep");
+        assert!(error.ends_with("levels deep"), "{error}");
+    }
+
+    #[test]
     fn a_patch_that_fails_after_it_moved_its_own_parent_away_is_an_error() {
         let mut object = json!({"metadata": {"labels": {"a": "b"}}});
         let patch = json!([
