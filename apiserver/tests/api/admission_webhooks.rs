@@ -11,7 +11,8 @@ use skiff_kinds::builtin::admissionregistration::webhook::{
     MUTATING_WEBHOOK_CONFIGURATIONS as MUTATING, VALIDATING_WEBHOOK_CONFIGURATIONS as VALIDATING,
 };
 use skiff_proto::resource::{
-    CONFIG_MAPS, HORIZONTAL_POD_AUTOSCALERS, LEASES, NAMESPACES, NODES, PODS, SERVICES,
+    CONFIG_MAPS, HORIZONTAL_POD_AUTOSCALERS, LEASES, LIMIT_RANGES, NAMESPACES, NODES, PODS,
+    SERVICES,
 };
 use skiff_proto::{Resource, Status};
 use tokio::sync::Barrier;
@@ -142,6 +143,10 @@ async fn mutations_are_chained_defaulted_and_reinvoked_once() {
         }
     })
     .await;
+    let limits = json!([{"type": "Container", "default": {"cpu": "1"}}]);
+    let range = json!({"metadata": {"name": "cpu"}, "spec": {"limits": limits}});
+    server.create(&LIMIT_RANGES, "default", range).await.unwrap();
+    server.api.get(&one(&LIMIT_RANGES, "cpu")).await.unwrap();
     let again = || json!({"reinvocationPolicy": "IfNeeded"});
     let older = json!({"admissionReviewVersions": ["v2", "v1beta1", "v1"]});
     let all = [("count", again()), ("inject", older), ("last", json!({}))];
@@ -152,7 +157,7 @@ async fn mutations_are_chained_defaulted_and_reinvoked_once() {
     assert_eq!(pod["metadata"]["labels"]["containers"], "2");
     let sidecar = &pod["spec"]["containers"][1];
     assert_eq!(sidecar["terminationMessagePolicy"], "File");
-    assert!(sidecar["volumeMounts"][0]["name"].as_str().unwrap().starts_with("kube-api-access"));
+    assert_eq!(sidecar["resources"]["limits"]["cpu"], "1", "built-in plugins run again");
     let calls = hooks.take_calls();
     let paths: Vec<&str> = calls.iter().map(|(path, _)| path.as_str()).collect();
     assert_eq!(paths, ["count", "inject", "last", "count"]);
