@@ -77,7 +77,8 @@ async fn a_review_describes_the_request_and_reuses_the_connection() {
         "name": "c", "namespace": "default", "operation": "CREATE", "oldObject": null,
         "userInfo": {"username": "admin", "groups": ["system:masters", "system:authenticated"]},
         "dryRun": true,
-        "options": {"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1", "dryRun": ["All"]}}});
+        "options": {"kind": "CreateOptions", "apiVersion": "meta.k8s.io/v1", "dryRun": ["All"],
+            "fieldValidation": "Strict"}}});
     assert_eq!(review, expected);
 
     create(&server, "c").await.unwrap();
