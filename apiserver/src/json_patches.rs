@@ -45,7 +45,9 @@ pub fn apply(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Pa
         if let Some((members, name)) = missing_member(object, operation) {
             match operation {
                 PatchOperation::Test(test) if test.value.is_null() => continue,
-                PatchOperation::Replace(_) => drop(members.insert(name, Value::Null)),
+                PatchOperation::Test(_) | PatchOperation::Replace(_) => {
+                    members.insert(name, Value::Null);
+                }
                 _ => {}
             }
         }

@@ -66,6 +66,7 @@ pub struct Field {
     /// Its number in protobuf; 0: it has none.
     pub number: u8,
     /// The number of the message that holds it in protobuf, and that JSON has inlined; 0: none.
+    /// Two nested messages take one hex digit each, the outer one first.
     pub inside: u8,
     pub presence: Presence,
     pub default: FieldDefault,
@@ -284,8 +285,10 @@ impl Field {
         Self { number, ..self }
     }
 
+    /// A second call names an inlined message within the first.
     pub const fn inside(self, message: u8) -> Self {
-        Self { inside: message, ..self }
+        assert!(self.inside < 0x10 && message < 0x10);
+        Self { inside: (self.inside << 4) | message, ..self }
     }
 
     /// The kind's rules check the same list, and name the values in its order.

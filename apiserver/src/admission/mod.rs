@@ -15,6 +15,7 @@ pub mod matcher;
 pub mod matching;
 mod plugin;
 mod pod_security;
+mod policy;
 mod quota;
 mod request;
 mod webhook;
@@ -54,7 +55,12 @@ impl Admission {
         builtin.push(Box::new(devices::Devices(cluster.clone())));
         builtin.push(Box::new(pod_security::PodSecurity(cluster.clone())));
         // Policies, then webhooks.
-        let dynamic: Vec<Box<dyn Plugin>> = vec![Box::new(webhook::Webhooks::new(&cluster))];
+        let dynamic: Vec<Box<dyn Plugin>> = vec![
+            Box::new(policy::ParamAccess(cluster.clone())),
+            Box::new(policy::MutatingPolicies::new(&cluster)),
+            Box::new(policy::ValidatingPolicies::new(&cluster)),
+            Box::new(webhook::Webhooks::new(&cluster)),
+        ];
         Self {
             chain: Chain::new(builtin, dynamic),
             lifecycle: Lifecycle::new(cluster.storage.clone()),

@@ -65,7 +65,7 @@ impl Registry {
         revoked: Arc<Revoked>,
         service_cidrs: Arc<ServiceCidrs>,
     ) -> Self {
-        let hooks = KindHooks::new(&config, service_cidrs, revoked.clone());
+        let hooks = KindHooks::new(&config, &storage, service_cidrs, revoked.clone());
         Self { config, storage, gate, egress, revoked, admission, hooks }
     }
 

@@ -29,6 +29,7 @@ mod namespaces;
 mod openapi;
 mod pipeline;
 mod pod_security;
+mod policies;
 mod proxy;
 mod quotas;
 mod raw_http;

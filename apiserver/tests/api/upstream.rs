@@ -95,6 +95,17 @@ async fn several_managers_come_to_own_the_same_fields() {
     play("histories.txt", &[]).await;
 }
 
+#[tokio::test]
+async fn admission_policies_give_the_same_errors_and_verdicts() {
+    let differences = [
+        differs("+ status: {}", "a policy is type-checked in the write, not by a controller"),
+        differs("+ status.observedGeneration", "the same"),
+        differs("+ status.typeChecking", "the same"),
+        differs("type mismatch: unexpected type name", "skiff also quotes the expression"),
+    ];
+    play("policies.txt", &differences).await;
+}
+
 /// An object, and what is asked about it.
 struct Section<'a> {
     source: &'a str,

@@ -18,6 +18,7 @@ mod entries;
 mod last_applied;
 mod managers;
 mod merge;
+pub mod mutation;
 mod schema;
 mod set;
 #[cfg(test)]

@@ -119,7 +119,7 @@ impl<'s> Schema<'s> {
     }
 
     /// Whether it is a map, a struct or a list that has one writer.
-    fn is_whole(self) -> bool {
+    pub fn is_whole(self) -> bool {
         match self {
             Self::Free | Self::One(_) => false,
             Self::Field(Field { shape: Shape::One(_), .. }) => false,

@@ -163,6 +163,10 @@ pub(super) static KINDS: &[&Kind] = &[
     &apiregistration::api_service::KIND,
     &admissionregistration::webhook::MUTATING,
     &admissionregistration::webhook::VALIDATING,
+    &admissionregistration::policy::MUTATING,
+    &admissionregistration::policy::MUTATING_BINDING,
+    &admissionregistration::policy::VALIDATING,
+    &admissionregistration::policy::VALIDATING_BINDING,
 ];
 
 /// The text of a field that objects may be selected by. Upstream compares the zero value's

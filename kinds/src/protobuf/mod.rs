@@ -46,7 +46,7 @@ fn document(body: &[u8], size: &mut Size) -> Option<Value> {
 }
 
 /// Of a version that is not served it is the table of another one: decoding tells what is wrong.
-fn table_of(api_version: &str, kind: &str) -> Option<&'static FieldTable> {
+pub(crate) fn table_of(api_version: &str, kind: &str) -> Option<&'static FieldTable> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let table = match kind {
         "DeleteOptions" => &DELETE_OPTIONS,
@@ -76,11 +76,13 @@ fn message(
     for (number, value) in fields(bytes)? {
         let Ok(number @ 1..) = u8::try_from(number) else { continue };
         let known = table.fields.iter().find(|f| (f.inside, f.number) == (inside, number));
-        let is_inlined = || inside == 0 && table.fields.iter().any(|f| f.inside == number);
+        let inner = (inside << 4) | number;
+        let is_inlined =
+            || inside.max(number) < 0x10 && table.fields.iter().any(|f| f.inside == inner);
         match (known, value) {
             (Some(known), value) => field(known, value, into, depth, size)?,
             (None, Wire::Bytes(bytes)) if is_inlined() => {
-                message(table, number, bytes, into, depth + 1, size)?;
+                message(table, inner, bytes, into, depth + 1, size)?;
             }
             (None, _) => {}
         }

@@ -172,3 +172,17 @@ fn a_short_body_of_very_many_messages_is_too_large() {
     wire::put_bytes(&mut body, 2, &pod);
     assert_eq!(read(&body).map_err(|status| status.code), Err(413));
 }
+
+#[test]
+fn a_policy_rule_has_two_nested_inlined_messages() {
+    let rule = json!({"operations": ["CREATE"], "resourceNames": ["a"], "resources": ["pods"]});
+    let policy = json!({"apiVersion": "admissionregistration.k8s.io/v1",
+        "kind": "ValidatingAdmissionPolicy", "spec": {"matchConstraints": {"resourceRules": [rule]}}});
+    let json = policy.to_string();
+    let written = write::one(document(&json, &policy)).expect("a message");
+    let with_operations = [field_of(1, b"CREATE"), field_of(2, &field_of(3, b"pods"))].concat();
+    let named = [field_of(1, b"a"), field_of(2, &with_operations)].concat();
+    let raw = Envelope::read(&written).expect("an envelope").raw;
+    assert_eq!(raw, field_of(2, &field_of(2, &field_of(3, &named))));
+    assert_eq!(read(&written), Ok(Some(policy)));
+}

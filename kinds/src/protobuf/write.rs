@@ -141,6 +141,8 @@ fn fields(
 ) -> Result<(), Syntax> {
     // A message that JSON has inlined here: its number, and what was found of it.
     let (mut inlined, mut inside) = (0, Vec::new());
+    // The same for a message that is inlined into that one.
+    let (mut inner, mut inside_inner) = (0, Vec::new());
     let mut first = true;
     text.enter()?;
     while let Some(key) = text.key(first)? {
@@ -149,10 +151,22 @@ fn fields(
             text.skip()?;
             continue;
         };
-        let out = if field.inside > 0 { &mut inside } else { &mut *out };
-        inlined = inlined.max(field.inside);
+        let out = match field.inside {
+            0 => &mut *out,
+            1..0x10 => {
+                inlined = field.inside;
+                &mut inside
+            }
+            both => {
+                (inlined, inner) = (both >> 4, both & 0xf);
+                &mut inside_inner
+            }
+        };
         let holds = field.holds();
         Slot { number: field.number, holds, out }.read(text)?;
+    }
+    if !inside_inner.is_empty() {
+        put_bytes(&mut inside, inner, &inside_inner);
     }
     if !inside.is_empty() {
         put_bytes(out, inlined, &inside);

@@ -10,7 +10,18 @@ fn valid(name: &str) -> Value {
     let template = json!({"metadata": {"labels": {"app": "web"}},
                           "spec": {"containers": [{"name": "web", "image": "nginx"}]}});
     let workload = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
+    let constraints = json!({"resourceRules": [
+        {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["*"]}]});
     let mut object = match name {
+        "ValidatingAdmissionPolicy" => json!({"spec": {
+            "matchConstraints": constraints, "validations": [{"expression": "true"}]}}),
+        "MutatingAdmissionPolicy" => json!({"spec": {
+            "matchConstraints": constraints, "reinvocationPolicy": "Never", "mutations": [
+                {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": "Object{}"}}]}}),
+        "ValidatingAdmissionPolicyBinding" => {
+            json!({"spec": {"policyName": "web", "validationActions": ["Deny"]}})
+        }
+        "MutatingAdmissionPolicyBinding" => json!({"spec": {"policyName": "web"}}),
         "Pod" => json!({"spec": {"containers": [{"name": "web", "image": "nginx"}]}}),
         "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" => json!({"spec": workload}),
         "ReplicationController" => json!({"spec": {"template": template}}),

@@ -187,8 +187,8 @@ impl Matcher {
     }
 }
 
-/// True for webhook configurations, policies and their bindings. No webhook or policy applies to
-/// them, so a broken one can always be changed or deleted.
+/// True for webhook configurations, policies and their bindings. No webhook applies to them,
+/// so a broken one can always be changed or deleted.
 pub fn is_admission_configuration(request: &AdmissionRequest<'_>) -> bool {
     request.resource.group == GROUP
 }

@@ -1,6 +1,7 @@
 //! What the registry does differently for some kinds. Rules that need neither a clock nor the
 //! server's state belong in the `kinds` crate instead.
 
+mod admission_policy;
 mod certificates;
 pub mod namespace;
 mod persistent_volume;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
+use skiff_kinds::builtin::admissionregistration::policy::VALIDATING_POLICIES;
 use skiff_kinds::{FieldError, KindRef};
 use skiff_proto::resource::{
     CERTIFICATE_SIGNING_REQUESTS, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES,
@@ -22,7 +24,7 @@ use super::allocation::service::Addresses;
 use crate::config::Config;
 use crate::join::revoked::{self, Revoked};
 use crate::service_cidrs::ServiceCidrs;
-use crate::storage::KeyWrite;
+use crate::storage::{KeyWrite, Storage};
 
 /// Every method has a default that suits most kinds.
 pub trait Hooks: Send + Sync {
@@ -89,7 +91,12 @@ pub trait Hooks: Send + Sync {
 pub struct KindHooks(Vec<(Resource, Box<dyn Hooks>)>);
 
 impl KindHooks {
-    pub fn new(config: &Config, service_cidrs: Arc<ServiceCidrs>, revoked: Arc<Revoked>) -> Self {
+    pub fn new(
+        config: &Config,
+        storage: &Arc<Storage>,
+        service_cidrs: Arc<ServiceCidrs>,
+        revoked: Arc<Revoked>,
+    ) -> Self {
         let signer = certificates::Signer { join: config.join.clone(), revoked };
         Self(vec![
             (PODS, Box::new(pod::Pods)),
@@ -99,6 +106,7 @@ impl KindHooks {
             (PERSISTENT_VOLUMES, Box::new(persistent_volume::PersistentVolumes)),
             (CERTIFICATE_SIGNING_REQUESTS, Box::new(signer)),
             (CUSTOM_RESOURCE_DEFINITIONS, Box::new(Crds)),
+            (VALIDATING_POLICIES, Box::new(admission_policy::TypeChecker(storage.clone()))),
         ])
     }
 

@@ -3,6 +3,7 @@
 
 pub mod client_config;
 pub mod environment;
+pub mod policy;
 pub mod webhook;
 
 use std::collections::HashSet;
