@@ -10,6 +10,8 @@ use skiff_kit::tls::Trust;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::audit;
+use crate::authn::oidc::Oidc;
 use crate::authn::token::Issuer;
 use crate::join;
 use crate::storage::cache::Limits;
@@ -70,6 +72,10 @@ pub struct Config {
     pub tokens: Option<Arc<Issuer>>,
     /// Health and version are told to who shows no identity, too. Nothing else is.
     pub anonymous_auth: bool,
+    /// The OpenID Connect issuers whose tokens are accepted.
+    pub oidc: Option<Arc<Oidc>>,
+    /// Without it, no request is audited.
+    pub audit: Option<Arc<audit::Log>>,
     /// Users whose gRPC writes return an `Object` instead of a `WriteResponse`. `*` matches every user.
     pub legacy_grpc_users: Vec<String>,
     /// Shows kubelets a certificate that they accept, and trusts the CA of theirs; without it, logs and exec say that
@@ -106,6 +112,8 @@ impl Default for Config {
             trust: None,
             tokens: None,
             anonymous_auth: true,
+            oidc: None,
+            audit: None,
             legacy_grpc_users: Vec::new(),
             join: None,
             version: VersionInfo {

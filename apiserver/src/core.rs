@@ -13,6 +13,7 @@ use tokio::sync::watch;
 pub use crate::config::{Config, ReadinessCheck, service_prefixes};
 
 use crate::admission::{Admission, Cluster, Plugin};
+use crate::audit::Record;
 use crate::authn::User;
 use crate::authn::authenticators::Authenticators;
 use crate::authn::token::Issuer;
@@ -26,6 +27,8 @@ use crate::egress::Egress;
 use crate::flowcontrol::FlowControl;
 use crate::join::revoked::Revoked;
 use crate::metrics::Requests;
+use crate::registry::audited::AuditedApi;
+use crate::registry::edge::Edge;
 use crate::registry::{Caller, Registry};
 use crate::service_cidrs::ServiceCidrs;
 use crate::storage::cache::{Hub, Observer};
@@ -90,8 +93,16 @@ impl Core {
             let mut admission =
                 Admission::new(cluster, rbac.clone(), config.clone(), service_cidrs.clone());
             plugins.into_iter().for_each(|plugin| admission.chain.push(plugin));
+            if let Some(oidc) = config.oidc.clone() {
+                let shutdown = config.shutdown.clone();
+                skiff_kit::spawn(shutdown.run_until_cancelled_owned(oidc.watch_file()));
+            }
             let gate = Gate {
-                authenticators: Authenticators::new(storage.clone(), config.tokens.clone()),
+                authenticators: Authenticators::new(
+                    storage.clone(),
+                    config.tokens.clone(),
+                    config.oidc.clone(),
+                ),
                 authorizers,
                 rbac,
                 storage: storage.clone(),
@@ -119,6 +130,21 @@ impl Core {
     /// The API for the handler of one request.
     pub fn caller(&self, context: Arc<RequestContext>) -> Caller {
         Caller::of_request(self.registry.clone(), context)
+    }
+
+    /// The same behind a guard against panics, and with auditing if the request has a record.
+    pub fn request_api(
+        &self,
+        context: Arc<RequestContext>,
+        record: Option<&Arc<Record>>,
+    ) -> Box<dyn Api> {
+        let api = Edge::new(self.caller(context));
+        match record {
+            Some(record) => {
+                Box::new(AuditedApi::remote(self.registry.clone(), api, record.clone()))
+            }
+            None => Box::new(api),
+        }
     }
 
     pub fn config(&self) -> &Config {

@@ -6,10 +6,12 @@
 
 pub mod admission;
 mod attributes;
+pub mod audit;
 pub mod authn;
 pub mod authz;
 mod caught_body;
 pub mod config;
+pub mod config_file;
 pub mod context;
 mod controllers;
 mod conversion_webhook;

@@ -1,6 +1,7 @@
 //! The API's one port: TLS, HTTP/1.1 and HTTP/2, gRPC and plain requests together. The
 //! connection says who speaks; a request says what to do.
 
+mod audit;
 mod flow;
 
 use std::convert::Infallible;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 
+use crate::audit::Record;
 use crate::authn::{self, User};
 use crate::caught_body::CaughtBody;
 use crate::context::RequestContext;
@@ -103,6 +105,9 @@ pub fn serve(
                 left = tasks.len(),
                 "closing connections that are still open after the drain timeout"
             );
+        }
+        if let Some(audit) = &core.config().audit {
+            audit.flush().await;
         }
         Ok(())
     })
@@ -198,14 +203,7 @@ impl Server {
                 request.extensions_mut().insert(shown.clone());
                 faces.core.requests().observe_certificate(shown.not_after);
             }
-            let counts =
-                checked.as_deref().map_or(Ok(()), |shown| faces.core.revoked().check(shown));
-            async move {
-                Ok::<_, Infallible>(match counts {
-                    Ok(()) => faces.answer(request, certificate).await,
-                    Err(status) => refuse(status, is_grpc(&request)),
-                })
-            }
+            async move { Ok::<_, Infallible>(faces.answer(request, certificate).await) }
         });
         let (stream, outlet) = cork(stream);
         let mut served =
@@ -246,7 +244,10 @@ impl Faces {
             let labels = info.labels(asked.path());
             (Face::Rest(info), labels, None)
         };
-        let response = match panics::caught(self.route(request, face, certificate)).await {
+        let info = if let Face::Rest(info) = &face { Some(info) } else { None };
+        let record = audit::begin(&self.core, &mut request, info);
+        let routing = self.route(request, face, certificate, record.as_deref());
+        let response = match panics::caught(routing).await {
             Ok((response, running)) => {
                 response.map(|body| Body::new(CaughtBody::new(asked, body, running)))
             }
@@ -263,7 +264,27 @@ impl Faces {
         let code = if grpc { grpc::code(&response) } else { response.status().as_u16() };
         let is_served = |resource: &_| self.core.storage().serves(resource);
         self.core.requests().count(labels, code, begun.elapsed(), is_served);
-        response
+        match record {
+            Some(record) => audit::finish(record, response),
+            None => response,
+        }
+    }
+
+    /// The user that the request acts as.
+    async fn identify(
+        &self,
+        request: &Request<Incoming>,
+        certificate: Option<&Arc<User>>,
+        record: Option<&Record>,
+    ) -> Result<Arc<User>, Status> {
+        if let Some(shown) = request.extensions().get::<Arc<Shown>>() {
+            self.core.revoked().check(shown)?;
+        }
+        let user = self.core.gate().authenticate(certificate, request.headers()).await?;
+        if let Some(record) = record {
+            audit::authenticated(record, &user, request.uri().path());
+        }
+        self.core.gate().impersonate(user, request.headers()).await
     }
 
     async fn route(
@@ -271,6 +292,7 @@ impl Faces {
         mut request: Request<Incoming>,
         face: Face,
         certificate: Option<Arc<User>>,
+        record: Option<&Record>,
     ) -> (Response<Body>, Option<Running>) {
         let (grpc, seat) = match &face {
             Face::Grpc(seat) => (true, *seat),
@@ -278,9 +300,13 @@ impl Faces {
         };
         let connection = request.extensions().get::<Arc<Connection>>().cloned();
         authn::subprotocol::move_token(request.headers_mut());
-        let user = match self.core.identify(certificate.as_ref(), request.headers()).await {
+        let user = match self.identify(&request, certificate.as_ref(), record).await {
             Ok(user) => user,
             Err(status) => return (refuse(status, grpc), None),
+        };
+        let context = match record {
+            Some(record) => record.context(user.clone()),
+            None => Arc::new(RequestContext::new(user.clone())),
         };
         if let Some(node) = certificate.as_deref().and_then(User::node)
             && let Some(shown) = request.extensions().get::<Arc<Shown>>().cloned()
@@ -300,7 +326,6 @@ impl Faces {
             return (refuse(authn::unauthorized(), grpc), None);
         }
         let address = connection.map_or(IpAddr::from([0, 0, 0, 0]), |known| known.address);
-        let context = Arc::new(RequestContext::new(user.clone()));
         request.extensions_mut().insert(context.clone());
         let (flow, client) = (flow::Gate::new(&self.core, seat), Client { user: &user, address });
         let served = match face {

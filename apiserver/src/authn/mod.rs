@@ -5,6 +5,7 @@
 
 pub mod authenticators;
 pub mod impersonation;
+pub mod oidc;
 pub mod subprotocol;
 pub mod token;
 
@@ -21,6 +22,8 @@ pub const MASTERS: &str = "system:masters";
 pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 pub const ANONYMOUS: &str = "system:anonymous";
+/// The only paths that can be requested without credentials.
+pub const ANONYMOUS_PATHS: &[&str] = &["/healthz", "/livez", "/readyz", "/version"];
 /// Of the kubelets.
 pub const NODES: &str = "system:nodes";
 /// Of the kubelets that share a process with an API server. No certificate says it.

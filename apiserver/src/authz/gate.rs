@@ -19,9 +19,6 @@ use crate::authn::{self, User};
 use crate::context::RequestContext;
 use crate::storage::Storage;
 
-/// What is told to who shows no identity.
-const OPEN: &[&str] = &["/healthz", "/livez", "/readyz", "/version"];
-
 /// The audit annotations of authorization.
 const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
@@ -43,15 +40,32 @@ impl Gate {
         certificate: Option<&Arc<User>>,
         headers: &HeaderMap,
     ) -> Result<Arc<User>, Status> {
+        self.impersonate(self.authenticate(certificate, headers).await?, headers).await
+    }
+
+    /// The user that the credentials prove, or the anonymous user if there are none.
+    pub async fn authenticate(
+        &self,
+        certificate: Option<&Arc<User>>,
+        headers: &HeaderMap,
+    ) -> Result<Arc<User>, Status> {
         let shown = Credentials { certificate, bearer_token: bearer(headers), audiences: &[] };
-        let speaker = match self.authenticators.authenticate(shown).await {
-            Ok(Some(found)) => found.user,
-            Ok(None) => Arc::new(User::anonymous()),
+        match self.authenticators.authenticate(shown).await {
+            Ok(Some(found)) => Ok(found.user),
+            Ok(None) => Ok(Arc::new(User::anonymous())),
             Err(why) => {
                 tracing::debug!("authentication failed: {why}");
-                return Err(authn::unauthorized());
+                Err(authn::unauthorized())
             }
-        };
+        }
+    }
+
+    /// The user that the headers name, or `speaker` itself if they name none.
+    pub async fn impersonate(
+        &self,
+        speaker: Arc<User>,
+        headers: &HeaderMap,
+    ) -> Result<Arc<User>, Status> {
         let Some(wanted) = Impersonation::read(headers)? else { return Ok(speaker) };
         for permission in wanted.permissions() {
             self.authorize(&speaker, &Request::Resource(permission), None).await?;
@@ -66,7 +80,7 @@ impl Gate {
         request: &Request<'_>,
         context: Option<&RequestContext>,
     ) -> Result<(), Status> {
-        if user.is_anonymous() && !(self.anonymous_auth && is_open(request)) {
+        if user.is_anonymous() && !self.allows_anonymous(request) {
             return Err(authn::unauthorized());
         }
         let decision = self.decide(user, request).await?;
@@ -77,6 +91,13 @@ impl Gate {
             context.annotate(REASON, || why.to_string());
         }
         if decision.allows() { Ok(()) } else { Err(forbidden(user, request, &why.to_string())) }
+    }
+
+    fn allows_anonymous(&self, request: &Request<'_>) -> bool {
+        let Request::Path { path, .. } = request else { return false };
+        self.anonymous_auth
+            && authn::ANONYMOUS_PATHS.contains(&path.trim_end_matches('/'))
+            && self.authenticators.oidc.as_ref().is_none_or(|oidc| oidc.allows_anonymous(path))
     }
 
     /// What was granted a moment ago counts: a refusal is one only in the newest state.
@@ -94,8 +115,4 @@ impl Gate {
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
-}
-
-fn is_open(request: &Request<'_>) -> bool {
-    matches!(request, Request::Path { path, .. } if OPEN.contains(&path.trim_end_matches('/')))
 }

@@ -32,7 +32,6 @@ use crate::context::RequestContext;
 use crate::core::Core;
 use crate::flowcontrol::Seat;
 use crate::metrics::{Labels, Verb};
-use crate::registry::edge::Edge;
 use crate::{join, tunnels};
 use chunks::Chunks;
 
@@ -118,6 +117,15 @@ pub fn method(path: &str) -> (Verb, Seat) {
     }
 }
 
+/// Whether the path is a method of `skiff.api.v1.Api`.
+pub fn is_api_call(path: &str) -> bool {
+    path.split('/').nth(1) == Some(<ApiServer<ApiHandler> as NamedService>::NAME)
+}
+
+pub fn is_long_running(path: &str) -> bool {
+    method(path).1 != Seat::UntilRead
+}
+
 /// The HTTP code that the answer stands for; 200 for every success.
 pub fn code(answer: &http::Response<Body>) -> u16 {
     let failure = tonic::Status::from_header_map(answer.headers());
@@ -146,10 +154,10 @@ pub struct ApiHandler {
 }
 
 impl ApiHandler {
-    fn caller<T>(&self, request: &Request<T>) -> Result<Edge, tonic::Status> {
+    fn caller<T>(&self, request: &Request<T>) -> Result<Box<dyn Api>, tonic::Status> {
         let context = request.extensions().get::<Arc<RequestContext>>();
         let context = context.ok_or_else(|| tonic::Status::from(authn::unauthorized()))?;
-        Ok(Edge::new(self.core.caller(context.clone())))
+        Ok(self.core.request_api(context.clone(), request.extensions().get()))
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod allocation;
 mod apply;
+pub mod audited;
 mod caller;
 mod connect;
 mod create;
@@ -71,7 +72,11 @@ impl Registry {
 
     /// The API for a component in this process. Each call is a request of its own.
     pub fn as_user(self: &Arc<Self>, user: User) -> Arc<dyn Api> {
-        Arc::new(edge::Edge::new(Caller::in_process(self.clone(), Arc::new(user))))
+        let (registry, user) = (self.clone(), Arc::new(user));
+        match self.config.audit.clone() {
+            Some(log) => Arc::new(audited::AuditedApi::in_process(registry, log, user)),
+            None => Arc::new(edge::Edge::new(Caller::in_process(registry, user))),
+        }
     }
 
     async fn commit(&self, kind: &KindRef, write: Write) -> Result<Outcome, Status> {

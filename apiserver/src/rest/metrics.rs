@@ -41,6 +41,9 @@ pub fn text(core: &Core) -> String {
     page.gauge("skiff_apiserver_cache_revision", help, &[], core.hub().progress());
     let help = "Panics caught over one object or request; the log has each.";
     page.counter("skiff_panics_total", help, &[], skiff_kit::panics::count());
+    if let Some(audit) = &core.config().audit {
+        audit.write_metrics(&mut page);
+    }
     // Last: controllers, scheduler and cluster DNS, where they run in this process.
     [page.text(), core.requests().text(), skiff_kit::metrics::text()].concat()
 }

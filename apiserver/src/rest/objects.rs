@@ -27,7 +27,6 @@ use super::view::{Include, View};
 use super::{Answer, Asked, body, method_not_allowed, options, reply, watch};
 use crate::core::Core;
 use crate::metrics::Verb;
-use crate::registry::edge::Edge;
 use crate::registry::options::forbidden;
 use crate::storage::list::parse_version;
 
@@ -55,14 +54,14 @@ const PATCHES: [&str; 4] = [
 /// One request about objects, without its body.
 struct Call {
     core: Arc<Core>,
-    api: Edge,
+    api: Box<dyn Api>,
     target: Target,
     query: Query,
     headers: HeaderMap,
 }
 
 pub async fn answer(asked: Asked, verb: Verb, target: Target, query: Query) -> Answer {
-    let api = Edge::new(asked.caller());
+    let api = asked.core.request_api(asked.context(), asked.request.extensions().get());
     let Asked { core, mut request, .. } = asked;
     let headers = std::mem::take(request.headers_mut());
     let call = Call { core, api, target, query, headers };

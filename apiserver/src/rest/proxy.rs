@@ -23,6 +23,7 @@ use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 
 use super::{Answer, Asked, method_not_allowed, not_found};
+use crate::audit::Record;
 use crate::core::Core;
 use crate::egress::backend::{self, Backend, Io, unreachable};
 use links::Links;
@@ -92,12 +93,14 @@ pub async fn exchange(
     client: Option<OnUpgrade>,
     room: OwnedSemaphorePermit,
 ) -> Result<Response<Incoming>, Status> {
+    let audit = request.extensions().get::<Arc<Record>>().cloned();
     let mut response = core.egress().send(io, request, room).await?;
     let switches = switches(client.is_some(), response.status())?;
     if let (Some(client), true) = (client, switches) {
         let server = hyper::upgrade::on(&mut response);
         let shutdown = core.config().shutdown.clone();
         skiff_kit::spawn(shutdown.run_until_cancelled_owned(async move {
+            let _held = audit;
             let (Ok(client), Ok(server)) = tokio::join!(client, server) else { return };
             let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
             // Whoever breaks off ends it.

@@ -162,6 +162,8 @@ pub fn failure(status: &Status) -> Response<Body> {
     if after > 0 {
         response.headers_mut().insert(header::RETRY_AFTER, after.into());
     }
+    // For the audit log.
+    response.extensions_mut().insert(status.clone());
     response
 }
 

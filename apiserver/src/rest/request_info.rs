@@ -52,6 +52,15 @@ impl RequestInfo {
         Self { path, query, verb }
     }
 
+    /// `None` for a non-resource request.
+    pub fn target(&self) -> Option<&Target> {
+        if let Path::Objects(target) = &self.path { Some(target) } else { None }
+    }
+
+    pub fn field_selector(&self) -> &str {
+        self.query.text("fieldSelector")
+    }
+
     /// For how long the request counts against its user's share.
     pub fn seat(&self) -> Seat {
         match (self.verb, &self.path) {

@@ -8,11 +8,13 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Parser};
 use serde_json::Value;
 
+use super::audit::AuditArgs;
 use super::groups::{
     ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, JoinArgs, ListenArgs,
     MachineArgs, Over, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs, SnapshotArgs,
     joined, over,
 };
+use super::oidc::OidcArgs;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
@@ -40,6 +42,10 @@ pub struct ServerArgs {
     pub listen: ListenArgs,
     #[command(flatten)]
     pub api: ApiArgs,
+    #[command(flatten)]
+    pub oidc: OidcArgs,
+    #[command(flatten)]
+    pub audit: AuditArgs,
     /// Port of the store's etcd API. It listens on loopback and requires a client certificate
     /// [default: 2379]
     #[arg(long, value_name = "PORT", help_heading = "Store")]
@@ -84,7 +90,7 @@ pub struct ServerArgs {
     #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
 }
-over!(ServerArgs: config server join force_new_cluster machine folders towards listen api store_listen_port
+over!(ServerArgs: config server join force_new_cluster machine folders towards listen api oidc audit store_listen_port
     store_peer_port store_engine snapshots datastore pod_range shares backend services load_balancer_pool pods rules edge
     groups disable disable_agent);
 

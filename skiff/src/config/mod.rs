@@ -2,12 +2,14 @@
 
 mod addresses;
 mod args;
+pub mod audit;
 mod autoscaling;
 mod datastore;
 mod eviction;
 pub mod groups;
 mod image_gc;
 pub mod node_name;
+pub mod oidc;
 pub mod registries;
 mod routes;
 
@@ -96,6 +98,8 @@ pub struct ServerConfig {
     pub service_cidr: Ranges,
     pub node_ports: (u16, u16),
     pub anonymous_auth: bool,
+    pub oidc: Option<skiff_apiserver::authn::oidc::Source>,
+    pub audit: Option<audit::Audit>,
     pub legacy_grpc_users: Vec<String>,
     pub cluster_domain: String,
     /// One of each family; nothing: pods get their node's own resolvers.
@@ -277,6 +281,8 @@ impl ServerConfig {
             service_cidr,
             node_ports,
             anonymous_auth: !api.disable_anonymous_auth,
+            oidc: oidc::checked(args.oidc, &mut faults),
+            audit: audit::checked(args.audit, &mut faults),
             legacy_grpc_users: api.legacy_grpc_users.clone(),
             proxy_mode,
             ipvs_scheduler,
@@ -311,6 +317,10 @@ impl ServerConfig {
         let dns: Vec<String> = self.cluster_dns.iter().map(IpAddr::to_string).collect();
         let dns = (!dns.is_empty()).then(|| ("cluster-dns", dns.join(",")));
         settings.into_iter().chain(dns).map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    pub fn service_account_issuer(&self) -> String {
+        format!("https://kubernetes.default.svc.{}", self.cluster_domain)
     }
 
     pub fn enabled(&self, part: &str) -> bool {
@@ -484,6 +494,13 @@ mod tests {
 
     fn named(name: &str) -> MachineArgs {
         MachineArgs { node_name: Some(name.into()), ..Default::default() }
+    }
+
+    pub(super) fn from_file(text: &str) -> anyhow::Result<ServerConfig> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("config.yaml");
+        std::fs::write(&path, format!("node-name: a\n{text}"))?;
+        ServerConfig::from_args(ServerArgs { config: Some(path), ..Default::default() })
     }
 
     #[test]

@@ -8,10 +8,12 @@ use skiff_client::election;
 use skiff_proto::go_duration::GoDuration;
 
 use crate::config::ServerArgs;
+use crate::config::audit::AuditArgs;
 use crate::config::groups::{
     ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, ListenArgs, MachineArgs,
     PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs,
 };
+use crate::config::oidc::OidcArgs;
 
 /// A part of the cluster that runs alone.
 // One command is made a process: its size does not matter.
@@ -93,6 +95,10 @@ pub struct Apiserver {
     #[command(flatten)]
     pub api: ApiArgs,
     #[command(flatten)]
+    pub oidc: OidcArgs,
+    #[command(flatten)]
+    pub audit: AuditArgs,
+    #[command(flatten)]
     pub datastore: DatastoreArgs,
     #[command(flatten)]
     pub pod_range: PodRangeArgs,
@@ -109,6 +115,8 @@ impl Apiserver {
             folders: self.folders,
             listen: self.listen,
             api: self.api,
+            oidc: self.oidc,
+            audit: self.audit,
             datastore: self.datastore,
             pod_range: self.pod_range,
             backend: self.backend,

@@ -5,6 +5,7 @@
 //!                         └──▶ kubelet ◀── containerd
 //! ```
 
+mod access;
 pub mod address;
 mod authorities;
 mod autoscaler;
@@ -172,6 +173,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     let mut args = args.with_file()?;
     args.towards = towards(&args.server);
     let config = ServerConfig::from_args(args.clone())?;
+    access::check(&config)?;
     skiff_store::Store::check_format(&config.data_dir.join("store"))?;
     // Before anything is touched that may be another server's; held until the last part has ended.
     let claims = Claims::take(&config)?;
@@ -211,6 +213,7 @@ pub async fn run_apiserver(
         config.datastore.is_some(),
         "a standalone API server needs an external store: set --datastore-endpoint to the URL of `skiff store` or etcd"
     );
+    access::check(&config)?;
     let claims = Claims::of_parts(&config, &["apiserver"])?;
     run_with(config, claims, Start { health, ..Start::default() }).await
 }

@@ -107,8 +107,7 @@ fn core_config(
     tokens_key_pem: &str,
     part: &Part,
 ) -> anyhow::Result<skiff_apiserver::core::Config> {
-    let issuer = format!("https://kubernetes.default.svc.{}", config.cluster_domain);
-    let tokens = Issuer::new(issuer, tokens_key_pem).map_err(|why| {
+    let tokens = Issuer::new(config.service_account_issuer(), tokens_key_pem).map_err(|why| {
         anyhow::anyhow!(
             "{}: {why}; if you delete this file, the next start generates a new key and pods get new tokens",
             config.data_dir.join("tls/service-account.key").display()
@@ -119,6 +118,8 @@ fn core_config(
         service_cidr: config.service_cidr,
         node_port_range: config.node_ports,
         anonymous_auth: config.anonymous_auth,
+        oidc: super::access::oidc(config)?,
+        audit: super::access::audit_log(config)?,
         legacy_grpc_users: config.legacy_grpc_users.clone(),
         advertise: Some((config.node_ip, config.api.port())),
         servers: shared.servers.clone(),

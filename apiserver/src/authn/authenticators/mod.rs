@@ -6,6 +6,7 @@
 //! both ask the chain. Impersonation comes after it, in `Gate::identify`.
 
 mod certificate;
+mod oidc;
 mod service_account;
 
 use std::sync::Arc;
@@ -15,12 +16,13 @@ use futures_util::future::BoxFuture;
 use skiff_proto::Status;
 
 use crate::authn::User;
+use crate::authn::oidc::Oidc;
 use crate::authn::token::Issuer;
 use crate::storage::Storage;
 
 /// In the order in which they are asked.
 static AUTHENTICATORS: &[&dyn Authenticator] =
-    &[&certificate::ClientCertificate, &service_account::ServiceAccountToken];
+    &[&certificate::ClientCertificate, &service_account::ServiceAccountToken, &oidc::OidcToken];
 
 /// What a request shows.
 #[derive(Clone, Copy, Default)]
@@ -56,11 +58,16 @@ enum Answer<'a> {
 pub struct Authenticators {
     storage: Arc<Storage>,
     issuer: Option<Arc<Issuer>>,
+    pub oidc: Option<Arc<Oidc>>,
 }
 
 impl Authenticators {
-    pub fn new(storage: Arc<Storage>, issuer: Option<Arc<Issuer>>) -> Self {
-        Self { storage, issuer }
+    pub fn new(
+        storage: Arc<Storage>,
+        issuer: Option<Arc<Issuer>>,
+        oidc: Option<Arc<Oidc>>,
+    ) -> Self {
+        Self { storage, issuer, oidc }
     }
 
     /// Signs and verifies service account tokens.

@@ -36,6 +36,7 @@ use skiff_proto::status::reason;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 
+use crate::audit::Record;
 use crate::core::Core;
 use crate::join::revoked::Shown;
 use crate::registry::Caller;
@@ -97,6 +98,7 @@ where
     };
     let path = request.uri().path().to_owned();
     let connection = request.extensions().get::<Arc<Connection>>().cloned();
+    let audit = request.extensions().get::<Arc<Record>>().cloned();
     let shown = request.extensions().get::<Arc<Shown>>().cloned();
     let revoked = core.revoked().clone();
     let revocation = async move {
@@ -109,7 +111,7 @@ where
     };
     let work = async move {
         // It counts as one until the end.
-        let _held = (permit, connection);
+        let _held = (permit, connection, audit);
         match hyper::upgrade::on(request).await {
             Ok(connection) => tokio::select! {
                 () = work(TokioIo::new(connection)) => {}

@@ -1,0 +1,37 @@
+//! Loads the OIDC and audit configuration of the API server.
+
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use skiff_apiserver::audit::{Log, Policy};
+use skiff_apiserver::authn::oidc::{Limits, Oidc};
+
+use crate::config::ServerConfig;
+
+/// Reports a bad file before the server changes anything, such as by joining a cluster.
+pub fn check(config: &ServerConfig) -> anyhow::Result<()> {
+    oidc(config)?;
+    config.audit.as_ref().map(|audit| policy(&audit.policy_file)).transpose()?;
+    Ok(())
+}
+
+pub fn oidc(config: &ServerConfig) -> anyhow::Result<Option<Arc<Oidc>>> {
+    let Some(source) = &config.oidc else { return Ok(None) };
+    let oidc = Oidc::load(source, &config.service_account_issuer(), Limits::default());
+    let oidc = oidc.with_context(|| format!("invalid {source}"))?;
+    ensure!(
+        config.anonymous_auth || !oidc.enables_anonymous(),
+        "{source} enables anonymous requests, but --disable-anonymous-auth is set for this cluster"
+    );
+    Ok(Some(Arc::new(oidc)))
+}
+
+pub fn audit_log(config: &ServerConfig) -> anyhow::Result<Option<Arc<Log>>> {
+    let Some(audit) = &config.audit else { return Ok(None) };
+    let log = Log::open(policy(&audit.policy_file)?, &audit.output);
+    Ok(Some(Arc::new(log.context("cannot open --audit-log-path")?)))
+}
+
+fn policy(path: &std::path::Path) -> anyhow::Result<Policy> {
+    Policy::load(path).with_context(|| format!("invalid --audit-policy-file {}", path.display()))
+}
