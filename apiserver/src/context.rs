@@ -6,9 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-
-use skiff_client::Target;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::authn::User;
 
@@ -23,23 +21,10 @@ pub struct RequestContext {
     audit: Option<Box<Audit>>,
 }
 
-/// What a request asks for. A gRPC request has this in its message, so it is known only once the
-/// request reaches authorization.
-#[derive(Debug, Clone)]
-pub struct RequestAttributes {
-    /// The verb that is authorized, such as `create` or `deletecollection`.
-    pub verb: String,
-    /// The resource, subresource, namespace and name. The name is empty for a create.
-    pub target: Target,
-    pub dry_run: bool,
-    pub field_manager: String,
-}
-
 /// The part of the context that exists only if the request is audited.
 #[derive(Debug)]
 struct Audit {
     id: String,
-    attributes: OnceLock<RequestAttributes>,
     annotations: Mutex<BTreeMap<String, String>>,
 }
 
@@ -48,9 +33,9 @@ impl RequestContext {
         Self { user, warnings: Mutex::default(), caches_are_fresh: false.into(), audit: None }
     }
 
-    /// A context that also records the request's attributes and audit annotations.
+    /// A context that also records audit annotations.
     pub fn audited(user: Arc<User>, id: String) -> Self {
-        let audit = Audit { id, attributes: OnceLock::new(), annotations: Mutex::default() };
+        let audit = Audit { id, annotations: Mutex::default() };
         Self { audit: Some(Box::new(audit)), ..Self::new(user) }
     }
 
@@ -92,18 +77,6 @@ impl RequestContext {
 
     pub fn annotations(&self) -> BTreeMap<String, String> {
         self.audit.as_ref().map(|audit| lock(&audit.annotations).clone()).unwrap_or_default()
-    }
-
-    /// Records what an audited request asks for. The first call wins.
-    pub fn set_attributes(&self, attributes: impl FnOnce() -> RequestAttributes) {
-        if let Some(audit) = &self.audit {
-            audit.attributes.get_or_init(attributes);
-        }
-    }
-
-    /// `None` if the request is not audited, is not for a resource, or failed before authorization.
-    pub fn attributes(&self) -> Option<&RequestAttributes> {
-        self.audit.as_ref()?.attributes.get()
     }
 
     /// True once the watch caches hold every write that was acknowledged before this request.

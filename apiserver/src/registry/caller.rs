@@ -23,7 +23,7 @@ use super::request::WriteRequest;
 use super::{Registry, apply, discovery};
 use crate::authn::User;
 use crate::authz::{Attributes, Request};
-use crate::context::{RequestAttributes, RequestContext};
+use crate::context::RequestContext;
 use crate::meta;
 use crate::storage::ObjectRef;
 
@@ -53,18 +53,6 @@ impl Caller {
         self.context.clone().unwrap_or_else(|| Arc::new(RequestContext::new(self.user.clone())))
     }
 
-    /// Records what the request asks for, if it is audited. Only the first call counts.
-    fn record(&self, verb: &str, target: &Target, dry_run: bool, field_manager: &str) {
-        if let Some(context) = &self.context {
-            context.set_attributes(|| RequestAttributes {
-                verb: verb.to_owned(),
-                target: target.clone(),
-                dry_run,
-                field_manager: field_manager.to_owned(),
-            });
-        }
-    }
-
     /// Authorizes a request whose objects are narrowed by `fields`.
     pub(super) async fn authorize(
         &self,
@@ -81,7 +69,7 @@ impl Caller {
             fields: &fields.terms,
             ..Attributes::of(verb, &target.resource)
         };
-        self.authorize_attributes(target, attributes).await
+        self.authorize_attributes(attributes).await
     }
 
     /// Authorizes a request for an aggregated API, whose scope this server does not know.
@@ -92,15 +80,10 @@ impl Caller {
             name: &target.name,
             ..Attributes::of(verb, &target.resource)
         };
-        self.authorize_attributes(target, attributes).await
+        self.authorize_attributes(attributes).await
     }
 
-    async fn authorize_attributes(
-        &self,
-        target: &Target,
-        attributes: Attributes<'_>,
-    ) -> Result<()> {
-        self.record(attributes.verb, target, false, "");
+    async fn authorize_attributes(&self, attributes: Attributes<'_>) -> Result<()> {
         let request = Request::Resource(attributes);
         self.registry.gate.authorize(&self.user, &request, self.context.as_deref()).await
     }
@@ -320,7 +303,6 @@ impl Api for Caller {
         json: Bytes,
         options: &WriteOptions,
     ) -> Result<Written> {
-        self.record("create", target, options.dry_run, &options.field_manager);
         check_write(options)?;
         let (registry, context) = (&self.registry, &*self.context());
         // The body names the new object, so a name in the target must not be what a role allows.
@@ -364,7 +346,6 @@ impl Api for Caller {
         json: Bytes,
         options: &WriteOptions,
     ) -> Result<Written> {
-        self.record("update", target, options.dry_run, &options.field_manager);
         let kind = self.authorize_object("update", target).await?;
         check_write(options)?;
         let (registry, context) = (&self.registry, &*self.context());
@@ -392,7 +373,6 @@ impl Api for Caller {
         patch: Patch,
         options: &WriteOptions,
     ) -> Result<Written> {
-        self.record("patch", target, options.dry_run, &options.field_manager);
         let kind = self.authorize_object("patch", target).await?;
         let (registry, context) = (&self.registry, &*self.context());
         let request = write_request(context, &kind, target, options);
@@ -410,7 +390,6 @@ impl Api for Caller {
     }
 
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Deleted> {
-        self.record("delete", target, options.dry_run, "");
         let kind = self.authorize_object("delete", target).await?;
         reject_subresource(target, kind.serves(&target.subresource))?;
         self.registry.delete(&self.context(), object_ref(&kind, target), options).await
@@ -422,7 +401,6 @@ impl Api for Caller {
         list: &ListOptions,
         options: &DeleteOptions,
     ) -> Result<Vec<Arc<Object>>> {
-        self.record("deletecollection", target, options.dry_run, "");
         let kind = &self.authorize_collection("deletecollection", target, &list.fields).await?;
         let of_all_namespaces = kind.namespaced() && target.namespace.is_empty();
         if !kind.verbs().contains(&"deletecollection") || of_all_namespaces {

@@ -261,7 +261,7 @@ async fn a_namespace_that_the_server_ignores_selects_no_rule() {
     let server = Audited::with_rules("{level: None, namespaces: [quiet]}, {level: Metadata}").await;
     let roles = Resource::new("rbac.authorization.k8s.io", "v1", "clusterroles");
     let api = server.tls.api("jane", Some(MASTERS)).await;
-    api.get(&Target::one(&roles, "quiet", "view")).await.unwrap();
+    api.get(&Target::one(&roles, "quiet", "missing")).await.unwrap_err();
     let events = server.events_of("jane", 2).await;
     assert!(events[1]["objectRef"]["namespace"].is_null(), "{}", events[1]);
 }

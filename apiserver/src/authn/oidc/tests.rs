@@ -84,7 +84,7 @@ fn an_invalid_file_is_reported() {
     let anonymous = |enabled: bool, path: &str| {
         file(json!({"anonymous": {"enabled": enabled, "conditions": [{"path": path}]}}))
     };
-    assert_invalid("", "kind AuthenticationConfiguration");
+    assert_invalid("{}", "kind AuthenticationConfiguration");
     assert_invalid("jwt: [", "cannot parse the file");
     assert_invalid(&file(json!({"kind": "Policy"})), "kind AuthenticationConfiguration");
     assert_invalid(&file(json!({"jwt": vec![jwt(json!({})); 2]})), "[1].issuer.url: Duplicate");
