@@ -17,10 +17,10 @@ use skiff_client::{Api, ExecOptions, ListOptions, Target, WatchOptions, WriteOpt
 use skiff_kit::http::{ClientOptions, client_with_body};
 use skiff_kit::pki::Identity;
 use skiff_proto::Resource;
-use skiff_proto::resource::{CONFIG_MAPS, PODS};
+use skiff_proto::resource::{CONFIG_MAPS, NAMESPACES, PODS};
 
 use crate::grpc::TlsServer;
-use crate::support::{config_map, next, one, passed_in_child};
+use crate::support::{config_map, next, one, passed_in_child, pod};
 
 const MASTERS: &str = "system:masters";
 
@@ -264,6 +264,18 @@ async fn a_namespace_that_the_server_ignores_selects_no_rule() {
     api.get(&Target::one(&roles, "quiet", "missing")).await.unwrap_err();
     let events = server.events_of("jane", 2).await;
     assert!(events[1]["objectRef"]["namespace"].is_null(), "{}", events[1]);
+}
+
+#[tokio::test]
+async fn admission_annotations_are_logged() {
+    let server = Audited::with_rules("{level: Metadata, omitStages: [RequestReceived]}").await;
+    let labels =
+        json!({"metadata": {"labels": {"pod-security.kubernetes.io/audit": "restricted"}}});
+    server.tls.server.merge(&Target::one(&NAMESPACES, "", "default"), labels).await.unwrap();
+    server.send("POST /api/v1/namespaces/default/pods", &json!({}), &pod("a")).await;
+    let annotations = &server.events_of("jane", 1).await[0]["annotations"];
+    let violations = annotations["pod-security.kubernetes.io/audit-violations"].as_str();
+    assert!(violations.is_some_and(|text| text.contains("restricted:latest")), "{annotations}");
 }
 
 #[tokio::test]
