@@ -19,6 +19,8 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 const LONG_RUNNING_SUBRESOURCES: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
 const DECISION: &str = "authorization.k8s.io/decision";
 const TRUNCATED: &str = "audit.k8s.io/truncated";
+/// A webhook's patch holds parts of the object, which may be a Secret.
+const WEBHOOK_PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 const PROTOCOL: &str = "skiff.io/protocol";
 /// How the error of a request begins after a panic was caught.
 const PANIC_MESSAGE: &str = "Internal error occurred: this request caused the API server to panic";
@@ -198,6 +200,9 @@ impl Record {
             return;
         }
         let mut annotations = state.context.as_ref().map(|c| c.annotations()).unwrap_or_default();
+        if decision.level < Level::Request {
+            annotations.retain(|key, _| !key.starts_with(WEBHOOK_PATCH_PREFIX));
+        }
         let mut annotate = |key: &str, value: &str| annotations.insert(key.into(), value.into());
         match self.origin.protocol {
             Protocol::Rest => None,
