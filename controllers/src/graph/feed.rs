@@ -21,6 +21,8 @@ use super::table::{Change, Definitions, Table};
 
 /// Times the server is asked for a kind that a definition promises: some twenty seconds.
 const MAX_DISCOVERIES: usize = 14;
+/// How long the controllers' start waits for the list of a kind that has a conversion webhook.
+const CONVERTED_LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks what is served until the API answers.
 pub async fn discover(api: &dyn Api) -> Vec<ResourceInfo> {
@@ -173,7 +175,7 @@ impl Feed {
     ) {
         let mut first = first;
         loop {
-            match watcher.next().await {
+            match self.next_step(resource, &mut watcher, &mut first).await {
                 Step::Listed(objects) => {
                     self.guarded(resource, "list", || self.listed(resource, &objects));
                     drop(first.take());
@@ -191,6 +193,30 @@ impl Feed {
                 Step::Event(WatchEvent::Bookmark { .. }) => {}
             }
         }
+    }
+
+    /// Stops waiting for a first list that a conversion webhook holds up. The webhook's pod may
+    /// need the controllers in order to run.
+    async fn next_step(
+        &self,
+        at: usize,
+        watcher: &mut Watcher,
+        first: &mut Option<FirstList>,
+    ) -> Step {
+        let mut next = std::pin::pin!(watcher.next());
+        while first.is_some() {
+            if let Ok(step) = tokio::time::timeout(CONVERTED_LIST_TIMEOUT, next.as_mut()).await {
+                return step;
+            }
+            let resource = self.resource(at).map(|r| r.group_resource()).unwrap_or_default();
+            let has_webhook = lock(&self.definitions).has_conversion_webhook(&resource);
+            if has_webhook {
+                tracing::warn!(%resource, "not listed yet, starting the controllers without it");
+                *first = None;
+                self.guarded(at, "list", || self.suspect_all());
+            }
+        }
+        next.await
     }
 
     /// Notes what an object says about the kinds that are served.

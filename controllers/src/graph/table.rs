@@ -123,6 +123,7 @@ pub struct Definitions {
     known: BTreeMap<String, bool>,
     /// Those that went, until discovery does not name them any more.
     gone: BTreeSet<String>,
+    with_conversion_webhook: BTreeSet<String>,
 }
 
 impl Definitions {
@@ -136,9 +137,19 @@ impl Definitions {
         let served = versions.is_some_and(|v| v.iter().any(|version| version["served"] == true));
         self.gone.remove(definition.name());
         self.known.insert(definition.name().to_owned(), established && served);
+        if value["spec"]["conversion"]["strategy"] == "Webhook" {
+            self.with_conversion_webhook.insert(definition.name().to_owned());
+        } else {
+            self.with_conversion_webhook.remove(definition.name());
+        }
+    }
+
+    pub fn has_conversion_webhook(&self, name: &str) -> bool {
+        self.with_conversion_webhook.contains(name)
     }
 
     pub fn remove(&mut self, name: &str) {
+        self.with_conversion_webhook.remove(name);
         if self.known.remove(name).is_some() {
             self.gone.insert(name.to_owned());
         }
