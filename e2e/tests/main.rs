@@ -43,4 +43,5 @@ mod store_members;
 mod streams;
 mod trace;
 mod updown;
+mod webhooks;
 mod workloads;
