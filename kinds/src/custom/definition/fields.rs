@@ -175,14 +175,14 @@ static CONVERSION: Table = Table {
     help: "How objects are converted between versions.",
     fields: &[
         field(1, "strategy", Text)
-            .help("None changes only apiVersion. skiff treats Webhook as None."),
-        field(2, "webhook", Object(&WEBHOOK)).help("Conversion webhook. skiff does not call it."),
+            .help("None changes only apiVersion. Webhook calls the conversion webhook."),
+        field(2, "webhook", Object(&WEBHOOK)).help("Required if the strategy is Webhook."),
     ],
 };
 
 static WEBHOOK: Table = Table {
     name: "WebhookConversion",
-    help: "A conversion webhook. skiff does not call it.",
+    help: "A conversion webhook.",
     fields: &[
         field(2, "clientConfig", Object(&CLIENT_CONFIG)).help("How to connect to the webhook."),
         field(3, "conversionReviewVersions", Texts)
