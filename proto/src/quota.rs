@@ -21,6 +21,11 @@ pub type Amounts = BTreeMap<String, Quantity>;
 
 /// What quotas say of the claims of one class: `gold.storageclass.storage.k8s.io/requests.storage`.
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+/// The end of the quota name for the devices of one class, such as `gpu.example.com`.
+const DEVICES_OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+const RESOURCE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
+/// A request for all matching devices is charged the most that a claim can be allocated.
+const MAX_ALLOCATED_DEVICES: i64 = 32;
 /// A quota on one of these wants every container to say how much of it it takes.
 const ASKED_OF_CONTAINERS: [&str; 6] =
     ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
@@ -53,6 +58,7 @@ pub fn counted(name: &str) -> &str {
         "services" | "services.loadbalancers" | "services.nodeports" => "services",
         "persistentvolumeclaims" | "requests.storage" => "persistentvolumeclaims",
         name if name.contains(OF_CLASS) => "persistentvolumeclaims",
+        name if name.ends_with(DEVICES_OF_CLASS) => RESOURCE_CLAIMS,
         name if PLAIN_COUNTS.contains(&name) => name,
         _ => "pods",
     }
@@ -74,6 +80,8 @@ impl Charge {
             charge.service(&object["spec"]);
         } else if *resource == PERSISTENT_VOLUME_CLAIMS {
             charge.claim(object);
+        } else if name == RESOURCE_CLAIMS {
+            charge.devices(object);
         }
         charge
     }
@@ -129,6 +137,21 @@ impl Charge {
         }
         let attributes_class = claim["spec"]["volumeAttributesClassName"].as_str().unwrap_or("");
         self.scoped = Some(Scoped::Claim { attributes_class: attributes_class.to_owned() });
+    }
+
+    /// Only one alternative of a request is allocated, so each class is charged its largest.
+    fn devices(&mut self, claim: &Value) {
+        for request in claim["spec"]["devices"]["requests"].as_array().into_iter().flatten() {
+            let alternatives = request["firstAvailable"].as_array().into_iter().flatten();
+            let mut largest = Amounts::new();
+            for alternative in alternatives.chain(request.get("exactly")) {
+                let class = alternative["deviceClassName"].as_str().unwrap_or("");
+                let count = alternative["count"].as_i64().unwrap_or(MAX_ALLOCATED_DEVICES);
+                let name = format!("{class}{DEVICES_OF_CLASS}");
+                raise(&mut largest, [(name, Quantity::from_value(count))].into());
+            }
+            add(&mut self.amounts, &largest);
+        }
     }
 
     /// Whether all scopes of a quota hold for it. A quota without any is for everything.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use skiff_apiserver::Config;
 use skiff_client::{DeleteOptions, WatchOptions};
+use skiff_kinds::builtin::resource::RESOURCE_CLAIMS;
 use skiff_proto::resource::{
     CONFIG_MAPS, HORIZONTAL_POD_AUTOSCALERS, LIMIT_RANGES, PODS, PRIORITY_CLASSES, REPLICA_SETS,
     RESOURCE_QUOTAS, RUNTIME_CLASSES, VERTICAL_POD_AUTOSCALERS,
@@ -257,4 +258,30 @@ async fn a_new_pod_asks_for_what_is_recommended_for_its_workload() {
         let asked = &made["spec"]["containers"][0]["resources"]["requests"]["cpu"];
         assert_eq!(*asked, expected, "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_resource_claim_is_charged_its_devices_by_class() {
+    const GPUS: &str = "gpu.deviceclass.resource.k8s.io/devices";
+    const NICS: &str = "nic.deviceclass.resource.k8s.io/devices";
+    const CLAIMS: &str = "count/resourceclaims.resource.k8s.io";
+    let server = Server::start().await;
+    let hard = json!({GPUS: "7", NICS: "99", CLAIMS: "9"});
+    quota(&server, hard, json!({GPUS: "0", NICS: "0", CLAIMS: "0"})).await;
+    let requests = json!([
+        {"name": "a", "exactly": {"deviceClassName": "gpu"}},
+        {"name": "b", "firstAvailable": [
+            {"name": "two", "deviceClassName": "gpu", "count": 2},
+            {"name": "three", "deviceClassName": "gpu", "count": 3},
+            {"name": "all", "deviceClassName": "nic", "allocationMode": "All"},
+        ]},
+    ]);
+    let claim = |name: &str| {
+        json!({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
+            "metadata": {"name": name}, "spec": {"devices": {"requests": requests}}})
+    };
+    server.create(&RESOURCE_CLAIMS, "default", claim("first")).await.unwrap();
+    assert_eq!(used(&server).await, json!({GPUS: "4", NICS: "32", CLAIMS: "1"}));
+    let rejected = server.create(&RESOURCE_CLAIMS, "default", claim("second")).await.unwrap_err();
+    assert!(forbidden(&rejected).ends_with(&format!("used: {GPUS}=4, limited: {GPUS}=7")));
 }
