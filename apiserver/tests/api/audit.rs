@@ -14,12 +14,16 @@ use skiff_apiserver::audit::{Log, Output, Policy, Rotation};
 use skiff_apiserver::authn::User;
 use skiff_client::grpc::{GrpcApi, Said};
 use skiff_client::{Api, ExecOptions, ListOptions, Target, WatchOptions, WriteOptions};
+use skiff_kinds::builtin::admissionregistration::policy::{
+    VALIDATING_BINDINGS, VALIDATING_POLICIES,
+};
 use skiff_kit::http::{ClientOptions, client_with_body};
 use skiff_kit::pki::Identity;
 use skiff_proto::Resource;
 use skiff_proto::resource::{CONFIG_MAPS, NAMESPACES, PODS};
 
 use crate::grpc::TlsServer;
+use crate::policies::{add, matching};
 use crate::support::{config_map, next, one, passed_in_child, pod};
 
 const MASTERS: &str = "system:masters";
@@ -289,6 +293,27 @@ async fn a_malformed_body_is_still_logged() {
     let events = server.events_of("jane", 2).await;
     assert_eq!(events[0]["requestObject"], json!({"data": {"k": "\u{fffd}"}}));
     assert_eq!(events[1]["requestObject"], r#"{"data": {"k": "\ud800"}}"#);
+}
+
+#[tokio::test]
+async fn policies_record_failures_and_annotations() {
+    let server = Audited::with_rules("{level: Metadata, omitStages: [RequestReceived]}").await;
+    let annotation = json!({"key": "size", "valueExpression": "string(size(object.data.k))"});
+    let validations = json!([{"expression": "true"}, {"expression": "false", "message": "no"}]);
+    let policy = json!({"validations": validations, "auditAnnotations": [annotation]});
+    let policy = matching(&CONFIG_MAPS, policy);
+    add(&server.tls.server, &VALIDATING_POLICIES, "p", policy).await;
+    let binding = json!({"policyName": "p", "validationActions": ["Audit"]});
+    add(&server.tls.server, &VALIDATING_BINDINGS, "b", binding).await;
+
+    let request = "POST /api/v1/namespaces/default/configmaps";
+    assert_eq!(server.send(request, &json!({}), &config_map("a", "xyz")).await.status(), 201);
+    let annotations = &server.events_of("jane", 1).await[0]["annotations"];
+    assert_eq!(annotations["p/size"], "3");
+    let failure = annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
+    let expected = json!([{"message": "no", "policy": "p", "binding": "b", "expressionIndex": 1,
+        "validationActions": ["Audit"]}]);
+    assert_eq!(serde_json::from_str::<Value>(failure.unwrap()).unwrap(), expected);
 }
 
 #[tokio::test]

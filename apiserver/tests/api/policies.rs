@@ -26,7 +26,7 @@ fn object(resource: &Resource, name: &str, spec: Value) -> Value {
 }
 
 /// A policy's spec that matches every write to a resource, with the fields of `more`.
-fn matching(resource: &Resource, mut more: Value) -> Value {
+pub fn matching(resource: &Resource, mut more: Value) -> Value {
     more["matchConstraints"] = json!({"resourceRules": [{"operations": ["*"],
         "apiGroups": [resource.group], "apiVersions": [resource.version],
         "resources": [resource.plural]}]});
@@ -47,7 +47,7 @@ fn patching(resource: &Resource, expression: &str, times: usize) -> Value {
     matching(resource, json!({"reinvocationPolicy": "Never", "mutations": vec![mutation; times]}))
 }
 
-async fn add(server: &Server, resource: &Resource, name: &str, spec: Value) -> Value {
+pub async fn add(server: &Server, resource: &Resource, name: &str, spec: Value) -> Value {
     value(&server.create(resource, "", object(resource, name, spec)).await.unwrap())
 }
 
