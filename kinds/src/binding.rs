@@ -2,11 +2,13 @@
 
 use serde_json::{Map, Value, json};
 use skiff_proto::FieldValidation;
+use skiff_proto::static_pod::MIRROR;
 use skiff_proto::status::{Cause, Details, reason};
 use skiff_proto::{Resource, Status, Timestamp};
 
 use super::decode::{Identity, decode_as};
 use super::validation::text;
+use crate::builtin::core::pod::APP_ARMOR_ANNOTATION;
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::builtin::shared::references::OBJECT_REFERENCE;
 use crate::field_table::tables;
@@ -63,6 +65,14 @@ impl Binding {
         if text(target, "name").is_empty() {
             let message = "Required value".to_owned();
             return Err(invalid(metadata, "target.name", "FieldValueRequired", message));
+        }
+        // A Binding's annotations are copied to the pod, after Pod Security has admitted it.
+        let is_immutable = |key: &&String| key.starts_with(APP_ARMOR_ANNOTATION) || *key == MIRROR;
+        let mut keys = metadata["annotations"].as_object().into_iter().flat_map(Map::keys);
+        if let Some(key) = keys.find(is_immutable) {
+            let field = format!("metadata.annotations[{key}]");
+            let message = "Forbidden: may only be set when the pod is created".to_owned();
+            return Err(invalid(metadata, &field, "FieldValueForbidden", message));
         }
         Ok(Self {
             name: text(metadata, "name").to_owned(),
@@ -185,6 +195,18 @@ mod tests {
             let mut changed = pod.clone();
             assert!(binding().apply(&mut changed, now()).is_err_and(|e| e.is_conflict()));
             assert_eq!(changed, pod);
+        }
+    }
+
+    #[test]
+    fn cannot_set_the_immutable_annotations_of_a_pod() {
+        let with = |key: &str| {
+            let metadata = json!({"name": "web", "annotations": {key: "unconfined"}});
+            Binding::from_body(&json!({"metadata": metadata, "target": {"name": "n1"}}))
+        };
+        assert!(with("example.com/note").is_ok());
+        for key in [&format!("{APP_ARMOR_ANNOTATION}main"), MIRROR] {
+            assert!(with(key).is_err_and(|error| error.code == 422), "{key}");
         }
     }
 
