@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skiff_kit::http::{self as web, ClientOptions};
 use skiff_proto::status::with_causes;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tower::BoxError;
@@ -23,6 +23,8 @@ use super::signature::PublicKey;
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 /// A token without a key ID is tried with every key.
 const MAX_KEYS: usize = 100;
+/// These requests are not authenticated yet, so flow control does not limit them.
+const MAX_WAITING_REQUESTS: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -57,6 +59,8 @@ pub enum FetchError {
     Timeout(Duration),
     #[error("the download was interrupted")]
     Interrupted,
+    #[error("too many requests are waiting for the download")]
+    Busy,
 }
 
 /// Where keys come from. Cached keys survive a reload that leaves this unchanged.
@@ -74,6 +78,7 @@ pub struct KeySet {
     keys: RwLock<Arc<[PublicKey]>>,
     /// Locked for the duration of a fetch.
     last_fetch: Arc<Mutex<Option<Fetch>>>,
+    waiting: Semaphore,
 }
 
 struct Fetch {
@@ -83,7 +88,8 @@ struct Fetch {
 
 impl KeySet {
     pub fn new(location: Location, limits: Limits) -> Self {
-        Self { location, limits, keys: RwLock::default(), last_fetch: Arc::default() }
+        let waiting = Semaphore::new(MAX_WAITING_REQUESTS);
+        Self { location, limits, keys: RwLock::default(), last_fetch: Arc::default(), waiting }
     }
 
     pub fn cached(&self) -> Arc<[PublicKey]> {
@@ -92,6 +98,7 @@ impl KeySet {
 
     /// Fetches the keys, or returns the result of a fetch that is running or has just ended.
     pub async fn refresh(self: &Arc<Self>) -> Result<(), FetchError> {
+        let _waiting = self.waiting.try_acquire().map_err(|_| FetchError::Busy)?;
         let last = self.last_fetch.clone().lock_owned().await;
         if let Some(fetch) = &*last
             && fetch.ended.elapsed() < self.limits.min_fetch_interval
@@ -203,4 +210,25 @@ impl Location {
 fn is_loopback(uri: &Uri) -> bool {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_limited_number_of_requests_wait_for_a_fetch() {
+        let location =
+            Location { issuer: String::new(), discovery_url: String::new(), ca_pem: String::new() };
+        let keys = Arc::new(KeySet::new(location, Limits::default()));
+        let _running_fetch = keys.last_fetch.try_lock().expect("nothing holds the lock");
+        let mut waiting: Vec<_> =
+            (0..MAX_WAITING_REQUESTS).map(|_| keys.refresh().boxed()).collect();
+        assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
+        assert!(matches!(keys.refresh().now_or_never(), Some(Err(FetchError::Busy))));
+        waiting.pop();
+        assert!(keys.refresh().now_or_never().is_none());
+    }
 }
