@@ -13,6 +13,8 @@ use crate::context::RequestContext;
 
 /// A stricter level is checked against this many existing pods.
 const MAX_EXISTING_PODS: usize = 3000;
+/// This many pods are checked even after the deadline, so that a busy host still checks a small namespace.
+const MIN_EXISTING_PODS: usize = 100;
 
 const ENFORCE_ANNOTATION: &str = "pod-security.kubernetes.io/enforce-policy";
 const AUDIT_ANNOTATION: &str = "pod-security.kubernetes.io/audit-violations";
@@ -94,7 +96,7 @@ pub fn existing_pods(
             by_reasons.entry(violations.reasons()).or_default().push(pod.name());
         }
         checked += 1;
-        if out_of_time() {
+        if checked >= MIN_EXISTING_PODS && out_of_time() {
             break;
         }
     }
@@ -204,6 +206,9 @@ mod tests {
             existing_pods("n", standard, &pods, || false),
             [only(3000).as_str(), heading, "z: host namespaces"]
         );
-        assert_eq!(existing_pods("n", standard, &pods, || true), [only(1)]);
+        assert_eq!(
+            existing_pods("n", standard, &pods, || true),
+            [only(100).as_str(), heading, "z: host namespaces"]
+        );
     }
 }
