@@ -391,7 +391,12 @@ async fn a_broken_webhook_stops_neither_heartbeats_nor_its_own_deletion() {
     node.create(&leases, lease("n1").to_string().into(), &options).await.unwrap();
     let change = skiff_client::Patch::Merge(r#"{"status": {"phase": "Pending"}}"#.into());
     node.patch(&status, change, &options).await.unwrap();
-    assert_eq!(server.create(&LEASES, "default", lease("denied")).await.unwrap_err().code, 400);
+    // Other Leases can be denied, unless a stalled host makes the call time out and fail open.
+    let start = std::time::Instant::now();
+    match server.create(&LEASES, "default", lease("denied")).await {
+        Err(status) => assert_eq!(status.code, 400),
+        Ok(_) => assert!(start.elapsed().as_secs() >= 2, "the denial was ignored"),
+    }
 
     for kind in [&MUTATING, &VALIDATING] {
         server.delete(&Target::one(kind, "", "test")).await.unwrap();

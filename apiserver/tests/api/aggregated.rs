@@ -110,6 +110,8 @@ async fn set_available(face: &TlsServer, name: &str, status: &str) {
     let target = Target::one(&API_SERVICES, "", &format!("v1.{name}.example.com"));
     let patch = json!({"status": {"conditions": [{"type": "Available", "status": status}]}});
     face.server.merge(&target.subresource("status"), patch).await.unwrap();
+    // Forwarding reads the APIService from the watch cache.
+    face.server.core.ready().await.unwrap();
 }
 
 async fn face(ca: Arc<Ca>) -> TlsServer {
