@@ -31,7 +31,7 @@ pub use informer::Informer;
 pub use lifecycle::Lifecycle;
 pub use plugin::{Phase, Plugin, Reinvocation};
 pub use quota::{Charged, Quota};
-pub use request::{AdmissionRequest, ObjectKind, Operation, Options};
+pub use request::{AdmissionRequest, ObjectKind, Operation, Options, delete_options};
 
 use crate::authz::rbac::Rbac;
 use crate::config::Config;

@@ -143,16 +143,11 @@ impl<'a> AdmissionRequest<'a> {
 
     /// `request.options` of an AdmissionReview: CreateOptions, UpdateOptions, DeleteOptions or null.
     pub fn review_options(&self) -> Value {
-        let mut fields = match self.options {
-            Options::None => return Value::Null,
+        match self.options {
+            Options::None => Value::Null,
             Options::Write(options) => write_options(self.operation, options),
             Options::Delete(options) => delete_options(options),
-        };
-        fields["apiVersion"] = "meta.k8s.io/v1".into();
-        if self.dry_run() {
-            fields["dryRun"] = json!(["All"]);
         }
-        fields
     }
 
     /// The `Forbidden` status that rejects this request.
@@ -161,9 +156,17 @@ impl<'a> AdmissionRequest<'a> {
     }
 }
 
+fn options_object(kind: &str, dry_run: bool) -> Value {
+    let mut fields = json!({"apiVersion": "meta.k8s.io/v1", "kind": kind});
+    if dry_run {
+        fields["dryRun"] = json!(["All"]);
+    }
+    fields
+}
+
 fn write_options(operation: Operation, options: &WriteOptions) -> Value {
     let kind = if operation == Operation::Create { "CreateOptions" } else { "UpdateOptions" };
-    let mut fields = json!({"kind": kind});
+    let mut fields = options_object(kind, options.dry_run);
     if !options.field_manager.is_empty() {
         fields["fieldManager"] = options.field_manager.as_str().into();
     }
@@ -175,8 +178,9 @@ fn write_options(operation: Operation, options: &WriteOptions) -> Value {
     fields
 }
 
-fn delete_options(options: &DeleteOptions) -> Value {
-    let mut fields = json!({"kind": "DeleteOptions"});
+/// The options as a DeleteOptions object.
+pub fn delete_options(options: &DeleteOptions) -> Value {
+    let mut fields = options_object("DeleteOptions", options.dry_run);
     if let Some(seconds) = options.grace_period_seconds {
         fields["gracePeriodSeconds"] = seconds.into();
     }

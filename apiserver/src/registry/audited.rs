@@ -11,8 +11,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use skiff_client::{
     Api, AttachOptions, ByteStream, DeleteOptions, Deleted, ExecInputStream, ExecOptions,
-    ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, Propagation,
-    ResourceInfo, Result, Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
+    ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, ResourceInfo, Result,
+    Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_kinds::reviews;
 use skiff_proto::resource::NAMESPACES;
@@ -21,6 +21,7 @@ use skiff_proto::{FieldSelector, Object, Selector, Status};
 
 use super::edge::Edge;
 use super::{Caller, Registry};
+use crate::admission::delete_options;
 use crate::audit::{Log, ObjectRef, Origin, Protocol, Record};
 use crate::authn::User;
 use crate::storage::Storage;
@@ -366,25 +367,7 @@ fn dry_run(is_set: bool) -> Query {
 
 /// `None` if no option is set.
 fn delete_body(options: &DeleteOptions) -> Option<Bytes> {
-    let empty = json!({"apiVersion": "meta.k8s.io/v1", "kind": "DeleteOptions"});
-    let mut body = empty.clone();
-    if let Some(seconds) = options.grace_period_seconds {
-        body["gracePeriodSeconds"] = seconds.into();
-    }
-    match options.propagation {
-        Propagation::Default => {}
-        Propagation::Background => body["propagationPolicy"] = "Background".into(),
-        Propagation::Foreground => body["propagationPolicy"] = "Foreground".into(),
-        Propagation::Orphan => body["propagationPolicy"] = "Orphan".into(),
-    }
-    for (key, value) in [("uid", &options.uid), ("resourceVersion", &options.resource_version)] {
-        if !value.is_empty() {
-            body["preconditions"][key] = value.as_str().into();
-        }
-    }
-    if options.dry_run {
-        body["dryRun"] = json!(["All"]);
-    }
+    let (body, empty) = (delete_options(options), delete_options(&DeleteOptions::default()));
     (body != empty).then(|| body.to_string().into())
 }
 
