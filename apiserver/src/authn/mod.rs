@@ -1,7 +1,6 @@
-//! Who speaks. Each request has one identity, found anew for each by a chain: the certificate of
-//! its connection, else its bearer token, else nobody; and from that another one, where the user
-//! may act as somebody else. The chain is `authenticators`, and both faces ask it through
-//! `Gate::identify`: gRPC's metadata are the headers of REST.
+//! Authentication. A request's user comes from its client certificate, or else from its bearer
+//! token, or else is anonymous. Impersonation applies after that. REST and gRPC both run the chain
+//! in `authenticators` through `Gate::identify`.
 
 pub mod authenticators;
 pub mod impersonation;

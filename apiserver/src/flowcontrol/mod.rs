@@ -37,7 +37,7 @@ use seats::{LevelSpec, Place, Rejection, Seats};
 pub const RESOURCES: &[Resource] = &[PRIORITY_LEVELS, FLOW_SCHEMAS];
 
 /// For how long a request counts against its user's limit. Its seat is always free once the
-/// response begins, so that nobody waits for another client to read.
+/// response begins, so that a slow reader does not delay other clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seat {
     /// Until the client has read the whole response.
