@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use skiff_client::api::*;
 use skiff_client::testing::{FakeApi, SERVED};
 use skiff_controllers::Config;
-use skiff_proto::{Resource, Timestamp, resource};
+use skiff_proto::{Resource, Status, Timestamp, resource};
 
 use crate::support::{Cluster, node, object};
 
@@ -353,6 +353,43 @@ async fn a_namespace_made_anew_has_its_account_and_ca_again() {
         api.put(&resource::NAMESPACES, object("Namespace", "", "shop", json!({})));
         api.until("it has them again", complete).await;
     }
+    cluster.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_gets_its_service_account_while_config_maps_are_rejected() {
+    let config = Config { root_ca_pem: Some(root_ca()), ..Config::default() };
+    let cluster = Cluster::start(1, config).await;
+    let api = &cluster.api;
+    api.fail("create", &resource::CONFIG_MAPS, usize::MAX, Status::internal("a webhook failed"));
+    api.put(&resource::NAMESPACES, object("Namespace", "", "guarded", json!({})));
+    api.until("it has a ServiceAccount", |api| {
+        !api.value(&resource::SERVICE_ACCOUNTS, "guarded", "default").is_null()
+    })
+    .await;
+    assert!(api.value(&resource::CONFIG_MAPS, "guarded", "kube-root-ca.crt").is_null());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_rejected_pod_deletion_does_not_stop_the_other_evictions() {
+    let cluster = Cluster::start(0, Config::default()).await;
+    let api = &cluster.api;
+    node(api, "n1");
+    for name in ["a", "b"] {
+        api.put(
+            &resource::PODS,
+            object("Pod", "shop", name, json!({"nodeName": "n1", "containers": []})),
+        );
+    }
+    api.fail("delete", &resource::PODS, usize::MAX, Status::internal("a webhook failed"));
+    let taints = json!([{"key": "broken", "effect": "NoExecute"}]);
+    api.edit(&Target::one(&resource::NODES, "", "n1"), |node| node["spec"]["taints"] = taints);
+    api.until("the eviction of both pods has started", |api| {
+        let marked = |pod: &&Value| pod["status"].to_string().contains("DeletionByTaintManager");
+        api.all(&resource::PODS).iter().filter(marked).count() == 2
+    })
+    .await;
     cluster.end().await;
 }
 

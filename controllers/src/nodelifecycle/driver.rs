@@ -237,6 +237,8 @@ impl NodeLifecycleController {
 
     async fn execute(&self, node: &Entry<Node>, actions: Vec<Action>) -> Result<()> {
         let mut latest = node.object.clone();
+        // A pod whose writes a webhook rejects must not hold back the node's other pods.
+        let mut failed = None;
         for action in actions {
             match action {
                 Action::SetConditions(conditions) => {
@@ -251,11 +253,13 @@ impl NodeLifecycleController {
                     let edit = |value: &mut Value| value["spec"]["taints"] = json!(taints);
                     latest = self.writer.update(&resource::NODES, &latest, edit).await?;
                 }
-                Action::MarkPodNotReady(key) => self.mark_not_ready(&key).await?,
-                Action::EvictPod(key) => self.evict(&key).await?,
+                Action::MarkPodNotReady(key) => {
+                    failed = failed.or(self.mark_not_ready(&key).await.err())
+                }
+                Action::EvictPod(key) => failed = failed.or(self.evict(&key).await.err()),
             }
         }
-        Ok(())
+        failed.map_or(Ok(()), Err)
     }
 
     async fn mark_not_ready(&self, key: &ObjectKey) -> Result<()> {

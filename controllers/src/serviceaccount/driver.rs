@@ -109,6 +109,8 @@ impl Reconcile for ServiceAccountController {
         let pem = ca_pem.as_deref().unwrap_or_default();
         let actions = plan::plan(&observed);
         let activation = Activation::of(actions.len());
+        // A webhook or a quota that rejects ConfigMaps must not hold back the ServiceAccount.
+        let mut failed = None;
         for action in actions {
             let written = match action {
                 Action::CreateAccount => {
@@ -129,9 +131,9 @@ impl Reconcile for ServiceAccountController {
             match written {
                 // Somebody else gave it one: its event brings the rest.
                 Err(failure) if failure.status().is_some_and(|s| s.is_already_exists()) => {}
-                other => drop(other?),
+                other => failed = failed.or(other.err()),
             }
         }
-        Ok(activation)
+        failed.map_or(Ok(activation), Err)
     }
 }
