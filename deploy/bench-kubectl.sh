@@ -2,13 +2,14 @@
 #
 #   ./dev bench kubectl                  `get pods` of 20 pods as a process; RUNS=5 for a quick try
 #   ./dev bench kubectl rest [ROUNDS]    and the REST load of `./dev bench api` against each
+#   ./dev bench kubectl admission FILE   and a webhook and CEL rules; FILE has the Gateway API's HTTPRoute CRD
 #
 # Neither has a node, so the pods are Pending in both. With an etcd older than 3.4.31 or 3.5.13, as Debian 12 has it,
 # kube-apiserver reads a consistent list from etcd instead of from its cache.
 
 kubectl=$(deploy/programs.sh kubectl) kube_apiserver=$(deploy/programs.sh kube-apiserver)
 tls=$work/data/tls theirs=https://127.0.0.1:7443
-if [ "${2:-}" = rest ] && [ -z "${BENCH_API:-}" ]; then
+if [ -n "${2:-}" ] && [ -z "${BENCH_API:-}" ]; then
     cargo build --release --quiet -p skiff-apiserver --example bench_api
 fi
 # kubectl keeps what it has discovered there.
@@ -73,8 +74,17 @@ for name, (_, *each) in times.items():
     print(f"{name + ', 20 pods, ms':58} {median:.1f}, the middle half of {runs} runs in {low:.1f} to {high:.1f}")
 END
 
-if [ "${2:-}" = rest ]; then
-    bench_api=${BENCH_API:-${CARGO_TARGET_DIR:-target}/release/examples/bench_api}
+bench_api=${BENCH_API:-${CARGO_TARGET_DIR:-target}/release/examples/bench_api}
+if [ "${2:-}" = admission ]; then
+    for url in https://127.0.0.1:6443 "$theirs"; do
+        host "$kubectl" --server "$url" create -f "${3:?specify the file with the HTTPRoute CRD}" >/dev/null
+        answered --server "$url" get httproutes
+    done
+    printf '\nskiff\n'
+    host "$bench_api" other 5 https://127.0.0.1:6443 "$tls" "$pid" admission
+    printf "\nkube-apiserver (CPU time excludes etcd)\n"
+    host "$bench_api" other 5 "$theirs" "$tls" "${peers[1]}" admission
+elif [ "${2:-}" = rest ]; then
     host "$kubectl" --server "$theirs" delete pods --all >/dev/null
     stop
     printf '\nskiff\n'

@@ -10,6 +10,7 @@
 //!
 //! Creates go through `load`, whose requests are encoded before the clock starts.
 
+mod admission;
 mod custom;
 mod figures;
 mod grpc;

@@ -1,6 +1,6 @@
-//! The REST load against another API server that runs on this machine:
-//! `bench_api other ROUNDS URL FOLDER_OF_CERTIFICATES PID`. `./dev bench kubectl rest` starts a
-//! kube-apiserver and calls this.
+//! A load against an API server that already runs on this machine:
+//! `bench_api other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc]`. `./dev bench kubectl`
+//! starts a kube-apiserver and calls this. `grpc` needs a new skiff server for each round.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
@@ -8,18 +8,23 @@ use http::Method;
 
 use super::figures::Figures;
 use super::load::{Connection, collect};
-use super::rest;
 use super::served::Served;
+use super::{admission, grpc, rest};
 
 pub fn run(arguments: &[String]) -> Result<()> {
-    let [rounds, url, tls, pid] = arguments else {
-        bail!("expected: other ROUNDS URL CERTIFICATE_DIR PID");
+    let [rounds, url, tls, pid, load @ ..] = arguments else {
+        bail!("expected: other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc]");
     };
     let server = Served::running(url, tls.as_ref(), pid.parse()?)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut figures = Figures::default();
     for _ in 0..rounds.parse::<usize>()? {
-        runtime.block_on(round(&server, &mut figures))?;
+        match load.first().map_or("rest", String::as_str) {
+            "rest" => runtime.block_on(round(&server, &mut figures))?,
+            "admission" => runtime.block_on(admission::measure(&server, &mut figures))?,
+            "grpc" => runtime.block_on(grpc::measure(&server, &mut figures))?,
+            other => bail!("unknown load {other}; choose one of rest, admission, grpc"),
+        }
     }
     figures.print();
     Ok(())
