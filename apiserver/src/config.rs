@@ -15,6 +15,7 @@ use crate::authn::oidc::Oidc;
 use crate::authn::token::Issuer;
 use crate::join;
 use crate::storage::cache::Limits;
+use crate::storage::encryption::Keyring;
 use skiff_kit::connections;
 
 /// The port of the Service `default/kubernetes`.
@@ -76,6 +77,8 @@ pub struct Config {
     pub oidc: Option<Arc<Oidc>>,
     /// Without it, no request is audited.
     pub audit: Option<Arc<audit::Log>>,
+    /// The keys that encrypt Secrets at rest.
+    pub keyring: Keyring,
     /// Users whose gRPC writes return an `Object` instead of a `WriteResponse`. `*` matches every user.
     pub legacy_grpc_users: Vec<String>,
     /// Shows kubelets a certificate that they accept, and trusts the CA of theirs; without it, logs and exec say that
@@ -114,6 +117,7 @@ impl Default for Config {
             anonymous_auth: true,
             oidc: None,
             audit: None,
+            keyring: Keyring::default(),
             legacy_grpc_users: Vec::new(),
             join: None,
             version: VersionInfo {

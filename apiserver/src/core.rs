@@ -82,6 +82,7 @@ impl Core {
                 limits: config.limits,
                 compaction_interval: config.compaction_interval,
                 event_ttl: config.event_ttl,
+                keyring: config.keyring.clone(),
                 shutdown: config.shutdown.clone(),
             };
             let storage = Storage::start(kv, settings, observers).await?;

@@ -6,6 +6,7 @@
 
 mod address;
 mod authority;
+mod encryption;
 mod faults;
 mod firewall;
 mod lab;

@@ -36,6 +36,8 @@ pub enum Command {
     Member(crate::member::MemberArgs),
     /// List, rotate and revoke certificates, and rotate the CA
     Cert(crate::cert::CertArgs),
+    /// Enable or disable the encryption of Secrets at rest, and rotate its key
+    SecretsEncrypt(crate::encryption::command::SecretsEncryptArgs),
     /// Manage this node's images, and import images on any node
     Image(crate::image::ImageArgs),
     /// Check that this host meets the requirements, and suggest fixes

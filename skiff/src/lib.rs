@@ -8,6 +8,7 @@ mod cleanup;
 mod clock;
 mod command;
 mod config;
+mod encryption;
 mod health;
 mod help;
 mod image;
@@ -22,6 +23,7 @@ mod server;
 mod snapshot;
 mod status;
 mod store;
+mod store_client;
 mod systemd;
 mod token;
 mod user;
@@ -101,6 +103,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Status(args) => status::run(&cli.global, &args).await,
         Command::Member(args) => member::run(args).await,
         Command::Cert(args) => cert::run(&cli.global, args).await,
+        Command::SecretsEncrypt(args) => encryption::command::run(args).await,
         Command::Image(args) => image::run(&cli.global, args).await,
         Command::Check(args) => check::run(&args),
         Command::Cleanup(args) => cleanup::run(&args).await,

@@ -12,12 +12,18 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
+use skiff_apiserver::storage::encryption::Key;
 use skiff_cli::out::print;
 use skiff_proto::Timestamp;
-use skiff_store::remote::{Flags, Options, Saved, Tls, save};
+use skiff_store::remote::{Saved, save};
 use skiff_store::snapshot::{Kept, backup::is_bare};
 use skiff_store::{Config, InitialMember, RestoreOptions, SnapshotStatus, Store};
 
+use crate::encryption::files::KeyDirectory;
+use crate::store_client::StoreClientArgs;
+
+/// In a snapshot, the name of a Secrets encryption key is this and its ID.
+const ENCRYPTION_KEY_PREFIX: &str = "encryption-key-";
 const DATA_DIR: &str = "/var/lib/skiff";
 /// Of all that a server keeps beside its store; certificates are a few KiB.
 const MAX_KEPT_BYTES: u64 = 1 << 20;
@@ -44,27 +50,8 @@ enum SnapshotCommand {
 struct SaveArgs {
     /// Snapshot file to write
     file: PathBuf,
-    /// Data directory of the server. Its certificates are used to connect to the store and are
-    /// included in the snapshot
-    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// Comma-separated client URLs of the store
-    #[arg(
-        long,
-        value_name = "URL",
-        value_delimiter = ',',
-        default_value = "https://127.0.0.1:2379"
-    )]
-    endpoints: Vec<String>,
-    /// CA certificate for verifying the store [default: <data-dir>/tls/store-ca.crt]
-    #[arg(long, value_name = "FILE")]
-    cacert: Option<PathBuf>,
-    /// Client certificate for the store [default: <data-dir>/tls/store-client.crt]
-    #[arg(long, value_name = "FILE")]
-    cert: Option<PathBuf>,
-    /// Private key of the client certificate [default: <data-dir>/tls/store-client.key]
-    #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    #[command(flatten)]
+    store: StoreClientArgs,
     /// Leave out the CAs and keys. Use it for a standalone `skiff store`, or if keys must not leave
     /// the host
     #[arg(long)]
@@ -136,8 +123,11 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
 }
 
 async fn run_save(args: SaveArgs) -> anyhow::Result<()> {
-    let file = args.file.clone();
+    let (file, warning) = (args.file.clone(), omitted_keys_warning(&args));
     let Saved { status, may_be_stale } = save_as(args).await?;
+    if let Some(warning) = warning {
+        eprintln!("Warning: {warning}");
+    }
     if may_be_stale {
         eprintln!("Warning: {STALE}");
     }
@@ -155,42 +145,49 @@ pub async fn save_server(
 ) -> anyhow::Result<()> {
     let args = SaveArgs {
         file: file.to_owned(),
-        data_dir: data_dir.to_owned(),
-        endpoints: vec![store],
-        cacert: None,
-        cert: None,
-        key: None,
+        store: StoreClientArgs {
+            data_dir: data_dir.to_owned(),
+            endpoints: vec![store],
+            ..Default::default()
+        },
         store_only: false,
         passphrase_file,
     };
+    if let Some(warning) = omitted_keys_warning(&args) {
+        tracing::warn!(file = %file.display(), "{warning}");
+    }
     if save_as(args).await?.may_be_stale {
         tracing::warn!(file = %file.display(), "{STALE}");
     }
     Ok(())
 }
 
+fn omitted_keys_warning(args: &SaveArgs) -> Option<String> {
+    let directory = KeyDirectory::new(&args.store.data_dir);
+    let omitted = args.store_only || args.passphrase_file.is_none();
+    (omitted && directory.load_all().is_ok_and(|keys| !keys.is_empty())).then(|| {
+        format!(
+            "the snapshot does not contain the keys in {}, and encrypted Secrets cannot be restored without them: back \
+             up that directory separately, or save a full snapshot with a passphrase",
+            directory.path().display()
+        )
+    })
+}
+
 async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
-    let tls = args.data_dir.join("tls");
-    let kept = if args.store_only { Vec::new() } else { keep(&tls)? };
-    let flags = Flags { endpoint: "--endpoints", ca: "--cacert", cert: "--cert", key: "--key" };
-    let secure = args.endpoints.iter().any(|url| url.starts_with("https://"));
-    let read = |flag: &str, given: &Option<PathBuf>, default: &str| {
-        let path = given.clone().unwrap_or_else(|| tls.join(default));
-        skiff_kit::text::read(&path, skiff_kit::text::Format::Commented)
-            .with_context(|| format!("read {flag} {}", path.display()))
-    };
-    let tls_options = match secure {
-        true => Some(Tls {
-            ca_pem: read("--cacert", &args.cacert, "store-ca.crt")?,
-            identity: Some((
-                read("--cert", &args.cert, "store-client.crt")?,
-                read("--key", &args.key, "store-client.key")?,
-            )),
-        }),
-        false => None,
-    };
-    let options =
-        Options { endpoints: args.endpoints, tls: tls_options, flags, ..Default::default() };
+    let (data_dir, mut kept) = (&args.store.data_dir, Vec::new());
+    if !args.store_only {
+        kept = keep(&data_dir.join("tls"))?;
+    }
+    // Next to the keys, encrypted Secrets would be readable.
+    if !args.store_only && args.passphrase_file.is_some() {
+        let keys = KeyDirectory::new(data_dir).load_all()?;
+        kept.extend(keys.iter().map(|key| Kept {
+            name: format!("{ENCRYPTION_KEY_PREFIX}{}", key.id()),
+            content: key.bytes().to_vec(),
+        }));
+    }
+    let options = args.store.options()?;
     let created = Timestamp::seconds(SystemTime::now()).to_string();
     let Some(passphrase) = &args.passphrase_file else {
         return Ok(save(&options, &args.file, created, &kept).await?);
@@ -198,8 +195,7 @@ async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
     let passphrase = sealed::passphrase(passphrase)?;
     // Beside the store's own data there is nothing to hide from.
     let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir =
-        if args.data_dir.is_dir() { &args.data_dir } else { beside.unwrap_or(Path::new(".")) };
+    let dir = if data_dir.is_dir() { data_dir } else { beside.unwrap_or(Path::new(".")) };
     let plain = Removed(dir.join(format!(".snapshot-{}", std::process::id())));
     let saved = save(&options, &plain.0, created, &kept).await?;
     let file = args.file.clone();
@@ -297,7 +293,13 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     };
     let identity = Store::restore_with(&file.path, &config, options)?;
     if !args.store_only {
-        write_kept(&tls, &status.files)?;
+        let is_key = |file: &&Kept| file.name.starts_with(ENCRYPTION_KEY_PREFIX);
+        let (keys, files): (Vec<_>, Vec<_>) = status.files.iter().partition(is_key);
+        write_kept(&tls, &files)?;
+        for Kept { name, content } in keys {
+            let bytes = content[..].try_into().with_context(|| format!("{name} is not a key"))?;
+            KeyDirectory::new(&args.data_dir).save(&Key::new(bytes))?;
+        }
     }
     print(format_args!(
         "Restored revision {} to {} as member {:x} of cluster {:x}\n",
@@ -309,7 +311,7 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
+fn write_kept(dir: &Path, files: &[&Kept]) -> anyhow::Result<()> {
     use std::io::Write as _;
     std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
     // The server reissues this one. Its name must not become the name of the restored node.

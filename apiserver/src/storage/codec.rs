@@ -13,6 +13,7 @@ use skiff_proto::object::Index;
 use skiff_proto::resource::IP_ADDRESSES;
 use skiff_proto::{Object, Status};
 
+use super::encryption::{Keyring, key_id};
 use super::entry::{Entry, Fields, Prepared, build, fields_of};
 use super::print::{Printed, print};
 use super::splice::VersionSpan;
@@ -48,12 +49,17 @@ pub trait Converter: Send + Sync {
     ) -> Result<Vec<Value>, Status>;
 }
 
-#[derive(Default)]
 pub struct Codec {
+    /// Stored values pass through it before `decode`, and after `encode`.
+    pub(super) keyring: Keyring,
     converter: OnceLock<Box<dyn Converter>>,
 }
 
 impl Codec {
+    pub fn new(keyring: Keyring) -> Self {
+        Self { keyring, converter: OnceLock::new() }
+    }
+
     /// Call it once, before any CRD is loaded.
     pub fn set_converter(&self, converter: Box<dyn Converter>) {
         self.converter.get_or_init(|| converter);
@@ -86,6 +92,9 @@ impl Codec {
     }
 
     fn parse(&self, kind: &KindRef, json: &[u8], revision: i64) -> Result<Entry, String> {
+        if let Some(id) = key_id(json) {
+            return Err(format!("its encryption key {id:?} is missing, or its data is damaged"));
+        }
         // An index would also deserialize from a list.
         if json.iter().find(|b| !b.is_ascii_whitespace()) != Some(&b'{') {
             return Err("it is not a JSON object".to_owned());

@@ -14,8 +14,12 @@ use skiff_store::kv::{
 };
 
 use super::cache::Hub;
+use super::encryption::Keyring;
 use super::entry::{Entry, Prepared};
 use crate::storage::{Guard, KeyWrite, error};
+
+/// Attempts to write a Secret while the encryption state changes. One rotation changes it four times.
+const MAX_KEY_CHANGES: usize = 8;
 
 #[derive(Debug)]
 pub struct Write {
@@ -29,6 +33,12 @@ pub struct Write {
     pub more: Vec<KeyWrite>,
 }
 
+impl Write {
+    pub(super) fn value(&self) -> Option<Bytes> {
+        self.object.as_ref().map(|object| object.value.clone())
+    }
+}
+
 #[derive(Debug)]
 pub enum Outcome {
     Done {
@@ -40,11 +50,49 @@ pub enum Outcome {
     Lost { object: Option<KeyValue>, guards: Vec<Option<KeyValue>> },
 }
 
-pub(super) async fn commit(kv: &dyn Kv, hub: &Hub, write: Write) -> Result<Outcome, Status> {
-    let request = if large::is_needed(&write) {
-        large::transaction(&write, &large::read_guarded_prefixes(kv, &write).await?)
+/// Commits a Secret with the cluster's current encryption key, if there is one.
+pub(super) async fn secret(
+    kv: &dyn Kv,
+    hub: &Hub,
+    keyring: &Keyring,
+    mut write: Write,
+) -> Result<Outcome, Status> {
+    let mut keys = keyring.keys();
+    for _ in 0..MAX_KEY_CHANGES {
+        let value = write.value().map(|json| keys.encrypt(&write.key, json));
+        let value = value.transpose().map_err(Status::internal)?;
+        write.guards.push(keys.guard());
+        let mut outcome = commit(kv, hub, &write, value).await?;
+        write.guards.pop();
+        if let Outcome::Lost { object, guards } = &mut outcome {
+            if guards.pop().flatten().map_or(0, |state| state.mod_revision) != keys.revision {
+                keys = keyring.catch_up(kv).await?;
+                continue;
+            }
+            if let Some(object) = object {
+                keyring.decrypt(kv, object).await?;
+            }
+        }
+        return Ok(outcome);
+    }
+    Err(Status::unavailable("the Secrets encryption key changed during the write: try again"))
+}
+
+/// `value` is what the store keeps of the object.
+pub(super) async fn commit(
+    kv: &dyn Kv,
+    hub: &Hub,
+    write: &Write,
+    value: Option<Bytes>,
+) -> Result<Outcome, Status> {
+    let object = match value {
+        Some(value) => put(write.key.clone(), value, write.lease),
+        None => delete(write.key.clone()),
+    };
+    let request = if large::is_needed(write) {
+        large::transaction(write, object, &large::read_guarded_prefixes(kv, write).await?)
     } else {
-        transaction(&write)
+        transaction(write, object)
     };
     let announced = write.object.as_ref().map(|object| hub.announce(&write.key, object));
     let answer = kv.txn(request).await.map_err(error::status)?;
@@ -63,13 +111,13 @@ pub(super) async fn commit(kv: &dyn Kv, hub: &Hub, write: Write) -> Result<Outco
     Ok(Outcome::Lost { object: found.get(&write.key).cloned(), guards })
 }
 
-fn transaction(write: &Write) -> TxnRequest {
+fn transaction(write: &Write, object: Op) -> TxnRequest {
     let guards = write.guards.iter();
     TxnRequest {
         compare: std::iter::once(unchanged(&write.key, write.expected))
             .chain(guards.clone().map(|g| unchanged(&g.key, g.revision)))
             .collect(),
-        success: std::iter::once(object_op(write)).chain(write.more.iter().map(key_op)).collect(),
+        success: std::iter::once(object).chain(write.more.iter().map(key_op)).collect(),
         failure: std::iter::once(read(&write.key)).chain(guards.map(|g| read(&g.key))).collect(),
     }
 }
@@ -84,13 +132,6 @@ fn unchanged(key: &Bytes, revision: Revision) -> Compare {
 
 fn read(key: &Bytes) -> Op {
     Op::Range(RangeRequest::new(KeyRange::One(key.clone())))
-}
-
-fn object_op(write: &Write) -> Op {
-    match &write.object {
-        Some(object) => put(write.key.clone(), object.value.clone(), write.lease),
-        None => delete(write.key.clone()),
-    }
 }
 
 fn key_op(write: &KeyWrite) -> Op {

@@ -246,12 +246,13 @@ impl Storage {
             let mut request = RangeRequest::new(KeyRange::Between(start, end.clone()));
             request.revision = token.rv;
             request.limit = SCAN_OBJECTS;
-            let answer = match self.kv.range(request).await {
+            let mut answer = match self.kv.range(request).await {
                 Ok(answer) => answer,
                 Err(KvError::Compacted { .. }) => return Err(token.expired()),
                 Err(other) => return Err(error::status(other)),
             };
-            for (n, kv) in answer.kvs.iter().enumerate() {
+            for (n, kv) in answer.kvs.iter_mut().enumerate() {
+                self.codec.keyring.decrypt(&*self.kv, kv).await?;
                 let Some((_, path)) = key::split(&kv.key) else { continue };
                 let read = self.codec.decode(kind, path, &kv.value, kv.mod_revision);
                 // As in the watch cache, what cannot be read is left out.

@@ -7,6 +7,7 @@ pub mod commit;
 mod compactor;
 mod converted;
 mod direct;
+pub mod encryption;
 pub mod entry;
 pub mod error;
 mod event_lease;
@@ -36,6 +37,7 @@ pub use other_keys::{Guard, KeyWrite};
 use cache::{Hub, Limits, Observer};
 use codec::Codec;
 use commit::{Outcome, Write};
+use encryption::Keyring;
 use entry::Prepared;
 use event_lease::EventLease;
 
@@ -43,6 +45,7 @@ pub struct Settings {
     pub limits: Limits,
     pub compaction_interval: Duration,
     pub event_ttl: Duration,
+    pub keyring: Keyring,
     pub shutdown: CancellationToken,
 }
 
@@ -66,8 +69,8 @@ impl Storage {
         settings: Settings,
         observers: Vec<Arc<dyn Observer>>,
     ) -> Result<Arc<Self>, KvError> {
-        let Settings { limits, compaction_interval, event_ttl, shutdown } = settings;
-        let codec = Arc::new(Codec::default());
+        let Settings { limits, compaction_interval, event_ttl, keyring, shutdown } = settings;
+        let codec = Arc::new(Codec::new(keyring));
         let start =
             || Hub::start(kv.clone(), codec.clone(), limits, observers.clone(), shutdown.clone());
         let hub = wait::retry(&shutdown, start).await?;
@@ -141,7 +144,12 @@ impl Storage {
 
     /// Runs one write as one transaction.
     pub async fn commit(&self, write: Write) -> Result<Outcome, Status> {
-        let outcome = commit::commit(&*self.kv, &self.hub, write).await?;
+        let outcome = match encryption::is_secret(&write.key) {
+            true => {
+                Box::pin(commit::secret(&*self.kv, &self.hub, &self.codec.keyring, write)).await?
+            }
+            false => commit::commit(&*self.kv, &self.hub, &write, write.value()).await?,
+        };
         if let Outcome::Done { revision, .. } = outcome {
             self.last_written.fetch_max(revision, Ordering::Relaxed);
         }

@@ -9,6 +9,7 @@ use clap::{Args, Parser};
 use serde_json::Value;
 
 use super::audit::AuditArgs;
+use super::encryption::EncryptionArgs;
 use super::groups::{
     ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, JoinArgs, ListenArgs,
     MachineArgs, Over, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs, SnapshotArgs,
@@ -46,6 +47,8 @@ pub struct ServerArgs {
     pub oidc: OidcArgs,
     #[command(flatten)]
     pub audit: AuditArgs,
+    #[command(flatten)]
+    pub encryption: EncryptionArgs,
     /// Port of the store's etcd API. It listens on loopback and requires a client certificate
     /// [default: 2379]
     #[arg(long, value_name = "PORT", help_heading = "Store")]
@@ -90,9 +93,9 @@ pub struct ServerArgs {
     #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
 }
-over!(ServerArgs: config server join force_new_cluster machine folders towards listen api oidc audit store_listen_port
-    store_peer_port store_engine snapshots datastore pod_range shares backend services load_balancer_pool pods rules edge
-    groups disable disable_agent);
+over!(ServerArgs: config server join force_new_cluster machine folders towards listen api oidc audit encryption
+    store_listen_port store_peer_port store_engine snapshots datastore pod_range shares backend services
+    load_balancer_pool pods rules edge groups disable disable_agent);
 
 /// A configuration file as a command line.
 #[derive(Parser)]

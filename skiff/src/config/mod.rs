@@ -5,6 +5,7 @@ mod args;
 pub mod audit;
 mod autoscaling;
 mod datastore;
+pub mod encryption;
 mod eviction;
 pub mod groups;
 mod image_gc;
@@ -100,6 +101,7 @@ pub struct ServerConfig {
     pub anonymous_auth: bool,
     pub oidc: Option<skiff_apiserver::authn::oidc::Source>,
     pub audit: Option<audit::Audit>,
+    pub encryption: encryption::EncryptionArgs,
     pub legacy_grpc_users: Vec<String>,
     pub cluster_domain: String,
     /// One of each family; nothing: pods get their node's own resolvers.
@@ -283,6 +285,7 @@ impl ServerConfig {
             anonymous_auth: !api.disable_anonymous_auth,
             oidc: oidc::checked(args.oidc, &mut faults),
             audit: audit::checked(args.audit, &mut faults),
+            encryption: args.encryption,
             legacy_grpc_users: api.legacy_grpc_users.clone(),
             proxy_mode,
             ipvs_scheduler,

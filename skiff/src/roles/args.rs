@@ -9,6 +9,7 @@ use skiff_proto::go_duration::GoDuration;
 
 use crate::config::ServerArgs;
 use crate::config::audit::AuditArgs;
+use crate::config::encryption::EncryptionArgs;
 use crate::config::groups::{
     ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, ListenArgs, MachineArgs,
     PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs,
@@ -99,6 +100,8 @@ pub struct Apiserver {
     #[command(flatten)]
     pub audit: AuditArgs,
     #[command(flatten)]
+    pub encryption: EncryptionArgs,
+    #[command(flatten)]
     pub datastore: DatastoreArgs,
     #[command(flatten)]
     pub pod_range: PodRangeArgs,
@@ -117,6 +120,7 @@ impl Apiserver {
             api: self.api,
             oidc: self.oidc,
             audit: self.audit,
+            encryption: self.encryption,
             datastore: self.datastore,
             pod_range: self.pod_range,
             backend: self.backend,

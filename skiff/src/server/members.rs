@@ -63,6 +63,10 @@ fn is_witness(member: &Member) -> bool {
 }
 
 impl Members {
+    pub fn store(&self) -> Arc<Store> {
+        self.store.clone()
+    }
+
     pub fn new(
         store: Arc<Store>,
         config: Arc<ServerConfig>,

@@ -1,14 +1,15 @@
 //! `skiff server`: the parts of one process, wired. Who needs whom stands here and nowhere else.
 //!
 //! ```text
-//!   store ──▶ apiserver ──┬──▶ controllers, scheduler, proxy, ingress, dns
-//!                         └──▶ kubelet ◀── containerd
+//!   store ──▶ encryption ──▶ apiserver ──┬──▶ controllers, scheduler, proxy, ingress, dns
+//!                                        └──▶ kubelet ◀── containerd
 //! ```
 
 mod access;
 pub mod address;
 mod authorities;
 mod autoscaler;
+mod encryption;
 mod end;
 pub mod firewall;
 mod guard;
@@ -22,7 +23,7 @@ pub mod network;
 mod nodes;
 mod others;
 pub mod parts;
-mod presence;
+pub mod presence;
 mod ranges;
 mod readiness;
 mod removal;
@@ -37,6 +38,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use skiff_apiserver::Core;
+use skiff_apiserver::storage::encryption::Keyring;
 use skiff_client::tunnel::Link;
 use skiff_client::{Api, Target};
 use skiff_ingress::Inspector;
@@ -76,6 +78,7 @@ pub struct Shared {
     remote: OnceLock<Arc<dyn Api>>,
     store: OnceLock<Arc<dyn Kv>>,
     core: OnceLock<Arc<Core>>,
+    keyring: Keyring,
     containerd: OnceLock<std::path::PathBuf>,
     /// The embedded store's.
     members: OnceLock<Arc<Members>>,
@@ -263,6 +266,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
     let exchanged = Arc::new(Notify::new());
     let follower = authorities::Follower { renew: exchanged.clone(), trust: shown.cluster.clone() };
     authorities::add(&mut graph, wiring.clone(), follower);
+    encryption::add(&mut graph, wiring.clone(), identities.tokens_key_pem.clone());
     if let Some(token) = start.token {
         parts::add_token(&mut graph, wiring.clone(), token);
     }

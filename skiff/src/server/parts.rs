@@ -84,7 +84,7 @@ pub fn add_apiserver(
     tokens_key_pem: String,
 ) {
     let Wiring { config, node, shared } = wiring;
-    graph.add("apiserver", &["store"], move |part| async move {
+    graph.add("apiserver", &["store", "encryption"], move |part| async move {
         let listener = port::take(&config, config.api, "--https-listen-port").await?;
         let tls = live_server_config(identity.clone(), node.trust.clone(), ClientAuth::Optional)?;
         let settings = core_config(&config, &node, &shared, identity, &tokens_key_pem, &part)?;
@@ -120,6 +120,7 @@ fn core_config(
         anonymous_auth: config.anonymous_auth,
         oidc: super::access::oidc(config)?,
         audit: super::access::audit_log(config)?,
+        keyring: shared.keyring.clone(),
         legacy_grpc_users: config.legacy_grpc_users.clone(),
         advertise: Some((config.node_ip, config.api.port())),
         servers: shared.servers.clone(),

@@ -259,11 +259,12 @@ impl Hub {
         loop {
             let mut request = RangeRequest::new(KeyRange::Between(start, end.clone()));
             (request.revision, request.limit) = (revision, FILL_PAGE);
-            let answer = self.kv.range(request).await.map_err(error::status)?;
+            let mut answer = self.kv.range(request).await.map_err(error::status)?;
             if revision == 0 {
                 revision = answer.revision;
             }
-            for kv in &answer.kvs {
+            for kv in &mut answer.kvs {
+                self.codec.keyring.decrypt(&*self.kv, kv).await?;
                 if let Some((_, path)) = key::split(&kv.key) {
                     let (revision, now) = (kv.mod_revision, self.read(cache, path, kv));
                     objects.push(Update { path: path.into(), revision, now });
@@ -286,7 +287,10 @@ impl Hub {
                 message = watch.messages.recv() => message,
             };
             match message {
-                Some(WatchMessage::Events { revision, events }) => {
+                Some(WatchMessage::Events { revision, mut events }) => {
+                    if shutdown.run_until_cancelled(self.decrypt(&mut events)).await.is_none() {
+                        break;
+                    }
                     if let Err(panicked) = panics::catch(|| self.dispatch(events)) {
                         panicked.tell("apiserver", "the feed of the watch caches");
                         self.forget();
@@ -323,6 +327,17 @@ impl Hub {
         }
         for cache in self.caches() {
             cache.close(true);
+        }
+    }
+
+    /// Waits only if this server was cut off during a key rotation and lacks the new key. Going on
+    /// would show intact Secrets to watchers as deleted.
+    async fn decrypt(&self, events: &mut [Event]) {
+        for event in events {
+            while let Err(status) = self.codec.keyring.decrypt(&*self.kv, &mut event.kv).await {
+                tracing::warn!("cannot decrypt a Secret, retrying: {status}");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
         }
     }
 

@@ -17,7 +17,7 @@ use skiff_store::kv::{
     TxnRequest,
 };
 
-use super::{Write, key_op, object_op, read, unchanged};
+use super::{Write, key_op, read, unchanged};
 use crate::storage::{KeyWrite, error};
 
 /// The default of etcd's `--max-txn-ops`, and the limit of the embedded store.
@@ -52,7 +52,11 @@ pub async fn read_guarded_prefixes(
     Ok(prefixes)
 }
 
-pub fn transaction(write: &Write, prefixes: &BTreeMap<Bytes, RangeResponse>) -> TxnRequest {
+pub fn transaction(
+    write: &Write,
+    object: Op,
+    prefixes: &BTreeMap<Bytes, RangeResponse>,
+) -> TxnRequest {
     let (grouped, single): (Vec<_>, Vec<_>) =
         write.guards.iter().partition(|guard| prefixes.contains_key(&prefix_of(&guard.key)));
     let grouped: HashMap<&Bytes, Revision> =
@@ -86,7 +90,7 @@ pub fn transaction(write: &Write, prefixes: &BTreeMap<Bytes, RangeResponse>) -> 
             _ => key_op(other),
         }
     });
-    let mut success: Vec<Op> = std::iter::once(object_op(write)).chain(more).collect();
+    let mut success: Vec<Op> = std::iter::once(object).chain(more).collect();
     while success.len() > FAN_OUT {
         success = success.chunks(FAN_OUT).map(|ops| nested(Vec::new(), ops.to_vec())).collect();
     }
@@ -128,7 +132,11 @@ mod tests {
             let (guards, more) = ((0..200).map(guard).collect(), (0..200).map(put).collect());
             let write =
                 Write { key: "/object".into(), expected: 0, object: None, lease: 0, guards, more };
-            transaction(&write, &read_guarded_prefixes(&*store, &write).await.expect("keys"))
+            transaction(
+                &write,
+                crate::storage::commit::delete(write.key.clone()),
+                &read_guarded_prefixes(&*store, &write).await.expect("keys"),
+            )
         };
         let revision = run(only(put(0))).await.revision;
 

@@ -40,8 +40,8 @@ static RULES: Rules = Rules {
 };
 
 tables! {
-    /// Sensitive data, up to 1 MiB, such as passwords, tokens and keys. skiff does not encrypt it
-    /// at rest.
+    /// Sensitive data, up to 1 MiB, such as passwords, tokens and keys. It is encrypted at rest
+    /// only if the cluster has Secrets encryption enabled.
     static SECRET = "Secret" {
         string("apiVersion"),
         string("kind"),

@@ -1,7 +1,8 @@
 //! What an agent keeps on its disk of what its parts read, so that after a reboot its pods start also while no server
 //! answers: the collections that they follow, single objects that they ask for, and the tokens of its pods. As soon as a
-//! server has answered, only servers count. Whoever reads these files could read the same with the machine's own key.
+//! server has answered, only servers count. Secrets and tokens are encrypted.
 
+mod cipher;
 mod names;
 mod shelf;
 
@@ -20,6 +21,7 @@ use skiff_client::{
 use skiff_proto::{Object, Resource, resource};
 use tokio_util::sync::CancellationToken;
 
+use cipher::Cipher;
 use shelf::{Shelf, list, object};
 
 /// By which pods run here and are reached.
@@ -67,7 +69,9 @@ pub struct Kept {
 
 impl Kept {
     pub fn new(api: Arc<dyn Api>, data_dir: &Path) -> Arc<Self> {
-        Arc::new(Self { api, shelf: Arc::new(Shelf::new(data_dir.join(DIRECTORY))) })
+        let shelf = Shelf::new(data_dir.join(DIRECTORY), Cipher::new(data_dir));
+        shelf.encrypt_old_files();
+        Arc::new(Self { api, shelf: Arc::new(shelf) })
     }
 
     /// Writes what changes until `shutdown`, and then what is left.
@@ -279,6 +283,36 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn secrets_are_cached_encrypted() {
+        let (dir, api) = (tempfile::tempdir().expect("succeeds"), FakeApi::new());
+        let metadata = json!({"name": "s", "namespace": "default"});
+        api.put(&resource::SECRETS, json!({"metadata": metadata, "data": {"a": "aHVudGVyMg=="}}));
+        let list = async || {
+            let kept = Kept::new(api.clone(), dir.path());
+            let all = Target::all(&resource::SECRETS, "");
+            let listed = kept.list(&all, &ListOptions::default()).await;
+            let stop = CancellationToken::new();
+            stop.cancel();
+            kept.keep(stop).await;
+            listed.map(|list| list.items[0].json.bytes().to_vec())
+        };
+        let online = list().await.expect("succeeds");
+        let file = std::fs::read_dir(dir.path().join(DIRECTORY))
+            .expect("succeeds")
+            .next()
+            .expect("succeeds")
+            .expect("succeeds");
+        assert!(
+            !String::from_utf8_lossy(&std::fs::read(file.path()).expect("succeeds"))
+                .contains("aHVudGVy")
+        );
+        api.fail("list", &resource::SECRETS, 2, Status::unavailable("away"));
+        assert_eq!(list().await.expect("succeeds"), online);
+        std::fs::remove_dir_all(dir.path().join("encryption")).expect("succeeds");
+        assert!(list().await.expect_err("fails").is_unavailable());
+    }
+
+    #[tokio::test]
     async fn the_cache_of_a_release_serves_pods_nodes_and_tokens() {
         for archive in crate::released::recorded("agent-cache.tar.gz") {
             let dir = tempfile::tempdir().expect("a directory");
@@ -292,6 +326,10 @@ mod tests {
             api.fail("get", &resource::NODES, 1, away.clone());
             api.fail("create token", &resource::SERVICE_ACCOUNTS, 1, away);
             let kept = Kept::new(api, dir.path());
+            for file in std::fs::read_dir(dir.path().join(DIRECTORY)).expect("succeeds").flatten() {
+                let content = std::fs::read(file.path()).expect("succeeds");
+                assert!(!String::from_utf8_lossy(&content).contains("TokenRequest"), "{file:?}");
+            }
 
             let fields = FieldSelector::equal("spec.nodeName", "agent-1");
             let own = ListOptions { fields, ..ListOptions::default() };

@@ -17,6 +17,11 @@ pub fn is_own_pods(name: &str) -> bool {
     name.starts_with(&collection(&resource::PODS, "", "", "spec.nodeName="))
 }
 
+/// True for the files of Secrets and tokens.
+pub fn is_sensitive(name: &str) -> bool {
+    name.starts_with("secrets._") || name.starts_with("token_")
+}
+
 pub fn object(resource: &Resource, namespace: &str, name: &str) -> String {
     collection(resource, namespace, "one", name)
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use skiff_apiserver::storage::encryption::key_id;
 use skiff_client::{List, WatchEvent};
 use skiff_proto::model::{PersistentVolumeClaim, Pod};
 use skiff_proto::storage::claim_name;
@@ -18,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::cipher::Cipher;
 use super::names;
 
 /// Changes seldom come alone.
@@ -32,6 +34,7 @@ const ABANDONED: Duration = Duration::from_secs(120);
 
 pub struct Shelf {
     dir: PathBuf,
+    cipher: Arc<Cipher>,
     /// A server has answered since this process began.
     answered: AtomicBool,
     collections: Mutex<HashMap<String, Collection>>,
@@ -60,9 +63,10 @@ pub struct Follower {
 }
 
 impl Shelf {
-    pub fn new(dir: PathBuf) -> Self {
+    pub fn new(dir: PathBuf, cipher: Cipher) -> Self {
         Self {
             dir,
+            cipher: Arc::new(cipher),
             answered: AtomicBool::new(false),
             collections: Mutex::default(),
             changed: Notify::new(),
@@ -113,7 +117,7 @@ impl Shelf {
         if !why.is_unavailable() || self.answered.load(Ordering::Relaxed) {
             return None;
         }
-        let found = fs::read(self.dir.join(name)).ok().and_then(read);
+        let found = self.read(name).and_then(read);
         if found.is_some() {
             tracing::debug!(name, "no server is reachable, reading from the offline cache");
         }
@@ -121,11 +125,31 @@ impl Shelf {
     }
 
     pub fn put(&self, name: &str, text: &[u8]) {
-        let path = self.dir.join(name);
-        if fs::read(&path).is_ok_and(|known| known == text) {
-            return;
+        if self.read(name).is_none_or(|known| known != text) {
+            self.write_now(name, text.to_vec());
         }
-        if let Err(error) = write(&path, text) {
+    }
+
+    /// Encrypts the Secrets and tokens that an earlier release cached.
+    pub fn encrypt_old_files(&self) {
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if names::is_sensitive(&name)
+                && let Ok(text) = fs::read(file.path())
+                && key_id(&text).is_none()
+            {
+                self.write_now(&name, text);
+            }
+        }
+    }
+
+    fn read(&self, name: &str) -> Option<Vec<u8>> {
+        self.cipher.decode(name, fs::read(self.dir.join(name)).ok()?)
+    }
+
+    fn write_now(&self, name: &str, text: Vec<u8>) {
+        let content = self.cipher.encode(name, text);
+        if let Err(error) = content.and_then(|content| write(&self.dir.join(name), &content)) {
             tracing::debug!(name, %error, "cannot write the offline cache");
         }
     }
@@ -139,11 +163,16 @@ impl Shelf {
         for (name, collection) in &mut *self.collections() {
             if collection.due.is_some_and(&is_due) {
                 (collection.due, collection.written) = (None, Some(Instant::now()));
-                texts.push((self.dir.join(name), collection.text()));
+                texts.push((name.clone(), collection.text()));
             }
         }
+        // If the key is unavailable, the other files are still written.
+        texts.sort_by_key(|(name, _)| names::is_sensitive(name));
+        let (dir, cipher) = (self.dir.clone(), self.cipher.clone());
         let written = tokio::task::spawn_blocking(move || {
-            texts.iter().try_for_each(|(path, text)| write(path, text))
+            let save =
+                |(name, text): (String, _)| write(&dir.join(&name), &cipher.encode(&name, text)?);
+            texts.into_iter().try_for_each(save)
         });
         match written.await {
             // Whatever that was, it is over: what only it needed need not stay in memory.

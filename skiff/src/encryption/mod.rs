@@ -1,0 +1,13 @@
+//! Manages the keys that encrypt Secrets at rest. The API server's storage does the encryption.
+//!
+//! ```text
+//! generate a key ─▶ send it to all running servers ─▶ activate ─▶ rewrite the Secrets ─▶ defragment
+//! ```
+
+pub mod command;
+pub mod controller;
+pub mod files;
+mod migration;
+mod plan;
+mod state;
+mod transfer;
