@@ -36,7 +36,7 @@ pub enum Command {
     Member(crate::member::MemberArgs),
     /// List, rotate and revoke certificates, and rotate the CA
     Cert(crate::cert::CertArgs),
-    /// Enable or disable the encryption of Secrets at rest, and rotate its key
+    /// Encrypt Secrets at rest, and rotate the key
     SecretsEncrypt(crate::encryption::command::SecretsEncryptArgs),
     /// Manage this node's images, and import images on any node
     Image(crate::image::ImageArgs),

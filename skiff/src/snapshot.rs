@@ -4,6 +4,7 @@
 //! restored cluster is known by the same authorities and old certificates go on to work. So
 //! the file opens the cluster to whoever reads it: it is written with mode 0600, and encrypted if there is a passphrase.
 
+mod encryption_keys;
 mod sealed;
 
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,7 +13,6 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use skiff_apiserver::storage::encryption::Key;
 use skiff_cli::out::print;
 use skiff_proto::Timestamp;
 use skiff_store::remote::{Saved, save};
@@ -22,8 +22,6 @@ use skiff_store::{Config, InitialMember, RestoreOptions, SnapshotStatus, Store};
 use crate::encryption::files::KeyDirectory;
 use crate::store_client::StoreClientArgs;
 
-/// In a snapshot, the name of a Secrets encryption key is this and its ID.
-const ENCRYPTION_KEY_PREFIX: &str = "encryption-key-";
 const DATA_DIR: &str = "/var/lib/skiff";
 /// Of all that a server keeps beside its store; certificates are a few KiB.
 const MAX_KEPT_BYTES: u64 = 1 << 20;
@@ -123,9 +121,9 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
 }
 
 async fn run_save(args: SaveArgs) -> anyhow::Result<()> {
-    let (file, warning) = (args.file.clone(), omitted_keys_warning(&args));
+    let (file, warnings) = (args.file.clone(), omitted_keys_warnings(&args));
     let Saved { status, may_be_stale } = save_as(args).await?;
-    if let Some(warning) = warning {
+    for warning in warnings {
         eprintln!("Warning: {warning}");
     }
     if may_be_stale {
@@ -153,7 +151,7 @@ pub async fn save_server(
         store_only: false,
         passphrase_file,
     };
-    if let Some(warning) = omitted_keys_warning(&args) {
+    for warning in omitted_keys_warnings(&args) {
         tracing::warn!(file = %file.display(), "{warning}");
     }
     if save_as(args).await?.may_be_stale {
@@ -162,30 +160,16 @@ pub async fn save_server(
     Ok(())
 }
 
-fn omitted_keys_warning(args: &SaveArgs) -> Option<String> {
+/// Tells the user about the Secrets encryption keys that the snapshot will not contain.
+fn omitted_keys_warnings(args: &SaveArgs) -> Vec<String> {
     let directory = KeyDirectory::new(&args.store.data_dir);
-    let omitted = args.store_only || args.passphrase_file.is_none();
-    (omitted && directory.load_all().is_ok_and(|keys| !keys.is_empty())).then(|| {
-        format!(
-            "the snapshot does not contain the keys in {}, and encrypted Secrets cannot be restored without them: back \
-             up that directory separately, or save a full snapshot with a passphrase",
-            directory.path().display()
-        )
-    })
+    encryption_keys::warnings(&directory, !args.store_only && args.passphrase_file.is_some())
 }
 
 async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
     let (data_dir, mut kept) = (&args.store.data_dir, Vec::new());
     if !args.store_only {
         kept = keep(&data_dir.join("tls"))?;
-    }
-    // Next to the keys, encrypted Secrets would be readable.
-    if !args.store_only && args.passphrase_file.is_some() {
-        let keys = KeyDirectory::new(data_dir).load_all()?;
-        kept.extend(keys.iter().map(|key| Kept {
-            name: format!("{ENCRYPTION_KEY_PREFIX}{}", key.id()),
-            content: key.bytes().to_vec(),
-        }));
     }
     let options = args.store.options()?;
     let created = Timestamp::seconds(SystemTime::now()).to_string();
@@ -197,7 +181,17 @@ async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
     let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = if data_dir.is_dir() { data_dir } else { beside.unwrap_or(Path::new(".")) };
     let plain = Removed(dir.join(format!(".snapshot-{}", std::process::id())));
+    let keys = KeyDirectory::new(data_dir);
+    let key_ids = keys.ids();
+    if !args.store_only && !key_ids.is_empty() {
+        let (keys, passphrase) = (KeyDirectory::new(data_dir), passphrase.clone());
+        let pack = move || encryption_keys::pack(&keys, &passphrase);
+        kept.push(tokio::task::spawn_blocking(pack).await??);
+    }
     let saved = save(&options, &plain.0, created, &kept).await?;
+    if keys.ids() != key_ids {
+        bail!("the Secrets encryption key changed during the snapshot: save it again");
+    }
     let file = args.file.clone();
     tokio::task::spawn_blocking(move || sealed::close(&plain.0, &file, &passphrase)).await??;
     Ok(saved)
@@ -285,6 +279,10 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
             );
         }
     }
+    if let (false, Some(passphrase)) = (args.store_only, &args.passphrase_file) {
+        let keys = KeyDirectory::new(&args.data_dir);
+        encryption_keys::unpack(&status.files, &sealed::passphrase(passphrase)?, &keys)?;
+    }
     // Agents that still run have seen later revisions. Unless they list again, they keep pods that are no more.
     let is_cluster = !args.store_only;
     let options = RestoreOptions {
@@ -293,13 +291,7 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     };
     let identity = Store::restore_with(&file.path, &config, options)?;
     if !args.store_only {
-        let is_key = |file: &&Kept| file.name.starts_with(ENCRYPTION_KEY_PREFIX);
-        let (keys, files): (Vec<_>, Vec<_>) = status.files.iter().partition(is_key);
-        write_kept(&tls, &files)?;
-        for Kept { name, content } in keys {
-            let bytes = content[..].try_into().with_context(|| format!("{name} is not a key"))?;
-            KeyDirectory::new(&args.data_dir).save(&Key::new(bytes))?;
-        }
+        write_kept(&tls, &status.files)?;
     }
     print(format_args!(
         "Restored revision {} to {} as member {:x} of cluster {:x}\n",
@@ -311,11 +303,13 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_kept(dir: &Path, files: &[&Kept]) -> anyhow::Result<()> {
+fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
     use std::io::Write as _;
     std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
     // The server reissues this one. Its name must not become the name of the restored node.
-    for file in files.iter().filter(|file| file.name != "kubelet.crt") {
+    for file in
+        files.iter().filter(|file| !["kubelet.crt", encryption_keys::FILE].contains(&&*file.name))
+    {
         let path = dir.join(&file.name);
         let mut options = std::fs::OpenOptions::new();
         let options = options.write(true).create_new(true).mode(0o600);

@@ -83,7 +83,7 @@ impl Layout {
             // `proxy` is a client command only under the name kubectl.
             for name in names.iter().filter(|name| self.group_of(name) == Some(*title)) {
                 if let Some(about) = root.find_subcommand(name).and_then(Command::get_about) {
-                    list += &format!("  {literal}{name:15}{literal:#}{about}\n");
+                    list += &format!("  {literal}{name:15}{literal:#} {about}\n");
                 }
             }
             list.push('\n');

@@ -126,7 +126,7 @@ fn a_wrong_or_missing_key_stops_the_server_and_loses_nothing() {
     assert!(log.contains(&format!("the key file {} is missing", file.display())), "{log}");
     assert_eq!(std::fs::read_dir(server.path("data/encryption")).expect("succeeds").count(), 0);
 
-    std::fs::write(&file, key).expect("succeeds");
+    std::fs::write(&file, &key).expect("succeeds");
     server.start_server();
     server.wait_ready();
     assert_eq!((readable_secrets(&server), &active_key_file(&server)), (2, &file));
@@ -141,6 +141,15 @@ fn a_wrong_or_missing_key_stops_the_server_and_loses_nothing() {
     server.skiff(&["delete", "secret", "s-0"]);
     create_secrets(&server, "s", 1);
     assert_eq!(readable_secrets(&server), 1);
+
+    // The key turns up again.
+    server.stop_server();
+    std::fs::write(&file, key).expect("succeeds");
+    server.start_server();
+    server.wait_ready();
+    let status = succeeded(local(&server, &["secrets-encrypt", "rotate-keys"]));
+    assert!(status.contains("2 with the active key, 0 with other keys"), "{status}");
+    assert_eq!(readable_secrets(&server), 2);
     assert_eq!(files_with(ENCODED, &server.path("data")), "");
 }
 
@@ -154,11 +163,14 @@ fn only_a_snapshot_with_a_passphrase_contains_the_keys() {
     std::fs::write(&passphrase, "open sesame").expect("succeeds");
     let output = succeeded(local(&server, &["snapshot", "save", &plain]));
     assert!(
-        output.contains("does not contain the keys") && !output.contains("encryption-key-"),
+        output.contains("does not contain the keys") && !output.contains("secrets-encryption-keys"),
         "{output}"
     );
     assert_eq!(files_with(ENCODED, plain.as_ref()), "");
-    succeeded(local(&server, &["snapshot", "save", &sealed, "--passphrase-file", &passphrase]));
+    std::fs::write(path("data/encryption/0123456789abcdef.key"), "damaged").expect("succeeds");
+    let save = ["snapshot", "save", &sealed, "--passphrase-file", &passphrase];
+    let output = succeeded(local(&server, &save));
+    assert!(output.contains("the snapshot lacks a key"), "{output}");
     // The retired key stays in the directory, for the earlier snapshot.
     succeeded(local(&server, &["secrets-encrypt", "rotate-keys"]));
 

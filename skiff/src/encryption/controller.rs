@@ -8,13 +8,13 @@ use anyhow::Context;
 use skiff_apiserver::storage::encryption::{Key, Keyring, Keys};
 use skiff_kit::backoff::Backoff;
 use skiff_store::Store;
-use skiff_store::kv::{Kv, Revision};
+use skiff_store::kv::{Kv, KvError, Revision};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::files::KeyDirectory;
 use super::migration::{self, Pages};
-use super::plan::{ServerState, Step};
-use super::state::{Changes, Stored};
+use super::plan::{KeyRequest, ServerState, Step};
+use super::state::{Changes, Stored, WatchEnded};
 use super::transfer::{self, Receiver};
 use crate::config::encryption::EncryptionArgs;
 
@@ -27,7 +27,7 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(30);
     "cannot decrypt Secrets: {0}. Copy the key file from another server or from a backup. If the key is \
      permanently lost, see --discard-missing-encryption-keys"
 )]
-pub struct KeyError(String);
+struct KeyError(String);
 
 pub struct Settings {
     pub kv: Arc<dyn Kv>,
@@ -43,7 +43,7 @@ pub struct Settings {
 
 struct Controller {
     settings: Settings,
-    /// Every key that this process has needed. Old ones still decrypt the store's history.
+    /// By ID. Retired keys still decrypt the store's history, and Secrets whose key was discarded.
     keys: BTreeMap<String, Key>,
     receiver: Option<Receiver>,
     /// When to stop waiting for a missing key.
@@ -55,19 +55,35 @@ struct Controller {
 
 /// Calls `ready` once the keyring is current. With `--secrets-encryption` on a single server, new
 /// writes are encrypted from then on.
-pub async fn run(settings: Settings, ready: Box<dyn FnOnce() + Send>) -> KeyError {
-    let (keys, ready) = (BTreeMap::new(), Some(ready));
+pub async fn run(settings: Settings, ready: Box<dyn FnOnce() + Send>) -> anyhow::Error {
+    let keys = settings.directory.load_all().filter_map(|key| {
+        let key = key.inspect_err(|error| tracing::warn!("{error:#}")).ok()?;
+        Some((key.id().to_owned(), key))
+    });
+    let (keys, ready) = (keys.collect(), Some(ready));
     let mut controller =
         Controller { settings, keys, receiver: None, deadline: None, migration: None, ready };
     let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
     loop {
         let Err(error) = controller.follow(&mut backoff).await;
-        match error.downcast() {
-            Ok(fatal) => return fatal,
-            Err(error) if controller.settings.keyring.keys().revision == 0 => {
-                tracing::debug!("cannot follow the Secrets encryption state, retrying: {error:#}");
-            }
-            Err(error) => tracing::warn!("Secrets encryption failed, retrying: {error:#}"),
+        let store_is_down = matches!(
+            error.downcast_ref(),
+            Some(KvError::NoLeader | KvError::Timeout | KvError::Unreachable { .. })
+        );
+        let starting = controller.ready.is_some();
+        if error.is::<KeyError>() || (starting && !store_is_down && !error.is::<WatchEnded>()) {
+            return error;
+        }
+        if store_is_down {
+            // The other servers could not reply meanwhile.
+            controller.deadline = None;
+        }
+        if starting && store_is_down {
+            tracing::warn!(%error, "the store is unavailable, retrying");
+        } else if store_is_down || error.is::<WatchEnded>() {
+            tracing::debug!("cannot follow the Secrets encryption state, retrying: {error:#}");
+        } else {
+            tracing::warn!("Secrets encryption failed, retrying: {error:#}");
         }
         sleep(backoff.next()).await;
     }
@@ -90,7 +106,10 @@ impl Controller {
             if result? {
                 continue;
             }
-            backoff.reset();
+            // A transfer that keeps failing must slow down.
+            if self.receiver.is_none() {
+                backoff.reset();
+            }
             match self.deadline {
                 Some(deadline) => timeout_at(deadline, changes.next()).await.unwrap_or(Ok(()))?,
                 None => changes.next().await?,
@@ -134,6 +153,9 @@ impl Controller {
         let (kv, name) = (self.settings.kv.clone(), self.settings.server_name.clone());
         stored.cluster.running.insert(name.clone());
         let (cluster, state) = (&stored.cluster, &stored.cluster.state);
+        if self.receive_key(&stored)? {
+            return Ok(true);
+        }
         if !missing.is_empty() {
             let others = cluster.running.iter().chain(cluster.servers.keys()).any(|n| *n != name);
             let deadline = *self.deadline.get_or_insert_with(|| {
@@ -148,10 +170,7 @@ impl Controller {
         // The flags apply once per start, so that they do not undo a later command.
         self.settings.flags.discard_missing_encryption_keys = false;
         if self.settings.flags.secrets_encryption && !state.is_enabled() {
-            let written = stored.write(&*kv, &state.with_new_key()).await;
-            written
-                .inspect_err(|error| tracing::warn!("cannot enable Secrets encryption: {error}"))?;
-            return Ok(true);
+            return stored.write(&*kv, &state.with_new_key()).await.map(|_| true);
         }
         self.settings.flags.secrets_encryption = false;
         if stored.revision == 0 {
@@ -160,17 +179,14 @@ impl Controller {
         if self.report(&stored).await? || self.send_key(&stored).await? {
             return Ok(true);
         }
-        if cluster.coordinator() != Some(&name) {
-            return Ok(false);
-        }
-        let next = match cluster.step() {
-            Step::Generate => {
+        let next = match (cluster.coordinator() == Some(&name)).then(|| cluster.step()) {
+            Some(Step::Generate) => {
                 state.with_desired(Some(self.settings.directory.generate()?.id().to_owned()))
             }
-            Step::Activate => state.activated(),
-            Step::Migrate if self.migrate(stored.revision).await? => state.migrated(),
-            Step::Migrate => return Ok(true),
-            Step::Distribute(_) | Step::Defragment(_) | Step::Done => return Ok(false),
+            Some(Step::Activate) => state.activated(),
+            Some(Step::Migrate) if self.migrate(stored.revision).await? => state.migrated(),
+            Some(Step::Migrate) => return Ok(true),
+            _ => return self.defragment(&stored).await,
         };
         if stored.write(&*kv, &next).await? {
             let (key, migrating) = (next.active.as_deref().unwrap_or("none"), next.migrating);
@@ -192,39 +208,40 @@ impl Controller {
         Ok(true)
     }
 
-    /// Brings this server's entry up to date: receives and requests keys, and defragments.
+    /// Saves the key that another server has sent, if there is one.
+    fn receive_key(&mut self, stored: &Stored) -> anyhow::Result<bool> {
+        let own = stored.cluster.servers.get(&self.settings.server_name);
+        let Some(KeyRequest { public_key, reply: Some(reply), .. }) =
+            own.and_then(|server| server.request.as_ref())
+        else {
+            return Ok(false);
+        };
+        let Some(receiver) = self.receiver.take_if(|own| own.request.public_key == *public_key)
+        else {
+            return Ok(false);
+        };
+        let key = receiver.receive(reply, &self.settings.shared_secret).context(
+            "cannot decrypt the Secrets encryption key that another server sent: tls/service-account.key must be the \
+             same on all servers",
+        )?;
+        self.settings.directory.save(&key)?;
+        tracing::info!(key = key.id(), "received a Secrets encryption key");
+        Ok(true)
+    }
+
+    /// Updates this server's entry with the keys that it has, and requests one that it lacks.
     async fn report(&mut self, stored: &Stored) -> anyhow::Result<bool> {
         let (name, state) = (self.settings.server_name.clone(), &stored.cluster.state);
         let current = stored.cluster.servers.get(&name);
-        if let Some(request) = current.and_then(|server| server.request.as_ref())
-            && let Some(reply) = &request.reply
-            && let Some(receiver) =
-                self.receiver.take_if(|own| own.request.public_key == request.public_key)
-        {
-            let key = receiver.receive(reply, &self.settings.shared_secret).context(
-                "cannot decrypt the key that another server sent: tls/service-account.key must be the same on all servers",
-            );
-            let key = key.inspect_err(|error| tracing::warn!("{error}"))?;
-            self.settings.directory.save(&key)?;
-            tracing::info!(key = key.id(), "received a Secrets encryption key");
-            return Ok(true);
-        }
         let lacking = state.needed().find(|id| !self.keys.contains_key(*id));
         if self.receiver.as_ref().map(|receiver| &receiver.request.key) != lacking {
             self.receiver = lacking.map(|id| Receiver::new(id)).transpose()?;
         }
-        let mut next = ServerState {
+        let next = ServerState {
             keys: state.needed().filter(|id| self.keys.contains_key(*id)).cloned().collect(),
             request: self.receiver.as_ref().map(|receiver| receiver.request.clone()),
             defragmented: current.map_or(0, |server| server.defragmented),
         };
-        if next.defragmented < state.migrations && lacking.is_none() {
-            self.report_ready();
-            if let Some(store) = &self.settings.store {
-                store.defragment().await.context("defragment the store")?;
-            }
-            next.defragmented = state.migrations;
-        }
         if current == Some(&next) {
             return Ok(false);
         }
@@ -245,6 +262,20 @@ impl Controller {
             return stored.write_server(&*self.settings.kv, name, &server).await.map(|_| true);
         }
         Ok(false)
+    }
+
+    /// Removes the Secrets' old versions from this server's store files, once per migration.
+    async fn defragment(&mut self, stored: &Stored) -> anyhow::Result<bool> {
+        self.report_ready();
+        let Settings { kv, store, server_name, .. } = &self.settings;
+        let defragmented = stored.cluster.state.migrations;
+        let own = stored.cluster.servers.get(server_name);
+        let Some(own) = own.filter(|own| own.defragmented < defragmented) else { return Ok(false) };
+        if let Some(store) = store {
+            store.defragment().await.context("defragment the store")?;
+        }
+        let next = ServerState { defragmented, ..own.clone() };
+        stored.write_server(&**kv, server_name, &next).await.map(|_| true)
     }
 
     /// Rewrites one page of Secrets, so that key requests do not wait. Returns true after the last.

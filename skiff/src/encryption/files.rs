@@ -1,5 +1,6 @@
 //! The key files in `<data-dir>/encryption`. Each holds one key in base64.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -40,21 +41,18 @@ impl KeyDirectory {
         Ok(key)
     }
 
-    /// All keys of the cluster, including retired ones.
-    pub fn load_all(&self) -> anyhow::Result<Vec<Key>> {
-        let context = || format!("read {}", self.0.display());
-        let entries = match std::fs::read_dir(&self.0) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.with_context(context)?,
-        };
-        let mut keys = Vec::new();
-        for entry in entries {
-            let name = entry.with_context(context)?.file_name();
-            if let Some(id) = name.to_string_lossy().strip_suffix(".key").filter(|id| is_id(id)) {
-                keys.extend(self.load(id)?);
-            }
-        }
-        Ok(keys)
+    /// The IDs of the cluster's keys, including retired ones.
+    pub fn ids(&self) -> BTreeSet<String> {
+        let files = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let names = files.filter_map(|file| file.file_name().into_string().ok());
+        names
+            .filter_map(|name| name.strip_suffix(".key").filter(|id| is_id(id)).map(Into::into))
+            .collect()
+    }
+
+    /// Each key, or why its file cannot be used.
+    pub fn load_all(&self) -> impl Iterator<Item = anyhow::Result<Key>> {
+        self.ids().into_iter().filter_map(|id| self.load(&id).transpose())
     }
 
     pub fn save(&self, key: &Key) -> anyhow::Result<()> {
@@ -109,12 +107,9 @@ mod tests {
     fn a_file_must_hold_the_key_that_its_name_says() {
         let data_dir = tempfile::tempdir().expect("succeeds");
         let dir = KeyDirectory::new(data_dir.path());
-        assert!(dir.load_all().expect("succeeds").is_empty());
+        assert!(dir.ids().is_empty());
         let (key, other) = (dir.generate().expect("succeeds"), dir.cache_key().expect("succeeds"));
-        assert_eq!(
-            dir.load_all().expect("succeeds").iter().map(Key::id).collect::<Vec<_>>(),
-            [key.id()]
-        );
+        assert_eq!(dir.ids(), [key.id().to_owned()].into());
         assert!(dir.load(other.id()).expect("succeeds").is_none());
 
         let load = |text: &str| {

@@ -104,6 +104,11 @@ impl Cluster {
         }
         if state.desired != state.active {
             let Some(id) = &state.desired else { return Step::Activate };
+            // If all servers request the key, the one that generated it is gone.
+            let requests = |s: &ServerState| s.request.as_ref().is_some_and(|r| r.key == *id);
+            if !self.running.is_empty() && self.running_unless(requests).is_empty() {
+                return Step::Generate;
+            }
             let waiting = self.running_unless(|server| server.keys.contains(id));
             return if waiting.is_empty() { Step::Activate } else { Step::Distribute(waiting) };
         }
@@ -159,6 +164,18 @@ mod tests {
         assert_eq!(cluster.step(), Step::Defragment(vec!["a".into()]));
         report(&mut cluster, "a", &["k1"], 1);
         assert_eq!(cluster.step(), Step::Done);
+    }
+
+    #[test]
+    fn a_key_that_is_lost_before_its_first_use_is_replaced() {
+        let state = State::default().with_desired(Some("k1".into()));
+        let mut cluster = Cluster { state, running: set(&["a", "b"]), ..Cluster::default() };
+        let request = KeyRequest { key: "k1".into(), public_key: String::new(), reply: None };
+        let requesting = ServerState { request: Some(request), ..ServerState::default() };
+        cluster.servers.insert("b".into(), requesting);
+        assert_eq!(cluster.step(), Step::Distribute(vec!["a".into(), "b".into()]));
+        cluster.running.remove("a");
+        assert_eq!(cluster.step(), Step::Generate);
     }
 
     #[test]

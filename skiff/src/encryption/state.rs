@@ -65,6 +65,10 @@ impl Stored {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("the watch on the store ended")]
+pub struct WatchEnded;
+
 /// Reports changes to everything that `Stored::read` reads.
 pub struct Changes(Watch);
 
@@ -74,13 +78,12 @@ impl Changes {
         kv.watch(WatchRequest { range, start_revision: 0, prev_kv: false }).await.map(Self)
     }
 
-    /// Fails once the watch has ended.
-    pub async fn next(&mut self) -> anyhow::Result<()> {
+    pub async fn next(&mut self) -> Result<(), WatchEnded> {
         loop {
             match self.0.messages.recv().await {
                 Some(WatchMessage::Events { .. }) => return Ok(()),
                 Some(WatchMessage::Progress { .. }) => {}
-                _ => anyhow::bail!("the watch on the store ended"),
+                _ => return Err(WatchEnded),
             }
         }
     }

@@ -19,6 +19,6 @@ pub(super) fn add(graph: &mut Graph, wiring: Wiring, shared_secret: String) {
             flags: config.encryption,
         };
         let failed = part.shutdown.run_until_cancelled(controller::run(settings, part.ready()));
-        failed.await.map_or(Ok(()), |error| Err(error.into()))
+        failed.await.map_or(Ok(()), Err)
     });
 }

@@ -19,7 +19,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::pbkdf2::{PBKDF2_HMAC_SHA256, derive};
 use ring::rand::{SecureRandom, SystemRandom};
 
-const MAGIC: &[u8; 8] = b"SKIFFEN1";
+pub const MAGIC: &[u8; 8] = b"SKIFFEN1";
 const PIECE_BYTES: usize = 64 << 10;
 const SEAL_BYTES: usize = 16;
 /// What OWASP advises for PBKDF2 with SHA-256: some tenths of a second for who knows the passphrase.
@@ -125,7 +125,7 @@ fn fill(input: &mut impl Read, piece: &mut Vec<u8>, bytes: usize) -> io::Result<
     input.by_ref().take(bytes as u64).read_to_end(piece).map(drop)
 }
 
-fn seal(mut plain: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::Result<()> {
+pub fn seal(mut plain: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::Result<()> {
     let mut salt = [0; 16];
     let random = SystemRandom::new().fill(&mut salt);
     random.map_err(|_| anyhow::anyhow!("cannot generate a random salt"))?;
@@ -147,7 +147,7 @@ fn seal(mut plain: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::
     Ok(out.flush()?)
 }
 
-fn unseal(mut sealed: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::Result<()> {
+pub fn unseal(mut sealed: impl Read, mut out: impl Write, passphrase: &str) -> anyhow::Result<()> {
     let mut head = [0; 20];
     let read = sealed.read_exact(&mut head);
     read.map_err(|error| match error.kind() {
