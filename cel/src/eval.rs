@@ -187,13 +187,16 @@ impl<'a> Evaluator<'_, 'a> {
         if call.kind == MacroKind::OptMap { Value::optional(Some(result)) } else { Ok(result) }
     }
 
-    fn range(&mut self, target: Value<'a>) -> Result<(usize, Range<'a>)> {
+    fn range(&mut self, call: &Macro<Node>, target: Value<'a>) -> Result<(usize, Range<'a>)> {
         match target {
             Value::List(list) => Ok((list.len(), Range::List(list))),
             Value::Map(map) => map.entries(&mut self.cx).map(|all| (all.len(), Range::Map(all))),
-            _ => {
-                Err(EvalError::new(format!("got '{}', expected iterable type", target.type_name())))
-            }
+            _ => Err(EvalError::new(match target.go_type_name() {
+                found if call.has_two_variables => {
+                    format!("unsupported comprehension range type: {found}")
+                }
+                found => format!("got '{found}', expected iterable type"),
+            })),
         }
     }
 
@@ -212,7 +215,7 @@ impl<'a> Evaluator<'_, 'a> {
     }
 
     fn iterate(&mut self, call: &Macro<Node>, target: Value<'a>) -> Result<Value<'a>> {
-        let (length, range) = self.range(target)?;
+        let (length, range) = self.range(call, target)?;
         let (scope, mut gathered) = (self.locals.len(), Gathered::default());
         for index in 0..length {
             self.locals.truncate(scope);

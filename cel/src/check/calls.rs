@@ -1,5 +1,6 @@
 //! Checks calls and operators, and prepares their constant arguments.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use super::{Checker, Outcome, Typed};
@@ -7,7 +8,7 @@ use crate::EXPRESSION_COST_LIMIT;
 use crate::ast::{Expr, ExprKind, Logic, Node};
 use crate::context::Context;
 use crate::error::{Issue, Result};
-use crate::library::{self, Overload, interpolate};
+use crate::library::{self, Overload, interpolate, operators};
 use crate::syntax::Regex;
 use crate::types::Type;
 use crate::value::{Entries, Key, Value};
@@ -111,14 +112,25 @@ impl<'c> Checker<'c> {
         mut overloads: Vec<&'static Overload>,
         args: Vec<Typed>,
     ) -> Node {
-        let last_offset = args.last().map_or(0, |arg| arg.offset);
+        // An invalid literal is reported with its position, but not one inside `dyn()`.
+        let literal = args.last().filter(|arg| arg.type_ != Type::Dyn).map(|arg| arg.offset);
         let mut nodes: Vec<Node> = args.into_iter().map(|arg| arg.node).collect();
         let mut cx = Context::new(EXPRESSION_COST_LIMIT, None);
         match (name, nodes.as_mut_slice()) {
             ("matches" | "find" | "findAll", [_, Node::Constant(pattern), ..]) => {
-                self.compile_pattern(name, pattern, last_offset);
+                let is_validated = name == "matches" && overloads.iter().all(|one| one.is_method);
+                self.compile_pattern(name, pattern, literal.filter(|_| is_validated));
+            }
+            ("_[_]" | "_[?_]", [_, Node::Constant(key)]) => {
+                if let Err(error) = operators::check_key(key) {
+                    self.invalid_argument(name, None, &error);
+                }
             }
             ("@in", [_, Node::Constant(list @ Value::List(_))]) => {
+                // kube-apiserver does not evaluate the left side of `in []`, so it cannot fail.
+                if list.size() == 0 && overloads.len() == 1 {
+                    return Node::Constant(false.into());
+                }
                 if let Ok(set) = to_set(&mut cx, list) {
                     *list = set;
                     overloads = library::overloads(name).iter().collect();
@@ -127,10 +139,10 @@ impl<'c> Checker<'c> {
             (_, [Node::Constant(value)]) if CONVERSIONS.contains(&name) => {
                 match library::call(&mut cx, &overloads, std::slice::from_ref(value)) {
                     Ok(converted) => return Node::Constant(converted),
-                    Err(_) if matches!(name, "duration" | "timestamp") => {
-                        self.invalid_argument(name, last_offset);
+                    Err(error) => {
+                        let is_validated = matches!(name, "duration" | "timestamp");
+                        self.invalid_argument(name, literal.filter(|_| is_validated), &error);
                     }
-                    Err(error) => _ = self.state.instantiation.get_or_insert(error.to_string()),
                 }
             }
             _ => {}
@@ -146,11 +158,22 @@ impl<'c> Checker<'c> {
         lazy.unwrap_or_else(|nodes| Node::Call(overloads.into(), nodes.into()))
     }
 
-    fn invalid_argument(&mut self, function: &str, offset: usize) {
-        self.state.literal_issues.push(Issue::new(offset, format!("invalid {function} argument")));
+    fn invalid_argument(&mut self, function: &str, offset: Option<usize>, error: &dyn Display) {
+        match offset {
+            Some(offset) => self
+                .state
+                .literal_issues
+                .push(Issue::new(offset, format!("invalid {function} argument"))),
+            None => _ = self.state.instantiation.get_or_insert(error.to_string()),
+        }
     }
 
-    fn compile_pattern(&mut self, function: &str, pattern: &mut Value<'static>, offset: usize) {
+    fn compile_pattern(
+        &mut self,
+        function: &str,
+        pattern: &mut Value<'static>,
+        offset: Option<usize>,
+    ) {
         let Ok(source) = pattern.as_str() else { return };
         self.state.regex_work = self.state.regex_work.saturating_add(Regex::compile_work(source));
         if self.state.regex_work > MAX_REGEX_WORK {
@@ -159,19 +182,40 @@ impl<'c> Checker<'c> {
         }
         match Regex::new(source) {
             Ok(regex) => *pattern = Value::Regex(Arc::new(regex)),
-            Err(_) if function == "matches" => self.invalid_argument(function, offset),
-            Err(error) => _ = self.state.instantiation.get_or_insert(error.to_string()),
+            Err(error) => self.invalid_argument(function, offset, &error),
         }
     }
 
-    /// Checks a literal format string against the length of a literal list.
+    /// Checks a literal format string against a literal list.
     fn validate_format(&mut self, offset: usize, args: &[Expr<'_>]) {
         if let [format, list] = args
             && let (ExprKind::Literal(format), ExprKind::List(items)) = (&format.kind, &list.kind)
             && let Ok(format) = format.as_str()
-            && let Err(error) = interpolate::validate(format, items.len())
         {
-            self.state.literal_issues.push(Issue::new(offset, error.to_string()));
+            let issue = match interpolate::verbs(format, items.len()) {
+                Ok(verbs) => verbs
+                    .into_iter()
+                    .zip(items)
+                    .find_map(|(verb, item)| self.format_issue(verb, &item.value)),
+                Err(error) => Some(Issue::new(offset, error.to_string())),
+            };
+            self.state.literal_issues.extend(issue);
+        }
+    }
+
+    /// The first part of `argument` whose type `verb` cannot format.
+    fn format_issue(&mut self, verb: char, argument: &Expr<'_>) -> Option<Issue> {
+        let type_ = self.state.types.finish(self.state.format_types.get(&argument.offset)?);
+        if let Err(error) = interpolate::check_type(verb, &type_) {
+            return Some(Issue::new(argument.offset, error.to_string()));
+        }
+        let mut check = |part: &Expr<'_>| self.format_issue(verb, part);
+        match &argument.kind {
+            ExprKind::List(items) => items.iter().find_map(|item| check(&item.value)),
+            ExprKind::Map(entries) => {
+                entries.iter().find_map(|(key, item)| check(key).or_else(|| check(&item.value)))
+            }
+            _ => None,
         }
     }
 }

@@ -28,7 +28,7 @@ impl<'c> Checker<'c> {
         };
         let first = self.locals[scope].1.clone();
         self.locals.truncate(scope);
-        let type_ = self.result_type(offset, kind, first, body_type);
+        let type_ = self.result_type(offset, kind, target.type_, first, body_type);
         let call = Macro { kind, target: target.node, has_two_variables, filter, body };
         (Node::Macro(Box::new(call)), type_)
     }
@@ -47,22 +47,28 @@ impl<'c> Checker<'c> {
             }
             Type::List(items, _) if variables.len() == 1 => vec![Type::clone(items)],
             Type::List(items, _) => vec![Type::Int, Type::clone(items)],
-            Type::Map(keys, values) if kind != MacroKind::SortBy => {
-                vec![Type::clone(keys), Type::clone(values)]
-            }
+            Type::Map(keys, values) => vec![Type::clone(keys), Type::clone(values)],
             type_ => {
                 let message = format!(
                     "expression of type '{type_:#}' cannot be range of a comprehension (must be \
                      list, map, or dynamic)"
                 );
-                vec![self.report(target.offset, message).1; 2]
+                let offset = if kind == MacroKind::SortBy { offset } else { target.offset };
+                vec![self.report(offset, message).1; 2]
             }
         };
         self.locals.extend(variables.iter().copied().zip(types));
     }
 
     /// `first` is the type of the first variable.
-    fn result_type(&mut self, offset: usize, kind: MacroKind, first: Type, body: Type) -> Type {
+    fn result_type(
+        &mut self,
+        offset: usize,
+        kind: MacroKind,
+        target: Type,
+        first: Type,
+        body: Type,
+    ) -> Type {
         let types = &mut self.state.types;
         let expected = match kind {
             MacroKind::All | MacroKind::Exists | MacroKind::ExistsOne | MacroKind::Bind => {
@@ -73,15 +79,22 @@ impl<'c> Checker<'c> {
             MacroKind::TransformMap => return Type::Map(first.into(), body.into()),
             MacroKind::OptMap => return Type::optional(body),
             MacroKind::SortBy => {
-                let lists = [Type::list(first), Type::list(body)];
-                if library::overloads("sort").iter().any(|s| types.apply(s, &lists[1..]).is_some())
-                {
-                    return lists[0].clone();
-                }
-                return self.no_overload(offset, "@sortByAssociatedKeys", true, &lists).1;
+                let (sorted, lists) = (Type::list(first), [target, Type::list(body)]);
+                let sorts = library::overloads("sort").iter();
+                return match sorts.filter_map(|sort| types.apply(sort, &lists[1..])).count() {
+                    2.. if lists[0] == Type::Dyn => Type::Dyn,
+                    1.. if types.unify(&lists[0], &sorted) => sorted,
+                    _ => self.no_overload(offset, "@sortByAssociatedKeys", true, &lists).1,
+                };
             }
             MacroKind::TransformMapEntry => Type::Map(types.fresh().into(), types.fresh().into()),
-            MacroKind::OptFlatMap => Type::optional(types.fresh()),
+            MacroKind::OptFlatMap => {
+                let operands = [Type::Bool, body, Type::optional(types.fresh())];
+                let joined =
+                    library::overloads("_?_:_").iter().find_map(|s| types.apply(s, &operands));
+                return joined
+                    .unwrap_or_else(|| self.no_overload(offset, "_?_:_", false, &operands).1);
+            }
         };
         if !types.unify(&body, &expected) {
             let expected = types.finish(&expected);

@@ -63,6 +63,8 @@ struct State {
     aggregates: Vec<Vec<(usize, Type)>>,
     /// The number of enclosing `format` calls, whose literals may mix types.
     format_depth: usize,
+    /// The types of the expressions inside those calls, by offset.
+    format_types: BTreeMap<usize, Type>,
     instantiation: Option<String>,
     regex_work: usize,
     references: BTreeMap<Arc<str>, BTreeSet<Box<str>>>,
@@ -102,6 +104,9 @@ impl<'c> Checker<'c> {
             ExprKind::Macro(call, variables) => self.expand(offset, call, variables),
         };
         self.state.depth -= 1;
+        if self.state.format_depth > 0 {
+            self.state.format_types.insert(offset, type_.clone());
+        }
         Typed { node, type_: self.state.types.resolve(&type_), offset }
     }
 

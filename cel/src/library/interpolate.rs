@@ -8,6 +8,7 @@ use super::convert::to_text;
 use crate::context::Context;
 use crate::error::{EvalError, Result};
 use crate::syntax::quote;
+use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const FUNCTIONS: &[Function] =
@@ -50,18 +51,43 @@ fn missing_argument(index: usize) -> EvalError {
     EvalError::new(format!("index {index} out of range"))
 }
 
-/// Checks that `format` is well-formed and takes this many arguments.
-pub(crate) fn validate(mut format: &str, given: usize) -> Result<()> {
-    let mut expected = 0;
+/// The verbs of `format`, if it is well-formed and takes this many arguments.
+pub(crate) fn verbs(mut format: &str, given: usize) -> Result<Vec<char>> {
+    let mut verbs = Vec::new();
     while !format.is_empty() {
-        expected += usize::from(matches!(next_piece(&mut format)?, Piece::Clause { .. }));
+        if let Piece::Clause { verb, .. } = next_piece(&mut format)? {
+            verbs.push(verb);
+        }
     }
+    let expected = verbs.len();
     match given.cmp(&expected) {
-        std::cmp::Ordering::Equal => Ok(()),
+        std::cmp::Ordering::Equal => Ok(verbs),
         std::cmp::Ordering::Less => Err(missing_argument(given)),
         std::cmp::Ordering::Greater => Err(EvalError::new(format!(
             "too many arguments supplied to string.format (expected {expected}, got {given})"
         ))),
+    }
+}
+
+/// Checks that `verb` can format at least some values of this type.
+pub(crate) fn check_type(verb: char, type_: &Type) -> Result<()> {
+    match (verb, type_) {
+        ('s', Type::Object(_) | Type::Opaque(_) | Type::Optional(_)) => {}
+        ('s', _)
+        | (_, Type::Dyn)
+        | ('d' | 'b' | 'o' | 'x' | 'X', Type::Int | Type::Uint)
+        | ('b', Type::Bool)
+        | ('x' | 'X', Type::String | Type::Bytes)
+        | ('f' | 'e', Type::Double | Type::String) => return Ok(()),
+        _ => {}
+    }
+    Err(in_clause(wrong_type(verb, type_.name())))
+}
+
+fn in_clause(error: EvalError) -> EvalError {
+    match error {
+        EvalError::Failed(why) => EvalError::new(format!("error during formatting: {why}")),
+        limit => limit,
     }
 }
 
@@ -73,12 +99,7 @@ fn format<'a>(cx: &mut Context, args: &[Value<'a>]) -> Result<Value<'a>> {
             Piece::Text(text) => out.push_str(text),
             Piece::Clause { verb, precision } => {
                 let value = values.next().ok_or_else(|| missing_argument(args[1].size()))?;
-                let text = clause(cx, verb, precision, &value).map_err(|error| match error {
-                    EvalError::Failed(why) => {
-                        EvalError::new(format!("error during formatting: {why}"))
-                    }
-                    limit => limit,
-                })?;
+                let text = clause(cx, verb, precision, &value).map_err(in_clause)?;
                 cx.allocate(text.len() + 64)?;
                 out.push_str(&text);
             }
@@ -95,11 +116,13 @@ fn clause(cx: &mut Context, verb: char, precision: usize, value: &Value<'_>) -> 
         _ => None,
     };
     Ok(match (verb, integer, value) {
-        ('s', _, Value::Optional(_) | Value::Opaque(_)) => return Err(wrong_type(verb, value)),
+        ('s', _, Value::Optional(_) | Value::Opaque(_)) => {
+            return Err(wrong_type(verb, value.type_name()));
+        }
         ('s', _, Value::List(_) | Value::Map(_) | Value::Null | Value::Type(_)) => {
             nested(cx, value)?
         }
-        ('s', ..) => to_text(value)?,
+        ('s', ..) => text_of(value)?,
         ('d', Some((sign, digits)), _) => format!("{sign}{digits}"),
         ('b', Some((sign, digits)), _) => format!("{sign}{digits:b}"),
         ('o', Some((sign, digits)), _) => format!("{sign}{digits:o}"),
@@ -113,16 +136,21 @@ fn clause(cx: &mut Context, verb: char, precision: usize, value: &Value<'_>) -> 
         {
             float(verb, precision, text.parse().unwrap_or(f64::NAN))
         }
-        _ => return Err(wrong_type(verb, value)),
+        _ => return Err(wrong_type(verb, value.type_name())),
     })
 }
 
-fn wrong_type(verb: char, value: &Value<'_>) -> EvalError {
+fn text_of(value: &Value<'_>) -> Result<String> {
+    to_text(value)
+        .map_err(|why| EvalError::new(format!("could not convert argument \"{why}\" to string")))
+}
+
+fn wrong_type(verb: char, type_name: &str) -> EvalError {
     let rule = match verb {
         'd' => "decimal clause can only be used on integers",
         'b' => "only integers and bools can be formatted as binary",
         'o' => "octal clause can only be used on integers",
-        'x' => "only integers, byte buffers, and strings can be formatted as hex",
+        'x' | 'X' => "only integers, byte buffers, and strings can be formatted as hex",
         'f' => "fixed-point clause can only be used on doubles",
         'e' => "scientific clause can only be used on doubles",
         _ => {
@@ -130,7 +158,7 @@ fn wrong_type(verb: char, value: &Value<'_>) -> EvalError {
              types, durations, and timestamps"
         }
     };
-    EvalError::new(format!("{rule}, was given {}", value.type_name()))
+    EvalError::new(format!("{rule}, was given {type_name}"))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -172,6 +200,15 @@ fn nested(cx: &mut Context, value: &Value<'_>) -> Result<String> {
         }
         Value::Map(map) => {
             for (key, item) in map.entries(cx)? {
+                if !matches!(
+                    key,
+                    Value::String(_) | Value::Bool(_) | Value::Int(_) | Value::Uint(_)
+                ) {
+                    let found = key.type_name();
+                    return Err(EvalError::new(format!(
+                        "no formatting function for map key of type {found}"
+                    )));
+                }
                 parts.push((nested(cx, &key)? + ":", nested(cx, &item)?));
             }
             parts.sort_by(|(a, _), (b, _)| a[..a.len() - 1].cmp(&b[..b.len() - 1]));
@@ -195,7 +232,7 @@ fn nested_scalar(value: &Value<'_>) -> Result<String> {
         Value::Bool(_) | Value::Int(_) | Value::Uint(_) => value.to_string(),
         Value::Double(number) if number.is_finite() => format!("{number:.6}"),
         Value::Double(_) | Value::String(_) => quote(&to_text(value)?),
-        Value::Bytes(_) => format!("b{}", quote(&to_text(value)?)),
+        Value::Bytes(_) => format!("b{}", quote(&text_of(value)?)),
         Value::Timestamp(_) => format!("timestamp(\"{}\")", to_text(value)?),
         Value::Duration(_) => format!("duration(\"{}\")", to_text(value)?),
         _ => return Err(EvalError::new(format!("no formatting function for {value}"))),

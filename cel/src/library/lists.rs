@@ -106,16 +106,20 @@ fn present<'a>(cx: &mut Context, args: &[Value<'a>]) -> Result<Value<'a>> {
     Value::list(values)
 }
 
-/// The items of a list, after accounting for comparing each of them once.
+/// The items of a list, after accounting for comparing each of them once. Each has a type with an
+/// order, but a pair may still have none, such as 1 and NaN. Callers skip such pairs.
 fn comparable_items<'a>(cx: &mut Context, list: &Value<'a>) -> Result<Vec<Value<'a>>> {
     let items = list.as_list()?.to_vec(cx)?;
     cx.scan(items.iter().map(Value::size).sum())?;
+    for item in items.iter().filter(|item| !matches!(item, Value::Double(_))) {
+        order(item, item)?;
+    }
     Ok(items)
 }
 
 fn is_sorted<'a>(cx: &mut Context, args: &[Value<'a>]) -> Result<Value<'a>> {
     for pair in comparable_items(cx, &args[0])?.windows(2) {
-        if order(&pair[0], &pair[1])?.is_gt() {
+        if order(&pair[0], &pair[1]).is_ok_and(Ordering::is_gt) {
             return Ok(false.into());
         }
     }
@@ -131,7 +135,7 @@ fn extreme<'a>(
     let mut items = comparable_items(cx, list)?.into_iter();
     let first =
         items.next().ok_or_else(|| EvalError::new(format!("{name} called on empty list")))?;
-    items.try_fold(first, |best, next| Ok(if order(&next, &best)? == wins { next } else { best }))
+    Ok(items.fold(first, |best, next| if order(&next, &best) == Ok(wins) { next } else { best }))
 }
 
 fn sum<'a>(cx: &mut Context, list: &Value<'a>, zero: Value<'a>) -> Result<Value<'a>> {

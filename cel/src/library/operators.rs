@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::Cost::{self, ItemsOfSecond, ScanBoth, ScanShorter};
-use super::{Function, UNIT, lists, times};
+use super::{Function, UNIT, lists, quantity, times};
 use crate::ast::Selection;
 use crate::context::Context;
 use crate::error::{EvalError, Result};
@@ -11,8 +11,15 @@ use crate::value::Value::{self, Bytes, Double, Duration, Int, Timestamp, Uint};
 use crate::value::{concatenate, equal, order};
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    ("_==_(A, A) -> bool", ScanShorter, |cx, a| Ok(equal(cx, &a[0], &a[1])?.into())),
-    ("_!=_(A, A) -> bool", ScanShorter, |cx, a| Ok((!equal(cx, &a[0], &a[1])?).into())),
+    ("_==_(A, A) -> bool", ScanShorter, |cx, a| {
+        if quantity::is_compared_to_sum(a) {
+            return Err(EvalError::no_overload());
+        }
+        Ok(equal(cx, &a[0], &a[1])?.into())
+    }),
+    ("_!=_(A, A) -> bool", ScanShorter, |cx, a| {
+        Ok((quantity::is_compared_to_sum(a) || !equal(cx, &a[0], &a[1])?).into())
+    }),
     ("!_(bool) -> bool", UNIT, |_, a| Ok((!a[0].as_bool()?).into())),
     ("-_(T) -> T for double int", UNIT, negate),
     ("_<_(T, T) -> bool for ordered", ScanShorter, less),
@@ -35,11 +42,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("_+_(T, T) -> T for double duration int uint list<A>", UNIT, add),
     ("_+_(timestamp, duration) -> timestamp", UNIT, add),
     ("_+_(duration, timestamp) -> timestamp", UNIT, add),
-    ("_-_(T, T) -> T for int uint double duration", UNIT, subtract),
+    ("_-_(T, T) -> T for double duration int uint", UNIT, subtract),
     ("_-_(timestamp, duration) -> timestamp", UNIT, subtract),
     ("_-_(timestamp, timestamp) -> duration", UNIT, subtract),
-    ("_*_(T, T) -> T for int uint double", UNIT, multiply),
-    ("_/_(T, T) -> T for int uint double", UNIT, divide),
+    ("_*_(T, T) -> T for double int uint", UNIT, multiply),
+    ("_/_(T, T) -> T for double int uint", UNIT, divide),
     ("_%_(T, T) -> T for int uint", UNIT, remainder),
     ("@in(A, list<A>) -> bool", ItemsOfSecond, is_in),
     ("@in(A, map<A,B>) -> bool", UNIT, is_in),
@@ -189,6 +196,14 @@ fn optional_index<'a>(cx: &mut Context, args: &[Value<'a>]) -> Result<Value<'a>>
     select(cx, &args[0], &args[1], Selection::Optional)
 }
 
+/// Checks that a value of this type can be a key or an index.
+pub(crate) fn check_key(key: &Value<'_>) -> Result<()> {
+    match key {
+        Value::String(_) | Value::Bool(_) | Int(_) | Uint(_) | Double(_) => Ok(()),
+        _ => Err(EvalError::new(format!("invalid qualifier type: {}", key.go_type_name()))),
+    }
+}
+
 /// A field, or an item by its key or index. Below an optional, everything is optional.
 pub(crate) fn select<'a>(
     cx: &mut Context,
@@ -196,9 +211,7 @@ pub(crate) fn select<'a>(
     key: &Value<'_>,
     selection: Selection,
 ) -> Result<Value<'a>> {
-    if !matches!(key, Value::String(_) | Value::Bool(_) | Int(_) | Uint(_) | Double(_)) {
-        return Err(EvalError::new(format!("invalid qualifier type: {}", key.type_name())));
-    }
+    check_key(key)?;
     let (container, is_optional) = match operand {
         Value::Optional(value) => (value.as_deref(), true),
         other => (Some(other), selection == Selection::Optional),

@@ -39,6 +39,8 @@ pub(crate) struct Quantity {
     nanos: i128,
     /// Kubernetes decides this by how the quantity is written: `1k` is an integer, `1000m` is not.
     is_integral: bool,
+    /// True for the result of `add` or `sub`.
+    is_sum: bool,
 }
 
 impl PartialEq for Quantity {
@@ -68,17 +70,29 @@ fn parse(text: &str) -> Option<Quantity> {
             digits <= 18 && exponent.or_else(|| suffix[1..].parse().ok())? >= fraction.len() as i64
         }
     };
-    Some(Quantity { nanos: quantity.nanos(), is_integral: is_integral && !quantity.is_capped() })
+    Some(Quantity {
+        nanos: quantity.nanos(),
+        is_integral: is_integral && !quantity.is_capped(),
+        is_sum: false,
+    })
 }
 
 fn operand(value: &Value<'_>) -> Result<Quantity> {
     match (value, value.as_opaque()) {
-        (Value::Int(units), _) => {
-            Ok(Quantity { nanos: i128::from(*units) * NANOS_PER_UNIT, is_integral: true })
-        }
+        (Value::Int(units), _) => Ok(Quantity {
+            nanos: i128::from(*units) * NANOS_PER_UNIT,
+            is_integral: true,
+            is_sum: false,
+        }),
         (_, Ok(Opaque::Quantity(quantity))) => Ok(*quantity),
         _ => Err(EvalError::no_overload()),
     }
+}
+
+/// In Kubernetes, `==` fails and `!=` is true if the right quantity comes from `add` or `sub`.
+pub(super) fn is_compared_to_sum(args: &[Value<'_>]) -> bool {
+    matches!(args, [Value::Opaque(_), Value::Opaque(right)]
+        if matches!(**right, Opaque::Quantity(Quantity { is_sum: true, .. })))
 }
 
 fn compare(args: &[Value<'_>]) -> Result<i64> {
@@ -93,5 +107,5 @@ fn add(args: &[Value<'_>], sign: i128) -> Result<Value<'static>> {
         (0, _) => right.is_integral,
         _ => left.is_integral && right.is_integral,
     };
-    Ok(Opaque::Quantity(Quantity { nanos, is_integral }).into())
+    Ok(Opaque::Quantity(Quantity { nanos, is_integral, is_sum: true }).into())
 }

@@ -11,6 +11,9 @@ use crate::value::Value;
 /// The years 1 to 9999, in Unix time.
 pub(super) const FIRST_SECOND: i64 = -62_135_596_800;
 const LAST_SECOND: i64 = 253_402_300_799;
+/// Dates and weekdays repeat after this time.
+const CYCLE_YEARS: i32 = 400;
+const CYCLE_SECONDS: i128 = 146_097 * 86_400;
 /// The work of loading a time zone.
 const ZONE_WORK: usize = 100;
 
@@ -37,7 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = getters! {
     "getSeconds": 1_000_000_000,
     "getMilliseconds": 1_000_000,
     ;
-    "getFullYear": |at| at.year(),
+    "getFullYear": |at| at.year() + CYCLE_YEARS,
     "getMonth": |at| u8::from(at.month()) - 1,
     "getDayOfYear": |at| at.ordinal() - 1,
     "getDayOfMonth": |at| at.day() - 1,
@@ -64,6 +67,7 @@ fn whole(duration: &Value<'_>, unit_nanos: i64) -> Result<Value<'static>> {
 }
 
 /// The wall-clock time of the first argument in the time zone of the second, or else in UTC.
+/// It is [`CYCLE_YEARS`] early, because `OffsetDateTime` cannot hold the year 10000.
 fn local(cx: &mut Context, args: &[Value<'_>]) -> Result<OffsetDateTime> {
     let Value::Timestamp(at) = &args[0] else { return Err(EvalError::no_overload()) };
     let zone = args.get(1).map_or(Ok(""), Value::as_str)?;
@@ -82,6 +86,6 @@ fn local(cx: &mut Context, args: &[Value<'_>]) -> Result<OffsetDateTime> {
         }
     };
     let offset = offset.ok_or_else(|| EvalError::new(format!("unknown time zone {zone}")))?;
-    let nanos = at.unix_timestamp_nanos() + i128::from(offset) * 1_000_000_000;
+    let nanos = at.unix_timestamp_nanos() + (i128::from(offset) - CYCLE_SECONDS) * 1_000_000_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanos).map_err(|_| overflow())
 }

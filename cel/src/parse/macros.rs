@@ -48,6 +48,12 @@ pub(super) fn method<'s>(
         args.insert(0, target);
         return build(offset, ExprKind::Call { name, is_method: true, args });
     };
+    if kind == MacroKind::SortBy
+        && matches!(target.kind, ExprKind::Literal(_) | ExprKind::Map(_) | ExprKind::Object(..))
+    {
+        let message = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
+        return Err(Issue::new(target.offset, message));
+    }
     let mut variables = Vec::new();
     for argument in args.drain(..count) {
         let ExprKind::Name(variable) = argument.kind else {

@@ -150,6 +150,22 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The Go type that some of kube-apiserver's messages show, if the value is a scalar.
+    pub fn go_type_name(&self) -> &str {
+        match self {
+            Self::Null => "types.Null",
+            Self::Bool(_) => "types.Bool",
+            Self::Int(_) => "types.Int",
+            Self::Uint(_) => "types.Uint",
+            Self::Double(_) => "types.Double",
+            Self::String(_) => "types.String",
+            Self::Bytes(_) => "types.Bytes",
+            Self::Timestamp(_) => "types.Timestamp",
+            Self::Duration(_) => "types.Duration",
+            other => other.type_name(),
+        }
+    }
+
     pub fn type_name(&self) -> &str {
         match self {
             Self::Null => "null_type",

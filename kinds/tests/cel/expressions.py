@@ -80,6 +80,20 @@ GRAMMAR = {
 ALTERNATIVES = {name: re.split(r"\s+; ", text) for name, text in GRAMMAR.items()}
 RESULTS = ["int", "uint", "double", "bool", "str", "bytes", "time", "duration", "ints", "strs", "map", "dynamic"]
 MALFORMED = ["1 +", "(1", "'a", "1 = 2", "self.", "if", "has(self)", "[1].all(1, true)", "9223372036854775808", r"'\z'", "nobody", "f(1)", "1.x", "X{}", "1 ? 2 : 3", "1.all(x, x)"]
+# Cases that the grammar rarely or never generates.
+RARE = [
+    "self.absent in []", "self.absent in dyn([])",
+    "'%d'.format([self.text])", "'%X %f'.format([b'a', 1])", "'%s'.format([{'k': [self.?n]}])",
+    "'%b %o %e %s'.format([true, self.either, 'NaN', null])", r"'%s'.format([b'\xff'])", "'%s'.format([{0.5: 1}])",
+    "{1: 2}[dyn(null)]", "dyn(1.0).all(x, x)", "dyn('a').all(i, x, x)",
+    "{}.sortBy(x, x)", "self.n.sortBy(x, x)", "self.labels.sortBy(x, x)", "dyn([2, 1]).sortBy(x, x)",
+    "[self.?n.optFlatMap(x, dyn(self.?n)), self.?n]", "self.?n.optFlatMap(x, x)",
+    "[].map(x, [x * x])", "[].map(x, x - x)", "[].map(x, x / x)",
+    "[1.0, 0.0 / 0.0, 2.0].max()", "[dyn(2), dyn('a'), dyn(1)].isSorted()", "[dyn(2), dyn([1])].min()",
+    "quantity('2') == quantity('1').add(1)", "quantity('2') != quantity('1').add(1)", "quantity('1').add(1) == quantity('2')",
+    "timestamp('9999-12-31T23:59:59Z').getFullYear('+01:00')", "timestamp('0001-01-01T00:00:00Z').getDayOfWeek('-01:00')",
+    "matches('a', '(')", "timestamp(dyn(9223372036854775807))",
+]
 
 
 def expand(rng, template, depth):
@@ -102,4 +116,4 @@ def generate(rng, count):
     templates = [template for name in RESULTS for template in ALTERNATIVES[name] if "$" in template or "self" in template]
     templates += [f"({template}).orValue(-1)" for template in ALTERNATIVES["optional"]]
     sources = [expand(rng, templates[n % len(templates)], rng.randrange(3)) for n in range(count)]
-    return list(dict.fromkeys(MALFORMED + sources))
+    return list(dict.fromkeys(MALFORMED + RARE + sources))
