@@ -53,17 +53,19 @@ async fn webhook(connection: &Connection, figures: &mut Figures) -> Result<()> {
         "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]}],
     }]});
     send(connection, Method::POST, WEBHOOKS, &configuration).await?;
-    let create = |selected: bool| async move {
-        let metadata = json!({"generateName": "c-", "labels": {"webhook": selected.to_string()}});
+    let create = |n: usize, selected: bool| async move {
+        // A generated name can collide, and the server's retry calls the webhook again.
+        let name = format!("c-{n}-{selected}");
+        let metadata = json!({"name": name, "labels": {"webhook": selected.to_string()}});
         let object = json!({"metadata": metadata, "data": {"text": "x".repeat(600)}});
         send(connection, Method::POST, CONFIG_MAPS, &object).await
     };
     // kube-apiserver loads the configuration in the background.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (mut with, mut without) = (Vec::new(), Vec::new());
-    for _ in 0..CREATES {
-        with.push(create(true).await?);
-        without.push(create(false).await?);
+    for n in 0..CREATES {
+        with.push(create(n, true).await?);
+        without.push(create(n, false).await?);
     }
     let mut own = take_calls();
     ensure!(own.len() == CREATES, "the webhook was called {} times, not {CREATES}", own.len());

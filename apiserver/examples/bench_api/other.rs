@@ -1,6 +1,7 @@
 //! A load against an API server that already runs on this machine:
 //! `bench_api other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc]`. `./dev bench kubectl`
-//! starts a kube-apiserver and calls this. `grpc` needs a new skiff server for each round.
+//! starts a kube-apiserver and calls this. `grpc` needs a new skiff server for each round, started
+//! with `--disable controllers`.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
