@@ -4,7 +4,6 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -220,7 +219,11 @@ impl Dialer {
     fn kept(&self, connection: Connection) -> io::Result<Connection> {
         if self.learns.load(Ordering::Relaxed) {
             let stream = connection.inner().get_ref().0.get_ref();
-            let socket = stream.as_fd().try_clone_to_owned()?.into();
+            #[cfg(unix)]
+            let socket = std::os::fd::AsFd::as_fd(stream);
+            #[cfg(windows)]
+            let socket = std::os::windows::io::AsSocket::as_socket(stream);
+            let socket = socket.try_clone_to_owned()?.into();
             *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket);
         }
         Ok(connection)

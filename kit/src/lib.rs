@@ -7,6 +7,7 @@ pub mod connections;
 pub mod cork;
 pub mod graph;
 pub mod http;
+#[cfg(target_os = "linux")]
 pub mod memory;
 pub mod metrics;
 pub mod panics;

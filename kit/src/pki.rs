@@ -9,7 +9,6 @@ pub mod signing;
 use std::io::Write;
 use std::net::IpAddr;
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -417,7 +416,8 @@ fn read(path: &Path) -> Result<String, PkiError> {
     })
 }
 
-/// Writes a file that only its owner may read: temp, fsync, rename, fsync of the folder.
+/// Writes a file that only its owner may read: temp, fsync, rename, fsync of the directory.
+/// On Windows the file inherits the directory's permissions, and the directory is not synced.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), PkiError> {
     let whole = || -> std::io::Result<()> {
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
@@ -425,11 +425,14 @@ pub fn write_private(path: &Path, content: &[u8]) -> Result<(), PkiError> {
         std::fs::create_dir_all(dir)?;
         let temp = path.with_extension("tmp");
         let mut options = std::fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp)?;
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.write(true).create(true).truncate(true).open(&temp)?;
         file.write_all(content)?;
         file.sync_all()?;
+        drop(file);
         std::fs::rename(&temp, path)?;
-        std::fs::File::open(dir)?.sync_all()
+        if cfg!(unix) { std::fs::File::open(dir)?.sync_all() } else { Ok(()) }
     };
     whole().map_err(|source| PkiError::Io { operation: "write", path: path.into(), source })
 }

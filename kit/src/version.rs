@@ -33,7 +33,8 @@ pub fn architecture() -> &'static str {
 
 /// The platform in version reports, such as `linux/arm64`.
 pub fn platform() -> String {
-    format!("{}/{}", std::env::consts::OS, architecture())
+    let os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
+    format!("{os}/{}", architecture())
 }
 
 fn go_architecture(rust_name: &str) -> &str {
