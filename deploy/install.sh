@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Installs what a bare Debian 12 lacks to run skiff, and skiff itself as a service. Idempotent; needs root.
+# Installs the packages that skiff needs, with apt or dnf, and skiff itself as a service. Idempotent; needs root.
 # It never removes or downgrades a package, and it uses a containerd and a runc that are already installed.
 #
 #   install.sh                              the packages alone; with --build, to build it; --demo, to show it
 #   install.sh --rust                       also Debian's current Rust toolchain
+#   install.sh --dist                       also what ./dev dist needs
 #   install.sh --test                       also what the tests need
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
 #   install.sh --server [FLAGS]             and `skiff server FLAGS` as a service that comes back with the host
@@ -12,6 +13,10 @@
 #
 # The program is $SKIFF_BINARY, or the one built here, or the one beside this script. A further call with other flags
 # or another program restarts the service; containers go on meanwhile.
+#
+#   SKIFF_PACKAGE=FILE.deb     installs that package instead of a binary
+#   SKIFF_WAIT=SECONDS         how long to wait for the service to be ready: 300 by default, 0 for not at all
+#   HTTPS_PROXY, HTTP_PROXY, NO_PROXY    are passed on to the service
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -26,7 +31,8 @@ run=(iptables nftables iproute2 conntrack ca-certificates)
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-test=(bind9-dnsutils busybox-static curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
+dist=(binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
+test=("${dist[@]}" createrepo-c dnf lintian rpm bind9-dnsutils busybox-static curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
 peers=(haproxy ipvsadm nginx unbound)
 # The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
 declare -A units=([docker-registry]=docker-registry [etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
@@ -50,7 +56,7 @@ conflicts() {
 }
 
 packages() {
-    local missing=() package affected policy=${DPKG_ROOT:-}/usr/sbin/policy-rc.d
+    local missing=() package
     for package in "$@"; do
         installed "$package" || missing+=("$package")
     done
@@ -58,8 +64,16 @@ packages() {
     [ "$(id -u)" -eq 0 ] || fail "not root; run: sudo apt-get install --no-remove ${missing[*]}"
     echo "installing: ${missing[*]}"
     apt_get update -qq
-    affected=$(conflicts "${missing[@]}")
-    [ -z "$affected" ] || fail "installing ${missing[*]} would remove or downgrade: $affected. Nothing was changed." \
+    apt_install "${missing[@]}"
+    for package in "${missing[@]}"; do
+        [ -z "${units[$package]:-}" ] || systemctl disable --quiet "${units[$package]}"
+    done
+}
+
+apt_install() { # PACKAGES_OR_FILES
+    local affected policy=${DPKG_ROOT:-}/usr/sbin/policy-rc.d
+    affected=$(conflicts "$@")
+    [ -z "$affected" ] || fail "installing $* would remove or downgrade: $affected. Nothing was changed." \
         "Install versions that are compatible with your packages, then run this command again."
     # Debian starts services of packages at once; skiff starts its own containerd.
     if [ ! -e "$policy" ]; then
@@ -67,10 +81,28 @@ packages() {
         chmod +x "$policy"
         trap 'rm -f "${DPKG_ROOT:-}/usr/sbin/policy-rc.d"' EXIT
     fi
-    apt_get install -y -q --no-remove "${missing[@]}"
-    for package in "${missing[@]}"; do
-        [ -z "${units[$package]:-}" ] || systemctl disable --quiet "${units[$package]}"
+    apt_get install -y -q --no-remove --reinstall -o DPkg::Options::=--force-confold "$@"
+}
+
+# Installs the programs that a node runs. Without apt, they are looked up by their commands.
+runtime_packages() {
+    local pair missing=()
+    if command -v apt-get >/dev/null; then
+        packages "${run[@]}"
+        return
+    fi
+    for pair in iptables:iptables nft:nftables ip:iproute conntrack:conntrack-tools containerd:containerd; do
+        command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
+    # Both containerd packages bring a runc. Docker's conflicts with a separate one.
+    [[ " ${missing[*]} " == *" containerd "* ]] || command -v runc >/dev/null || missing+=(runc)
+    [ "${#missing[@]}" -gt 0 ] || return 0
+    command -v dnf >/dev/null || fail "this host has neither apt nor dnf; install these, then run this command again: ${missing[*]}"
+    [ "$(id -u)" -eq 0 ] || fail "not root; run: sudo dnf install ${missing[*]}"
+    echo "installing: ${missing[*]}"
+    dnf install -y --setopt=strict=True --setopt=obsoletes=False --setopt=install_weak_deps=False "${missing[@]}" ||
+        fail "dnf cannot install ${missing[*]}. RHEL and its rebuilds have no containerd package of their own:" \
+            "enable EPEL or Docker's repository, then run this command again."
 }
 
 # Writes stdin to a file unless it is there as it should be; `changed` says whether anything was written.
@@ -98,8 +130,54 @@ binary() {
         "or build it (cargo build --release -p skiff)"
 }
 
+check_binary() { # FILE
+    local output
+    output=$(timeout 60 "$1" --version 2>&1) && [[ $output == skiff* ]] ||
+        fail "$1 does not run on this host: ${output:-no output}"$'\n'"Use a skiff release for Linux on $(uname -m)." \
+            "Nothing was changed."
+}
+
+check_package() { # FILE
+    local name architecture
+    command -v apt-get >/dev/null || fail "SKIFF_PACKAGE needs apt; on this host, use the .tar.gz archive"
+    name=$(dpkg-deb --field "$1" Package 2>/dev/null) && [ "$name" = skiff ] || fail "SKIFF_PACKAGE=$1 is not a skiff package"
+    architecture=$(dpkg-deb --field "$1" Architecture)
+    [ "$architecture" = "$(dpkg --print-architecture)" ] ||
+        fail "$1 is for $architecture; use the package for $(dpkg --print-architecture). Nothing was changed."
+}
+
+# Builds of one version can differ, so the files' checksums decide whether the package is already installed.
+install_package() { # FILE
+    ! installed skiff || [ "$(dpkg-deb --info "$1" md5sums)" != "$(dpkg-query --control-show skiff md5sums)" ] || return 0
+    apt_install "$(realpath "$1")"
+    changed=yes
+}
+
+# Prints the proxy variables that are set, as lines of a systemd environment file.
+proxy_variables() {
+    local name
+    for name in HTTP_PROXY HTTPS_PROXY NO_PROXY http_proxy https_proxy no_proxy; do
+        [ -z "${!name:-}" ] || printf '%s="%s"\n' "$name" "$(sed 's/["`$\\]/\\&/g' <<<"${!name}")"
+    done
+}
+
+start() { # ROLE SECONDS
+    local verb=start
+    [ "$changed" = no ] || verb=restart
+    if [ "$2" -eq 0 ]; then
+        systemctl --no-block "$verb" skiff.service
+        echo "skiff $1 is starting. See: systemctl status skiff, journalctl -u skiff"
+    elif timeout --foreground "$2" systemctl "$verb" skiff.service; then
+        echo "skiff $1 is running. See: systemctl status skiff, journalctl -u skiff"
+    else
+        journalctl --unit skiff.service --lines 20 --no-pager --output cat >&2 || true
+        fail "skiff $1 failed or was not ready within $2 s; its log is above. The service keeps trying to start."
+    fi
+}
+
 service() { # ROLE FLAGS
     local role=$1 token=${SKIFF_TOKEN:-} args=() file drop=/etc/systemd/system/skiff.service.d alone=no
+    local package=${SKIFF_PACKAGE:-} wait=${SKIFF_WAIT:-300} proxies binary=
     shift
     while [ $# -gt 0 ]; do
         case $1 in
@@ -122,42 +200,58 @@ service() { # ROLE FLAGS
     done
     [ "$(id -u)" -eq 0 ] || fail "installing a service requires root: run this command with sudo"
     command -v systemctl >/dev/null || fail "this host has no systemd: run \`skiff $role\` with its own init system"
-    file=$(binary)
-    packages "${run[@]}"
-    [[ $(readlink -f "$file") != */debug/skiff ]] ||
-        echo "install.sh: warning: $file is an unoptimized build. For real use, run: cargo build --release -p skiff" >&2
-    mkdir -p "$conf" "$drop" "${program%/*}"
-    [ "$file" = "$program" ] || put "$program" 755 <"$file"
+    [[ $wait =~ ^[0-9]+$ ]] || fail "SKIFF_WAIT must be a number of seconds, not $wait"
+    if [ -n "$package" ]; then
+        [ -z "${SKIFF_BINARY:-}" ] || fail "set only one of SKIFF_PACKAGE and SKIFF_BINARY"
+        check_package "$package"
+    elif ! installed skiff; then
+        binary=$(binary)
+        check_binary "$binary"
+    elif [ -n "${SKIFF_BINARY:-}" ] || [ -e "$here/skiff" ]; then
+        fail "skiff is installed as a package: upgrade it with a .deb file, or first run: sudo apt-get remove skiff"
+    fi
+    runtime_packages
+    mkdir -p "$conf" "$drop"
+    if [ -n "$package" ]; then
+        install_package "$package"
+    elif [ -n "$binary" ]; then
+        [[ $(readlink -f "$binary") != */debug/skiff ]] ||
+            echo "install.sh: warning: $binary is an unoptimized build. For real use, run: cargo build --release -p skiff" >&2
+        mkdir -p "${program%/*}"
+        [ "$binary" = "$program" ] || put "$program" 755 <"$binary"
+        put "$unit" 644 <"$here/systemd/skiff.service"
+        # Modules are the kernel's: a container that plays the host has those of its host.
+        if command -v modprobe >/dev/null; then
+            put /etc/modules-load.d/skiff.conf 644 <<<$'overlay\nbr_netfilter'
+        fi
+    fi
+    # A proxy's URL can contain a password.
+    proxies=$(proxy_variables)
+    [ -z "$proxies" ] || put "$conf/proxy.env" 600 <<<"$proxies"
     if [ -n "$token" ]; then
         put "$conf/token" 600 <<<"$token"
     fi
     [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file $conf/token "* ]] || args+=(--token-file "$conf/token")
     put "$conf/service.env" 644 <<<"SKIFF_ARGS=$role ${args[*]}"
-    put "$unit" 644 <"$here/systemd/skiff.service"
     if [ "$alone" = yes ]; then
         put "$drop/control-plane.conf" 644 <"$here/systemd/control-plane.conf"
     elif [ -e "$drop/control-plane.conf" ]; then
         rm -f "$drop/control-plane.conf"
         changed=yes
     fi
-    # Modules are the kernel's: a container that plays the host has those of its host.
-    if command -v modprobe >/dev/null; then
-        put /etc/modules-load.d/skiff.conf 644 <<<$'overlay\nbr_netfilter'
-        modprobe -a overlay br_netfilter 2>/dev/null || true
-    fi
+    modprobe -a overlay br_netfilter 2>/dev/null || true
     systemctl daemon-reload
     systemctl enable --quiet skiff.service
-    if [ "$changed" = yes ]; then
-        systemctl restart skiff.service
-    else
-        systemctl start skiff.service
-    fi
-    echo "skiff $role is running. See: systemctl status skiff, journalctl -u skiff"
+    start "$role" "$wait"
 }
 
 uninstall() {
     local data=() flags=() word words
     [ "${1:-}" != --data ] || data=(--data)
+    if installed skiff; then
+        apt_get "$([ "${#data[@]}" -gt 0 ] && echo purge || echo remove)" -y -q skiff
+        return
+    fi
     read -ra words <<<"$(sed -n 's/^SKIFF_ARGS=[a-z]* *//p' "$conf/service.env" 2>/dev/null)"
     # Of the service's flags those that say where things are.
     while [ "${#words[@]}" -gt 0 ]; do
@@ -179,7 +273,7 @@ uninstall() {
     fi
     rm -rf "$unit" /etc/systemd/system/skiff.service.d /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
     # With the data it knows the cluster without a token.
-    [ "${#data[@]}" -eq 0 ] || rm -f "$conf/token"
+    [ "${#data[@]}" -eq 0 ] || rm -f "$conf/token" "$conf/proxy.env"
     rmdir "$conf" 2>/dev/null || true
     systemctl daemon-reload
     echo "skiff is uninstalled$([ "${#data[@]}" -gt 0 ] || echo "; its data remains in /var/lib/skiff, or in the directory set with --data-dir")"
@@ -189,12 +283,15 @@ case "${1:-}" in
     --server | --agent) role=${1#--}; shift; service "$role" "$@"; exit ;;
     --uninstall) uninstall "${2:-}"; exit ;;
 esac
+[ $# -gt 0 ] || { runtime_packages; exit; }
+command -v apt-get >/dev/null || fail "$1 needs Debian or Ubuntu. To build elsewhere, install Rust, gcc and protoc yourself."
 wanted=("${run[@]}") programs=()
 for arg in "$@"; do
     case "$arg" in
         --build) wanted+=("${build[@]}") ;;
         --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
         --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
+        --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
         --test) wanted+=("${build[@]}" "${test[@]}") programs+=(etcd) ;;
         --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;
         *) echo "install.sh: unknown argument $arg; see the usage at the top of this file" >&2; exit 2 ;;
