@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Holds the walls of the house: the arrows between crates (the table in ARCHITECTURE.md), where
 dependencies that touch the world may stand, which files are pure, that unsafe code says why it
-is sound, that every declared dependency is used, and whose code under which licence we build with (deny.toml's lists).
+is sound, that every declared dependency is used, that skiffctl stays portable, and whose code under which licence we build with (deny.toml's lists).
 
 Reads `cargo metadata` and the sources; writes nothing."""
 
+import itertools
 import json
 import pathlib
 import re
@@ -38,6 +39,13 @@ FOR_TESTS = re.compile(r"^( *)#\[cfg\(test\)\]\n(?:\1(?:#\[|//).*\n)*(?:.*[;,}]$
 # What generated code uses, by crate: it stands in no source file.
 GENERATED = {("skiff-proto", "tonic-prost")}
 REGISTRY = "registry+"
+# The other systems that skiffctl builds for, each with a pattern for the crates that do not work there.
+LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-plugin|containerd-client"
+CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
+CLIENT_CRATES = {"cel", "cli", "client", "kinds", "kit", "proto"}
+# Within those crates, these files are compiled only for some systems.
+PLATFORM_FILES = {"cli/src/platform/unix.rs", "kit/src/memory.rs"}
+UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 
 
 def metadata(*flags):
@@ -141,6 +149,27 @@ def unused(packages):
                 yield f"{package['name']}: {dependency['name']} is declared and not used"
 
 
+def client_dependencies():
+    """`cargo tree` resolves features as a build of skiff-cli alone does, which `cargo metadata` cannot."""
+    for target, unavailable in CLIENT_TARGETS.items():
+        flags = f"--locked -p skiff-cli --target {target} --edges normal,no-proc-macro --prefix none".split()
+        tree = subprocess.run(["cargo", "tree", *flags], cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True)
+        for name in {line.split()[0] for line in tree.stdout.splitlines()}:
+            if re.fullmatch(unavailable, name):
+                yield f"skiff-cli depends on {name}, which does not work on {target}: make it a target-specific dependency"
+
+
+def client_sources(sources):
+    for path in sources:
+        name = path.relative_to(ROOT)
+        is_built = name.parts[0] in CLIENT_CRATES and name.parts[1] == "src" and not path.stem.endswith("tests")
+        if not is_built or str(name) in PLATFORM_FILES:
+            continue
+        for (_, above), (number, line) in itertools.pairwise([(0, ""), *code(path)]):
+            if (found := UNIX_API.search(line)) and above.strip() != "#[cfg(unix)]":
+                yield f"{name}:{number}: {found.group(0)} does not build for Windows: see cli/src/platform"
+
+
 def permitted(licence, allowed):
     """Whether an SPDX expression can be met by the allowed ones."""
     text = licence.replace("/", " OR ")
@@ -171,6 +200,7 @@ def main():
     packages = metadata("--no-deps")["packages"]
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
     faults = {*arrows(packages), *layering(), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
+    faults |= {*client_dependencies(), *client_sources(sources)}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)
     if faults:

@@ -130,8 +130,12 @@ pub fn who(global: &Global) -> anyhow::Result<Caller> {
     let mut found = match (files.found(), in_pod()) {
         (false, Some(config)) if global.kubeconfig.is_none() => caller(&config, global)?,
         (false, _) if global.server.is_none() => anyhow::bail!(
-            "no usable kubeconfig at {}: start the server, or specify a file with --kubeconfig",
-            files.shown()
+            "no usable kubeconfig at {}: {}, or specify a file with --kubeconfig",
+            files.shown(),
+            match crate::program() {
+                "skiffctl" => "copy one from a server",
+                _ => "start the server",
+            }
         ),
         _ => caller(&files.merged(), global)?,
     };

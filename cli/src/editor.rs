@@ -1,12 +1,12 @@
 //! The user's editor: a text goes into a file for the owner's eyes only, and comes back changed.
 
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, bail};
 use clap::Args;
+
+use crate::platform;
 
 /// A text that is being edited. Its file stays until `done`, so that no work is lost.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Draft {
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Editing {
     /// Use CRLF line endings in the file to edit
-    #[arg(long)]
+    #[arg(long, default_value_t = platform::EDITS_WITH_CRLF)]
     windows_line_endings: bool,
 }
 
@@ -34,18 +34,15 @@ impl Draft {
     /// What the user makes of the text.
     pub fn edit(&self, text: &str) -> anyhow::Result<String> {
         let told = || format!("write {}", self.path.display());
-        let mut options = std::fs::OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600).open(&self.path);
+        let file =
+            platform::private_file().write(true).create(true).truncate(true).open(&self.path);
         let given = if self.windows { text.replace('\n', "\r\n") } else { text.to_owned() };
         file.with_context(told)?.write_all(given.as_bytes()).with_context(told)?;
         let editor =
             ["KUBE_EDITOR", "EDITOR"].into_iter().filter_map(|name| std::env::var(name).ok());
         let editor = editor.into_iter().find(|editor| !editor.trim().is_empty());
-        let editor = editor.unwrap_or_else(|| "vi".to_owned());
-        // It may have arguments of its own: code --wait
-        let status = Command::new("sh")
-            .args(["-c", &format!("{editor} \"$1\""), "sh"])
-            .arg(&self.path)
+        let editor = editor.unwrap_or_else(|| platform::DEFAULT_EDITOR.to_owned());
+        let status = platform::editor_command(&editor, &self.path)
             .status()
             .with_context(|| format!("run the editor {editor:?}"))?;
         if !status.success() {

@@ -7,14 +7,19 @@ use clap::Args;
 
 use crate::duration::GoDuration;
 
-/// `kubectl` when it is called so, through a link or under that name; else `skiff`.
+/// The name for messages and completions: `skiff`, `skiffctl` or `kubectl`.
 pub fn program() -> &'static str {
+    program_or("skiff")
+}
+
+/// `kubectl` if the binary was started under that name, else `own_name`. The first call decides.
+pub(crate) fn program_or(own_name: &'static str) -> &'static str {
     static PROGRAM: OnceLock<&str> = OnceLock::new();
     PROGRAM.get_or_init(|| {
         let called = std::env::args_os().next().unwrap_or_default();
         match Path::new(&called).file_stem().is_some_and(|name| name == "kubectl") {
             true => "kubectl",
-            false => "skiff",
+            false => own_name,
         }
     })
 }

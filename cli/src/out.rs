@@ -7,7 +7,7 @@
 use std::fmt::Arguments;
 use std::io::{Error, ErrorKind, Write, stderr, stdout};
 
-use nix::sys::signal::{SigHandler, Signal, raise, signal};
+use crate::platform;
 
 /// Prints a line, as `println!` does.
 macro_rules! outln {
@@ -40,7 +40,9 @@ pub fn print(text: Arguments<'_>) {
 /// Prints bytes, and lets them be seen at once.
 pub fn bytes(data: &[u8]) {
     let mut stdout = stdout().lock();
-    stdout.write_all(data).and_then(|()| stdout.flush()).unwrap_or_else(|error| end(&error));
+    platform::write_bytes(&mut stdout, data)
+        .and_then(|()| stdout.flush())
+        .unwrap_or_else(|error| end(&error));
 }
 
 /// Shows what was printed so far; for verbs that go on.
@@ -50,9 +52,7 @@ pub fn flush() {
 
 fn end(error: &Error) {
     if error.kind() == ErrorKind::BrokenPipe {
-        // SAFETY: the default action is no code of ours.
-        let _ = unsafe { signal(Signal::SIGPIPE, SigHandler::SigDfl) };
-        let _ = raise(Signal::SIGPIPE);
+        platform::exit_on_broken_pipe();
     }
     tell(format_args!("error: write to standard output: {error}\n"));
     std::process::exit(1);

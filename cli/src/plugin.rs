@@ -1,8 +1,6 @@
 //! Programs on the PATH that are called `kubectl-NAME` are verbs, too.
 
 use std::ffi::OsString;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,7 +10,7 @@ use clap::error::{ContextKind, ErrorKind};
 use crate::help::Layout;
 use crate::out::{errln, outln};
 use crate::verbs::completion;
-use crate::{flags, program};
+use crate::{flags, platform, program};
 
 const PREFIX: &str = "kubectl-";
 
@@ -59,15 +57,11 @@ fn folders() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
 }
 
-fn is_program(path: &Path) -> bool {
-    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-}
-
 fn within(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let paths = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
     let mut paths: Vec<PathBuf> =
-        paths.map(|entry| entry.path()).filter(|path| is_program(path)).collect();
+        paths.map(|entry| entry.path()).filter(|path| platform::is_program(path)).collect();
     paths.sort();
     paths
 }
@@ -82,7 +76,7 @@ pub fn parse<C: clap::Parser>(layout: &Layout) -> C {
             let words = words.get(1..).unwrap_or_default();
             if let Some((path, rest)) = find(words, &folders()) {
                 // It comes back only when the program cannot be started.
-                let failed = Command::new(&path).args(&words[rest..]).exec();
+                let failed = platform::exec(Command::new(&path).args(&words[rest..]));
                 errln!("error: run {}: {failed}", path.display());
                 std::process::exit(1);
             }
@@ -104,19 +98,22 @@ fn find(words: &[OsString], folders: &[PathBuf]) -> Option<(PathBuf, usize)> {
     let names: Vec<String> = words
         .iter()
         .map_while(|word| {
-            word.to_str().filter(|word| !word.starts_with('-') && !word.contains('/'))
+            word.to_str()
+                .filter(|word| !word.starts_with('-') && !word.contains(std::path::is_separator))
         })
         .map(|word| word.replace('-', "_"))
         .collect();
     (1..=names.len()).rev().find_map(|count| {
         let name = format!("{PREFIX}{}", names[..count].join("-"));
-        let path = folders.iter().map(|folder| folder.join(&name)).find(|path| is_program(path));
+        let path = folders.iter().find_map(|folder| platform::find_program(folder, &name));
         Some((path?, count))
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! From a merged kubeconfig and the flags to a server and to what proves who speaks.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, bail};
 use base64::Engine;
@@ -164,7 +164,7 @@ fn of_program(exec: &Value) -> anyhow::Result<Value> {
     let (name, version) = (text(exec, &["command"]), text(exec, &["apiVersion"]));
     let info =
         json!({"apiVersion": version, "kind": "ExecCredential", "spec": {"interactive": false}});
-    let mut command = Command::new(name);
+    let mut command = crate::platform::command(name);
     let args = exec["args"].as_array().into_iter().flatten().filter_map(Value::as_str);
     command.args(args).env("KUBERNETES_EXEC_INFO", info.to_string());
     for variable in exec["env"].as_array().into_iter().flatten() {

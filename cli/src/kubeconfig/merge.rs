@@ -59,7 +59,7 @@ fn absolute(mut entry: Value, key: &str, folder: Option<&Path>) -> Value {
         // A bare name is looked for on the PATH.
         let command = fields.get_mut("exec").and_then(|exec| exec.get_mut("command"));
         if let Some(Value::String(path)) = command
-            && path.contains('/')
+            && path.contains(std::path::is_separator)
         {
             *path = folder.join(&*path).display().to_string();
         }

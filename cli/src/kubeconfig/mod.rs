@@ -2,21 +2,18 @@
 //! does not know.
 
 pub mod credentials;
+mod default;
 pub mod edit;
 mod merge;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context;
 use serde_json::{Value, json};
 
-use crate::{Global, program};
+use crate::Global;
 pub use merge::{LISTS, entry, merged};
 
-/// Where `skiff server` writes its kubeconfig.
-const OF_SERVER: &str = "/etc/skiff/skiff.yaml";
-/// Below the user's home.
-const OF_USER: &str = ".kube/config";
 const MAX_BYTES: u64 = 16 << 20;
 
 /// One file; an empty tree where there is none yet.
@@ -37,7 +34,7 @@ pub struct Files {
 impl Files {
     /// `--kubeconfig`, or all that `$KUBECONFIG` names, or the user's or the server's own.
     pub fn load(global: &Global) -> anyhow::Result<Self> {
-        let paths = paths(global);
+        let paths = paths(global)?;
         let files = paths.into_iter().map(File::load).collect::<anyhow::Result<_>>()?;
         Ok(Self { files, explicit: global.kubeconfig.is_some() })
     }
@@ -94,9 +91,9 @@ impl Files {
     }
 }
 
-fn paths(global: &Global) -> Vec<PathBuf> {
+fn paths(global: &Global) -> anyhow::Result<Vec<PathBuf>> {
     if let Some(path) = &global.kubeconfig {
-        return vec![path.clone()];
+        return Ok(vec![path.clone()]);
     }
     if let Some(list) = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()) {
         let mut paths = Vec::new();
@@ -106,19 +103,10 @@ fn paths(global: &Global) -> Vec<PathBuf> {
             }
         }
         if !paths.is_empty() {
-            return paths;
+            return Ok(paths);
         }
     }
-    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
-    let of_user = home.map(|home| Path::new(&home).join(OF_USER));
-    let of_server = PathBuf::from(OF_SERVER);
-    let order = match program() {
-        "kubectl" => [of_user.clone(), Some(of_server.clone())],
-        _ => [Some(of_server.clone()), of_user.clone()],
-    };
-    let there = order.iter().flatten().find(|path| path.exists()).cloned();
-    // A new one is the user's, if it is kubectl that is asked.
-    vec![there.or(of_user.filter(|_| program() == "kubectl")).unwrap_or(of_server)]
+    Ok(vec![default::path()?])
 }
 
 /// The part of a YAML error that is safe to show. The rest quotes the file, which holds keys.

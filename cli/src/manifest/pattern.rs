@@ -1,8 +1,8 @@
 //! Files by a pattern, as Go's `filepath.Glob` finds them: `*` and `?` stand for anything within one name, `[a-z]` and
-//! `[^a-z]` for one character, and after `\` a character is itself.
+//! `[^a-z]` for one character, and after `\` a character is itself. On Windows, `\` separates names instead.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf, is_separator};
 
 #[derive(Debug, PartialEq)]
 enum Token {
@@ -19,9 +19,11 @@ enum Token {
 
 /// What is there, by name within each folder. `None`: it is no pattern.
 pub fn glob(pattern: &str) -> Option<Vec<PathBuf>> {
-    let root = if pattern.starts_with('/') { "/" } else { "" };
-    let mut found = vec![PathBuf::from(root)];
-    for part in pattern.split('/').filter(|part| !part.is_empty()) {
+    let is_root = |part: &Component| matches!(part, Component::Prefix(_) | Component::RootDir);
+    let root: PathBuf = Path::new(pattern).components().take_while(is_root).collect();
+    let below_root = pattern.get(root.as_os_str().len()..).unwrap_or_default();
+    let mut found = vec![root];
+    for part in below_root.split(is_separator).filter(|part| !part.is_empty()) {
         let tokens = tokens(part)?;
         found = found.iter().flat_map(|folder| within(folder, part, &tokens)).collect();
     }

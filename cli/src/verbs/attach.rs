@@ -78,9 +78,9 @@ impl Attach {
         let code = streams::print(output, raw).await;
         drop(guard);
         if raw && !self.quiet && text(&pod, &["spec", "restartPolicy"]) == "Always" {
-            let pod = &target.name;
+            let (program, pod) = (crate::program(), &target.name);
             outln!(
-                "Session ended, resume using 'skiff attach {pod} -c {name} -i -t' command when the pod is running"
+                "Session ended, resume using '{program} attach {pod} -c {name} -i -t' command when the pod is running"
             );
         }
         code

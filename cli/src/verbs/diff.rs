@@ -1,8 +1,7 @@
 //! `diff`: what `apply` would change, as the server would have it.
 
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::Context;
 use clap::Args;
@@ -19,7 +18,7 @@ use super::writing::create_body;
 use crate::connect::{Session, explain};
 use crate::manifest::{Document, text};
 use crate::out::{errln, out};
-use crate::{colour, output, terminal};
+use crate::{colour, output, platform, terminal};
 
 #[derive(Debug, Args)]
 pub struct Diff {
@@ -58,7 +57,7 @@ impl Folders {
         let suffix = skiff_kit::tls::random_text(10)?;
         let folder = |name: &str| {
             let path = std::env::temp_dir().join(format!("{name}-{suffix}"));
-            let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
+            let made = platform::private_directory().create(&path);
             made.with_context(|| format!("make {}", path.display())).map(|()| path)
         };
         Ok(Self { live: folder("LIVE")?, merged: folder("MERGED")? })
@@ -168,7 +167,8 @@ impl Diff {
 
 fn file_name(info: &ResourceInfo, target: &Target) -> String {
     let version = info.resource.api_version().replace('/', ".");
-    format!("{version}.{}.{}.{}", info.kind, target.namespace, target.name)
+    let name = format!("{version}.{}.{}.{}", info.kind, target.namespace, target.name);
+    platform::escape_file_name(name)
 }
 
 /// Secrets stay untold; whether they differ does not.
@@ -198,13 +198,13 @@ fn compare(folders: &Folders) -> anyhow::Result<i32> {
     let words = own.unwrap_or_else(|| "diff -u -N".to_owned());
     let mut words = words.split_whitespace();
     let program = words.next().unwrap_or("diff");
-    let mut command = Command::new(program);
+    let mut command = platform::command(program);
     command.args(words).args([&folders.live, &folders.merged]);
     if coloured {
         command.stdout(Stdio::piped());
     }
     let done = command.spawn().and_then(|child| child.wait_with_output());
-    let done = done.with_context(|| format!("failed to run {program:?}"))?;
+    let done = done.with_context(|| format!("failed to run {program:?}{}", platform::DIFF_HINT))?;
     out!("{}", colour::differences(&String::from_utf8_lossy(&done.stdout)));
     let status = done.status;
     match status.code() {

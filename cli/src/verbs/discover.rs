@@ -132,7 +132,7 @@ impl Version {
             if let Some(server) = server {
                 outln!("Server Version: {}", text(&server, &["gitVersion"]));
                 // kubectl says no more.
-                if program() == "skiff" {
+                if program() != "kubectl" {
                     let rows = machines::versions(global).await;
                     out!("{}", table::layout(&["MACHINE", "SKIFF"], &rows, !rows.is_empty()));
                 }

@@ -18,12 +18,12 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use nix::sys::socket::{setsockopt, sockopt};
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::dialer_speaking;
 use skiff_kit::http::SendRequest;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 
 use crate::duration::GoDuration;
@@ -85,11 +85,7 @@ impl Proxy {
     pub async fn run(self, caller: Caller) -> anyhow::Result<i32> {
         let gate = Arc::new(self.gate(&caller)?);
         if let Some(path) = &self.unix_socket {
-            // One that nobody serves any more is in the way.
-            if std::os::unix::net::UnixStream::connect(path).is_err() {
-                let _ = std::fs::remove_file(path);
-            }
-            let listener = UnixListener::bind(path)
+            let listener = crate::platform::listen_on_socket(path)
                 .with_context(|| format!("cannot listen on {}", path.display()))?;
             outln!("Starting to serve on {}", path.display());
             flush();
@@ -228,10 +224,9 @@ impl Gate {
         let stream = self.dialer.dial().await.context("the API server cannot be reached")?;
         if let Some(interval) = self.keepalive {
             let socket = stream.inner().get_ref().0.get_ref();
-            let seconds = u32::try_from(interval.as_secs().max(1)).unwrap_or(u32::MAX);
-            setsockopt(socket, sockopt::KeepAlive, &true)?;
-            setsockopt(socket, sockopt::TcpKeepIdle, &seconds)?;
-            setsockopt(socket, sockopt::TcpKeepInterval, &seconds)?;
+            let interval = interval.max(Duration::from_secs(1));
+            let keepalive = TcpKeepalive::new().with_time(interval).with_interval(interval);
+            SockRef::from(socket).set_tcp_keepalive(&keepalive)?;
         }
         Ok(skiff_kit::http::connect(stream.into_inner()).await?)
     }

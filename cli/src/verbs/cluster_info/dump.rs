@@ -1,8 +1,7 @@
 //! `cluster-info dump`: what somebody needs who looks for a fault: objects, events and logs.
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -136,10 +135,13 @@ impl Dump {
         let path = self.path(file);
         let told = || format!("write {}", path.display());
         if let Some(folder) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder).with_context(told)?;
+            crate::platform::private_directory()
+                .recursive(true)
+                .create(folder)
+                .with_context(told)?;
         }
-        let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600).open(&path);
+        let mut options = crate::platform::private_file();
+        let file = options.write(true).create(true).truncate(true).open(&path);
         file.map(drop).with_context(told)
     }
 

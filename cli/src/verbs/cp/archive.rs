@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, Path, PathBuf, is_separator};
 
 use anyhow::Context;
 use tar::{Archive, Builder, EntryType};
@@ -13,7 +13,12 @@ use tar::{Archive, Builder, EntryType};
 /// name.
 pub fn remote_place(path: &str, into: Option<&Path>) -> anyhow::Result<(String, OsString)> {
     if let Some(source) = into {
-        let name = match source.to_string_lossy().trim_end_matches('/').rsplit('/').next() {
+        let name = match source
+            .to_string_lossy()
+            .trim_end_matches(is_separator)
+            .rsplit(is_separator)
+            .next()
+        {
             Some(".") => Some(OsString::new()),
             Some("..") => fs::canonicalize(source)?.file_name().map(ToOwned::to_owned),
             _ => source.file_name().map(ToOwned::to_owned),
@@ -61,19 +66,21 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Res
             continue;
         };
         let rest = name.strip_prefix(&prefix).context("tar contents corrupted")?;
+        let kind = entry.header().entry_type();
+        // A single file that is copied into a directory keeps its name.
+        let keeps_name = rest.as_os_str().is_empty() && !kind.is_dir() && destination.is_dir();
+        let rest = if keeps_name { Path::new(name.file_name().unwrap_or_default()) } else { rest };
+        if !crate::platform::has_valid_names(rest) {
+            skipped.push(format!("skipping {name:?}, which is not a valid name on this system"));
+            continue;
+        }
         let mut to = destination.to_owned();
-        match entry.header().entry_type() {
+        to.extend(rest);
+        match kind {
             EntryType::Directory => {
-                to.push(rest);
                 fs::create_dir_all(&to).with_context(|| to.display().to_string())?;
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                if !rest.as_os_str().is_empty() {
-                    to.push(rest);
-                } else if to.is_dir() {
-                    // A single file, copied into a folder.
-                    to.push(name.file_name().unwrap_or_default());
-                }
                 write(&mut entry, &to).with_context(|| to.display().to_string())?;
             }
             EntryType::Symlink | EntryType::Link => {

@@ -51,9 +51,9 @@ enum FileSpec<'a> {
 
 impl<'a> FileSpec<'a> {
     fn parse(text: &'a str) -> anyhow::Result<Self> {
-        // A colon behind a slash that begins a path belongs to a name: ./a:b
-        let Some((pod, path)) = text.split_once(':').filter(|_| !text.starts_with(['.', '/']))
-        else {
+        // In these paths a colon does not follow a pod's name: ./a:b, /a:b, and C:\a on Windows.
+        let is_local = text.starts_with('.') || Path::new(text).has_root();
+        let Some((pod, path)) = text.split_once(':').filter(|_| !is_local) else {
             anyhow::ensure!(!text.is_empty(), "filepath can not be empty");
             return Ok(Self::Local(Path::new(text)));
         };
@@ -213,7 +213,7 @@ impl Remote<'_> {
                         return Ok(0);
                     }
                 }
-                ExecOutput::Stderr(data) => io::stderr().write_all(&data)?,
+                ExecOutput::Stderr(data) => crate::platform::write_bytes(&mut io::stderr(), &data)?,
                 ExecOutput::Exit(code) => return Ok(code),
             }
         }

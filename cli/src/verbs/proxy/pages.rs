@@ -32,7 +32,9 @@ impl Pages {
     fn find(&self, path: &str) -> Option<PathBuf> {
         let name = decoded(path.strip_prefix(&self.prefix)?)?;
         let name = Path::new(&name);
-        if !name.components().all(|part| matches!(part, Component::Normal(_))) {
+        if !name.components().all(|part| matches!(part, Component::Normal(_)))
+            || !crate::platform::has_valid_names(name)
+        {
             return None;
         }
         let file = self.folder.join(name);
