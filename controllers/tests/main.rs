@@ -2,5 +2,6 @@
 
 mod controllers;
 mod job_histories;
+mod outage;
 mod sets;
 mod support;

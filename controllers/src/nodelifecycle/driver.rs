@@ -2,7 +2,7 @@
 //! acted on: the timer set for its expiry finds the note.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -31,6 +31,8 @@ pub struct NodeLifecycleController {
     recorder: Recorder,
     grace: Duration,
     in_process_node: Option<String>,
+    /// The time of the first reconcile.
+    started: OnceLock<Instant>,
     heard: Mutex<HashMap<String, Heard>>,
     /// When a node of this zone was last given up.
     given_up: Mutex<HashMap<String, Instant>>,
@@ -42,8 +44,8 @@ struct Heard {
     /// How long the node's Lease lasts, as it has said last. A Lease that is taken away, alone or
     /// with its namespace, says nothing else: the node makes it anew when it is to be renewed.
     lasts: Duration,
-    /// First sight of taints that do not tell their time.
-    taints: HashMap<(String, String), SystemTime>,
+    /// When each `NoExecute` taint was first observed, by key and value.
+    taints: HashMap<(String, String), Instant>,
 }
 
 impl Default for Heard {
@@ -61,6 +63,7 @@ impl NodeLifecycleController {
             recorder: context.recorder("node-controller"),
             grace: context.config.node_monitor_grace,
             in_process_node: context.config.in_process_node.clone(),
+            started: OnceLock::new(),
             heard: Mutex::default(),
             given_up: Mutex::default(),
         });
@@ -168,24 +171,32 @@ impl NodeLifecycleController {
         self.grace.max(self.heard().get(node).map_or(Duration::ZERO, |heard| heard.lasts))
     }
 
-    fn first_seen(&self, node: &str, taint: &Taint) -> SystemTime {
-        let now = SystemTime::now();
+    /// As in Kubernetes, tolerations count from when this controller first observed the taint.
+    /// `timeAdded` would include an outage of the control plane, when no node could report. For the
+    /// same reason, a node that is not ready keeps its pods for one grace period after the start.
+    fn evicts_from(&self, node: &str, taint: &Taint, started: Instant, now: Instant) -> Instant {
+        let key = (taint.key.clone(), taint.value.clone());
         let mut heard = self.heard();
-        let Some(heard) = heard.get_mut(node) else { return now };
-        *heard.taints.entry((taint.key.clone(), taint.value.clone())).or_insert(now)
+        let seen = heard.get_mut(node).map_or(now, |heard| *heard.taints.entry(key).or_insert(now));
+        match [NOT_READY, UNREACHABLE].contains(&&*taint.key) {
+            true => seen.max(started + self.grace),
+            false => seen,
+        }
     }
 
     fn forget_taints(&self, node: &Entry<Node>) {
         if let Some(heard) = self.heard().get_mut(node.object.name()) {
             let taints = &node.value.spec.taints;
             heard.taints.retain(|(key, value), _| {
-                taints.iter().any(|t| t.key == *key && t.value == *value)
+                taints.iter().any(|t| t.effect == NO_EXECUTE && t.key == *key && t.value == *value)
             });
         }
     }
 
     fn plan(&self, node: &Entry<Node>) -> Plan {
         let name = node.object.name();
+        let now = Instant::now();
+        let started = *self.started.get_or_init(|| now);
         self.forget_taints(node);
         let silent_in = self.silent_in(name);
         // One that has just come says nothing yet.
@@ -199,8 +210,9 @@ impl NodeLifecycleController {
             node: &node.value,
             silent_in,
             may_evict,
-            first_seen: &|taint| self.first_seen(name, taint),
+            evicts_from: &|taint| self.evicts_from(name, taint, started, now).into_std(),
             now: SystemTime::now(),
+            monotonic_now: now.into_std(),
         };
         let mut plan = plan::plan(&observed, || self.caches.pods.by(&term::node(name)));
         plan.recheck = plan.recheck.into_iter().chain(again).min();

@@ -1,7 +1,7 @@
 //! When a pod has to leave a tainted node. Pure.
 
 use std::slice;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant};
 
 use skiff_proto::model::{Taint, Toleration};
 use skiff_proto::placement::tolerates;
@@ -15,23 +15,20 @@ pub enum Eviction {
     After(Duration),
 }
 
-/// A taint with the time it has been there; for those without `timeAdded` the time it was
-/// first seen.
+/// A taint, and the time from which tolerations of it count. No pod is evicted before that time.
 pub struct Since<'a> {
     pub taint: &'a Taint,
-    pub since: SystemTime,
+    pub since: Instant,
 }
 
-pub fn eviction(taints: &[Since<'_>], tolerations: &[Toleration], now: SystemTime) -> Eviction {
+pub fn eviction(taints: &[Since<'_>], tolerations: &[Toleration], now: Instant) -> Eviction {
     let mut first: Option<Duration> = None;
     for Since { taint, since } in taints.iter().filter(|t| t.taint.effect == NO_EXECUTE) {
-        let Some(toleration) = tolerations.iter().find(|t| tolerates(slice::from_ref(t), taint))
-        else {
-            return Eviction::Now;
-        };
-        let Some(seconds) = toleration.toleration_seconds else { continue };
-        let stays = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        let left = stays.saturating_sub(now.duration_since(*since).unwrap_or_default());
+        let toleration = tolerations.iter().find(|t| tolerates(slice::from_ref(t), taint));
+        let Some(seconds) = toleration.map_or(Some(0), |t| t.toleration_seconds) else { continue };
+        let left = Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+            .saturating_add(since.saturating_duration_since(now))
+            .saturating_sub(now.saturating_duration_since(*since));
         first = Some(first.map_or(left, |known| known.min(left)));
     }
     match first {
@@ -51,7 +48,7 @@ mod tests {
         let taints: Vec<Taint> = serde_json::from_value(taints).expect("taints");
         let tolerations: Vec<Toleration> =
             serde_json::from_value(tolerations).expect("tolerations");
-        let since = SystemTime::UNIX_EPOCH;
+        let since = Instant::now();
         let seen: Vec<Since<'_>> = taints.iter().map(|taint| Since { taint, since }).collect();
         let now = since + Duration::from_secs(100);
         assert_eq!(eviction(&seen, &tolerations, now), expected);

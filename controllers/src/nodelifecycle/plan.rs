@@ -1,6 +1,6 @@
 //! What to do about one node and its pods. Pure.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use skiff_proto::model::{Node, Taint};
 use skiff_proto::{Condition, ObjectKey, Timestamp};
@@ -16,9 +16,12 @@ pub struct Observed<'a> {
     pub silent_in: Duration,
     /// Whether pods may have to leave the node because it is not ready: see `zones`.
     pub may_evict: bool,
-    /// When a taint without `timeAdded` was first seen.
-    pub first_seen: &'a dyn Fn(&Taint) -> SystemTime,
+    /// The time from which tolerations of a `NoExecute` taint count.
+    pub evicts_from: &'a dyn Fn(&Taint) -> Instant,
+    /// For timestamps.
     pub now: SystemTime,
+    /// For tolerations, which must not expire because the system clock is set.
+    pub monotonic_now: Instant,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -60,14 +63,11 @@ pub fn plan(observed: &Observed<'_>, pods: impl FnOnce() -> Vec<Pod>) -> Plan {
     // A silent node is looked at again when its Lease or status speaks.
     let mut recheck = (!silent).then_some(observed.silent_in);
     if unknown || evicting {
-        let mut dated: Vec<Since<'_>> = Vec::new();
-        for taint in &taints {
-            let added = taint.time_added.map(|at| at.system_time());
-            let since = added.unwrap_or_else(|| (observed.first_seen)(taint));
-            dated.push(Since { taint, since });
-        }
+        let no_execute = taints.iter().filter(|taint| taint.effect == NO_EXECUTE);
+        let dated: Vec<Since<'_>> =
+            no_execute.map(|taint| Since { taint, since: (observed.evicts_from)(taint) }).collect();
         for pod in pods() {
-            let next = judge(&pod, unknown, &dated, observed.now, &mut actions);
+            let next = judge(&pod, unknown, &dated, observed.monotonic_now, &mut actions);
             recheck = recheck.into_iter().chain(next).min();
         }
     }
@@ -78,7 +78,7 @@ fn judge(
     pod: &Pod,
     unknown: bool,
     taints: &[Since<'_>],
-    now: SystemTime,
+    now: Instant,
     actions: &mut Vec<Action>,
 ) -> Option<Duration> {
     if unknown && pod.value.ready {
@@ -137,12 +137,14 @@ mod tests {
 
     fn run(node: &Node, silent_in: u64, may_evict: bool, pods: Vec<Pod>) -> Plan {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(NOW);
+        let monotonic_now = Instant::now();
         let observed = Observed {
             node,
             silent_in: Duration::from_secs(silent_in),
             may_evict,
-            first_seen: &|_| now,
+            evicts_from: &|_| monotonic_now,
             now,
+            monotonic_now,
         };
         plan(&observed, || pods)
     }

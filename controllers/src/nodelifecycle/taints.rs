@@ -57,7 +57,6 @@ pub fn wanted(node: &Node, conditions: &[Condition], evict: bool, now: Timestamp
     taints.extend(ours.into_iter().map(|(key, effect)| Taint {
         key: key.into(),
         effect: effect.into(),
-        // Tolerations count from here.
         time_added: (effect == NO_EXECUTE).then_some(now),
         ..Taint::default()
     }));

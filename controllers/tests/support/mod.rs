@@ -20,7 +20,11 @@ pub struct Cluster {
 
 impl Cluster {
     pub async fn start(lag: u64, config: Config) -> Self {
-        let api = FakeApi::late(Duration::from_millis(lag));
+        Self::start_on(FakeApi::late(Duration::from_millis(lag)), config).await
+    }
+
+    /// Starts on an API server that may already have objects.
+    pub async fn start_on(api: Arc<FakeApi>, config: Config) -> Self {
         let stop = CancellationToken::new();
         api.put(&resource::NAMESPACES, object("Namespace", "", "shop", json!({})));
         let (sender, ready) = tokio::sync::oneshot::channel();
