@@ -1,5 +1,5 @@
-//! Compiles the two freestanding programs in `pause/` (the pause program of a sandbox and the logger of a
-//! container) to static executables, which the crate embeds.
+//! Compiles the freestanding programs in `pause/` to static executables, which the crate embeds: the pause
+//! program of a sandbox, the logger of a container, and the web server of `skiff demo`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::process::Command;
 fn main() {
     let out = PathBuf::from(std::env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
     println!("cargo::rerun-if-changed=pause");
-    for program in ["pause", "logger"] {
+    for program in ["pause", "logger", "hello"] {
         compile(program, &out.join(program));
     }
 }

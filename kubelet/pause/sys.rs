@@ -35,7 +35,13 @@ pub mod number {
     pub const CLOSE: usize = 3;
     pub const LSEEK: usize = 8;
     pub const RT_SIGPROCMASK: usize = 14;
+    pub const SOCKET: usize = 41;
+    pub const SHUTDOWN: usize = 48;
+    pub const BIND: usize = 49;
+    pub const LISTEN: usize = 50;
+    pub const SETSOCKOPT: usize = 54;
     pub const WAIT4: usize = 61;
+    pub const UNAME: usize = 63;
     pub const RT_SIGTIMEDWAIT: usize = 128;
     pub const CLOCK_GETTIME: usize = 228;
     pub const EXIT_GROUP: usize = 231;
@@ -43,6 +49,7 @@ pub mod number {
     pub const UNLINKAT: usize = 263;
     pub const RENAMEAT: usize = 264;
     pub const PPOLL: usize = 271;
+    pub const ACCEPT4: usize = 288;
     pub const SIGNALFD4: usize = 289;
 }
 
@@ -62,6 +69,13 @@ pub mod number {
     pub const CLOCK_GETTIME: usize = 113;
     pub const RT_SIGPROCMASK: usize = 135;
     pub const RT_SIGTIMEDWAIT: usize = 137;
+    pub const UNAME: usize = 160;
+    pub const SOCKET: usize = 198;
+    pub const BIND: usize = 200;
+    pub const LISTEN: usize = 201;
+    pub const SETSOCKOPT: usize = 208;
+    pub const SHUTDOWN: usize = 210;
+    pub const ACCEPT4: usize = 242;
     pub const WAIT4: usize = 260;
 }
 

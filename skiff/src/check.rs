@@ -11,7 +11,7 @@ use skiff_proxy::firewall::Port;
 use crate::agent::join::explain;
 use crate::agent::{place, towards};
 use crate::config::groups::{FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};
-use crate::config::{ServerArgs, ServerConfig};
+use crate::config::{DATA_DIR, ServerArgs, ServerConfig};
 use crate::server::{firewall, network};
 
 /// For a server to answer.
@@ -19,9 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Data directory that the server or agent will use
-    #[arg(long, default_value = "/var/lib/skiff", value_name = "DIR")]
-    data_dir: PathBuf,
+    /// Configuration file that the server or agent will use [default: $SKIFF_CONFIG_FILE]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Data directory that the server or agent will use [default: /var/lib/skiff]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// Do not check whether the required ports are free
     #[arg(long)]
     skip_ports: bool,
@@ -45,23 +48,33 @@ enum Finding {
     Missing(String, String),
 }
 
-const PORTS: [(u16, &str); 5] = [
-    (6443, "API; --https-listen-port"),
-    (2379, "store; --store-listen-port"),
-    (10250, "kubelet; --kubelet-port"),
-    (80, "ingress; --ingress-http-port"),
-    (443, "ingress; --ingress-https-port"),
-];
+/// The ports that must be free, each with its purpose and flag.
+fn listening_ports(config: &ServerConfig) -> Vec<(u16, &'static str)> {
+    let store = config.datastore.is_none().then_some(&config.store_client);
+    let ports = [
+        ("apiserver", Some(&config.api), "API; --https-listen-port"),
+        ("store", store, "store; --store-listen-port"),
+        ("kubelet", Some(&config.kubelet), "kubelet; --kubelet-port"),
+        ("ingress", config.ingress.first(), "ingress; --ingress-http-port"),
+        ("ingress", config.ingress_tls.first(), "ingress; --ingress-https-port"),
+    ];
+    let enabled = ports.into_iter().filter(|(component, ..)| config.enabled(component));
+    enabled.filter_map(|(_, address, purpose)| Some((address?.port(), purpose))).collect()
+}
 
-/// The default ports that other hosts connect to.
-const EXTERNAL_PORTS: [Port; 6] = [
-    Port { number: 6443, protocol: "tcp", purpose: "API, on servers" },
-    Port { number: 2380, protocol: "tcp", purpose: "store, between servers" },
-    Port { number: 10250, protocol: "tcp", purpose: "kubelet, between servers" },
-    Port { number: 8472, protocol: "udp", purpose: "pod network" },
-    Port { number: 80, protocol: "tcp", purpose: "ingress" },
-    Port { number: 443, protocol: "tcp", purpose: "ingress" },
-];
+/// The ports that other hosts connect to.
+fn external_ports(config: &ServerConfig) -> Vec<Port> {
+    let tcp = |number, purpose| Port { number, protocol: "tcp", purpose };
+    let mut ports = vec![
+        tcp(config.api.port(), "API, on servers"),
+        tcp(config.store_peer.port(), "store, between servers"),
+        tcp(config.kubelet.port(), "kubelet, between servers"),
+        Port { number: 8472, protocol: "udp", purpose: "pod network" },
+    ];
+    let ingress = config.ingress.first().into_iter().chain(config.ingress_tls.first());
+    ports.extend(ingress.map(|address| tcp(address.port(), "ingress")));
+    ports
+}
 
 /// Programs, and the Debian packages that bring them.
 const PROGRAMS: [(&str, &str); 5] = [
@@ -74,16 +87,31 @@ const PROGRAMS: [(&str, &str); 5] = [
 
 /// The exit code is the number of things missing, at most 1.
 pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
+    let flags = ServerArgs {
+        config: args.config.clone(),
+        server: args.server.clone(),
+        machine: args.machine.clone(),
+        folders: FolderArgs { data_dir: args.data_dir.clone(), ..FolderArgs::default() },
+        pod_range: args.pod_range.clone(),
+        services: args.services.clone(),
+        rules: args.rules.clone(),
+        ..ServerArgs::default()
+    };
+    let flags = flags.load()?;
+    let data_dir = flags.folders.data_dir.as_deref().unwrap_or(Path::new(DATA_DIR));
+    let data_dir = std::path::absolute(data_dir)?;
     let mut findings = vec![root()];
     findings.extend(PROGRAMS.iter().map(|(program, package)| installed(program, package)));
-    findings.extend([cgroups(), overlay(), bridge(), forwarding(), disk(&args.data_dir)]);
-    match configuration(args) {
-        Ok(config) => findings.extend(address(&config).into_iter().chain(firewalls(&config))),
+    findings.extend([cgroups(), overlay(), bridge(), forwarding(), disk(&data_dir)]);
+    let config = configuration(flags.clone(), data_dir);
+    match &config {
+        Ok(config) => findings.extend(address(config).into_iter().chain(firewalls(config))),
         Err(why) => findings.push(Finding::Missing("valid configuration".into(), why.to_string())),
     }
-    findings.extend(args.server.iter().map(|url| way(url)));
+    findings.extend(flags.server.iter().map(|url| way(url)));
     if !args.skip_ports {
-        findings.extend(PORTS.iter().map(|(port, what)| free(*port, what)));
+        let ports = config.iter().flat_map(listening_ports);
+        findings.extend(ports.map(|(port, what)| free(port, what)));
     }
     let mut missing = 0;
     for finding in &findings {
@@ -106,22 +134,14 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     Ok(i32::from(missing > 0))
 }
 
-fn configuration(args: &CheckArgs) -> anyhow::Result<ServerConfig> {
-    let data_dir = std::path::absolute(&args.data_dir)?;
-    let mut pod_range = args.pod_range.clone();
-    if pod_range.cluster_cidr.is_empty() {
-        pod_range.cluster_cidr = network::stored_cluster_cidr(&data_dir).unwrap_or_default();
+fn configuration(mut flags: ServerArgs, data_dir: PathBuf) -> anyhow::Result<ServerConfig> {
+    if flags.pod_range.cluster_cidr.is_empty() {
+        flags.pod_range.cluster_cidr = network::stored_cluster_cidr(&data_dir).unwrap_or_default();
     }
     let is_agent = data_dir.join("agent").exists();
-    let config = ServerConfig::from_args(ServerArgs {
-        machine: args.machine.clone(),
-        folders: FolderArgs { data_dir: Some(data_dir), ..FolderArgs::default() },
-        towards: towards(&args.server),
-        pod_range,
-        services: args.services.clone(),
-        rules: args.rules.clone(),
-        ..ServerArgs::default()
-    })?;
+    flags.folders.data_dir = Some(data_dir);
+    flags.towards = towards(&flags.server);
+    let config = ServerConfig::from_args(flags)?;
     Ok(if is_agent { config.without_control_plane() } else { config })
 }
 
@@ -152,7 +172,7 @@ fn firewalls(config: &ServerConfig) -> Vec<Finding> {
         findings.push(Finding::Good("no firewall blocks pod traffic".into()));
     }
     for (firewalls, node) in &families {
-        for found in firewalls.closed_ports(node, &EXTERNAL_PORTS) {
+        for found in firewalls.closed_ports(node, &external_ports(config)) {
             let remedy = format!("for the ports that other hosts need, {}", remedy(&found));
             findings.push(Finding::Warning(firewall::summary(&found), remedy));
         }

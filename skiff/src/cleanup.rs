@@ -25,7 +25,10 @@ pub struct CleanupArgs {
 /// Steps are tried one by one; a failure decides the exit code.
 pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     skiff_kit::telemetry::init("warn");
-    let config = ServerConfig::from_args(args.server.clone())?;
+    let mut flags = args.server.clone().load()?;
+    // The host may have left that network.
+    flags.machine.node_ip_cidr.clear();
+    let config = ServerConfig::from_args(flags)?;
     let mut claims = Claims::of_what_is_there(&config)
         .context("cannot clean up while skiff is running; stop it first")?;
     let mut cleaning = Cleaning::default();
@@ -44,6 +47,8 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     }
     if config.enabled("dns") && !config.cluster_dns.is_empty() {
         cleaning.step("cluster DNS address", || {
+            // The flags of an agent do not include the cluster's DNS address.
+            skiff_dns::host::remove_left()?;
             skiff_dns::host::remove(&config.cluster_dns).map_err(Into::into)
         });
     }

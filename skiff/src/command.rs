@@ -44,8 +44,10 @@ pub enum Command {
     Check(crate::check::CheckArgs),
     /// Remove the containers, network setup and mounts of a stopped node
     Cleanup(crate::cleanup::CleanupArgs),
-    /// Create a kubeconfig with a new client certificate for a user
+    /// Create a kubeconfig for a user, or add the cluster to ~/.kube/config
     Kubeconfig(crate::user::KubeconfigArgs),
+    /// Deploy a small web application and show its responses
+    Demo(crate::demo::DemoArgs),
     #[command(flatten)]
     Verb(skiff_cli::Verb),
 }

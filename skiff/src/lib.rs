@@ -8,6 +8,7 @@ mod cleanup;
 mod clock;
 mod command;
 mod config;
+mod demo;
 mod encryption;
 mod health;
 mod help;
@@ -107,7 +108,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Image(args) => image::run(&cli.global, args).await,
         Command::Check(args) => check::run(&args),
         Command::Cleanup(args) => cleanup::run(&args).await,
-        Command::Kubeconfig(args) => user::run(args),
+        Command::Kubeconfig(args) => user::run(&cli.global, args),
+        Command::Demo(args) => demo::run(&cli.global, args).await,
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
     outcome.map_err(server::address::restart_if_moved)

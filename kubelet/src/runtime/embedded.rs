@@ -1,4 +1,4 @@
-//! The two programs that `build.rs` compiles, written out under a name that carries their digest: those of
+//! The pause and logger programs from `build.rs`, written out under a name that carries their digest: those of
 //! an older skiff stay for the containers that use them.
 
 use std::io;

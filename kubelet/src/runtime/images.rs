@@ -3,6 +3,7 @@
 
 mod access;
 mod archive;
+mod builtin;
 mod content;
 mod lease;
 mod limits;

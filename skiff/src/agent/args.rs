@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::path::PathBuf;
 
 use clap::Args;
 
 use crate::config::groups::{
-    EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, Over, PodArgs, RuleArgs,
+    EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, Over, PodArgs, RuleArgs, over,
 };
-use crate::config::{ServerArgs, ServerConfig};
+use crate::config::{ServerArgs, ServerConfig, file};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct AgentArgs {
-    /// URL of a server, such as `https://HOST:6443`. Separate several URLs with commas
-    #[arg(
-        long,
-        value_name = "URL",
-        required = true,
-        value_delimiter = ',',
-        help_heading = "Joining"
-    )]
+    /// YAML file whose keys are the names of these flags. Command-line flags take precedence
+    /// [default: $SKIFF_CONFIG_FILE]
+    #[arg(long, value_name = "FILE", help_heading = "Configuration")]
+    pub config: Option<PathBuf>,
+    /// URL of a server, such as `https://HOST:6443`. Separate several URLs with commas. Required,
+    /// as a flag or in the configuration file
+    #[arg(long, value_name = "URL", value_delimiter = ',', help_heading = "Joining")]
     pub server: Vec<String>,
     #[command(flatten)]
     pub join: JoinArgs,
@@ -39,8 +39,22 @@ pub struct AgentArgs {
     #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
 }
+over!(AgentArgs: config server join machine folders listen pods rules edge disable);
 
 impl AgentArgs {
+    /// Fills in the flags that are not set from the configuration file.
+    pub fn load(mut self) -> anyhow::Result<Self> {
+        if let Some(path) = file::locate(self.config.take()) {
+            self = self.over(file::read(&path)?);
+        }
+        anyhow::ensure!(
+            !self.server.is_empty(),
+            "an agent needs the URL of a server: pass --server https://HOST:6443, or set the key \
+             server in the configuration file"
+        );
+        Ok(self)
+    }
+
     /// As a client's connection takes them.
     pub fn servers(&self) -> String {
         self.server.join(",")

@@ -38,6 +38,7 @@ const WAITING_CALLS: usize = 16;
 pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     skiff_kit::telemetry::init("info,h2=warn,hyper=warn,tower=warn");
     tell_panics();
+    let args = args.load()?;
     // What all nodes must agree on is known once this one has joined; its folders are its own.
     let config = args.config(&Default::default())?;
     kept::check_format(&config.data_dir)?;

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, bail, ensure};
-use clap::{Args, Parser};
-use serde_json::Value;
+use clap::Args;
 
 use super::audit::AuditArgs;
 use super::encryption::EncryptionArgs;
@@ -20,6 +18,7 @@ use super::oidc::OidcArgs;
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
     /// YAML file whose keys are the names of these flags. Command-line flags take precedence
+    /// [default: $SKIFF_CONFIG_FILE]
     #[arg(long, value_name = "FILE", help_heading = "Configuration")]
     pub config: Option<PathBuf>,
     /// Join the cluster at this URL as an additional server, such as `https://HOST:6443`. Separate
@@ -97,53 +96,16 @@ over!(ServerArgs: config server join force_new_cluster machine folders towards l
     store_listen_port store_peer_port store_engine snapshots datastore pod_range shares backend services
     load_balancer_pool pods rules edge groups disable disable_agent);
 
-/// A configuration file as a command line.
-#[derive(Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-struct File {
-    #[command(flatten)]
-    flags: ServerArgs,
-}
-
 impl ServerArgs {
-    /// With what `--config` says where the flags say nothing.
-    pub fn with_file(self) -> anyhow::Result<Self> {
-        let Some(path) = &self.config else { return Ok(self) };
-        let file = Self::of_file(path);
-        let file =
-            file.with_context(|| format!("read the configuration file {}", path.display()))?;
-        Ok(Self { config: None, ..self }.over(file))
+    /// Fills in the flags that are not set from the file that `--config` names.
+    pub fn with_file(mut self) -> anyhow::Result<Self> {
+        let Some(path) = self.config.take() else { return Ok(self) };
+        Ok(self.over(super::file::read(&path)?))
     }
 
-    fn of_file(path: &Path) -> anyhow::Result<Self> {
-        let text = skiff_kit::text::read(path, skiff_kit::text::Format::Commented)?;
-        let options = serde_saphyr::options! { emit_comments: false };
-        let documents: Vec<BTreeMap<String, Value>> =
-            serde_saphyr::from_multiple_with_options(&text, options).context("invalid YAML")?;
-        ensure!(documents.len() <= 1, "found a second YAML document where one was expected");
-        let mut flags = Vec::new();
-        for (key, value) in documents.into_iter().flatten() {
-            match value {
-                Value::Null | Value::Bool(false) => {}
-                Value::Bool(true) => flags.push(format!("--{key}")),
-                Value::Array(values) => {
-                    for value in values {
-                        flags.push(format!("--{key}={}", scalar(&key, value)?));
-                    }
-                }
-                value => flags.push(format!("--{key}={}", scalar(&key, value)?)),
-            }
-        }
-        let parsed = File::try_parse_from(flags).map_err(|error| {
-            let text = error.to_string();
-            let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            anyhow::anyhow!("{}", first.replace("--", ""))
-        })?;
-        ensure!(
-            parsed.flags.config.is_none(),
-            "the key config is not allowed in a configuration file"
-        );
-        Ok(parsed.flags)
+    /// Like `with_file`, with `SKIFF_CONFIG_FILE` as the default for `--config`.
+    pub fn load(self) -> anyhow::Result<Self> {
+        Self { config: super::file::locate(self.config.clone()), ..self }.with_file()
     }
 
     /// With what the cluster had when this server joined. What may change in a running cluster, this server's own flags
@@ -217,13 +179,5 @@ fn list(settings: &BTreeMap<String, String>, name: &str) -> Vec<String> {
 fn add_family(agreed: &mut Vec<String>, own: Vec<String>) {
     if own.first().is_some_and(|own| own.split(',').next() == joined(agreed).as_deref()) {
         *agreed = own;
-    }
-}
-
-fn scalar(key: &str, value: Value) -> anyhow::Result<String> {
-    match value {
-        Value::String(text) => Ok(text),
-        Value::Number(number) => Ok(number.to_string()),
-        other => bail!("{key}: {other} is not a string or a number"),
     }
 }

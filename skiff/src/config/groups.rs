@@ -44,7 +44,7 @@ macro_rules! over {
         }
     };
 }
-pub(super) use over;
+pub(crate) use over;
 
 // By which a machine is known to others.
 #[derive(Debug, Clone, Default, Args)]
@@ -63,7 +63,15 @@ pub struct MachineArgs {
     #[arg(long, value_name = "RANGES", conflicts_with = "node_ip")]
     pub node_ip_cidr: Vec<String>,
 }
-over!(MachineArgs: node_name node_ip node_ip_cidr);
+
+impl Over for MachineArgs {
+    /// Either of the two flags for the node IP replaces both keys.
+    fn over(self, file: Self) -> Self {
+        let node_name = self.node_name.clone().or(file.node_name.clone());
+        let has_ip = !self.node_ip.is_empty() || !self.node_ip_cidr.is_empty();
+        Self { node_name, ..if has_ip { self } else { file } }
+    }
+}
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Directories")]
@@ -91,7 +99,13 @@ pub struct JoinArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     pub token_file: Option<PathBuf>,
 }
-over!(JoinArgs: token token_file);
+
+impl Over for JoinArgs {
+    /// Either flag replaces both keys.
+    fn over(self, file: Self) -> Self {
+        if self.token.is_some() || self.token_file.is_some() { self } else { file }
+    }
+}
 
 impl JoinArgs {
     pub fn token(&self) -> anyhow::Result<Option<String>> {

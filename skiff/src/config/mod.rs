@@ -7,6 +7,7 @@ mod autoscaling;
 mod datastore;
 pub mod encryption;
 mod eviction;
+pub mod file;
 pub mod groups;
 mod image_gc;
 pub mod node_name;

@@ -9,7 +9,7 @@ use skiff_cli::help::{Example, Layout};
 
 pub const LAYOUT: Layout = Layout {
     groups: &[
-        ("Running a cluster", &["server", "agent", "check", "cleanup"]),
+        ("Running a cluster", &["server", "agent", "demo", "check", "cleanup"]),
         (
             "Administering a cluster",
             &[
@@ -57,6 +57,9 @@ const EXAMPLES: &[Example] = &[
     ("server", "Read the flags from a file", "--config /etc/skiff/config.yaml"),
     ("server", "Add this machine to a cluster as another server", "--server https://192.0.2.10:6443 --token-file server.token"),
     ("agent", "Join with a token from `skiff token create`", "--server https://192.0.2.10:6443 --token-file agent.token"),
+    ("agent", "Read the flags from a file", "--config /etc/skiff/config.yaml"),
+    ("demo", "Deploy the demo, which needs no registry", ""),
+    ("demo", "Remove it", "--delete"),
     ("check", "Check a host before it joins a cluster", "--server https://192.0.2.10:6443"),
     ("cleanup", "Remove the containers and network setup, but keep the data", ""),
     ("cleanup", "Remove the data as well", "--data"),
@@ -70,6 +73,7 @@ const EXAMPLES: &[Example] = &[
     ("cert", "Stop trusting the old CA", "rotate-ca --finish"),
     ("secrets-encrypt", "Encrypt the Secrets of a running cluster", "enable"),
     ("secrets-encrypt", "Replace the key on all servers", "rotate-keys"),
+    ("kubeconfig", "Set up kubectl and Helm for yourself (run it with sudo)", "--merge"),
     ("kubeconfig", "Create credentials for a user on another machine", "--user jane --server https://192.0.2.10:6443 -o jane.yaml"),
     ("image", "Load an image without a registry", "import web.tar"),
     ("image", "Load it on every node of the cluster", "import web.tar --all-nodes"),

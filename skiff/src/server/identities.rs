@@ -21,7 +21,7 @@ use crate::clock;
 use crate::config::ServerConfig;
 
 /// As upstream names the group that may do everything.
-const MASTERS: &str = "system:masters";
+pub const MASTERS: &str = "system:masters";
 const NODES: &str = "system:nodes";
 /// The user of the kubeconfig that a server writes.
 pub const ADMIN: &str = "skiff-admin";

@@ -63,7 +63,7 @@ use crate::kubeconfig;
 use crate::systemd::{self, Alive};
 pub use end::stop_on_signal;
 use identities::Shown;
-pub use identities::{ADMIN, Asked, Identities};
+pub use identities::{ADMIN, Asked, Identities, MASTERS};
 use leadership::Leadership;
 use members::Members;
 use presence::Told;
@@ -173,7 +173,7 @@ pub struct Wiring {
 pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     skiff_kit::telemetry::init("info,openraft=error,h2=warn,hyper=warn,tower=warn");
     tell_panics();
-    let mut args = args.with_file()?;
+    let mut args = args.load()?;
     args.towards = towards(&args.server);
     let config = ServerConfig::from_args(args.clone())?;
     access::check(&config)?;

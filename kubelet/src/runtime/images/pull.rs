@@ -19,7 +19,7 @@ use super::manifest::Descriptor;
 use super::registry::config_file::{Loaded, RegistriesFile};
 use super::registry::{Downloader, Manifests, Registry, RegistryError};
 use super::retention::{LABEL_COLLECTABLE, Retention};
-use super::{Images, Resolved, TransferError, access, content, digest_of, lease, unpack};
+use super::{Images, Resolved, TransferError, access, builtin, content, digest_of, lease, unpack};
 use crate::ports::{Image, RegistryAuth, RuntimeError};
 
 /// The same as containerd's default.
@@ -105,6 +105,11 @@ impl Images {
             reference: reference.to_string(),
             why: format!("failed to pull and unpack image \"{reference}\": {why}"),
         };
+        if reference.to_string() == builtin::NAME {
+            let archive = builtin::archive().map_err(|error| failed(error.to_string()))?;
+            let mut images = Box::pin(self.import(archive)).await?;
+            return images.pop().ok_or_else(|| failed("the archive has no image".to_owned()));
+        }
         let file = self.pull_settings.file.clone();
         let loaded = tokio::task::spawn_blocking(move || file.load()).await;
         let loaded = loaded.map_err(|error| failed(error.to_string()))?;

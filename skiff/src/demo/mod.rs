@@ -1,0 +1,136 @@
+//! `skiff demo`: deploys a small web application, and shows its responses.
+
+mod objects;
+mod request;
+mod state;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use skiff_cli::Global;
+use skiff_cli::connect::{self, explain};
+use skiff_cli::out::{print, tell};
+use skiff_proto::go_duration::GoDuration;
+use skiff_proto::resource;
+
+use objects::Demo;
+use request::Responses;
+
+const NAMESPACE: &str = "skiff-demo";
+/// The name of the Deployment, the Service and the Ingress.
+const NAME: &str = "web";
+const HOST: &str = "web.skiff.test";
+const POD_PORT: u16 = 8080;
+
+#[derive(Debug, Args)]
+pub struct DemoArgs {
+    /// Remove the demo and its namespace, skiff-demo
+    #[arg(long)]
+    delete: bool,
+    /// How long to wait for the pods to start, or for the namespace to be removed
+    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    timeout: GoDuration,
+    /// HTTP port of the ingress, if the nodes run with `--ingress-http-port`
+    #[arg(long, value_name = "PORT", default_value_t = 80, conflicts_with = "delete")]
+    ingress_port: u16,
+}
+
+/// Time for the requests and the diagnosis, in addition to `--timeout`.
+const EXTRA_TIME: Duration = Duration::from_secs(90);
+
+pub async fn run(global: &Global, args: DemoArgs) -> anyhow::Result<i32> {
+    ensure!(
+        global.namespace.as_deref().is_none_or(|namespace| namespace == NAMESPACE),
+        "the demo always uses the namespace {NAMESPACE}: remove --namespace"
+    );
+    let timeout = args.timeout.positive().filter(|timeout| !timeout.is_zero());
+    let timeout = timeout.context("--timeout must be greater than zero")?;
+    let work = async {
+        let demo = Demo::new(connect::connect(global).await?.api, timeout);
+        if args.delete {
+            return demo.delete().await;
+        }
+        demo.apply().await?;
+        demo.wait_for_pods().await?;
+        show(&demo, args.ingress_port).await
+    };
+    let limit = global.request_timeout.and_then(GoDuration::positive);
+    let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(timeout + EXTRA_TIME);
+    let finished = tokio::time::timeout(limit, work).await;
+    finished.with_context(|| format!("the demo did not finish within {limit:?}"))??;
+    Ok(0)
+}
+
+/// Prints the responses through the NodePort and the Ingress, and the commands to try next.
+async fn show(demo: &Demo, ingress_port: u16) -> anyhow::Result<()> {
+    let pods = state::ready_pods(&demo.list(&resource::PODS, NAMESPACE).await.map_err(explain)?);
+    let service = demo.get(&resource::SERVICES).await.map_err(explain)?;
+    let node_port = state::node_port(&service).context("the Service has no node port")?;
+    let nodes = demo.list(&resource::NODES, "").await;
+    let addresses = state::addresses(&nodes.unwrap_or_default(), &pods);
+    let at = |port| addresses.iter().map(|ip| SocketAddr::new(*ip, port)).collect::<Vec<_>>();
+    // Every running ingress controller has a class.
+    let classes = demo.list(&resource::INGRESS_CLASSES, "").await;
+    let has_ingress = !classes.is_ok_and(|classes| classes.is_empty());
+
+    tell(format_args!("Sending requests to the nodes\n"));
+    let (by_node_port, by_ingress) =
+        tokio::join!(request::collect(at(node_port), pods.len()), async {
+            match has_ingress {
+                true => Some(request::collect(at(ingress_port), pods.len()).await),
+                false => None,
+            }
+        });
+    let mut commands = Vec::new();
+    let mut report = |path: &str, options: &str, responses: &Responses| {
+        let command = format!("curl {options}http://{}/", responses.address);
+        print(format_args!("\nThrough the {path} ({command}):\n"));
+        responses.bodies.iter().for_each(|body| print(format_args!("  {body}\n")));
+        if responses.bodies.len() < pods.len() {
+            tell(format_args!(
+                "warning: only {} of {} pods responded through the {path}. Run `skiff check` on \
+                 the nodes: a firewall may block traffic between them\n",
+                responses.bodies.len(),
+                pods.len()
+            ));
+        }
+        commands.push(command);
+    };
+    match &by_node_port {
+        Ok(responses) => report("NodePort", "", responses),
+        Err(error) => tell(format_args!(
+            "warning: this machine cannot reach the NodePort: {error:#}. Run `skiff demo` on a \
+             node, or check the routes and firewalls between this machine and the nodes\n"
+        )),
+    }
+    match &by_ingress {
+        Some(Ok(responses)) => report("Ingress", &format!("-H 'Host: {HOST}' "), responses),
+        Some(Err(error)) => tell(format_args!(
+            "warning: this machine cannot reach the Ingress: {error:#}. If the ingress uses \
+             another port, pass --ingress-port\n"
+        )),
+        None => tell(format_args!(
+            "warning: skipping the Ingress: the cluster has no ingress controller. Start the \
+             servers without `--disable ingress` to use the built-in one\n"
+        )),
+    }
+    if commands.is_empty() {
+        print(format_args!("\nThrough the API server:\n"));
+        for pod in &pods {
+            let body = request::through_api(&*demo.api, &pod.name).await;
+            let body = body.with_context(|| format!("send a request to pod {}", pod.name))?;
+            print(format_args!("  {body}\n"));
+        }
+        commands.push(format!("skiff -n {NAMESPACE} port-forward service/{NAME} 8080:80"));
+    }
+    commands.push(format!("skiff -n {NAMESPACE} get pods -o wide"));
+    commands.push(format!("skiff -n {NAMESPACE} trace service/{NAME}"));
+    if has_ingress {
+        let port = if ingress_port == 80 { String::new() } else { format!(":{ingress_port}") };
+        commands.push(format!("skiff -n {NAMESPACE} trace http://{HOST}{port}/"));
+    }
+    print(format_args!("\nTry next:\n  {}\n  skiff demo --delete\n", commands.join("\n  ")));
+    Ok(())
+}
