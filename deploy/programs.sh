@@ -2,6 +2,7 @@
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
 #   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [prometheus] [qemu] [apparmor] [containerd-1.7] [containerd-2]
+#               [mmdebstrap] [vagrant-libvirt] [mirror]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -38,6 +39,13 @@ from_conda_forge() { # PACKAGE=VERSION OLDEST PROGRAM ARGUMENTS-THAT-PRINT-ITS-V
     fi
 }
 
+# The URL of the host's Debian mirror.
+mirror() {
+    local query=(apt-get indextargets --format "\$(REPO_URI)" 'Label: Debian' 'Identifier: Packages')
+    [ -n "$("${query[@]}")" ] || apt-get update -qq >&2
+    "${query[@]}" | sed -n 1p | grep . || fail "apt has no Debian mirror; run this on a Debian host"
+}
+
 # A package of a Debian release, unpacked. It uses the host's Debian mirror with package lists of its own.
 from_debian() { # RELEASE PACKAGE DIRECTORY PROGRAM
     local release=$1 package=$2 root=$cache/$3 mirror options
@@ -45,9 +53,7 @@ from_debian() { # RELEASE PACKAGE DIRECTORY PROGRAM
         echo "unpacking: $package of Debian $release into $root" >&2
         rm -rf "$root"
         mkdir -p "$root/lists/partial"
-        apt-get update -qq >&2
-        mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | sed -n 1p)
-        [ -n "$mirror" ] || fail "$package comes from a Debian mirror, and apt has none"
+        mirror=$(mirror)
         echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror $release main" >"$root/sources.list"
         options=(-qq -o Dir::Etc::SourceList="$root/sources.list" -o Dir::Etc::SourceParts=- -o Dir::Cache="$root"
             -o Dir::State::Lists="$root/lists" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root)
@@ -85,6 +91,22 @@ WRAPPER
     echo "$root/qemu-system-x86_64"
 }
 
+# A Debian 12 root file system with Vagrant, libvirt and QEMU, which leaves the host's packages as they are.
+vagrant_libvirt() {
+    local root=$cache/vagrant-libvirt mmdebstrap mirror
+    local packages=(vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils dnsmasq-base rsync
+        openssh-client iptables nftables iproute2 dmidecode fdisk e2fsprogs)
+    if [ ! -e "$root/complete" ]; then
+        echo "installing: Vagrant, libvirt and QEMU into $root" >&2
+        mmdebstrap=$("$0" mmdebstrap)
+        mirror=$(mirror)
+        rm -rf --one-file-system "$root"
+        "$mmdebstrap" --variant=apt --include="${packages[*]}" --dpkgopt=force-unsafe-io bookworm "$root" "$mirror" >&2
+        touch "$root/complete"
+    fi
+    echo "$root"
+}
+
 mkdir -p "$cache"
 for name in "$@"; do
     # Several tests may ask at a time.
@@ -101,6 +123,9 @@ for name in "$@"; do
         # Debian 12 builds it without Kubernetes service discovery.
         prometheus) from_debian trixie prometheus prometheus-2.53 usr/bin/prometheus ;;
         qemu) qemu ;;
-        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2" ;;
+        mmdebstrap) from_debian bookworm mmdebstrap mmdebstrap usr/bin/mmdebstrap ;;
+        vagrant-libvirt) vagrant_libvirt ;;
+        mirror) mirror ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror" ;;
     esac
 done

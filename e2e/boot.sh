@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # boot.sh NETNS DISK NAME GROUP: this machine's own Debian as another host, with systemd as its first process. It has the
-# network of NETNS, and keeps what is written to /etc, /var, /opt and /usr/local in DISK. Killing the first process is
+# network of NETNS, and keeps what is written to /etc, /var, /opt and /usr in DISK. Killing the first process is
 # a power loss; the next call is the boot after it. Nothing of the machine's own services starts there.
 # Its control groups are below GROUP, which the caller removes.
 set -euo pipefail
 netns=$1 disk=$2 name=$3 group=$4
 
 if [ ! -d "$disk/etc" ]; then
-    mkdir -p "$disk"/{var/lib/dpkg,var/log,var/tmp,opt,local,root}
+    mkdir -p "$disk"/{var/lib/{dpkg,apt/lists},var/cache/apt,var/log/apt,var/tmp,opt,local,root,{usr,dpkg}/{upper,work}}
     cp -a /etc "$disk/etc"
     rm -rf "$disk"/etc/systemd/system/* "$disk/etc/skiff" "$disk/etc/fstab"
     # Without one it would be a first boot, which enables all services that are installed.
@@ -39,12 +39,11 @@ exec nsenter --net="/run/netns/$netns" -- \
     for link in bin sbin lib lib64; do
         [ ! -L "/$link" ] || ln -s "usr/$link" "$link"
     done
-    mount --bind /usr usr
-    mount -o remount,bind,ro usr
+    overlay() { mount -t overlay -o "lowerdir=/$1,upperdir=$disk/$2/upper,workdir=$disk/$2/work" overlay "$1"; }
+    overlay usr usr
     mount --bind "$disk/local" usr/local
     for dir in etc var opt; do mount --bind "$disk/$dir" "$dir"; done
-    mount --bind /var/lib/dpkg var/lib/dpkg
-    mount -o remount,bind,ro var/lib/dpkg
+    overlay var/lib/dpkg dpkg
     mount -t proc proc proc
     # The kernel is everybodys.
     for dir in fs kernel vm; do

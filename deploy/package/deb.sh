@@ -70,5 +70,5 @@ END
 mkdir -p "$2"
 package=$2/skiff_${version}_$architecture.deb
 # Debian 11 cannot unpack zstd, which is Ubuntu's default.
-dpkg-deb --root-owner-group "-Z${SKIFF_DEB_COMPRESSION:-xz}" --build "$root" "$package" >&2
+dpkg-deb --root-owner-group -Zxz "-z${SKIFF_DEB_COMPRESSION:-6}" --build "$root" "$package" >&2
 echo "$package"

@@ -159,3 +159,63 @@ fn a_wrong_binary_path_stops_the_installation_before_apt_runs() {
         assert!(!output.status.success());
     }
 }
+
+#[test]
+fn a_binary_that_does_not_run_stops_the_installation_before_apt_runs() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let debian = Debian::new();
+    // The machine type in the ELF header, changed to one that no host has.
+    let mut program = fs::read("/bin/true").unwrap();
+    program[18..20].copy_from_slice(&[0xfe, 0xfe]);
+    fs::write(debian.path("foreign"), program).unwrap();
+    fs::set_permissions(debian.path("foreign"), fs::Permissions::from_mode(0o755)).unwrap();
+    let other_architecture = debian.path("repo").join(debian.publish("skiff", "1", ""));
+    for (variable, path, expected) in [
+        ("SKIFF_BINARY", debian.path("foreign"), "does not run on this host"),
+        ("SKIFF_BINARY", "/bin/true".into(), "does not run on this host"),
+        ("SKIFF_PACKAGE", debian.path("foreign"), "is not a skiff package"),
+        ("SKIFF_PACKAGE", other_architecture, "is for all; use the package for"),
+    ] {
+        let output = debian.command().arg("--server").env(variable, &path).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(expected) && !output.status.success(), "{error}");
+    }
+}
+
+#[test]
+fn a_host_without_apt_gets_its_packages_from_dnf() {
+    let host = Debian::new();
+    let publish = |name: &str, provides: &str| {
+        host.shell(&format!(
+            "printf 'Name: {name}\\nVersion: 1\\nRelease: 1\\nBuildArch: noarch\\nProvides: {provides}\\n\
+             Summary: empty\\nLicense: none\\n%%description\\n%%files\\n' >package.spec
+             HOME=$PWD rpmbuild --quiet -bb --define \"_rpmdir $PWD/rpms\" package.spec
+             createrepo_c --quiet rpms"
+        ));
+    };
+    host.shell(
+        r#"rm bin/{apt-get,dnf,iptables,nft,ip,conntrack}
+           cat >bin/dnf <<END
+#!/bin/sh
+exec /usr/bin/dnf --installroot "$PWD/root" --releasever 9 --repofrompath "test,$PWD/rpms" --repo test --nogpgcheck --refresh "\$@"
+END
+           chmod +x bin/dnf"#,
+    );
+    // RHEL 9 has these names.
+    publish("iptables-nft", "iptables");
+    for name in ["nftables", "iproute", "conntrack-tools"] {
+        publish(name, name);
+    }
+    let output = host.install_sh();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("enable EPEL or Docker's repository"), "{error}");
+    assert!(!output.status.success());
+
+    publish("containerd.io", "containerd runc");
+    assert_succeeds(&host.install_sh());
+    assert_eq!(
+        host.shell("rpm --root $PWD/root -qa --queryformat '%{NAME}\\n' | sort | xargs"),
+        "conntrack-tools containerd.io iproute iptables-nft nftables\n"
+    );
+}

@@ -12,6 +12,7 @@ mod firewall;
 mod lab;
 mod nat;
 mod node_name;
+mod package;
 mod parts;
 mod policies;
 mod quorum;

@@ -1,0 +1,110 @@
+#!/usr/bin/env bash
+# Tests the artifacts of ./dev dist in an emulated virtual machine without network access. Needs root.
+#
+#   run.sh package [DEBIAN_RELEASE]    the amd64 package, on a fresh Debian (bookworm by default) with systemd
+#   run.sh image [amd64|arm64]         the node image, as the machine's root file system
+set -euo pipefail
+# shellcheck source=deploy/package/common.sh
+. "$(dirname "$0")/../common.sh"
+cd "$repository"
+
+# The release from which the package upgrades.
+previous=57af8fb
+dist=${SKIFF_DIST:-${CARGO_TARGET_DIR:-target}/dist}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/skiff
+timeout_seconds=1800
+
+case "${1:-} ${2:-}" in
+    "package "*) architecture=amd64 artifact=$dist/skiff_${version}_amd64.deb ;;
+    "image " | "image amd64" | "image arm64") architecture=${2:-amd64} artifact=$dist/skiff_${version}_image_$architecture.tar ;;
+    *) fail "usage: ./dev dist-test package [DEBIAN_RELEASE], or ./dev dist-test image [amd64|arm64]" ;;
+esac
+[ -e "$artifact" ] || fail "$artifact does not exist; run: ./dev dist $architecture"
+[ "$(id -u)" -eq 0 ] || fail "building the machine's disk requires root: run this command with sudo"
+deploy/install.sh --test
+mirror=$(deploy/programs.sh mirror)
+work=$(mktemp -d)
+trap 'rm -rf --one-file-system "$work"' EXIT
+chmod 755 "$work"
+root=$work/root
+
+# Unpacks Debian 12's packages and their dependencies into the cache, once.
+unpack() { # NAME ARCHITECTURE PACKAGES
+    [ ! -e "$cache/$1/complete" ] || return 0
+    echo "unpacking: $3 into $cache/$1"
+    rm -rf --one-file-system "${cache:?}/$1"
+    mmdebstrap --quiet --mode=chrootless --variant=extract --skip=check/chrootless --architectures="$2" --include="$3" \
+        bookworm "$cache/$1" "$mirror"
+    touch "$cache/$1/complete"
+}
+
+build_previous_release() {
+    [ ! -e "$cache/skiff-$previous" ] || return 0
+    echo "building: release $previous"
+    CARGO_TARGET_DIR=$work/target cargo build --locked --manifest-path "$work/previous/Cargo.toml" -p skiff \
+        --config profile.dev.debug=false --config profile.dev.opt-level=0 --config 'profile.dev.package."*".opt-level=0'
+    strip -o "$cache/skiff-$previous" "$work/target/debug/skiff"
+    rm -r "$work/target"
+}
+
+package_root() { # DEBIAN_RELEASE
+    mkdir "$work/previous"
+    git archive "$previous" | tar -x -C "$work/previous"
+    build_previous_release
+    cp "$artifact" "$work/skiff.deb"
+    # The package's dependencies are only downloaded, so that apt installs them in the machine.
+    mmdebstrap --variant=apt --include=systemd-sysv,dbus,udev,kmod,procps,sudo,curl --skip=cleanup/apt \
+        --customize-hook="upload $work/skiff.deb /opt/skiff.deb" \
+        --customize-hook="chroot $root apt-get install -qq --download-only /opt/skiff.deb" "$1" "$root" "$mirror"
+    cp -r "$work/previous/deploy" "$root/opt/previous"
+    install "$cache/skiff-$previous" "$root/opt/previous/skiff"
+    python3 deploy/demo/image.py "$root/opt/images" >/dev/null
+    printf '[Match]\nName=en*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\n' >"$root/etc/systemd/network/vm.network"
+    printf '%s\n' '[Unit]' Wants=network-online.target After=network-online.target SuccessAction=poweroff-immediate \
+        FailureAction=poweroff-immediate '[Service]' ExecStart=/opt/test Environment=HOME=/root StandardOutput=tty \
+        '[Install]' WantedBy=multi-user.target >"$root/etc/systemd/system/test.service"
+    chroot "$root" systemctl --quiet enable systemd-networkd.service test.service
+    chroot "$root" systemctl --quiet mask getty.target apt-daily.timer apt-daily-upgrade.timer
+    echo vm >"$root/etc/hostname"
+    init=/sbin/init
+}
+
+image_root() {
+    local layer
+    layer=$(tar -xOf "$artifact" manifest.json | sed 's/.*"Layers":\["\([^"]*\)".*/\1/')
+    mkdir "$root"
+    tar -xOf "$artifact" "$layer" | tar -xz -C "$root"
+    init=/opt/test
+}
+
+if [ "$1" = package ]; then package_root "${2:-bookworm}"; else image_root; fi
+install -D "$package_dir/vm/$1.sh" "$root/opt/test"
+printf '127.0.0.1 localhost\n127.0.1.1 vm\n' >"$root/etc/hosts"
+: >"$root/etc/resolv.conf"
+
+# Debian's cloud kernel has NVMe and ext4 built in, so it needs no initial RAM disk.
+kernel=$cache/kernel-$architecture
+unpack "kernel-$architecture" "$architecture" "linux-image-cloud-$architecture"
+cp -r "$kernel/lib/modules" "$root/usr/lib/"
+depmod --basedir "$root" "$(ls "$kernel/lib/modules")"
+mke2fs -q -t ext4 -d "$root" "$work/disk" 8G
+if [ "$architecture" = amd64 ]; then
+    qemu=("$(deploy/programs.sh qemu)" -machine q35 -cpu max)
+    console=ttyS0
+else
+    unpack qemu-arm "$(dpkg --print-architecture)" qemu-system-arm
+    libraries=lib/$(uname -m)-linux-gnu
+    qemu=("$cache/qemu-arm/$libraries"/ld-linux-*.so.? --library-path "$cache/qemu-arm/$libraries:$cache/qemu-arm/usr/$libraries"
+        "$cache/qemu-arm/usr/bin/qemu-system-aarch64" -machine virt -cpu cortex-a72)
+    console=ttyAMA0
+fi
+
+echo "booting: an emulated $architecture machine"
+# no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
+timeout --foreground "$timeout_seconds" "${qemu[@]}" -accel tcg -m 2048 -smp 2 -nographic -no-reboot \
+    -netdev user,id=net,restrict=on -device virtio-net-pci,netdev=net,romfile= \
+    -drive "file=$work/disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,drive=disk,serial=root \
+    -kernel "$kernel"/boot/vmlinuz-* \
+    -append "root=/dev/nvme0n1 rootwait rw init=$init console=$console quiet panic=-1 no_timer_check" </dev/null |
+    tee "$work/output" || fail "the machine failed, or did not finish within $timeout_seconds s"
+grep -q '^PASSED' "$work/output" || fail "the test failed; see the output above"

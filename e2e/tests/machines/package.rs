@@ -1,0 +1,211 @@
+//! The Debian package and the node image, on hosts with systemd.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use skiff_e2e::booted::Booted;
+use skiff_e2e::cluster::{binary, folder, root};
+use skiff_e2e::eventually;
+use skiff_e2e::store::lan::Lan;
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// The disk of a build machine is often nearly full.
+const EVICTION: &str = "nodefs.available<16Mi";
+
+/// Hosts whose /opt has the `deploy` directory and a stripped `skiff`.
+struct Hosts {
+    hosts: Vec<Booted>,
+    lan: Lan,
+    dir: tempfile::TempDir,
+}
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {stdout}{stderr}");
+    stdout
+}
+
+impl Hosts {
+    fn new(names: &[&str]) -> Self {
+        let (dir, lan) = (folder(), Lan::new(names.len()));
+        lan.add_gateway();
+        run(Command::new("strip").arg(binary()).arg("-o").arg(dir.path().join("skiff")));
+        let mut this = Self { hosts: Vec::new(), lan, dir };
+        for (name, netns) in names.iter().zip(&this.lan.hosts) {
+            let host = Booted::on(netns, &this.dir.path().join(name), name);
+            // Container images of Debian forbid packages to start services.
+            host.sh("rm -f /usr/sbin/policy-rc.d");
+            this.copy(&root().join("deploy"), &host);
+            this.copy(&this.dir.path().join("skiff"), &host);
+            this.hosts.push(host);
+        }
+        this
+    }
+
+    fn copy(&self, path: &Path, host: &Booted) {
+        run(Command::new("cp")
+            .arg("-a")
+            .arg(path)
+            .arg(self.dir.path().join(&host.name).join("opt")));
+    }
+
+    /// Runs a script of `deploy/package`, and copies its artifact to every host.
+    fn build(&self, script: &str, version: &str) -> PathBuf {
+        let mut command = Command::new(root().join("deploy/package").join(script));
+        command.arg(self.dir.path().join("skiff")).arg(self.dir.path()).envs([
+            ("SKIFF_VERSION", version),
+            ("SKIFF_MAINTAINER", "skiff tests <tests@skiff.test>"),
+            ("SKIFF_DEB_COMPRESSION", "0"),
+            ("SKIFF_IMAGE_COMPRESSION", "1"),
+        ]);
+        let artifact = PathBuf::from(run(&mut command).trim());
+        for host in &self.hosts {
+            self.copy(&artifact, host);
+        }
+        artifact
+    }
+}
+
+fn wait_for(host: &Booted, script: &str, expected: &str) {
+    eventually(expected, TIMEOUT, || {
+        let output = host.sh(&format!("{{ {script}; }} 2>&1 || true"));
+        if output.contains(expected) { Ok(()) } else { Err(output) }
+    });
+}
+
+fn apt(host: &Booted, arguments: &str) -> String {
+    host.sh(&format!("DEBIAN_FRONTEND=noninteractive apt-get -y -q {arguments} 2>&1"))
+}
+
+/// The demo's containers, as the API reports them and as processes of this host.
+fn containers(host: &Booted) -> String {
+    host.sh("skiff -n skiff-demo get pods -o 'jsonpath={..containerID} {..restartCount}' && \
+         pgrep -f 'containerd-shim.*/run/skiff'")
+}
+
+fn assert_nothing_is_left(host: &Booted) {
+    let left = host.sh(
+        "find /etc /var /run /usr/bin /usr/local /usr/lib/systemd /usr/share/doc -name '*skiff*'; \
+         ls -d /var/log/pods /var/log/containers 2>/dev/null; grep /skiff/ /proc/mounts | grep -v ^overlay; \
+         ip -o link | grep -E 'skiff|veth'; nft list ruleset | grep -i skiff; pgrep -a 'containerd|skiff'; true",
+    );
+    assert_eq!(left, "", "on {}", host.name);
+}
+
+#[test]
+fn the_package_installs_upgrades_and_purges() {
+    let lab = Hosts::new(&["server", "agent"]);
+    let [server, agent] = &lab.hosts[..] else { panic!("two hosts") };
+    let package = lab.build("deb.sh", "1.0");
+    run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).arg(package));
+    lab.build("deb.sh", "1.1");
+
+    let output = apt(server, "install /opt/skiff_1.0_*.deb");
+    assert!(output.contains("skiff is running"), "{output}");
+    assert_eq!(server.sh("systemctl is-enabled skiff"), "enabled\n");
+    // Every example in the configuration file is a valid setting.
+    let check = server.sh("sed -E 's/^#([a-z-]+:)/\\1/' /etc/skiff/config.yaml >/tmp/all.yaml && \
+         ! skiff cleanup --config /tmp/all.yaml 2>&1");
+    assert!(check.contains("cannot clean up while skiff is running"), "{check}");
+    server.sh(&format!(
+        "printf 'eviction-hard: {EVICTION}\\nnode-label: [from=file]\\n' >>/etc/skiff/config.yaml && \
+         systemctl restart skiff"
+    ));
+    wait_for(server, "skiff get nodes -l from=file", " Ready ");
+
+    let token = server.sh("skiff token create");
+    let join = format!(
+        "SKIFF_PACKAGE=$(ls /opt/skiff_1.0_*.deb) /opt/deploy/install.sh --agent \
+         --server https://{}:6443 --token {} --eviction-hard '{EVICTION}'",
+        lab.lan.address(0),
+        token.trim()
+    );
+    let pid = |host: &Booted| host.sh("systemctl show -P MainPID skiff");
+    agent.sh(&join);
+    let first = pid(agent);
+    agent.sh(&join);
+    assert_eq!(pid(agent), first, "the same package and flags do not restart the service");
+    wait_for(server, "skiff get node agent", " Ready ");
+    assert_eq!(agent.sh("ls /var/lib/skiff | grep -c store || true"), "0\n");
+
+    server.sh("skiff demo");
+    let (before, first) = (containers(server), pid(server));
+    apt(server, "install /opt/skiff_1.1_*.deb");
+    assert_ne!(pid(server), first);
+    server.sh("skiff demo && grep -q from=file /etc/skiff/config.yaml");
+    assert_eq!(containers(server), before);
+
+    agent.sh("/opt/deploy/install.sh --uninstall --data");
+    assert_nothing_is_left(agent);
+    apt(server, "remove skiff");
+    assert_eq!(server.sh("pgrep -a 'containerd|skiff' || true"), "");
+    apt(server, "install /opt/skiff_1.1_*.deb");
+    wait_for(server, "skiff get namespaces", "skiff-demo");
+    apt(server, "purge skiff");
+    assert_nothing_is_left(server);
+}
+
+#[test]
+fn the_package_replaces_a_service_of_the_installer() {
+    let lab = Hosts::new(&["server"]);
+    let host = &lab.hosts[0];
+    lab.build("deb.sh", "1.0");
+    let install = "SKIFF_BINARY=/opt/skiff /opt/deploy/install.sh --server";
+
+    let error = host.sh(&format!("! {install} --no-such-flag 2>&1"));
+    assert!(error.contains("unexpected argument '--no-such-flag'"), "{error}");
+    let proxy = r#"http://user:p$a"s\s@127.0.0.1:9"#;
+    host.sh(&format!(
+        "HTTPS_PROXY='{proxy}' {install} --node-name kept --eviction-hard '{EVICTION}'"
+    ));
+    host.sh("skiff demo");
+    let before = containers(host);
+
+    apt(host, "install /opt/skiff_1.0_*.deb");
+    let process = host.sh(
+        "cd /proc/$(systemctl show -P MainPID skiff) && readlink exe && cat cmdline environ | tr '\\0' '\\n'",
+    );
+    let lines: Vec<&str> = process.lines().collect();
+    for expected in ["/usr/bin/skiff", "kept", &format!("HTTPS_PROXY={proxy}")] {
+        assert!(lines.contains(&expected), "{expected}: {process}");
+    }
+    host.sh("/usr/local/bin/skiff demo && systemctl is-enabled skiff");
+    assert_eq!(containers(host), before);
+
+    let error = host.sh(&format!("! {install} 2>&1"));
+    assert!(error.contains("installed as a package"), "{error}");
+    apt(host, "purge skiff");
+    host.sh("rm -r /opt/*");
+    assert_nothing_is_left(host);
+}
+
+#[test]
+#[ignore = "downloads Debian's packages"]
+fn the_node_image_runs_a_cluster_in_a_container() {
+    let lab = Hosts::new(&["host"]);
+    let host = &lab.hosts[0];
+    lab.build("image.sh", "1.0");
+    host.sh("systemd-run --unit runtime -p Type=notify containerd && ctr images import /opt/skiff_1.0_image_*.tar");
+
+    let error = host.sh("! ctr run --rm localhost/skiff:1.0 unprivileged 2>&1");
+    assert!(error.contains("run it with --privileged"), "{error}");
+
+    // Docker and Podman add these two mounts by themselves.
+    host.sh(&format!(
+        "mkdir /var/node && ctr run --detach --privileged --net-host --log-uri file:///var/node.log \
+         --mount type=bind,src=/var/node,dst=/var/lib/skiff,options=rbind \
+         --mount type=cgroup,src=cgroup,dst=/sys/fs/cgroup,options=rw \
+         localhost/skiff:1.0 node tini -- skiff-entrypoint server --eviction-hard '{EVICTION}'"
+    ));
+    let exec = "ctr task exec --exec-id $RANDOM node";
+    wait_for(host, &format!("tail /var/node.log; {exec} kubectl get nodes"), " Ready ");
+    host.sh(&format!("{exec} skiff demo"));
+    wait_for(
+        host,
+        &format!("curl -s -H 'Host: web.skiff.test' http://{}/", lab.lan.address(0)),
+        "web-",
+    );
+}
