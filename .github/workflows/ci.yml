@@ -1,0 +1,92 @@
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The tests need root on Debian 12. They mount overlays in /tmp, which therefore cannot be an overlay itself.
+    container:
+      image: debian:12
+      options: --privileged --init --cgroupns=host
+      volumes: [/tmp, /var/lib/skiff, "/lib/modules:/lib/modules:ro"]
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: ./dev test
+
+  client:
+    strategy:
+      matrix:
+        include:
+          - { runner: macos-latest, platform: darwin_arm64, target: aarch64-apple-darwin }
+          - { runner: macos-latest, platform: darwin_amd64, target: x86_64-apple-darwin }
+          - { runner: windows-latest, platform: windows_amd64, target: x86_64-pc-windows-msvc, suffix: .exe }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    env:
+      TARGET: ${{ matrix.target }}
+      PLATFORM: ${{ matrix.platform }}
+      SUFFIX: ${{ matrix.suffix }}
+    steps:
+      - uses: actions/checkout@v4
+      - if: runner.os == 'macOS'
+        run: brew install protobuf
+      - if: runner.os == 'Windows'
+        run: choco install protoc --no-progress
+      - run: rustup target add "$TARGET"
+      - run: cargo build --release --locked -p skiff-cli --bin skiffctl --target "$TARGET"
+      - run: install -d dist && cp "target/$TARGET/release/skiffctl$SUFFIX" "dist/skiffctl_$PLATFORM$SUFFIX"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: client-${{ matrix.platform }}
+          path: dist/*
+          if-no-files-found: error
+
+  dist:
+    if: github.ref_type == 'tag'
+    strategy:
+      matrix:
+        architecture: [amd64, arm64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Check that the tag is the version in Cargo.toml
+        run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: ./dev dist ${{ matrix.architecture }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: linux-${{ matrix.architecture }}
+          path: target/dist/skiff_*
+          if-no-files-found: error
+
+  release:
+    needs: [test, client, dist]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          merge-multiple: true
+      - run: sha256sum skiff* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes skiff* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
