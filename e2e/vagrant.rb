@@ -1,8 +1,9 @@
-# vagrant.rb VAGRANTFILE: the machines that it describes, as JSON, without Vagrant: their addresses, the folders that are
-# copied to them, and what is run on them.
+# vagrant.rb VAGRANTFILE COMMAND: prints what a Vagrantfile describes, as JSON, without Vagrant: its box, the directories
+# that are copied to the machines, and each machine's address, libvirt settings and provisioner.
+# DELAY_SECONDS is the simulated time between reading the file and provisioning.
 require "json"
 
-# Takes every setting, and keeps what a test does itself.
+# Accepts every setting and records it.
 class Description
   attr_reader :machines, :folders, :seen
 
@@ -14,24 +15,22 @@ class Description
   def synced_folder(from, to, **how) = how[:disabled] || @folders << { from: from, to: to, args: how[:rsync__args] }
   def network(_kind, ip:) = @seen[:address] = ip
   def provision(_name, inline:, env:, **) = @seen.update(inline: inline, env: env)
-  def provider(*) = nil
+  def provider(name, &) = name == :libvirt && @seen[name] = Description.new.tap(&).seen
+  def define(name, &) = @machines << { name: name, **Description.new.tap(&).seen }
 
-  def define(name)
-    machine = Description.new
-    yield machine
-    @machines << { name: name, **machine.seen }
-  end
-
-  def method_missing(name, *) = name.end_with?("=") ? nil : super
+  def method_missing(name, value = nil) = name.end_with?("=") ? @seen[name[..-2]] = value : super
   def respond_to_missing?(name, *) = name.end_with?("=")
 end
 
 module Vagrant
-  def self.configure(_version)
-    described = Description.new
-    yield described
-    puts JSON.generate(machines: described.machines, folders: described.folders)
+  def self.version?(*) = true
+
+  def self.configure(_version, &)
+    described = Description.new.tap(&)
+    later = Time.now + ENV["DELAY_SECONDS"].to_i
+    Time.define_singleton_method(:now) { later }
+    puts JSON.generate(machines: described.machines, folders: described.folders, **described.seen)
   end
 end
 
-load File.expand_path(ARGV.fetch(0))
+load File.expand_path(ARGV.shift)
