@@ -1,322 +1,341 @@
 #!/usr/bin/env bash
-# A lab of virtual machines on this one, with Debian's own kernel: for what depends on the kernel, and to see machines
-# boot. `./dev lab vm up 1 1` calls it; $SKIFF is the binary. Needs root, e2fsprogs, kmod, cpio and ruby.
+# Runs the Vagrant lab with libvirt, without installing either on this host. `./dev lab vm` calls it with the client
+# binary in $SKIFF. Needs root. docs/labs.md describes the commands and settings.
 #
-#   this machine .254 ── skiff-vm ──┬── server-1 .1
-#                                   └── agent-1  .11
+# Vagrant, libvirt and the VMs run in a sandbox: their own root file system, and their own network, mount and PID
+# namespaces. A veth pair connects this host to the lab's private network:
 #
-# A machine's disk has the programs below out of this host's packages, the kernel's modules, and skiff. All know the
-# cluster's authority and one token, so that they may start in any order (secrets.rb).
+#   this host .254 ── skiff-vm ── libvirt's bridge ──┬── server-1 .11
+#                                                    └── agent-1  .21
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 state=$PWD/.dev/vm
-# Of 198.18.0.0/15, which RFC 2544 sets aside for tests of network devices.
-net=$(cat "$state/network" 2>/dev/null || echo "${SKIFF_LAB_NETWORK:-198.19.80}")
+kubeconfig=$state/secrets/kubeconfig
 skiff=${SKIFF:?set it to the path of the skiff binary}
-lab=${SKIFF_LAB_NAME:-skiff-vm}
-switch=$lab-link
-cache=${SKIFF_VM_CACHE:-${TMPDIR:-/tmp}/skiff-vm}
-image=linux-image-cloud-amd64
-programs=(containerd containerd-shim-runc-v2 runc nft iptables iptables-save iptables-restore ip6tables ip6tables-save
-    ip6tables-restore conntrack ip bridge sysctl mount umount)
-# Emulated machines are slow.
-patience=${SKIFF_VM_PATIENCE:-420}
+# The settings of `up`, which every later Vagrant command needs too.
+settings=()
+[ ! -e "$state/settings" ] || mapfile -t settings <"$state/settings"
 
 fail() { printf 'lab: %s\n' "$*" >&2; exit 1; }
-names() { ls "$state/hosts" 2>/dev/null || true; }
-address() { cat "$state/hosts/$1/address"; }
-known() { [ -d "$state/hosts/$1" ] || fail "unknown machine $1; the machines are: $(names | xargs)"; }
-client() { KUBECONFIG=$state/secrets/kubeconfig timeout 20 "$skiff" "$@"; }
+setting() { printf '%s\n' "${settings[@]}" | sed -n "s/^$1=//p"; }
+servers() { seq -s, -f "https://$(setting SKIFF_NETWORK).%g:6443" 11 $((10 + $(setting SKIFF_SERVERS))); }
+client() { KUBECONFIG=$kubeconfig timeout "$(setting SKIFF_WAIT)" "$skiff" --server "$(servers)" "$@"; }
+exists() { [ -e "$state/settings" ] || fail "no lab exists; create one with: ./dev lab vm up 1 1"; }
+names() { seq -f server-%g "$(setting SKIFF_SERVERS)"; seq -f agent-%g "$(setting SKIFF_AGENTS)"; }
+known() { exists; grep -qxF -- "$1" <<<"$(names)" || fail "unknown machine $1; the machines are: $(names | xargs)"; }
+address() { echo "$(setting SKIFF_NETWORK).$((${1#*-} + $([[ $1 == server-* ]] && echo 10 || echo 20)))"; }
 
-pid_of() {
+# Prints the pid of the sandbox's first process.
+sandbox_pid() {
+    local parent
+    parent=$(cat "$state/pid" 2>/dev/null) || return 1
+    # The pid may belong to another program by now.
+    grep -qsF "$state" "/proc/$parent/cmdline" && grep -o '[0-9][0-9]*' "/proc/$parent/task/$parent/children"
+}
+
+in_sandbox() { # [NAME=VALUE...] COMMAND
     local pid
-    pid=$(cat "$state/hosts/$1/pid" 2>/dev/null) || return 1
-    # A pid may have been given to another program meanwhile.
-    { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "$state/hosts/$1/disk" && echo "$pid"
+    pid=$(sandbox_pid) || fail "the lab is no longer running; remove it with: ./dev lab vm down"
+    nsenter --target "$pid" --mount --pid --net --root --wd -- env -i HOME=/root TERM="${TERM:-dumb}" LANG=C.UTF-8 \
+        PATH=/usr/sbin:/usr/bin "$@"
 }
 
-kernel() { # downloads and unpacks the kernel once
-    [ ! -e "$cache/kernel/ready" ] || return 0
-    mkdir -p "$cache/kernel"
-    (
-        cd "$cache"
-        newest() { apt-cache depends "$image" 2>/dev/null | awk '/Depends:/ { print $2; exit }'; }
-        # Old lists may name a kernel that is no longer there.
-        apt-get download -qq "$(newest)" 2>/dev/null || { apt-get update -qq && apt-get download -qq "$(newest)"; }
-        dpkg-deb -x "$(newest)"_*.deb kernel
-        rm "$(newest)"_*.deb
-        depmod -b kernel "$(ls kernel/lib/modules)"
-    )
-    touch "$cache/kernel/ready"
+virsh() { in_sandbox timeout 120 virsh --quiet --connect qemu:///system "$@"; }
+running() { [ "$(virsh domstate "$1")" != "shut off" ]; }
+require_running() { known "$1"; running "$1" || fail "$1 is not running"; }
+
+vagrant() {
+    local name overrides=()
+    for name in SKIFF_SERVER_FLAGS SKIFF_AGENT_FLAGS SKIFF_DEMO; do
+        [ ! -v "$name" ] || overrides+=("$name=${!name}")
+    done
+    in_sandbox VAGRANT_CWD="$PWD/deploy" VAGRANT_HOME="$state/home" VAGRANT_DOTFILE_PATH="$state/vagrant" \
+        VAGRANT_DEFAULT_PROVIDER=libvirt VAGRANT_CHECKPOINT_DISABLE=1 "${settings[@]}" "${overrides[@]}" vagrant "$@"
 }
 
-put() { # PROGRAM PLACE ROOT: copies a program with the libraries that it loads
-    local library
-    install -D "$(readlink -f "$1")" "$3$2"
-    for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*' || true); do
-        [ -e "$3$library" ] || install -D "$library" "$3$library"
+# The first process of the sandbox. Everything written to its root file system stays in the lab's state directory.
+sandbox_init() { # TOOLS STATE DIRECTORIES
+    local root=$2/root directory
+    mkdir -p "$root" "$2/upper" "$2/work"
+    mount -t overlay -o "lowerdir=$1,upperdir=$2/upper,workdir=$2/work" overlay "$root"
+    mount -t proc proc "$root/proc"
+    mount -t sysfs sysfs "$root/sys"
+    mount --rbind /dev "$root/dev"
+    mount -t tmpfs tmpfs "$root/run"
+    for directory in "${@:2}"; do
+        mkdir -p "$root$directory"
+        mount --bind "$directory" "$root$directory"
+    done
+    cd "$root"
+    mkdir -p run/lock run/old
+    printf '%s\n' 'user = "root"' 'group = "root"' 'dynamic_ownership = 0' 'remember_owner = 0' 'security_driver = "none"' \
+        'cgroup_controllers = []' 'namespaces = []' >etc/libvirt/qemu.conf
+    pivot_root . run/old
+    hash -r
+    umount -l /run/old
+    ip link set lo up
+    virtlogd -d
+    libvirtd -d
+    touch "$2/ready"
+    # This shell reaps the orphaned QEMU processes.
+    while :; do sleep 3600; done
+}
+
+start_sandbox() { # TOOLS BOX
+    local deadline=$((SECONDS + 120))
+    env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin setsid unshare --mount --pid --net --fork --kill-child \
+        bash -euc "$(declare -f sandbox_init); sandbox_init \"\$@\"" skiff-lab "$1" "$state" "$PWD/deploy" "${2%/*}" \
+        </dev/null >"$state/sandbox.log" 2>&1 &
+    echo $! >"$state/pid"
+    until [ -e "$state/ready" ]; do
+        if [ ! -e "/proc/$!" ] || [ "$SECONDS" -ge "$deadline" ]; then
+            cat "$state/sandbox.log" >&2
+            fail "libvirt did not start, see above"
+        fi
+        sleep 0.2
     done
 }
 
-modules() { # ROOT PARTS: folders of the kernel's modules
-    local root=$1 part from=$cache/kernel/lib/modules/$version
-    shift
-    mkdir -p "$root/lib/modules/$version"
-    cp "$from"/modules.* "$root/lib/modules/$version/"
-    for part in "$@"; do
-        mkdir -p "$(dirname "$root/lib/modules/$version/kernel/$part")"
-        cp -r "$from/kernel/$part" "$root/lib/modules/$version/kernel/$part"
+# /dev/kvm can exist while guests hang, as in some nested VMs, so this starts the box's kernel.
+kvm_works() { # BOX
+    [ -e /dev/kvm ] || return 1
+    echo "checking whether KVM works" >&2
+    tar -xOf "$1" box.img >"$state/probe.img"
+    in_sandbox timeout --signal KILL 10 qemu-system-x86_64 -accel kvm -cpu host -m 512 -display none -nic none \
+        -serial "file:$state/probe.log" -drive "file=$state/probe.img,if=virtio" </dev/null >/dev/null 2>&1 &
+    wait $! 2>/dev/null || true
+    rm "$state/probe.img"
+    grep -qs 'Linux version' "$state/probe.log"
+}
+
+# Copies the package or binary for the VMs into the lab, and prints the setting that names it. By default it packs $skiff.
+stage_artifact() {
+    local name file
+    mkdir "$state/artifact"
+    for name in SKIFF_PACKAGE SKIFF_BINARY; do
+        [ -n "${!name:-}" ] || continue
+        file=$state/artifact/$(basename "${!name}")
+        cp "${!name}" "$file" || fail "$name=${!name} is not a file"
+        echo "$name=$file"
     done
+    [ -z "${file:-}" ] || return 0
+    file=$(SKIFF_DEB_COMPRESSION=none SKIFF_MAINTAINER='skiff lab <root@localhost>' deploy/package/deb.sh "$skiff" "$state/artifact") || exit
+    echo "SKIFF_PACKAGE=$file"
 }
 
-busybox_in() { # ROOT
-    local applet
-    mkdir -p "$1"/{bin,sbin,dev,proc,sys,run,tmp,root,mnt,etc,var/log}
-    put "$(command -v busybox)" /bin/busybox "$1"
-    for applet in sh cat ls ps sleep modprobe switch_root poweroff reboot hostname date tail setsid wget ping; do
-        ln -s /bin/busybox "$1/bin/$applet"
-    done
-    ln -s /bin/busybox "$1/sbin/modprobe"
+# Vagrant merges this file with the lab's Vagrantfile.
+write_vagrant_defaults() {
+    mkdir -p "$state/home" "$state/consoles"
+    cat >"$state/home/Vagrantfile" <<RUBY
+Vagrant.configure("2") do |config|
+  %w[$(names | xargs)].each do |name|
+    config.vm.define name do |node|
+      node.vm.provider :libvirt do |vm, override|
+        vm.default_prefix, vm.graphics_type = "", "none"
+        vm.disk_driver cache: "unsafe"
+        vm.random model: "random"
+        # vagrant-libvirt 0.11 fails if another provider block follows the one with a serial port. An override comes last.
+        override.vm.provider(:libvirt) { |last| last.serial type: "file", source: { path: "$state/consoles/#{name}" } }
+      end
+    end
+  end
+end
+RUBY
 }
 
-# What the kernel begins with: it finds the disk, and goes on there.
-make_start() {
-    local root=$state/start
-    busybox_in "$root"
-    modules "$root" drivers/virtio drivers/block lib
-    cat >"$root/init" <<'INIT'
-#!/bin/sh
-export PATH=/bin
-/bin/busybox mount -t proc proc /proc; /bin/busybox mount -t devtmpfs dev /dev
-for module in virtio_pci virtio_blk; do modprobe $module; done
-while [ ! -b /dev/vda ]; do sleep 0.1; done
-/bin/busybox mount -t ext4 /dev/vda /mnt
-exec switch_root /mnt /init
-INIT
-    chmod +x "$root/init"
-    (cd "$root" && find . | cpio -o -H newc --quiet) >"$state/initrd"
-    rm -rf "$root"
+# libvirt creates the private network with the first VM.
+connect_host() {
+    local bridge
+    bridge=$(in_sandbox ip -brief address show to "$(setting SKIFF_NETWORK).1" | cut -d' ' -f1)
+    [ -n "$bridge" ] || return 0
+    # With the spanning tree protocol, a new port would drop frames for several seconds.
+    in_sandbox ip link set "$bridge" type bridge stp_state 0
+    in_sandbox ip link set host master "$bridge" up
 }
 
-# What all machines have.
-make_root() {
-    local root=$state/root program plugins
-    busybox_in "$root"
-    for program in "${programs[@]}"; do
-        put "$(command -v "$program")" "/usr/sbin/$program" "$root"
-    done
-    plugins=$(dirname "$(find /usr/lib -name libxt_conntrack.so | head -1)")
-    install -D -t "$root$plugins" "$plugins"/*.so
-    put "$skiff" /usr/local/bin/skiff "$root"
-    strip "$root/usr/local/bin/skiff" 2>/dev/null || true
-    modules "$root" drivers/virtio drivers/net drivers/char fs net crypto lib arch
-    mkdir -p "$root/var/lib/skiff/images" "$root/etc/skiff"
-    python3 deploy/demo/image.py "$root/var/lib/skiff/images" >/dev/null
-    echo "root:x:0:0:root:/root:/bin/sh" >"$root/etc/passwd"
-    echo "127.0.0.1 localhost" >"$root/etc/hosts"
-    cp /etc/os-release "$root/etc/os-release"
-    cat >"$root/init" <<'INIT'
-#!/bin/sh
-export PATH=/usr/local/bin:/usr/sbin:/sbin:/bin HOME=/root
-mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev 2>/dev/null
-mkdir -p /dev/pts /dev/shm
-mount -t devpts devpts /dev/pts; mount -t tmpfs shm /dev/shm; mount -t tmpfs run /run; mount -t tmpfs tmp /tmp
-mount -t cgroup2 cgroup /sys/fs/cgroup
-for controller in $(cat /sys/fs/cgroup/cgroup.controllers); do
-    echo "+$controller" >/sys/fs/cgroup/cgroup.subtree_control
-done
-for module in virtio_net virtio_rng overlay br_netfilter veth vxlan nf_conntrack; do modprobe $module; done
-. /etc/lab
-hostname "$name"
-ip link set lo up; ip link set eth0 up
-ip addr add "$address/24" dev eth0; ip route add default via "$gateway"
-sysctl -qw net.ipv4.ip_forward=1
-while :; do PS1="$name# " setsid -c sh -i <>/dev/ttyS1 >&0 2>&0; sleep 1; done &
-: >>/var/log/skiff.log
-tail -n 0 -f /var/log/skiff.log &
-while :; do
-    skiff $role >>/var/log/skiff.log 2>&1
-    echo "skiff exited with status $?"
-    sleep 1
-done
-INIT
-    chmod +x "$root/init"
-}
-
-make_host() { # HOST LAST_NUMBER ROLE
-    local dir=$state/hosts/$1 root=$state/root tls
-    mkdir -p "$dir"
-    echo "$net.$2" >"$dir/address"
-    cat >"$root/etc/lab" <<EOF
-name=$1 address=$net.$2 gateway=$net.254
-role="$3 --node-name $1 --node-ip $net.$2"
-EOF
-    tls=$root/var/lib/skiff/tls
-    rm -rf "$tls"
-    if [ "$1" = server-1 ]; then
-        mkdir -p -m 700 "$tls"
-        cp "$state"/secrets/cluster-ca.{key,crt} "$tls/"
+# Creates the sandbox and the link to it.
+create() { # SERVERS AGENTS
+    # RFC 2544 reserves 198.18.0.0/15 for network tests.
+    local net=${SKIFF_LAB_NETWORK:-198.19.80} link=${SKIFF_LAB_NAME:-skiff-vm} accelerator=${SKIFF_VM_ACCEL:-} tools box artifact
+    case $1 in 1 | 3 | 5) ;; *) fail "the number of servers must be 1, 3 or 5, not $1" ;; esac
+    [[ $2 =~ ^[0-9]+$ ]] || fail "the number of agents must be a number, not $2"
+    [ ! -e "$state" ] || fail "a lab already exists; remove it with: ./dev lab vm down"
+    { [[ $net == *.*.* ]] && ip -4 route show root "$net.0/24" >/dev/null 2>&1; } ||
+        fail "SKIFF_LAB_NETWORK must be the first three numbers of a /24, such as 198.19.81, not $net"
+    [ -z "$(ip -4 route show root "$net.0/24")" ] ||
+        fail "this machine already uses $net.0/24; choose another network with SKIFF_LAB_NETWORK=198.19.81"
+    [ ! -e "/sys/class/net/$link" ] || fail "the interface $link already exists; choose another name with SKIFF_LAB_NAME"
+    mkdir -p "$state"
+    trap down EXIT
+    artifact=$(stage_artifact)
+    box=$(deploy/lab/box.sh)
+    tools=$(deploy/programs.sh vagrant-libvirt)
+    start_sandbox "$tools" "$box"
+    if [ -z "$accelerator" ]; then
+        if kvm_works "$box"; then accelerator=kvm; else accelerator=tcg; fi
     fi
-    truncate -s 3G "$dir/disk"
-    mke2fs -q -t ext4 -d "$root" "$dir/disk"
-    ip -n "$switch" tuntap add "vm$2" mode tap
-    ip -n "$switch" link set "vm$2" master br0 up
+    printf '%s\n' "SKIFF_SERVERS=$1" "SKIFF_AGENTS=$2" "SKIFF_NETWORK=$net" "SKIFF_LAB_NAME=$link" "$artifact" \
+        "SKIFF_BOX_URL=file://$box" "SKIFF_VM_ACCEL=$accelerator" "SKIFF_CPUS=${SKIFF_VM_CPUS:-2}" \
+        "SKIFF_SERVER_MEMORY=${SKIFF_VM_MEMORY:-1024}" "SKIFF_AGENT_MEMORY=${SKIFF_VM_MEMORY:-1024}" \
+        "SKIFF_WAIT=${SKIFF_VM_PATIENCE:-900}" "SKIFF_DEMO=${SKIFF_DEMO:-1}" >"$state/settings"
+    mapfile -t settings <"$state/settings"
+    write_vagrant_defaults
+    vagrant validate </dev/null >/dev/null
+    ln -s vagrant/skiff "$state/secrets"
+    ip link add "$link" type veth peer name host netns "$(sandbox_pid)"
+    ip address add "$net.254/24" dev "$link"
+    ip link set "$link" up
+    trap - EXIT
+    [ "$accelerator" != tcg ] || echo "the VMs are emulated, which takes several minutes for each"
 }
 
-start() { # HOST: emulated; a host may offer KVM within a machine of its own, where a guest hangs, so it is not taken unasked
-    local dir=$state/hosts/$1 number qemu
-    qemu=$(deploy/programs.sh qemu)
-    number=$(address "$1")
-    number=${number##*.}
-    # no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
-    setsid nsenter --net="/run/netns/$switch" -- "$qemu" -machine "q35,accel=${SKIFF_VM_ACCEL:-tcg}" -cpu max \
-        -m "${SKIFF_VM_MEMORY:-1024}" -smp "${SKIFF_VM_CPUS:-2}" -display none -no-reboot -serial "file:$dir/console" -serial pty \
-        -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$state/initrd" \
-        -append "console=ttyS0 quiet panic=-1 no_timer_check" \
-        -drive "file=$dir/disk,if=virtio,format=raw,cache=unsafe" -device virtio-rng-pci \
-        -netdev "tap,id=n,ifname=vm$number,script=no,downscript=no" \
-        -device "virtio-net-pci,netdev=n,mac=52:54:00:00:00:$(printf %02x "$number")" </dev/null >"$dir/qemu" 2>&1 &
-    echo $! >"$dir/pid"
+# Starts the machines one at a time, as VirtualBox does.
+boot() {
+    local result=0
+    vagrant up --no-parallel --no-destroy-on-error </dev/null || result=$?
+    connect_host
+    [ "$result" -eq 0 ] || fail "vagrant up failed, see above. Inspect a VM with \`./dev lab vm console server-1\`, try again with" \
+        "\`./dev lab vm vagrant up\`, or remove the lab with \`./dev lab vm down\`."
 }
 
-wait_ready() { # HOST
-    local begin=$SECONDS
-    until client get nodes --no-headers 2>/dev/null | grep -qE "^$1 +Ready "; do
-        pid_of "$1" >/dev/null || { tail -n 20 "$state/hosts/$1"/{qemu,console} >&2; fail "$1 exited"; }
-        [ $((SECONDS - begin)) -lt "$patience" ] ||
-            { tail -n 20 "$state/hosts/$1/console" >&2; fail "$1 is not Ready after $patience s; see $state/hosts/$1/console"; }
-        sleep 1
+# Waits until every node is Ready and reports its VM's current boot. After an outage, Ready alone can be out of date.
+wait_ready() {
+    local host boot deadline=$((SECONDS + $(setting SKIFF_WAIT)))
+    local query='jsonpath={.status.nodeInfo.bootID} {.status.conditions[?(@.type=="Ready")].status}'
+    for host in $(names); do
+        boot=$(shell "$host" cat /proc/sys/kernel/random/boot_id </dev/null)
+        until [ "$(client get node "$host" -o "$query" 2>/dev/null)" = "$boot True" ]; do
+            if [ "$SECONDS" -ge "$deadline" ]; then
+                shell "$host" journalctl --unit skiff --lines 20 --no-pager </dev/null >&2
+                fail "$host is not Ready after $(setting SKIFF_WAIT) s; its log is above"
+            fi
+            sleep 2
+        done
+        echo "$host is Ready"
     done
-    echo "$1 is Ready after $SECONDS s"
+}
+
+# Waits until all three pods respond to this host through both the NodePort and the Ingress.
+wait_for_demo() {
+    local output deadline=$((SECONDS + $(setting SKIFF_WAIT)))
+    until output=$(client demo) && [ "$(grep -c 'Hello from' <<<"$output")" -eq 6 ]; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "not all of the demo's pods respond:"$'\n'"$output"
+        sleep 2
+    done
+    grep -E '^Through|Hello from' <<<"$output"
 }
 
 up() {
-    local servers=${1:-1} agents=${2:-1} token join host
-    case $servers in 1 | 3 | 5) ;; *) fail "the number of servers must be 1, 3 or 5, not $servers" ;; esac
-    [ ! -e "$state" ] || fail "a lab already exists; remove it with: ./dev lab vm down"
-    [ -z "$(ip -4 route show root "$net.0/24")" ] ||
-        fail "this machine already uses $net.0/24; choose another network with SKIFF_LAB_NETWORK=198.19.81"
-    kernel
-    version=$(ls "$cache/kernel/lib/modules")
-    mkdir -p "$state/hosts"
-    echo "$net" >"$state/network"
-    ruby -r ./deploy/lab/secrets.rb -e 'Lab.secrets(ARGV[0], ARGV[1])' "$state/secrets" "https://$net.1:6443"
-    token=$(cat "$state/secrets/token")
-    ip netns add "$switch"
-    ip -n "$switch" link add br0 type bridge
-    ip -n "$switch" link set br0 up
-    ip link add "$lab" type veth peer name machine netns "$switch"
-    ip -n "$switch" link set machine master br0 up
-    ip addr add "$net.254/24" dev "$lab"
-    ip link set "$lab" up
-    make_start
-    make_root
-    join="--server https://$net.1:6443 --token $token"
-    make_host server-1 1 "server --token $token"
-    for n in $(seq 2 "$servers"); do make_host "server-$n" "$n" "server $join"; done
-    for n in $(seq "$agents"); do make_host "agent-$n" $((10 + n)) "agent $join"; done
-    rm -rf "$state/root"
-    for host in $(names); do start "$host"; done
-    for host in $(names); do wait_ready "$host"; done
-    client apply -f deploy/demo/demo.yaml >/dev/null
-    until client -n demo rollout status deployment/web --timeout 15s >/dev/null 2>&1; do
-        [ "$SECONDS" -lt $((2 * patience)) ] || { client -n demo get pods,events >&2; fail "the demo did not start"; }
-    done
+    create "${1:-1}" "${2:-1}"
+    boot
     status
     echo
-    echo "demo: curl http://$net.1:30080/     console: ./dev lab vm console server-1     clean up: ./dev lab vm down"
+    echo "Run Vagrant commands with: ./dev lab vm vagrant COMMAND     Remove the lab with: ./dev lab vm down"
 }
 
-# The switch drops what the first machine sends to the second.
-deaf() { # FROM TO
-    local from to
-    from=$(address "$1") to=$(address "$2")
-    ip netns exec "$switch" nft "table bridge lab { chain cut { type filter hook forward priority 0; }; }
-        add rule bridge lab cut iifname vm${from##*.} oifname vm${to##*.} drop"
+# Checks that a new lab keeps its nodes and data through `vagrant halt` and `vagrant up`. A failed lab is left running.
+check() {
+    local keep=no before query=(--namespace skiff-demo get deployment web -o 'jsonpath={.metadata.uid}')
+    [ "${1:-}" != --keep ] || { keep=yes; shift; }
+    export SKIFF_DEMO=1
+    create "${1:-3}" "${2:-1}"
+    boot
+    wait_ready
+    before=$(client "${query[@]}")
+    vagrant halt </dev/null
+    boot
+    wait_ready
+    [ "$(client "${query[@]}")" = "$before" ] || fail "the demo's Deployment did not survive the restart"
+    wait_for_demo
+    status
+    [ "$keep" = yes ] || down
+    echo "The lab survived vagrant halt and vagrant up. The check took $SECONDS s."
 }
 
-# The machine's second serial port has a shell; QEMU says which terminal of this host that port is.
 shell() { # HOST [COMMAND]
-    local terminal
-    pid_of "$1" >/dev/null || fail "$1 is not running"
-    terminal=$(grep -o '/dev/pts/[0-9]*' "$state/hosts/$1/qemu")
+    local options=(-q -i "$state/vagrant/machines/$1/libvirt/private_key" -o StrictHostKeyChecking=no
+        -o UserKnownHostsFile=/dev/null -o ConnectTimeout=60 -o ServerAliveInterval=60 "vagrant@$(address "$1")")
     if [ $# -gt 1 ]; then
-        # A serial port has no end of output, so the shell prints the exit status after the command.
-        local line session
-        exec 3< <(exec busybox microcom -t $((patience * 1000)) "$terminal" <<<"{ ${*:2}"$'\n'"}; echo skiff-exit=\$?")
-        session=$!
-        while IFS= read -r line <&3; do
-            if [[ $line =~ ^(.*)skiff-exit=([0-9]+) ]]; then
-                kill "$session"
-                printf '%s' "${BASH_REMATCH[1]}"
-                return "${BASH_REMATCH[2]}"
-            fi
-            [[ $line == *skiff-exit=* || $line == *"{ ${*:2}"* ]] || printf '%s\n' "${line%$'\r'}"
-        done
-        fail "the command on $1 printed nothing for $patience s"
+        in_sandbox ssh "${options[@]}" "sudo bash -lc $(printf %q "${*:2}")"
     else
-        echo "Press Enter for a prompt, Ctrl-X to exit"
-        busybox microcom "$terminal"
+        in_sandbox ssh -t "${options[@]}" sudo -i
     fi
 }
 
+# The bridge drops the frames between two machines' interfaces on the private network.
+partition() { # HOST OTHER
+    local first second
+    mac() { virsh domiflist "$1" | awk '$3 != "vagrant-libvirt" && NF { print $5 }'; }
+    first=$(mac "$1") second=$(mac "$2")
+    in_sandbox nft "table bridge lab { chain cut { type filter hook forward priority 0; }; }
+        add rule bridge lab cut ether saddr $first ether daddr $second drop
+        add rule bridge lab cut ether saddr $second ether daddr $first drop"
+}
+
 status() {
-    [ -d "$state/hosts" ] || fail "no lab exists; create one with: ./dev lab vm up 1 1"
+    exists
     client get nodes -o wide
     client get pods -A -o wide
 }
 
 down() {
-    local host pid
-    for host in $(names); do
-        if pid=$(pid_of "$host"); then kill -9 "$pid"; fi
-    done
-    ip link del "$lab" 2>/dev/null || true
-    ip netns del "$switch" 2>/dev/null || true
-    rm -rf "$state"
+    local pid link deadline=$((SECONDS + 60))
+    link=$(setting SKIFF_LAB_NAME)
+    if pid=$(sandbox_pid); then
+        [ -z "$link" ] || ip link delete "$link" 2>/dev/null || true
+        # The kernel ends every process of a PID namespace with the first one.
+        kill -9 "$pid"
+        while [ -e "/proc/$pid" ] && [ "$SECONDS" -lt "$deadline" ]; do sleep 0.1; done
+    fi
+    rm -rf --one-file-system "$state"
 }
 
-version=$(ls "$cache/kernel/lib/modules" 2>/dev/null || true)
+[ "$(id -u)" -eq 0 ] || fail "this lab requires root: run this command with sudo"
 verb=${1:-status}
 [ $# -eq 0 ] || shift
 case $verb in
-    up) up "$@" ;;
-    status) status ;;
+    up | check | status | down) "$verb" "$@" ;;
+    vagrant)
+        exists
+        vagrant "$@"
+        connect_host
+        ;;
     kill) # as a power loss
-        known "${1:?HOST}"
-        kill -9 "$(pid_of "$1" || fail "$1 is not running")"
+        require_running "${1:?HOST}"
+        virsh destroy "$1"
         ;;
-    start)
+    start | reboot)
         known "${1:?HOST}"
-        start "$1"
+        if running "$1"; then
+            [ "$verb" = reboot ] || fail "$1 is already running"
+            virsh destroy "$1"
+        fi
+        virsh start "$1"
         ;;
-    reboot)
-        known "${1:?HOST}"
-        if pid=$(pid_of "$1"); then kill -9 "$pid"; fi
-        # QEMU holds the disk and the tap until it has ended.
-        while [ -e "/proc/${pid:-none}/fd/0" ]; do sleep 0.1; done
-        sleep 1
-        start "$1"
+    pause)
+        require_running "${1:?HOST}"
+        virsh suspend "$1"
         ;;
-    pause | resume) # as a suspended machine
-        known "${1:?HOST}"
-        [ "$verb" = pause ] && signal=STOP || signal=CONT
-        kill "-$signal" "$(pid_of "$1" || fail "$1 is not running")"
+    resume)
+        require_running "${1:?HOST}"
+        virsh resume "$1"
+        # The VM's clock stood still.
+        shell "$1" date -s "@$(date +%s)" </dev/null >/dev/null
         ;;
     partition)
         known "${1:?HOST OTHER}"; known "${2:?HOST OTHER}"
-        deaf "$1" "$2"; deaf "$2" "$1"
+        partition "$1" "$2"
         ;;
-    heal) ip netns exec "$switch" nft "table bridge lab { }; delete table bridge lab" ;;
+    heal) exists; in_sandbox nft "table bridge lab { }; delete table bridge lab" ;;
     shell)
-        known "${1:?HOST}"
+        require_running "${1:?HOST}"
         shell "$@"
         ;;
     console)
         known "${1:?HOST}"
-        cat "$state/hosts/$1/console"
+        cat "$state/consoles/$1"
         ;;
-    down) down ;;
-    *) fail "unknown command $verb; expected up [SERVERS [AGENTS]], status, partition A B, heal, kill|start|reboot|pause|resume|console HOST, shell HOST [COMMAND] or down" ;;
+    *) fail "unknown command $verb; expected up [SERVERS [AGENTS]], check [--keep] [SERVERS [AGENTS]], status, partition A B, heal," \
+        "kill|start|reboot|pause|resume|console HOST, shell HOST [COMMAND], vagrant COMMAND or down" ;;
 esac
