@@ -25,7 +25,7 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot decrypt Secrets: {0}. Copy the key file from another server or from a backup. If the key is \
-     permanently lost, see --discard-missing-encryption-keys"
+     permanently lost, remove any damaged key file and start once with --discard-missing-encryption-keys"
 )]
 struct KeyError(String);
 
