@@ -78,6 +78,8 @@ async fn a_token_of_compacted_history_says_how_to_go_on() {
     let target = Target::all(&CONFIG_MAPS, "default");
     let first = server.api.list(&target, &limit(2, "")).await.unwrap();
     let newest = server.config_map("c5", "1").await;
+    // Until the cache has this write, it can still serve the revision of the first page.
+    server.api.list(&target, &limit(0, "")).await.unwrap();
     server.kv.compact(newest.resource_version().parse().unwrap(), false).await.unwrap();
     let expired = server.api.list(&target, &limit(2, &first.continue_token)).await.unwrap_err();
     assert_eq!((expired.reason.as_str(), expired.code), ("Expired", 410));
