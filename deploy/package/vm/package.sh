@@ -5,7 +5,7 @@ trap 'echo "FAILED at line $LINENO: $BASH_COMMAND"; journalctl --unit skiff --li
 export DEBIAN_FRONTEND=noninteractive
 
 step() { printf '\n==> %s (%d s)\n' "$1" "$SECONDS"; }
-apt() { apt-get -y -qq -o Dpkg::Use-Pty=0 "$@"; }
+apt() { apt-get -y -qq --no-install-recommends -o Dpkg::Use-Pty=0 "$@"; }
 eventually() { for _ in $(seq 120); do "$@" >/dev/null 2>&1 && return; sleep 1; done; "$@"; }
 get() { curl --fail --silent --show-error --max-time 10 --header "Host: $1" http://10.0.2.15/; }
 containers() {
