@@ -39,6 +39,7 @@ mod python;
 mod registries;
 mod released;
 mod resize;
+mod simulate;
 mod snapshot;
 mod storage;
 mod store_faults;

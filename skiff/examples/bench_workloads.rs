@@ -1,5 +1,5 @@
 //! How fast workloads come to be on nodes that run nothing: store, API server, controllers and scheduler are the
-//! real ones and in this process, kubelets only say that pods run or have ended.
+//! real ones and in this process, and the nodes are those of `skiff simulate`.
 //!
 //! `cargo run --release -p skiff --example bench_workloads -- [job|cronjobs|statefulset|daemonset|idle]...`
 //!
@@ -11,19 +11,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use futures_util::StreamExt;
 use serde_json::{Value, json};
-use skiff_client::{Api, Cache, ListOptions, Patch, Target, WriteOptions};
-use skiff_proto::resource::{
-    CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PODS, STATEFUL_SETS,
-};
-use skiff_proto::{Object, Resource, Timestamp};
+use skiff_client::{Api, ListOptions, Target, WriteOptions};
+use skiff_proto::Resource;
+use skiff_proto::resource::{CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, STATEFUL_SETS};
 use skiff_store::Store;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Pods whose status is written at once, by all kubelets together.
-const WRITERS: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(120);
 const CASES: [&str; 5] = ["job", "cronjobs", "statefulset", "daemonset", "idle"];
 /// After so long the server has forgotten its watch history (75 s) and given the memory back (every 15 s).
@@ -62,7 +57,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn start(nodes: usize) -> Result<Self> {
+    async fn start(nodes: u32) -> Result<Self> {
         let (dir, shutdown) = (tempfile::tempdir()?, CancellationToken::new());
         let store =
             Store::open(skiff_store::Config::new("bench", dir.path().join("store"))).await?;
@@ -72,11 +67,7 @@ impl Cluster {
         let user =
             |name: &str| core.as_user(skiff_apiserver::authn::User::new(name, &["system:masters"]));
         let cluster = Self { api: user("bench"), shutdown, _dir: dir };
-        for number in 0..nodes {
-            cluster.create(&NODES, node(number)).await?;
-        }
-        cluster.run_kubelets();
-        let (ready, mut is_ready) = mpsc::channel::<()>(2);
+        let (ready, mut is_ready) = mpsc::channel::<()>(3);
         let tell = || {
             let ready = ready.clone();
             Box::new(move || {
@@ -100,40 +91,23 @@ impl Cluster {
             tell(),
         );
         tokio::spawn(running);
-        let both = async {
-            for _ in 0..2 {
+        let nodes = skiff_simulator::Config { nodes, taint: false, ..Default::default() };
+        tokio::spawn(skiff_simulator::run(user("nodes"), nodes, cluster.shutdown.clone(), tell()));
+        let all = async {
+            for _ in 0..3 {
                 is_ready.recv().await;
             }
         };
-        tokio::time::timeout(PATIENCE, both)
+        tokio::time::timeout(PATIENCE, all)
             .await
-            .context("controllers and scheduler did not start")?;
+            .context("the controllers, scheduler and nodes did not start")?;
         Ok(cluster)
     }
 
     async fn create(&self, resource: &Resource, object: Value) -> Result<()> {
-        let namespace = if *resource == NODES { "" } else { "default" };
-        let (target, body) = (Target::all(resource, namespace), Bytes::from(object.to_string()));
+        let (target, body) = (Target::all(resource, "default"), Bytes::from(object.to_string()));
         self.api.create(&target, body, &WriteOptions::default()).await?;
         Ok(())
-    }
-
-    /// Has every pod that finds a node run at once; those of Jobs end at once.
-    fn run_kubelets(&self) {
-        let (tell, mut placed) = mpsc::unbounded_channel::<Arc<Object>>();
-        Cache::projected(self.api.clone(), &PODS, |_| Ok(()))
-            .on_change(move |change| {
-                let object = change.new.map(|entry| entry.object.clone());
-                let _ = object.map(|object| tell.send(object));
-            })
-            .start(&self.shutdown);
-        let api = self.api.clone();
-        tokio::spawn(async move {
-            let pods = futures_util::stream::poll_fn(move |context| placed.poll_recv(context));
-            // Each in a task of its own, as kubelets are elsewhere.
-            let written = pods.map(|pod| tokio::spawn(run(api.clone(), pod)));
-            written.buffer_unordered(WRITERS).for_each(|_| async {}).await;
-        });
     }
 
     /// Waits until a field of an object is this number; returns how long it took since `begin`.
@@ -161,42 +135,6 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.shutdown.cancel();
-    }
-}
-
-fn node(number: usize) -> Value {
-    let now = Timestamp::seconds(SystemTime::now());
-    let room = json!({"cpu": "64", "memory": "256Gi", "pods": "2000"});
-    json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": format!("hollow-{number}")},
-        "status": {"capacity": room, "allocatable": room, "conditions": [{"type": "Ready", "status": "True",
-            "lastHeartbeatTime": now, "lastTransitionTime": now}]}})
-}
-
-async fn run(api: Arc<dyn Api>, pod: Arc<Object>) {
-    let value: Value = pod.parse().unwrap_or_default();
-    let placed = value["spec"]["nodeName"].is_string() && value["status"]["phase"] == "Pending";
-    if !placed || pod.is_terminating() {
-        return;
-    }
-    let ends = value["metadata"]["ownerReferences"][0]["kind"] == "Job";
-    let now = Timestamp::seconds(SystemTime::now());
-    let (phase, ready, state) = match ends {
-        true => (
-            "Succeeded",
-            "False",
-            json!({"terminated": {"exitCode": 0, "startedAt": now, "finishedAt": now}}),
-        ),
-        false => ("Running", "True", json!({"running": {"startedAt": now}})),
-    };
-    let condition = |name: &str| json!({"type": name, "status": ready, "lastTransitionTime": now});
-    let status = json!({"status": {"phase": phase, "startTime": now, "podIP": "10.1.0.1",
-        "conditions": [condition("Ready"), condition("ContainersReady")],
-        "containerStatuses": [{"name": "c", "ready": !ends, "restartCount": 0, "image": "i", "imageID": "i",
-            "state": state}]}});
-    let target = Target::of(&PODS, &pod).subresource("status");
-    let patch = Patch::Merge(Bytes::from(status.to_string()));
-    if let Err(why) = api.patch(&target, patch, &WriteOptions::default()).await {
-        eprintln!("status of {}: {why}", pod.key());
     }
 }
 
@@ -296,7 +234,7 @@ async fn daemon_set() -> Result<()> {
 /// Run it alone: what earlier cases leave in the process would count as the empty cluster.
 async fn idle() -> Result<()> {
     const EACH: usize = 1000;
-    let cluster = Cluster::start(1).await?;
+    let cluster = Cluster::start(0).await?;
     let settle = Duration::from_secs(20);
     tokio::time::sleep(settle).await;
     let (_, memory) = used();

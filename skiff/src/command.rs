@@ -48,6 +48,8 @@ pub enum Command {
     Kubeconfig(crate::user::KubeconfigArgs),
     /// Deploy a small web application and show its responses
     Demo(crate::demo::DemoArgs),
+    /// Run simulated nodes, whose pods become Ready without containers
+    Simulate(crate::simulate::SimulateArgs),
     #[command(flatten)]
     Verb(skiff_cli::Verb),
 }

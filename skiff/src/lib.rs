@@ -21,6 +21,7 @@ mod port;
 mod released;
 mod roles;
 mod server;
+mod simulate;
 mod snapshot;
 mod status;
 mod store;
@@ -110,6 +111,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Cleanup(args) => cleanup::run(&args).await,
         Command::Kubeconfig(args) => user::run(&cli.global, args),
         Command::Demo(args) => demo::run(&cli.global, args).await,
+        Command::Simulate(args) => simulate::run(&cli.global, args).await,
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
     outcome.map_err(server::address::restart_if_moved)

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use skiff_proto::{Object, Status};
 
 use crate::api::{Deleted, List, Result, Target, WatchEvent};
+use crate::scan;
 
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
@@ -73,20 +74,20 @@ pub fn list(json: &[u8]) -> Result<List> {
 
 /// One line of a watch.
 pub fn event(json: &[u8]) -> Result<WatchEvent> {
-    let event = value(json)?;
-    let object = &event["object"];
-    match event["type"].as_str().unwrap_or_default() {
-        "ADDED" => whole(object).map(WatchEvent::Added),
-        "MODIFIED" => whole(object).map(WatchEvent::Modified),
-        "DELETED" => whole(object).map(WatchEvent::Deleted),
+    let object = scan::member(json, "object").unwrap_or(b"null");
+    let copy = || self::object(Bytes::copy_from_slice(object));
+    match value(scan::member(json, "type").unwrap_or(json))?.as_str().unwrap_or_default() {
+        "ADDED" => copy().map(WatchEvent::Added),
+        "MODIFIED" => copy().map(WatchEvent::Modified),
+        "DELETED" => copy().map(WatchEvent::Deleted),
         "BOOKMARK" => {
-            let meta = &object["metadata"];
+            let meta = &value(object)?["metadata"];
             Ok(WatchEvent::Bookmark {
                 resource_version: meta["resourceVersion"].as_str().unwrap_or_default().to_owned(),
                 initial_events_end: meta["annotations"][INITIAL_EVENTS_END] == "true",
             })
         }
-        "ERROR" => Err(failure(500, object.to_string().as_bytes())),
+        "ERROR" => Err(failure(500, object)),
         other => Err(Status::internal(format!("an event of the unknown type {other:?}"))),
     }
 }

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Value, json};
 use skiff_client::Queue;
+use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_kit::cidr::Cidr;
+use skiff_proto::model::{Node, SIMULATED};
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Action, Divided};
@@ -42,7 +44,7 @@ impl NodeIpamController {
         }
         let this = controller.clone();
         controller.caches.nodes.subscribe(move |change| match change.new {
-            Some(node) if node.value.spec.pod_cidr.is_empty() => {
+            Some(node) if needs_cidr(node) => {
                 this.queue.add(change.key.clone());
             }
             Some(_) => {}
@@ -61,7 +63,7 @@ impl NodeIpamController {
     /// A share is free again.
     fn wake_waiting(&self) {
         for node in self.caches.nodes.list() {
-            if node.value.spec.pod_cidr.is_empty() {
+            if needs_cidr(&node) {
                 self.queue.add(node.object.key());
             }
         }
@@ -83,6 +85,11 @@ impl NodeIpamController {
         taken.extend(self.assigned().values().flatten());
         taken
     }
+}
+
+/// Simulated nodes have no pod network, and must not use up the ranges that real nodes need.
+fn needs_cidr(node: &Entry<Node>) -> bool {
+    node.value.spec.pod_cidr.is_empty() && !node.object.labels().contains_key(SIMULATED)
 }
 
 impl Reconcile for NodeIpamController {

@@ -9,7 +9,7 @@ use skiff_cli::help::{Example, Layout};
 
 pub const LAYOUT: Layout = Layout {
     groups: &[
-        ("Running a cluster", &["server", "agent", "demo", "check", "cleanup"]),
+        ("Running a cluster", &["server", "agent", "demo", "simulate", "check", "cleanup"]),
         (
             "Administering a cluster",
             &[
@@ -60,6 +60,9 @@ const EXAMPLES: &[Example] = &[
     ("agent", "Read the flags from a file", "--config /etc/skiff/config.yaml"),
     ("demo", "Deploy the demo, which needs no registry", ""),
     ("demo", "Remove it", "--delete"),
+    ("simulate", "Add nodes for the pods that tolerate the taint skiff.io/simulated", "--nodes 100"),
+    ("simulate", "Add nodes for all pods, in a test cluster", "--nodes 1000 --no-taint"),
+    ("simulate", "Remove the nodes", "--delete"),
     ("check", "Check a host before it joins a cluster", "--server https://192.0.2.10:6443"),
     ("cleanup", "Remove the containers and network setup, but keep the data", ""),
     ("cleanup", "Remove the data as well", "--data"),
