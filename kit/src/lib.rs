@@ -7,6 +7,7 @@ pub mod connections;
 pub mod cork;
 pub mod graph;
 pub mod http;
+pub mod intern;
 #[cfg(target_os = "linux")]
 pub mod memory;
 pub mod metrics;

@@ -1,7 +1,7 @@
 //! The nodes and what is placed on them, kept incrementally: placing or removing a pod
-//! touches its node and three indexes, and no cycle copies the cluster.
+//! touches its node and a few indexes, and no cycle copies the cluster.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use skiff_proto::model::{Node, Taint};
@@ -9,10 +9,13 @@ use skiff_proto::storage::volumes_free;
 use skiff_proto::{Labels, Object};
 
 use crate::listening::{self, Server};
-use crate::pod::{HostPort, PodInfo, PodUid};
+use crate::pod::{HostPort, PodInfo, PodUid, Rules, Template};
 use crate::resources::Resources;
 use crate::storage::Storage;
 use crate::terms::Namespaces;
+
+pub const HOST: &str = "kubernetes.io/hostname";
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// What a Node object says, as far as placement depends on it. Two equal ones mean that
 /// an update (a heartbeat) cannot help any pod.
@@ -60,6 +63,9 @@ pub struct NodeState {
     pub info: NodeInfo,
     /// False: pods were seen on it before the node itself, or after its removal.
     pub present: bool,
+    /// From its labels. Most scheduling attempts need both for hundreds of nodes.
+    pub zone: Option<Arc<str>>,
+    pub has_hostname: bool,
     pub requested: Resources,
     pub requested_for_scoring: Resources,
     pub pods: HashMap<PodUid, Arc<PodInfo>>,
@@ -86,6 +92,24 @@ impl NodeState {
     }
 }
 
+/// How many pods of one controller each node and each zone has.
+#[derive(Debug, Default)]
+pub struct Replicas {
+    pub per_node: BTreeMap<NodeId, u32>,
+    pub per_zone: BTreeMap<Arc<str>, u32>,
+}
+
+fn increment<K: Ord>(counts: &mut BTreeMap<K, u32>, key: K) {
+    *counts.entry(key).or_default() += 1;
+}
+
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(key)),
+    }
+}
+
 /// The table. Indexes beside it answer what plugins ask of the whole cluster without a
 /// walk over all pods.
 #[derive(Debug, Default)]
@@ -95,11 +119,13 @@ pub struct Nodes {
     by_name: HashMap<Arc<str>, NodeId>,
     present: usize,
     homes: HashMap<PodUid, NodeId>,
-    by_namespace: HashMap<String, HashSet<PodUid>>,
-    /// Pods that have affinity rules of their own, which concern others too.
-    with_pod_rules: HashSet<PodUid>,
-    /// How many pods of a controller each node has.
-    by_controller: HashMap<Arc<str>, HashMap<NodeId, u32>>,
+    /// Grouped by their labels, so that a selector is evaluated once for each group.
+    by_namespace: HashMap<String, HashMap<Arc<Labels>, HashSet<PodUid>>>,
+    /// Pods that have affinity rules of their own, which concern others too. Grouped by the
+    /// address of their shared template.
+    with_pod_rules: HashMap<usize, (Arc<Template>, HashSet<PodUid>)>,
+    by_controller: HashMap<Arc<str>, Replicas>,
+    priorities: BTreeMap<i32, u32>,
     nominations: HashMap<PodUid, NodeId>,
     pub namespaces: Namespaces,
     pub storage: Storage,
@@ -111,7 +137,9 @@ impl Nodes {
         let id = self.slot(&info.name);
         let state = &mut self.slots[id];
         let known = std::mem::replace(&mut state.info, info);
-        if std::mem::replace(&mut state.present, true) {
+        let was_present = std::mem::replace(&mut state.present, true);
+        self.update_topology(id);
+        if was_present {
             return Some(known);
         }
         self.present += 1;
@@ -127,8 +155,28 @@ impl Nodes {
         let bare = NodeInfo { name: state.info.name.clone(), ..NodeInfo::default() };
         let known = std::mem::replace(&mut state.info, bare);
         self.present -= 1;
+        self.update_topology(id);
         self.release(id);
         Some(known)
+    }
+
+    fn update_topology(&mut self, id: NodeId) {
+        let state = &mut self.slots[id];
+        state.has_hostname = state.topology(HOST).is_some();
+        if state.zone.as_deref() == state.topology(ZONE) {
+            return;
+        }
+        let new: Option<Arc<str>> = state.topology(ZONE).map(Arc::from);
+        let old = std::mem::replace(&mut state.zone, new.clone());
+        for controller in state.pods.values().filter_map(|pod| pod.controller.as_ref()) {
+            let Some(replicas) = self.by_controller.get_mut(controller) else { continue };
+            if let Some(zone) = &old {
+                decrement(&mut replicas.per_zone, zone);
+            }
+            if let Some(zone) = &new {
+                increment(&mut replicas.per_zone, zone.clone());
+            }
+        }
     }
 
     /// Puts a pod on a node, away from where it was.
@@ -138,45 +186,58 @@ impl Nodes {
         self.slots[id].place(pod);
         self.homes.insert(pod.uid.clone(), id);
         let namespace = self.by_namespace.entry(pod.key.namespace.clone()).or_default();
-        namespace.insert(pod.uid.clone());
+        namespace.entry(pod.labels.clone()).or_default().insert(pod.uid.clone());
         if pod.has_pod_rules() {
-            self.with_pod_rules.insert(pod.uid.clone());
+            let group = self.with_pod_rules.entry(Arc::as_ptr(&pod.template).addr());
+            let (_, uids) = group.or_insert_with(|| (pod.template.clone(), HashSet::new()));
+            uids.insert(pod.uid.clone());
         }
         if let Some(controller) = &pod.controller {
-            let nodes = self.by_controller.entry(controller.clone()).or_default();
-            *nodes.entry(id).or_default() += 1;
+            let replicas = self.by_controller.entry(controller.clone()).or_default();
+            increment(&mut replicas.per_node, id);
+            if let Some(zone) = &self.slots[id].zone {
+                increment(&mut replicas.per_zone, zone.clone());
+            }
         }
+        increment(&mut self.priorities, pod.priority);
     }
 
     /// Takes a pod off its node.
     pub fn take_away(&mut self, uid: &PodUid) -> Option<Arc<PodInfo>> {
         let id = self.homes.remove(uid)?;
         let pod = self.slots[id].take_away(uid)?;
-        if let Some(namespace) = self.by_namespace.get_mut(&pod.key.namespace) {
-            namespace.remove(uid);
+        if let Some(namespace) = self.by_namespace.get_mut(&pod.key.namespace)
+            && let Some(uids) = namespace.get_mut(&pod.labels)
+        {
+            uids.remove(uid);
+            if uids.is_empty() {
+                namespace.remove(&pod.labels);
+            }
             if namespace.is_empty() {
                 self.by_namespace.remove(&pod.key.namespace);
             }
         }
-        self.with_pod_rules.remove(uid);
-        if let Some(controller) = &pod.controller {
-            self.uncount(controller, id);
-        }
-        self.release(id);
-        Some(pod)
-    }
-
-    fn uncount(&mut self, controller: &Arc<str>, id: NodeId) {
-        let Some(nodes) = self.by_controller.get_mut(controller) else { return };
-        if let Some(count) = nodes.get_mut(&id) {
-            *count -= 1;
-            if *count == 0 {
-                nodes.remove(&id);
+        let template = Arc::as_ptr(&pod.template).addr();
+        if let Some((_, uids)) = self.with_pod_rules.get_mut(&template) {
+            uids.remove(uid);
+            if uids.is_empty() {
+                self.with_pod_rules.remove(&template);
             }
         }
-        if nodes.is_empty() {
-            self.by_controller.remove(controller);
+        if let Some(controller) = &pod.controller
+            && let Some(replicas) = self.by_controller.get_mut(controller)
+        {
+            decrement(&mut replicas.per_node, &id);
+            if let Some(zone) = &self.slots[id].zone {
+                decrement(&mut replicas.per_zone, zone);
+            }
+            if replicas.per_node.is_empty() {
+                self.by_controller.remove(controller);
+            }
         }
+        decrement(&mut self.priorities, &pod.priority);
+        self.release(id);
+        Some(pod)
     }
 
     /// Keeps room on a node for a pod that waits for others to leave it.
@@ -231,22 +292,37 @@ impl Nodes {
         self.homes.len()
     }
 
-    /// Placed pods of a namespace, with their nodes.
-    pub fn in_namespace(&self, name: &str) -> impl Iterator<Item = (&NodeState, &Arc<PodInfo>)> {
-        self.by_namespace.get(name).into_iter().flatten().filter_map(|uid| self.home(uid))
+    /// The placed pods of a namespace whose labels are selected, with their nodes.
+    pub fn in_namespace<'a, F: Fn(&Labels) -> bool>(
+        &'a self,
+        name: &str,
+        selects: F,
+    ) -> impl Iterator<Item = (&'a NodeState, &'a Arc<PodInfo>)> + use<'a, F> {
+        let groups = self.by_namespace.get(name).into_iter().flatten();
+        let selected = groups.filter(move |(labels, _)| selects(labels));
+        selected.flat_map(|(_, uids)| uids).filter_map(|uid| self.home(uid))
     }
 
-    /// All placed pods, with their nodes.
-    pub fn placed(&self) -> impl Iterator<Item = (&NodeState, &Arc<PodInfo>)> {
-        self.iter().flat_map(|state| state.pods.values().map(move |pod| (state, pod)))
+    pub fn namespaces_with_pods(&self) -> impl Iterator<Item = &str> {
+        self.by_namespace.keys().map(String::as_str)
     }
 
-    pub fn with_pod_rules(&self) -> impl Iterator<Item = (&NodeState, &Arc<PodInfo>)> {
-        self.with_pod_rules.iter().filter_map(|uid| self.home(uid))
+    /// The placed pods with affinity rules that are relevant to the caller, with their nodes.
+    pub fn with_pod_rules(
+        &self,
+        is_relevant: impl Fn(&Rules) -> bool,
+    ) -> impl Iterator<Item = (&NodeState, &Arc<PodInfo>)> {
+        let groups = self.with_pod_rules.values();
+        let relevant = groups.filter(move |(template, _)| is_relevant(&template.rules));
+        relevant.flat_map(|(_, uids)| uids).filter_map(|uid| self.home(uid))
     }
 
-    pub fn of_controller(&self, controller: &str) -> Option<&HashMap<NodeId, u32>> {
+    pub fn of_controller(&self, controller: &str) -> Option<&Replicas> {
         self.by_controller.get(controller)
+    }
+
+    pub fn has_pod_below(&self, priority: i32) -> bool {
+        self.priorities.first_key_value().is_some_and(|(lowest, _)| *lowest < priority)
     }
 
     fn slot(&mut self, name: &str) -> NodeId {

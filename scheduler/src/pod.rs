@@ -1,8 +1,10 @@
 //! A pod as the scheduler sees it: read once, then shared by the queue, the nodes and the plugins.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
 
+use skiff_kit::intern::Interner;
 use skiff_proto::allocation::held_spec;
 use skiff_proto::model::{Container, Pod, PodSpec, Toleration};
 use skiff_proto::placement::NodeTerm;
@@ -15,14 +17,16 @@ use crate::terms::{PodTerm, Spread};
 /// Names a pod for good: a pod made anew under the same name is another pod.
 pub type PodUid = Arc<str>;
 
+static LABELS: Interner<Labels> = Interner::new();
+static TEMPLATES: Interner<Template> = Interner::new();
+
+/// Dereferences to its [`Template`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct PodInfo {
     pub uid: PodUid,
     pub key: ObjectKey,
-    pub labels: Labels,
-    /// The uid of its controller, whose pods are spread by default.
-    pub controller: Option<Arc<str>>,
-    pub scheduler_name: String,
+    pub labels: Arc<Labels>,
+    pub template: Arc<Template>,
     /// Empty: not assigned.
     pub node_name: String,
     /// Where a preemption made room for it.
@@ -32,19 +36,35 @@ pub struct PodInfo {
     pub terminating: bool,
     pub gated: bool,
     pub priority: i32,
-    pub never_preempts: bool,
     pub created: Option<Timestamp>,
     pub started: Option<Timestamp>,
+    /// PersistentVolumeClaims of its own namespace.
+    pub claims: Vec<PodClaim>,
+    /// The reason and message of the PodScheduled condition, if that is False.
+    pub not_scheduled: Option<Box<(String, String)>>,
+}
+
+/// What the pods of one controller usually have in common. They share one copy.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Template {
+    /// The uid of its controller, whose pods are spread by default.
+    pub controller: Option<Arc<str>>,
+    pub scheduler_name: String,
+    pub never_preempts: bool,
     pub requests: Resources,
     pub requests_for_scoring: Resources,
     pub host_ports: Vec<HostPort>,
     /// It listens by itself, and no rule leads a port to it.
     pub host_network: bool,
-    /// PersistentVolumeClaims of its own namespace.
-    pub claims: Vec<PodClaim>,
     pub rules: Rules,
-    /// What `status.conditions` says of PodScheduled: status, reason and message.
-    pub scheduled_condition: Option<(String, String, String)>,
+}
+
+impl Deref for PodInfo {
+    type Target = Template;
+
+    fn deref(&self) -> &Template {
+        &self.template
+    }
 }
 
 /// Where the pod wants to be. Boxed parts stay empty for most pods.
@@ -97,29 +117,33 @@ impl PodInfo {
         let (meta, spec, status) = (&pod.metadata, &pod.spec, &pod.status);
         let held = held_spec(pod);
         let scheduled = status.conditions.iter().find(|c| c.type_ == "PodScheduled");
+        let template = Template {
+            controller: meta.controller().map(|owner| owner.uid.as_str().into()),
+            scheduler_name: spec.scheduler_name.clone(),
+            never_preempts: spec.preemption_policy == "Never",
+            requests: pod_requests(&held),
+            requests_for_scoring: pod_requests_for_scoring(&held),
+            host_ports: host_ports(spec),
+            host_network: spec.host_network,
+            rules: Rules::compile(spec, &meta.namespace, &meta.labels),
+        };
         Self {
             uid: meta.uid.as_str().into(),
             key: ObjectKey::new(&meta.namespace, &meta.name),
-            controller: meta.controller().map(|owner| owner.uid.as_str().into()),
-            labels: meta.labels.clone(),
-            scheduler_name: spec.scheduler_name.clone(),
+            labels: LABELS.intern(&meta.labels, &meta.labels),
+            template: TEMPLATES.intern(&template.controller, &template),
             node_name: spec.node_name.clone(),
             nominated_node: status.nominated_node_name.clone(),
             finished: matches!(status.phase.as_str(), "Succeeded" | "Failed"),
             terminating: meta.deletion_timestamp.is_some(),
             gated: !spec.scheduling_gates.is_empty(),
             priority: spec.priority.unwrap_or(0),
-            never_preempts: spec.preemption_policy == "Never",
             created: meta.creation_timestamp,
             started: status.start_time,
-            requests: pod_requests(&held),
-            requests_for_scoring: pod_requests_for_scoring(&held),
-            host_ports: host_ports(spec),
-            host_network: spec.host_network,
             claims: claims(pod),
-            rules: Rules::compile(spec, &meta.namespace, &meta.labels),
-            scheduled_condition: scheduled
-                .map(|c| (c.status.clone(), c.reason.clone(), c.message.clone())),
+            not_scheduled: scheduled
+                .filter(|c| c.status == "False")
+                .map(|c| Box::new((c.reason.clone(), c.message.clone()))),
         }
     }
 

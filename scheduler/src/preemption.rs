@@ -37,6 +37,10 @@ pub fn preempt(
     eligible(nodes, pod)?;
     let mut diagnosis = Diagnosis::new(nodes.len());
     diagnosis.count(NOT_HELPFUL, nodes.len() - resolvable.len());
+    if !nodes.has_pod_below(pod.priority) {
+        diagnosis.count(NO_VICTIMS, resolvable.len());
+        return Err(diagnosis.message());
+    }
     let wanted = (nodes.len() / 10).max(MIN_CANDIDATES);
     let mut candidates = Vec::new();
     let mut one_keeps_budgets = false;

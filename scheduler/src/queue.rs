@@ -325,11 +325,11 @@ mod tests {
         queue.add(pod("a", 0).into());
         let popped = queue.pop(at(0)).expect("waits");
         queue.add_unschedulable(popped, 1, at(0));
-        let condition = Some(("False".into(), "Unschedulable".into(), String::new()));
-        queue.update(PodInfo { scheduled_condition: condition, ..pod("a", 0) }.into(), at(5));
+        let condition = Some(Box::new(("Unschedulable".into(), String::new())));
+        queue.update(PodInfo { not_scheduled: condition, ..pod("a", 0) }.into(), at(5));
         assert_eq!(pop(&mut queue, at(5)), None);
         let mut changed = pod("a", 0);
-        changed.requests.milli_cpu = 1;
+        Arc::make_mut(&mut changed.template).requests.milli_cpu = 1;
         queue.update(changed.into(), at(5));
         assert_eq!(pop(&mut queue, at(5)).as_deref(), Some("a"));
     }

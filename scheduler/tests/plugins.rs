@@ -1,6 +1,8 @@
 //! What each plugin says, as text: nodes and placed pods in, the chosen node or upstream's
 //! message out.
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 
 use crate::fixture::*;
@@ -276,6 +278,33 @@ fn soft_and_default_spreading_prefer_the_emptier_domain() {
     // b is a little fuller, but a has the pods of the same ReplicaSet.
     let placed = [("a", "1", owned("rs")), ("b", "2", cpu("200m"))];
     check(&nodes, &placed, owned("rs"), "b");
+}
+
+#[test]
+fn default_spreading_follows_a_node_into_another_zone() {
+    let owned = || json!({"metadata": {"ownerReferences": [{"uid": "rs", "controller": true}]}});
+    let cordoned = |name| node("a", both(zone(name), json!({"spec": {"unschedulable": true}})));
+    let mut scheduler = scheduler([node("east", zone("east")), node("west", zone("west"))]);
+    // The pods are seen before their node.
+    for name in ["1", "2", "3", "4"] {
+        scheduler.set_pod(assigned(&pod(name, owned()), "a"), at(0));
+    }
+    for (zone, expected) in [("east", "west"), ("west", "east"), ("east", "west")] {
+        scheduler.set_node(cordoned(zone), at(0));
+        assert_eq!(place(&mut scheduler, pod("new", owned())), expected);
+        scheduler.remove_pod(&"new".into(), at(0));
+    }
+    scheduler.remove_node("a", at(0));
+    assert!(scheduler.nodes().of_controller("rs").expect("has pods").per_zone.is_empty());
+}
+
+#[test]
+fn the_pods_of_a_controller_share_labels_and_template() {
+    let replica = json!({"metadata": {"labels": {"app": "shared"},
+        "ownerReferences": [{"uid": "shared", "controller": true}]}});
+    let [a, b] = ["a", "b"].map(|name| pod(name, replica.clone()));
+    assert!(Arc::ptr_eq(&a.labels, &b.labels) && Arc::ptr_eq(&a.template, &b.template));
+    assert_eq!(pod("resized", both(replica, cpu("2"))).requests.milli_cpu, 2000);
 }
 
 fn pod_affinity(side: &str, key: &str, app: &str) -> Value {

@@ -109,7 +109,7 @@ pub fn waiting_patch(
             "reason": reason,
             "message": message,
         });
-        if pod.scheduled_condition.as_ref().is_none_or(|(status, _, _)| status != "False") {
+        if pod.not_scheduled.is_none() {
             condition["lastTransitionTime"] = Timestamp::seconds(now).to_string().into();
         }
         status.insert("conditions".into(), json!([condition]));
@@ -122,9 +122,7 @@ pub fn waiting_patch(
 
 /// Whether the pod's status tells this already.
 fn says(pod: &PodInfo, reason: &str, message: &str) -> bool {
-    pod.scheduled_condition.as_ref().is_some_and(|(status, known, text)| {
-        status == "False" && known == reason && text == message
-    })
+    pod.not_scheduled.as_deref().is_some_and(|(known, text)| known == reason && text == message)
 }
 
 async fn patch_status(

@@ -3,9 +3,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use skiff_proto::Labels;
+
 use crate::framework::{ClusterEvent, Filter, NodeFilter, NodeScore, Normalize, Score, Verdict};
 use crate::nodes::{NodeState, Nodes};
-use crate::pod::PodInfo;
+use crate::pod::{PodInfo, Rules};
 use crate::terms::{Namespaces, PodTerm};
 
 pub struct InterPodAffinity;
@@ -25,21 +27,23 @@ fn domain<'a>(term: &'a PodTerm, node: &'a NodeState) -> Option<Domain<'a>> {
     node.topology(&term.topology_key).map(|value| (term.topology_key.as_str(), value))
 }
 
-/// Calls with the placed pods that these terms can match, and maybe some others.
+/// Calls with the placed pods that one of these terms matches.
 fn candidates<'a>(
-    terms: impl Iterator<Item = &'a PodTerm>,
+    terms: impl Iterator<Item = &'a PodTerm> + Clone,
     nodes: &'a Nodes,
     mut call: impl FnMut(&'a NodeState, &'a PodInfo),
 ) {
     let mut namespaces: HashSet<&str> = HashSet::new();
-    for term in terms {
+    for term in terms.clone() {
         match term.only_namespaces() {
             Some(names) => namespaces.extend(names.iter().map(String::as_str)),
-            None => return nodes.placed().for_each(|(node, pod)| call(node, pod)),
+            None => namespaces.extend(nodes.namespaces_with_pods()),
         }
     }
     for name in namespaces {
-        nodes.in_namespace(name).for_each(|(node, pod)| call(node, pod));
+        let selects =
+            |labels: &Labels| terms.clone().any(|t| t.matches(name, labels, &nodes.namespaces));
+        nodes.in_namespace(name, selects).for_each(|(node, pod)| call(node, pod));
     }
 }
 
@@ -50,8 +54,8 @@ struct Required<'a> {
     attracted: HashSet<Domain<'a>>,
     /// Domains with a pod that one of the pod's anti-affinity terms matches.
     repelled: HashSet<Domain<'a>>,
-    /// Domains in which a placed pod wants none like this one.
-    forbidden: HashSet<Domain<'a>>,
+    /// Domains in which a placed pod wants none like this one, by topology key.
+    forbidden: HashMap<&'a str, HashSet<&'a str>>,
     /// The pod matches its own affinity: the first of a group may go anywhere.
     attracts_itself: bool,
 }
@@ -61,9 +65,12 @@ impl<'a> Required<'a> {
         let (rules, known) = (&pod.rules, &nodes.namespaces);
         let own = rules.affinity.iter().all(|term| matches(term, pod, known));
         let mut required = Self { attracts_itself: own, ..Self::default() };
-        for (node, other) in nodes.with_pod_rules() {
+        let repels = |rules: &Rules| rules.anti_affinity.iter().any(|t| matches(t, pod, known));
+        for (node, other) in nodes.with_pod_rules(repels) {
             let terms = other.rules.anti_affinity.iter().filter(|t| matches(t, pod, known));
-            required.forbidden.extend(terms.filter_map(|term| domain(term, node)));
+            for (key, value) in terms.filter_map(|term| domain(term, node)) {
+                required.forbidden.entry(key).or_default().insert(value);
+            }
         }
         candidates(rules.affinity.iter(), nodes, |node, other| {
             if rules.affinity.iter().all(|term| matches(term, other, known)) {
@@ -92,8 +99,8 @@ impl<'a> Required<'a> {
         if pod.rules.anti_affinity.iter().any(|t| among(&self.repelled, t)) {
             return Verdict::unschedulable(ANTI_AFFINITY);
         }
-        let in_domain = |(key, value): &Domain<'a>| node.topology(key) == Some(*value);
-        if self.forbidden.iter().any(in_domain) {
+        let mut forbidden = self.forbidden.iter();
+        if forbidden.any(|(key, values)| node.topology(key).is_some_and(|v| values.contains(v))) {
             return Verdict::unschedulable(EXISTING);
         }
         Verdict::Fits
@@ -154,7 +161,11 @@ impl Score for InterPodAffinity {
                 add(term, node, *weight);
             }
         });
-        for (node, other) in nodes.with_pod_rules() {
+        let is_relevant = |rules: &Rules| {
+            let soft = rules.preferred_pods.iter().map(|(_, term)| term);
+            rules.affinity.iter().chain(soft).any(|term| matches(term, pod, known))
+        };
+        for (node, other) in nodes.with_pod_rules(is_relevant) {
             // Upstream's hardPodAffinityWeight of 1: who requires this pod likes it near.
             let hard = other.rules.affinity.iter().map(|term| (1, term));
             let soft = other.rules.preferred_pods.iter().map(|(weight, term)| (*weight, term));

@@ -2,10 +2,10 @@
 //! topology (zones, hosts). Hard constraints filter, soft ones score; a pod without any is
 //! spread by default beside the other pods of its controller.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use crate::framework::{ClusterEvent, Filter, NodeFilter, NodeScore, Normalize, Score, Verdict};
-use crate::nodes::{NodeId, NodeInfo, NodeState, Nodes};
+use crate::nodes::{HOST, NodeId, NodeInfo, NodeState, Nodes};
 use crate::pod::PodInfo;
 use crate::terms::Spread;
 
@@ -16,8 +16,6 @@ pub struct PodTopologySpread;
 const REASON: &str = "node(s) didn't match pod topology spread constraints";
 const REASON_LABEL: &str =
     "node(s) didn't match pod topology spread constraints (missing required label)";
-const HOST: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Whether a node's pods and its domain count, by the constraint's inclusion policies.
 fn included(constraint: &Spread, node: &NodeInfo, pod: &PodInfo) -> bool {
@@ -32,8 +30,9 @@ fn has_all<'c>(node: &NodeInfo, mut constraints: impl Iterator<Item = &'c Spread
 /// Matching pods per node. Terminating ones are as good as gone.
 fn counts(constraint: &Spread, pod: &PodInfo, nodes: &Nodes) -> HashMap<NodeId, i64> {
     let mut counts = HashMap::new();
-    for (node, other) in nodes.in_namespace(&pod.key.namespace) {
-        if node.present && !other.terminating && constraint.counts(&other.labels) {
+    for (node, other) in nodes.in_namespace(&pod.key.namespace, |labels| constraint.counts(labels))
+    {
+        if node.present && !other.terminating {
             *counts.entry(node.id).or_default() += 1;
         }
     }
@@ -117,7 +116,6 @@ struct Soft<'a> {
     per_node: HashMap<NodeId, i64>,
     /// Empty for the host topology, where `per_node` says it.
     per_domain: HashMap<&'a str, i64>,
-    /// Topologies of many domains would otherwise count for little.
     weight: f64,
 }
 
@@ -141,8 +139,7 @@ impl<'a> Soft<'a> {
             }
         }
         let size = if topology_key == HOST { feasible.len() } else { per_domain.len() };
-        let weight = (size as f64 + 2.0).ln();
-        Self { topology_key, max_skew, per_node, per_domain, weight }
+        Self { topology_key, max_skew, per_node, per_domain, weight: weight(size) }
     }
 
     fn score(&self, node: &NodeState) -> f64 {
@@ -152,24 +149,43 @@ impl<'a> Soft<'a> {
         } else {
             self.per_domain.get(domain)
         };
-        // The skew that is allowed damps small differences.
-        count.copied().unwrap_or(0) as f64 * self.weight + (self.max_skew - 1) as f64
+        penalty(count.copied().unwrap_or(0) as f64, self.weight, self.max_skew)
     }
 }
 
-/// Upstream's default: zones may differ by 3 pods, hosts by 5.
-fn default_constraints<'a>(
+/// Topologies of many domains would otherwise count for little.
+fn weight(domains: usize) -> f64 {
+    (domains as f64 + 2.0).ln()
+}
+
+/// The skew that is allowed damps small differences.
+fn penalty(pods: f64, weight: f64, max_skew: i64) -> f64 {
+    pods * weight + (max_skew - 1) as f64
+}
+
+/// Upstream's default: zones may differ by 3 pods, hosts by 5. The counts are kept up to date, so
+/// the cost does not depend on the number of replicas.
+fn default_score<'a>(
     pod: &PodInfo,
     nodes: &'a Nodes,
-    feasible: &[&'a NodeState],
-) -> Vec<Soft<'a>> {
-    let Some(counted) = pod.controller.as_ref().and_then(|c| nodes.of_controller(c)) else {
-        return Vec::new();
+    feasible: &[&NodeState],
+) -> Option<NodeScore<'a>> {
+    let replicas = nodes.of_controller(pod.controller.as_ref()?)?;
+    let mut zones = BTreeSet::new();
+    zones.extend(feasible.iter().filter_map(|node| node.zone.as_deref()));
+    let (zone_weight, host_weight) = (weight(zones.len()), weight(feasible.len()));
+    let score = move |node: &NodeState| {
+        let pods = |count: Option<&u32>| f64::from(count.copied().unwrap_or(0));
+        let mut sum = 0.0;
+        if let Some(zone) = &node.zone {
+            sum += penalty(pods(replicas.per_zone.get(zone)), zone_weight, 3);
+        }
+        if node.has_hostname {
+            sum += penalty(pods(replicas.per_node.get(&node.id)), host_weight, 5);
+        }
+        Some(sum.round() as i64)
     };
-    let per_node = || counted.iter().map(|(id, count)| (*id, i64::from(*count))).collect();
-    [(ZONE, 3), (HOST, 5)]
-        .map(|(key, max_skew)| Soft::new(key, max_skew, per_node(), feasible, nodes))
-        .into()
+    Some(NodeScore { score: Box::new(score), normalize: Normalize::Spread })
 }
 
 impl Score for PodTopologySpread {
@@ -187,28 +203,26 @@ impl Score for PodTopologySpread {
         nodes: &'a Nodes,
         feasible: &[&NodeState],
     ) -> Option<NodeScore<'a>> {
+        if pod.rules.spread.is_empty() {
+            return default_score(pod, nodes, feasible);
+        }
         // The list is the caller's, its nodes are the table's.
         let feasible: Vec<&'a NodeState> =
             feasible.iter().filter_map(|node| nodes.at(node.id)).collect();
-        let explicit = !pod.rules.spread.is_empty();
         let wanted: Vec<&'a Spread> = pod.rules.spread.iter().filter(|c| !c.hard).collect();
         let has_labels = move |node: &NodeInfo| has_all(node, wanted.iter().copied());
-        let soft: Vec<Soft<'a>> = if explicit {
-            let labelled: Vec<&NodeState> =
-                feasible.into_iter().filter(|node| has_labels(&node.info)).collect();
-            let constraints = pod.rules.spread.iter().filter(|c| !c.hard);
-            let soft = constraints.map(|c| {
-                let mut per_node = counts(c, pod, nodes);
-                per_node.retain(|id, _| {
-                    let node = nodes.at(*id);
-                    node.is_some_and(|n| has_labels(&n.info) && included(c, &n.info, pod))
-                });
-                Soft::new(&c.topology_key, c.max_skew, per_node, &labelled, nodes)
+        let labelled: Vec<&NodeState> =
+            feasible.into_iter().filter(|node| has_labels(&node.info)).collect();
+        let constraints = pod.rules.spread.iter().filter(|c| !c.hard);
+        let soft = constraints.map(|c| {
+            let mut per_node = counts(c, pod, nodes);
+            per_node.retain(|id, _| {
+                let node = nodes.at(*id);
+                node.is_some_and(|n| has_labels(&n.info) && included(c, &n.info, pod))
             });
-            soft.collect()
-        } else {
-            default_constraints(pod, nodes, &feasible)
-        };
+            Soft::new(&c.topology_key, c.max_skew, per_node, &labelled, nodes)
+        });
+        let soft: Vec<Soft<'a>> = soft.collect();
         if soft.is_empty() {
             return None;
         }

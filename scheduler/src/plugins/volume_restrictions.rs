@@ -28,7 +28,7 @@ impl Filter for VolumeRestrictions {
         if alone.is_empty() {
             return None;
         }
-        let mut others = nodes.in_namespace(&pod.key.namespace);
+        let mut others = nodes.in_namespace(&pod.key.namespace, |_| true);
         let in_use = others.any(|(_, other)| other.uid != pod.uid && uses_one_of(other, &alone));
         in_use.then(|| -> NodeFilter<'a> { Box::new(|_| Verdict::unschedulable(IN_USE)) })
     }
