@@ -89,7 +89,7 @@ enum Kept {
 
 /// A running cache. It stops with its shutdown token.
 pub struct Cache<T> {
-    entries: RwLock<HashMap<ObjectKey, Held<T>>>,
+    entries: RwLock<HashMap<Arc<ObjectKey>, Held<T>>>,
     project: Project<T>,
     synced: watch::Sender<bool>,
 }
@@ -138,6 +138,11 @@ impl<T: Send + Sync + 'static> Cache<T> {
         self.entry(held)
     }
 
+    /// The cache's own copy of a key, for an index to share.
+    pub fn shared_key(&self, key: &ObjectKey) -> Option<Arc<ObjectKey>> {
+        self.read().get_key_value(key).map(|(key, _)| key.clone())
+    }
+
     pub fn list(&self) -> Vec<Entry<T>> {
         let held: Vec<Held<T>> = self.read().values().cloned().collect();
         held.into_iter().filter_map(|held| self.entry(held)).collect()
@@ -171,7 +176,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
         self.len() == 0
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<ObjectKey, Held<T>>> {
+    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<Arc<ObjectKey>, Held<T>>> {
         // A panic in a handler must not take all readers with it.
         self.entries.read().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
@@ -179,7 +184,10 @@ impl<T: Send + Sync + 'static> Cache<T> {
     fn replace(&self, key: &ObjectKey, new: Option<Held<T>>) -> Option<Held<T>> {
         let mut entries = self.entries.write().unwrap_or_else(|poisoned| poisoned.into_inner());
         match new {
-            Some(entry) => entries.insert(key.clone(), entry),
+            Some(entry) => match entries.get_mut(key) {
+                Some(known) => Some(std::mem::replace(known, entry)),
+                None => entries.insert(Arc::new(key.clone()), entry),
+            },
             None => {
                 let gone = entries.remove(key);
                 let len = entries.len();
@@ -282,8 +290,8 @@ fn follow(mut watcher: Watcher, follower: Box<dyn Follow>, shutdown: Cancellatio
     });
 }
 
-fn keys(objects: &[Arc<Object>]) -> HashSet<ObjectKey> {
-    objects.iter().map(|object| object.key()).collect()
+fn keys(objects: &[Arc<Object>]) -> HashSet<(&str, &str)> {
+    objects.iter().map(|object| (object.namespace(), object.name())).collect()
 }
 
 fn left_out(object: &Object, error: &serde_json::Error) {
@@ -304,8 +312,13 @@ struct Follower<T> {
 impl<T: Send + Sync + 'static> Follow for Follower<T> {
     fn relist(&self, objects: Vec<Arc<Object>>) {
         let listed = keys(&objects);
-        let gone: Vec<ObjectKey> =
-            self.cache.read().keys().filter(|key| !listed.contains(*key)).cloned().collect();
+        let gone: Vec<Arc<ObjectKey>> = self
+            .cache
+            .read()
+            .keys()
+            .filter(|key| !listed.contains(&(&*key.namespace, &*key.name)))
+            .cloned()
+            .collect();
         for key in gone {
             self.change(&key, None);
         }

@@ -15,11 +15,18 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use skiff_client::Queue;
 use skiff_proto::ObjectKey;
 use tokio::time::Instant;
 
+use crate::timers::Timers;
+
 /// Beyond so many keys those whose time has passed are forgotten at the next write.
 const SPARE_KEYS: usize = 64;
+
+const LARGE_SCAN: usize = 100;
+/// About fifty times what it takes to read one pod from the cache.
+const PER_SCANNED: Duration = Duration::from_micros(50);
 
 pub struct Pace {
     each: Duration,
@@ -33,6 +40,18 @@ struct State {
     next: HashMap<ObjectKey, Instant>,
     /// Where the line ends: the time of the next write begins here.
     end: Option<Instant>,
+    /// The next purge waits for twice as many keys, so that its cost per write is constant.
+    live_at_purge: usize,
+}
+
+impl State {
+    fn hold(&mut self, key: &ObjectKey, until: Instant, now: Instant) {
+        if self.next.len() >= SPARE_KEYS.max(2 * self.live_at_purge) {
+            self.next.retain(|_, at| *at > now);
+            self.live_at_purge = self.next.len();
+        }
+        self.next.insert(key.clone(), until);
+    }
 }
 
 impl Pace {
@@ -57,6 +76,14 @@ impl Pace {
         Some(left)
     }
 
+    /// Queues the key now, or when its wait is over.
+    pub fn wake(&self, key: ObjectKey, queue: &Queue<ObjectKey>, timers: &Timers<ObjectKey>) {
+        match self.left(&key) {
+            Some(left) => timers.at_latest(&key, left),
+            None => queue.add(key),
+        }
+    }
+
     /// It was written, of so many.
     pub fn wrote(&self, key: &ObjectKey, count: usize) {
         let now = Instant::now();
@@ -65,10 +92,22 @@ impl Pace {
         let begin = state.end.filter(|end| self.in_line && *end > now).unwrap_or(now);
         let end = (begin + wait.min(self.longest)).min(now + self.longest);
         state.end = Some(end);
-        if state.next.len() >= SPARE_KEYS {
-            state.next.retain(|_, at| *at > now);
+        state.hold(key, end, now);
+    }
+
+    /// So many objects were read for this key. Even without a write, a large workload then waits,
+    /// so that it is not read again for each of its pods.
+    pub fn scanned(&self, key: &ObjectKey, count: usize) {
+        if count < LARGE_SCAN {
+            return;
         }
-        state.next.insert(key.clone(), end);
+        let now = Instant::now();
+        let wait = PER_SCANNED.saturating_mul(count.try_into().unwrap_or(u32::MAX));
+        let end = now + wait.min(self.longest);
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.next.get(key).is_none_or(|at| *at < end) {
+            state.hold(key, end, now);
+        }
     }
 }
 
@@ -87,6 +126,16 @@ mod tests {
             assert_eq!(left, Duration::from_millis(millis), "{count}");
             tokio::time::advance(left).await;
             assert_eq!(pace.left(&key), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_scan_waits_but_never_shortens_a_wait() {
+        let pace = Pace::new(Duration::from_millis(10), Duration::from_secs(1));
+        let key = ObjectKey::new("shop", "web");
+        for (count, millis) in [(99, 0), (2000, 100), (1000, 100), (1_000_000, 1000)] {
+            pace.scanned(&key, count);
+            assert_eq!(pace.left(&key).unwrap_or_default().as_millis(), millis, "{count}");
         }
     }
 

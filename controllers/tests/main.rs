@@ -3,5 +3,6 @@
 mod controllers;
 mod job_histories;
 mod outage;
+mod scale;
 mod sets;
 mod support;

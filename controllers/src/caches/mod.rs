@@ -1,6 +1,7 @@
 //! The caches that all controllers share: one watch a resource, however many read it.
 
 pub mod pod;
+pub mod selectors;
 pub mod store;
 pub mod workload;
 
@@ -11,8 +12,8 @@ use skiff_client::cache::{Builder, Entry};
 use skiff_proto::model::{
     ApiService, ConfigMap, CsiDriver, CsiNode, HorizontalPodAutoscaler, Lease, Namespace, Node,
     PersistentVolume, PersistentVolumeClaim, PodDisruptionBudget, ResourceQuota,
-    SERVICE_NAME_LABEL, Secret, Service, ServiceAccount, StorageClass, VerticalPodAutoscaler,
-    VolumeAttachment,
+    SERVICE_NAME_LABEL, SIMULATED, Secret, Service, ServiceAccount, StorageClass,
+    VerticalPodAutoscaler, VolumeAttachment,
 };
 use skiff_proto::{FieldSelector, Model, Object, ObjectKey, resource};
 use tokio_util::sync::CancellationToken;
@@ -57,7 +58,7 @@ macro_rules! caches {
 
 caches! {
     pods: PodView = Store::new(&resource::PODS, pod::view, pod_terms);
-    services: Service = Store::new(&resource::SERVICES, typed, in_namespace);
+    services: Service = Store::new(&resource::SERVICES, typed, service_terms);
     deployments: Workload = Store::new(&resource::DEPLOYMENTS, workload, in_namespace);
     replica_sets: Workload = Store::new(&resource::REPLICA_SETS, workload, owned);
     jobs: JobView = Store::new(&resource::JOBS, job::view, owned);
@@ -68,7 +69,7 @@ caches! {
     vertical_autoscalers: VerticalPodAutoscaler =
         Store::new(&resource::VERTICAL_POD_AUTOSCALERS, typed, no_terms);
     disruption_budgets: PodDisruptionBudget =
-        Store::new(&resource::POD_DISRUPTION_BUDGETS, typed, in_namespace);
+        Store::new(&resource::POD_DISRUPTION_BUDGETS, typed, budget_terms);
     replication_controllers: Workload =
         Store::new(&resource::REPLICATION_CONTROLLERS, replication_controller, in_namespace);
     stateful_sets: Workload = Store::new(&resource::STATEFUL_SETS, workload, in_namespace);
@@ -95,10 +96,11 @@ caches! {
     signing_requests: Unread =
         Store::new(&resource::CERTIFICATE_SIGNING_REQUESTS, unread, no_terms);
     api_services: ApiService = Store::new(&resource::API_SERVICES, typed, served_by);
-    nodes: Node = Store::new(&resource::NODES, typed, no_terms);
+    /// Without their resources, images and system info. Their labels are in the object.
+    nodes: Node = Store::new(&resource::NODES, node, node_terms);
     namespaces: Namespace = Store::new(&resource::NAMESPACES, typed, no_terms);
-    /// Only those of nodes.
-    leases: Lease = Store::new(&resource::LEASES, typed, no_terms).only(of_nodes);
+    /// Only those of nodes, and only their spec.
+    leases: Lease = Store::new(&resource::LEASES, lease, no_terms).only(of_nodes);
     service_accounts: ServiceAccount = Store::new(&resource::SERVICE_ACCOUNTS, typed, no_terms);
     /// The Secrets that hold a token of a service account.
     token_secrets: Secret = Store::new(&resource::SECRETS, typed, in_namespace).only(of_tokens);
@@ -161,6 +163,15 @@ pub mod term {
     /// Pods that have succeeded or failed, and are not being deleted.
     pub const ENDED: &str = "ended";
 
+    /// Services of the type LoadBalancer.
+    pub const LOAD_BALANCER: &str = "load-balancer";
+
+    /// Nodes whose Ready condition is not True.
+    pub const NOT_READY: &str = "not-ready";
+
+    /// Nodes that wait for a pod CIDR.
+    pub const NEEDS_POD_CIDR: &str = "needs-pod-cidr";
+
     /// Claims that name no volume.
     pub const OPEN: &str = "open";
 
@@ -204,6 +215,20 @@ fn typed<T: Model>(object: &Arc<Object>) -> Result<T, serde_json::Error> {
     object.parse()
 }
 
+fn node(object: &Arc<Object>) -> Result<Node, serde_json::Error> {
+    let mut node: Node = object.parse()?;
+    node.metadata.labels.clear();
+    node.status.capacity.clear();
+    node.status.allocatable.clear();
+    node.status.images = Vec::new();
+    node.status.node_info = Default::default();
+    Ok(node)
+}
+
+fn lease(object: &Arc<Object>) -> Result<Lease, serde_json::Error> {
+    Ok(Lease { spec: object.parse::<Lease>()?.spec, ..Lease::default() })
+}
+
 /// Stands for an object that is read when it is looked at: its JSON is shared with the server,
 /// and what it says, for thousands of endpoints, would be many times as large.
 #[derive(Debug)]
@@ -240,6 +265,32 @@ fn no_terms<T>(_: &Entry<T>) -> Vec<String> {
 
 fn in_namespace<T>(entry: &Entry<T>) -> Vec<String> {
     vec![term::namespace(entry.object.namespace())]
+}
+
+fn service_terms(service: &Entry<Service>) -> Vec<String> {
+    let spec = &service.value.spec;
+    let mut terms = Vec::new();
+    if !spec.selector.is_empty() {
+        terms = selectors::terms(service.object.namespace(), &spec.selector);
+    }
+    terms.extend((spec.type_ == "LoadBalancer").then(|| term::LOAD_BALANCER.to_owned()));
+    terms
+}
+
+fn budget_terms(budget: &Entry<PodDisruptionBudget>) -> Vec<String> {
+    let selector = budget.value.spec.selector.iter();
+    selector.flat_map(|s| selectors::terms(budget.object.namespace(), &s.match_labels)).collect()
+}
+
+fn node_terms(node: &Entry<Node>) -> Vec<String> {
+    let not_ready = (!node.value.is_ready()).then_some(term::NOT_READY);
+    let waits = needs_pod_cidr(node).then_some(term::NEEDS_POD_CIDR);
+    not_ready.into_iter().chain(waits).map(str::to_owned).collect()
+}
+
+/// Simulated nodes have no pod network, and must not use up the ranges that real nodes need.
+pub fn needs_pod_cidr(node: &Entry<Node>) -> bool {
+    node.value.spec.pod_cidr.is_empty() && !node.object.labels().contains_key(SIMULATED)
 }
 
 fn owned<T>(entry: &Entry<T>) -> Vec<String> {

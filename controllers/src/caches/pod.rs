@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use skiff_client::cache::Entry;
+use skiff_kit::intern::Interner;
 use skiff_proto::model::{
     PodOutline, PodOutlineMeta, PodOutlineSpec, PodStatus, Toleration, VolumeOutline,
 };
@@ -30,7 +31,8 @@ pub struct PodView {
     /// `controller.kubernetes.io/pod-deletion-cost`.
     pub deletion_cost: i32,
     pub ports: Vec<NamedPort>,
-    pub tolerations: Vec<Toleration>,
+    /// Shared with other pods that have the same.
+    pub tolerations: Arc<Vec<Toleration>>,
     /// It has volumes whose claims are made for it.
     pub has_ephemeral_volumes: bool,
     /// The claims of its volumes, those that are made for it as well.
@@ -56,6 +58,8 @@ pub struct NamedPort {
     pub protocol: String,
     pub port: u16,
 }
+
+static TOLERATIONS: Interner<Vec<Toleration>> = Interner::new();
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
@@ -105,7 +109,9 @@ fn view_of(outline: PodOutline) -> PodView {
     // Init containers that restart always are sidecars, whose ports count as well.
     let sidecars = spec.init_containers.iter().filter(|c| c.restart_policy == "Always");
     let ports = spec.containers.iter().chain(sidecars).flat_map(|c| &c.ports);
-    PodView {
+    let keys: Vec<_> =
+        spec.tolerations.iter().map(|t| (&t.key, &t.value, t.toleration_seconds)).collect();
+    let mut view = PodView {
         node_name: spec.node_name,
         hostname: spec.hostname,
         subdomain: spec.subdomain,
@@ -127,11 +133,13 @@ fn view_of(outline: PodOutline) -> PodView {
                 port: port.container_port,
             })
             .collect(),
-        tolerations: spec.tolerations,
+        tolerations: TOLERATIONS.intern(keys, &spec.tolerations),
         has_ephemeral_volumes: spec.volumes.iter().any(|volume| volume.ephemeral.is_some()),
         claims: Box::default(),
         job: None,
-    }
+    };
+    view.ports.shrink_to_fit();
+    view
 }
 
 impl Phase {

@@ -127,7 +127,10 @@ impl<T: Send + Sync + 'static> Store<T> {
     fn reindex(&self, change: &Change<'_, T>) {
         let old = change.old.map(self.terms).unwrap_or_default();
         let new = change.new.map(self.terms).unwrap_or_default();
-        self.index.replace(change.key, old, new);
+        if old != new {
+            let shared = self.cache.get().and_then(|cache| cache.shared_key(change.key));
+            self.index.replace(&shared.unwrap_or_else(|| Arc::new(change.key.clone())), old, new);
+        }
         if let Some(entry) = change.new {
             self.seen_revision.fetch_max(revision_of(&entry.object), Ordering::AcqRel);
         }
@@ -155,15 +158,11 @@ impl Index {
     }
 
     /// The object carried the old terms, and carries the new ones.
-    fn replace(&self, key: &ObjectKey, old: Vec<String>, new: Vec<String>) {
-        if old == new {
-            return;
-        }
-        let key = Arc::new(key.clone());
+    fn replace(&self, key: &Arc<ObjectKey>, old: Vec<String>, new: Vec<String>) {
         let mut index = self.0.write().unwrap_or_else(PoisonError::into_inner);
         for term in old {
             if let Some(keys) = index.get_mut(&term) {
-                keys.remove(&key);
+                keys.remove(key);
                 if keys.is_empty() {
                     index.remove(&term);
                 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
+use skiff_client::Change;
 use skiff_proto::{LabelSelector, Labels, Object, Selector};
 
 /// Whose pods may be its own.
@@ -34,6 +35,15 @@ pub fn workload(object: &Arc<Object>) -> Result<Workload, serde_json::Error> {
 pub fn replication_controller(object: &Arc<Object>) -> Result<Workload, serde_json::Error> {
     let Raw::<Labels> { spec } = serde_json::from_slice(&object.json.bytes())?;
     Ok(Workload { selector: compact(Selector::from_labels(&spec.selector)) })
+}
+
+/// Whether only the status, labels or annotations changed.
+pub fn keeps_spec(change: &Change<'_, Workload>) -> bool {
+    change.old.zip(change.new).is_some_and(|(old, new)| {
+        let (old, new) = (&old.object.index.metadata, &new.object.index.metadata);
+        (&old.uid, old.generation) == (&new.uid, new.generation)
+            && old.deletion_timestamp == new.deletion_timestamp
+    })
 }
 
 /// A list that was collected has room for four requirements, and most selectors have one.

@@ -17,6 +17,7 @@ use super::plan::{self, Action, Observed, Plan};
 use super::pod::new_daemon_pod;
 use crate::adoption;
 use crate::caches::pod::{PodView, controller_of};
+use crate::caches::workload::keeps_spec;
 use crate::caches::{Caches, Unread, Workload, read};
 use crate::context::Context;
 use crate::pace::Pace;
@@ -76,16 +77,19 @@ impl DaemonSetController {
             self.pods.forget(old.object.uid());
             self.failed().remove(old.object.uid());
         }
-        self.queue.add(change.key.clone());
+        match keeps_spec(change) {
+            // Otherwise each status write would start the next one at once.
+            true => self.pace.wake(change.key.clone(), &self.queue, &self.paced),
+            false => self.queue.add(change.key.clone()),
+        }
+    }
+
+    fn wake(&self, set: ObjectKey) {
+        self.pace.wake(set, &self.queue, &self.paced);
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
-        for set in self.pods.observe(change) {
-            match self.pace.left(&set) {
-                Some(left) => self.paced.at_latest(&set, left),
-                None => self.queue.add(set),
-            }
-        }
+        self.pods.observe(change).into_iter().for_each(|set| self.wake(set));
         let Some(pod) = change.new else { return };
         let sets = &self.caches.daemon_sets;
         for key in adoption::adopters(sets, &pod.object, |set| &set.selector) {
@@ -100,7 +104,7 @@ impl DaemonSetController {
                 && old.value.spec.taints == new.value.spec.taints
         });
         if !same {
-            self.caches.daemon_sets.list().iter().for_each(|set| self.queue.add(set.object.key()));
+            self.caches.daemon_sets.list().iter().for_each(|set| self.wake(set.object.key()));
         }
     }
 
@@ -186,11 +190,13 @@ impl DaemonSetController {
     ) -> Result<Activation> {
         let hash = revisions.last().map(hash_of).unwrap_or_default();
         let uid = set.object.uid();
+        let nodes = self.caches.nodes.list();
+        self.pace.scanned(&set.object.key(), nodes.len());
         let observed = Observed {
             set,
             selector,
             candidates: adoption::candidates(&self.caches.pods, &set.object),
-            nodes: &self.caches.nodes.list(),
+            nodes: &nodes,
             hash,
             settled,
             pause: &|node| self.pause(uid, node),

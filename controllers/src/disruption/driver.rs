@@ -14,7 +14,7 @@ use skiff_proto::{ObjectKey, OwnerReference, resource};
 
 use super::plan;
 use crate::caches::pod::{Pod, PodView, controller_of};
-use crate::caches::{Caches, term};
+use crate::caches::{Caches, selectors, term};
 use crate::context::Context;
 use crate::graph::Feed;
 use crate::worker::{Activation, Reconcile};
@@ -50,14 +50,19 @@ impl DisruptionController {
         let matters = |pod: &Pod| {
             // Its controller says how many pods are expected.
             let controller = controller_of(&pod.object).map(|owner| owner.uid.clone());
-            (pod.value.ready, pod.object.is_terminating(), pod.object.labels().clone(), controller)
+            (pod.value.ready, pod.object.is_terminating(), controller)
         };
-        if change.old.zip(change.new).is_some_and(|(old, new)| matters(old) == matters(new)) {
+        let same = |(old, new): (&Pod, &Pod)| {
+            matters(old) == matters(new) && old.object.labels() == new.object.labels()
+        };
+        if change.old.zip(change.new).is_some_and(same) {
             return;
         }
-        for budget in self.caches.disruption_budgets.by(&term::namespace(&change.key.namespace)) {
-            if change.old.into_iter().chain(change.new).any(|pod| selects(&budget, pod)) {
-                self.queue.add(budget.object.key());
+        for pod in change.old.into_iter().chain(change.new) {
+            for budget in selectors::selecting(&self.caches.disruption_budgets, &pod.object) {
+                if selects(&budget, pod) {
+                    self.queue.add(budget.object.key());
+                }
             }
         }
     }
@@ -65,8 +70,9 @@ impl DisruptionController {
     fn pods(&self, budget: &Entry<PodDisruptionBudget>) -> Vec<Pod> {
         let namespace = budget.object.namespace();
         let labels = budget.value.spec.selector.as_ref().map(|selector| &selector.match_labels);
-        let mut pods = match labels.and_then(|labels| labels.iter().next()) {
-            Some((key, value)) => self.caches.pods.by(&term::label(namespace, key, value)),
+        let terms = labels.into_iter().flatten().map(|(k, v)| term::label(namespace, k, v));
+        let mut pods = match terms.min_by_key(|term| self.caches.pods.count(term)) {
+            Some(rarest) => self.caches.pods.by(&rarest),
             None => self.caches.pods.list(),
         };
         pods.retain(|pod| pod.object.namespace() == namespace && selects(budget, pod));

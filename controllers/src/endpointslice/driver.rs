@@ -11,7 +11,7 @@ use skiff_proto::{ObjectKey, resource};
 use super::members;
 use super::plan::{self, Action, Observed};
 use crate::caches::store::Written;
-use crate::caches::{Caches, PodView, Unread, read, service_of, term};
+use crate::caches::{Caches, PodView, Unread, read, selectors, service_of, term};
 use crate::context::Context;
 use crate::pace::Pace;
 use crate::timers::Timers;
@@ -116,11 +116,9 @@ pub fn wake(
         return;
     }
     let [took, takes] = [change.old, change.new].map(|pod| pod.is_some_and(|pod| pod.value.ready));
-    for service in caches.services.by(&term::namespace(&change.key.namespace)) {
-        let mut versions = change.old.iter().chain(&change.new);
-        if !versions.any(|pod| members::selects(&service.value, pod)) {
-            continue;
-        }
+    // A pod without an IP is in no slice.
+    let members = change.old.iter().chain(&change.new).filter(|pod| members::is_member(pod));
+    for service in members.flat_map(|pod| selectors::selecting(&caches.services, &pod.object)) {
         let key = service.object.key();
         let others = together.left(&key).unwrap_or_default();
         let took = took || service.value.spec.publish_not_ready_addresses;

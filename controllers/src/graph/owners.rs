@@ -117,20 +117,23 @@ impl Graph {
         dependents
     }
 
-    pub fn upsert(&mut self, uid: &str, node: Node) -> Effects {
+    pub fn upsert(&mut self, uid: &str, mut node: Node) -> Effects {
         let mut effects = Effects::default();
-        let uid: Uid = uid.into();
-        self.deleted.remove(&uid);
-        let old = self.nodes.get(&uid).cloned();
-        if old.as_ref() == Some(&node) {
-            return effects;
-        }
+        self.deleted.remove(uid);
+        let (uid, old): (Uid, _) = match self.nodes.get_key_value(uid) {
+            Some((_, old)) if *old == node => return effects,
+            Some((uid, old)) => (uid.clone(), Some(old.clone())),
+            None => (uid.into(), None),
+        };
         match &old {
             Some(old) => self.unlink(&uid, old, &node, &mut effects),
             None => *self.counts.entry(place(&node)).or_default() += 1,
         }
-        for owner in &node.owners {
-            self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
+        for owner in &mut node.owners {
+            let dependents = self.dependents.entry(owner.uid.clone());
+            // All dependents share one copy.
+            owner.uid = dependents.key().clone();
+            dependents.or_default().insert(uid.clone());
         }
         let starts_waiting =
             node.waits_for_dependents() && !old.is_some_and(|old| old.waits_for_dependents());

@@ -86,10 +86,7 @@ impl JobController {
             self.seen_untracked(old.object.uid());
         }
         for job in self.pods.observe(change) {
-            match self.pace.left(&job) {
-                Some(left) => self.paced.at_latest(&job, left),
-                None => self.queue.add(job),
-            }
+            self.pace.wake(job, &self.queue, &self.paced);
         }
         let Some(pod) = change.new else { return };
         for key in adoption::adopters(&self.caches.jobs, &pod.object, |job| &job.selector) {
@@ -220,6 +217,7 @@ impl Reconcile for JobController {
         let settled = self.pods.settled(job.object.uid());
         let untracked = self.untracked().get(job.object.uid()).cloned().unwrap_or_default();
         let candidates = adoption::candidates(&self.caches.pods, &job.object);
+        self.pace.scanned(key, candidates.len());
         let now = SystemTime::now();
         let observed = Observed {
             job: &job,

@@ -9,7 +9,7 @@ use skiff_proto::model::{Node, Service};
 
 use super::plan::{self, Observed};
 use super::publisher::Publisher;
-use crate::caches::Caches;
+use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
 use crate::write::Result;
@@ -61,7 +61,8 @@ impl LoadBalancerController {
     }
 
     fn node_changed(&self, change: &Change<'_, Node>) {
-        if plan::matters(change.old, change.new) {
+        let is_used = self.caches.services.count(term::LOAD_BALANCER) > 0;
+        if is_used && plan::matters(change.old, change.new) {
             self.queue.add(ALL);
         }
     }

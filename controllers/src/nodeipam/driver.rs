@@ -2,18 +2,18 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde_json::{Value, json};
 use skiff_client::Queue;
-use skiff_client::cache::Entry;
+use skiff_client::cache::Change;
 use skiff_client::event::{Recorder, reference};
 use skiff_kit::cidr::Cidr;
-use skiff_proto::model::{Node, SIMULATED};
+use skiff_proto::model::Node;
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Action, Divided};
-use crate::caches::{Caches, term};
+use crate::caches::{Caches, needs_pod_cidr, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};
@@ -25,8 +25,15 @@ pub struct NodeIpamController {
     recorder: Recorder,
     /// Empty when nodes bring their own networks.
     cluster: Vec<Divided>,
-    /// Assigned here, and perhaps not in the cache yet.
-    assigned: Mutex<HashMap<String, Vec<Cidr>>>,
+    taken: Mutex<Taken>,
+}
+
+/// Pod CIDRs by node name.
+#[derive(Default)]
+struct Taken {
+    observed: HashMap<String, Vec<Cidr>>,
+    /// Assigned here, and not observed yet.
+    assigned: HashMap<String, Vec<Cidr>>,
 }
 
 impl NodeIpamController {
@@ -37,33 +44,40 @@ impl NodeIpamController {
             queue: Queue::new(),
             recorder: context.recorder("cidrAllocator"),
             cluster: context.config.divided(),
-            assigned: Mutex::default(),
+            taken: Mutex::default(),
         });
         if controller.cluster.is_empty() {
             return controller;
         }
         let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| match change.new {
-            Some(node) if needs_cidr(node) => {
-                this.queue.add(change.key.clone());
-            }
-            Some(_) => {}
-            None => {
-                this.assigned().remove(&change.key.name);
-                this.wake_waiting();
-            }
-        });
+        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
         controller
     }
 
-    fn assigned(&self) -> std::sync::MutexGuard<'_, HashMap<String, Vec<Cidr>>> {
-        self.assigned.lock().unwrap_or_else(PoisonError::into_inner)
+    fn taken(&self) -> MutexGuard<'_, Taken> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A share is free again.
-    fn wake_waiting(&self) {
-        for node in self.caches.nodes.list() {
-            if needs_cidr(&node) {
+    fn node_changed(&self, change: &Change<'_, Node>) {
+        let (name, spec) = (&change.key.name, change.new.map(|node| &node.value.spec));
+        let texts = spec.into_iter().flat_map(|spec| spec.pod_cidrs.iter().chain([&spec.pod_cidr]));
+        let mut cidrs: Vec<Cidr> = texts.filter_map(|text| text.parse().ok()).collect();
+        cidrs.dedup();
+        let mut taken = self.taken();
+        let mut is_freed = false;
+        if cidrs.is_empty() {
+            is_freed |= taken.observed.remove(name).is_some();
+            is_freed |= change.new.is_none() && taken.assigned.remove(name).is_some();
+        } else {
+            taken.assigned.remove(name);
+            taken.observed.insert(name.clone(), cidrs);
+        }
+        drop(taken);
+        if change.new.is_some_and(needs_pod_cidr) {
+            self.queue.add(change.key.clone());
+        }
+        if is_freed {
+            for node in self.caches.nodes.by(term::NEEDS_POD_CIDR) {
                 self.queue.add(node.object.key());
             }
         }
@@ -75,21 +89,6 @@ impl NodeIpamController {
         let running = pods.iter().filter(|pod| !pod.value.phase.is_terminal());
         running.flat_map(|pod| &pod.value.ips).filter_map(|ip| ip.parse().ok()).collect()
     }
-
-    fn taken(&self) -> Vec<Cidr> {
-        let nodes = self.caches.nodes.list();
-        let texts = nodes.iter().flat_map(|n| {
-            n.value.spec.pod_cidrs.iter().chain(std::iter::once(&n.value.spec.pod_cidr))
-        });
-        let mut taken: Vec<Cidr> = texts.filter_map(|text| text.parse().ok()).collect();
-        taken.extend(self.assigned().values().flatten());
-        taken
-    }
-}
-
-/// Simulated nodes have no pod network, and must not use up the ranges that real nodes need.
-fn needs_cidr(node: &Entry<Node>) -> bool {
-    node.value.spec.pod_cidr.is_empty() && !node.object.labels().contains_key(SIMULATED)
 }
 
 impl Reconcile for NodeIpamController {
@@ -106,19 +105,22 @@ impl Reconcile for NodeIpamController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
-        let Some(node) = self.caches.nodes.get(key).filter(|_| !self.cluster.is_empty()) else {
+        let Some(node) = self.caches.nodes.get(key).filter(needs_pod_cidr) else {
             return Ok(Activation::default());
         };
-        // A write that was answered by a conflict did not assign anything.
-        self.assigned().remove(&key.name);
-        let taken = self.taken();
+        let taken: Vec<Cidr> = {
+            let mut taken = self.taken();
+            // A write that was answered by a conflict did not assign anything.
+            taken.assigned.remove(&key.name);
+            taken.observed.values().chain(taken.assigned.values()).flatten().copied().collect()
+        };
         let name = node.object.name();
         let pods = self.pod_addresses(name);
         match plan::plan(&node.value.spec.pod_cidr, &pods, &taken, &self.cluster) {
             None => return Ok(Activation::default()),
             Some(Action::Assign(shares)) => {
                 let texts: Vec<String> = shares.iter().map(Cidr::to_string).collect();
-                self.assigned().insert(key.name.clone(), shares);
+                self.taken().assigned.insert(key.name.clone(), shares);
                 let edit = |value: &mut Value| {
                     value["spec"]["podCIDR"] = json!(texts.first());
                     value["spec"]["podCIDRs"] = json!(texts);

@@ -34,6 +34,7 @@ pub struct NodeLifecycleController {
     /// The time of the first reconcile.
     started: OnceLock<Instant>,
     heard: Mutex<HashMap<String, Heard>>,
+    zones: Mutex<HashMap<String, Zone>>,
     /// When a node of this zone was last given up.
     given_up: Mutex<HashMap<String, Instant>>,
 }
@@ -65,6 +66,7 @@ impl NodeLifecycleController {
             in_process_node: context.config.in_process_node.clone(),
             started: OnceLock::new(),
             heard: Mutex::default(),
+            zones: Mutex::default(),
             given_up: Mutex::default(),
         });
         let this = controller.clone();
@@ -78,6 +80,10 @@ impl NodeLifecycleController {
 
     fn heard(&self) -> MutexGuard<'_, HashMap<String, Heard>> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn zones(&self) -> MutexGuard<'_, HashMap<String, Zone>> {
+        self.zones.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn hear(&self, node: &str) {
@@ -120,10 +126,14 @@ impl NodeLifecycleController {
             }
             Some(_) => {}
         }
+        let [old_zone, new_zone] =
+            [change.old, change.new].map(|node| node.map(|node| zones::of(node.object.labels())));
+        let old = old_zone.as_deref().zip(change.old.map(is_ready));
+        let new = new_zone.as_deref().zip(change.new.map(is_ready));
+        let pace_changed = zones::recount(&mut self.zones(), old, new);
         self.queue.add(change.key.clone());
-        if change.old.is_some_and(is_ready) != change.new.is_some_and(is_ready) {
-            // Whether the others evict depends on there being a ready node.
-            for node in self.caches.nodes.list().into_iter().filter(|node| !is_ready(node)) {
+        if pace_changed {
+            for node in self.caches.nodes.by(term::NOT_READY) {
                 self.queue.add(node.object.key());
             }
         }
@@ -221,16 +231,12 @@ impl NodeLifecycleController {
 
     /// Whether pods may have to leave this node, which is not ready; or else when it may be its turn.
     fn may_give_up(&self, node: &Entry<Node>) -> (bool, Option<Duration>) {
-        let name = node.object.name();
-        let mut all: HashMap<String, Zone> = HashMap::new();
-        for other in self.caches.nodes.list() {
-            let zone = all.entry(zones::of(other.object.labels())).or_default();
-            match other.object.name() != name && is_ready(&other) {
-                true => zone.ready += 1,
-                false => zone.not_ready += 1,
-            }
-        }
         let zone = zones::of(node.object.labels());
+        let mut all = self.zones().clone();
+        // A silent node counts as not ready before its status says so.
+        if is_ready(node) {
+            zones::recount(&mut all, Some((&zone, true)), Some((&zone, false)));
+        }
         let Some(pace) = zones::pace(&all, &zone) else { return (false, None) };
         let ours = |taint: &Taint| [NOT_READY, UNREACHABLE].contains(&&*taint.key);
         if node.value.spec.taints.iter().any(|taint| taint.effect == NO_EXECUTE && ours(taint)) {

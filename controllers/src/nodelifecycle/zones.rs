@@ -53,9 +53,46 @@ pub fn pace(zones: &HashMap<String, Zone>, zone: &str) -> Option<Duration> {
     zones.get(zone)?.pace()
 }
 
+/// Counts a node as `new` instead of `old`, each a zone and whether the node is ready. Returns
+/// whether that changes the pace of any zone.
+pub fn recount(
+    zones: &mut HashMap<String, Zone>,
+    old: Option<(&str, bool)>,
+    new: Option<(&str, bool)>,
+) -> bool {
+    let paces = |zones: &HashMap<String, Zone>| {
+        let own = [old, new].map(|node| zones.get(node?.0)?.pace());
+        (own, zones.values().all(|zone| zone.is_lost()))
+    };
+    let before = paces(zones);
+    for (node, step) in [(new, 1), (old, -1)] {
+        let Some((name, is_ready)) = node else { continue };
+        let zone = zones.entry(name.to_owned()).or_default();
+        let count = if is_ready { &mut zone.ready } else { &mut zone.not_ready };
+        *count = count.saturating_add_signed(step);
+        if zone.ready + zone.not_ready == 0 {
+            zones.remove(name);
+        }
+    }
+    paces(zones) != before
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failing_zone_changes_its_pace_only_at_the_thresholds() {
+        let mut zones = HashMap::new();
+        for _ in 0..1000 {
+            recount(&mut zones, None, Some(("a", true)));
+        }
+        let mut fail = || recount(&mut zones, Some(("a", true)), Some(("a", false)));
+        assert_eq!((1..=1000).filter(|_| fail()).collect::<Vec<_>>(), [550, 1000]);
+        assert!(recount(&mut zones, None, Some(("b", true))), "not all zones are lost any more");
+        assert!(recount(&mut zones, Some(("b", true)), None));
+        assert_eq!(zones.len(), 1);
+    }
 
     #[test]
     fn the_more_are_lost_the_slower_they_are_given_up() {

@@ -13,6 +13,7 @@ use super::plan::{self, Action, Observed, Plan};
 use super::status;
 use crate::adoption;
 use crate::caches::pod::{Pod, PodView, controller_of};
+use crate::caches::workload::keeps_spec;
 use crate::caches::{Caches, Store, Workload, read_as, term};
 use crate::context::Context;
 use crate::pace::Pace;
@@ -98,15 +99,16 @@ impl ReplicaSetController {
         if let (Some(old), None) = (change.old, change.new) {
             self.pods.forget(old.object.uid());
         }
-        self.queue.add(change.key.clone());
+        match keeps_spec(change) {
+            // Otherwise each status write would start the next one at once.
+            true => self.pace.wake(change.key.clone(), &self.queue, &self.paced),
+            false => self.queue.add(change.key.clone()),
+        }
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
         for set in self.pods.observe(change) {
-            match self.pace.left(&set) {
-                Some(left) => self.paced.at_latest(&set, left),
-                None => self.queue.add(set),
-            }
+            self.pace.wake(set, &self.queue, &self.paced);
         }
         let Some(pod) = change.new else { return };
         for key in adoption::adopters(&self.sets, &pod.object, |set| &set.selector) {
@@ -195,6 +197,7 @@ impl Reconcile for ReplicaSetController {
             .map_err(|error| Failure::Selector { object: key.clone(), error })?;
         let now = SystemTime::now();
         let candidates = adoption::candidates(&self.caches.pods, &set.object);
+        self.pace.scanned(key, candidates.len());
         let observed = Observed { set: &set, selector: &selector, candidates, settled, now };
         let Plan { actions, mut status, recheck } = plan::plan(observed, || self.related(&set));
         let activation = Activation::of(actions.len()).recheck(recheck);

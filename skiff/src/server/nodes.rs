@@ -53,7 +53,10 @@ pub async fn follow(api: Arc<dyn Api>, config: Arc<ServerConfig>, shutdown: Canc
     let tell = changed.clone();
     let nodes = Cache::projected(api, &resource::NODES, |node| Ok(NodeNetwork::of(&node.parse()?)))
         .on_change(move |change| {
-            if change.old.map(|old| &old.value) != change.new.map(|new| &new.value) {
+            // A node without a pod CIDR needs no route.
+            let [old, new] = [change.old, change.new]
+                .map(|node| node.map(|node| &node.value).filter(|node| !node.pods.is_empty()));
+            if old != new {
                 tell.notify_one();
             }
         })
