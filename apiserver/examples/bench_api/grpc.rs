@@ -20,9 +20,9 @@ const PODS_CREATED: usize = 5000;
 const LISTS: usize = 20;
 const CHANGES: usize = 500;
 
-pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
-    let api = GrpcApi::connect(&server.endpoint).await?;
-    objects::create_account(&*api).await?;
+/// Also works with a server of release 936b530.
+pub async fn create(server: &Served, figures: &mut Figures) -> Result<()> {
+    objects::create_account(&server.endpoint).await?;
     let pods = Target::all(&PODS, "default");
     let cpu = server.cpu()?;
     let transport = Transport::Grpc(pods.clone());
@@ -31,7 +31,16 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
     figures.add("gRPC: pod creates/s, 32 clients", creates.per_second);
     figures.millis("gRPC: create latency, p99", quantile(&mut creates.each, 0.99));
     figures.each("gRPC: a create", server.cpu()? - cpu, PODS_CREATED);
+    let api = GrpcApi::connect(&server.endpoint).await?;
+    let listed = api.list(&pods, &ListOptions::default()).await?.items.len();
+    ensure!(listed == PODS_CREATED, "{listed} of {PODS_CREATED} pods were created");
+    Ok(())
+}
 
+pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
+    create(server, figures).await?;
+    let api = GrpcApi::connect(&server.endpoint).await?;
+    let pods = Target::all(&PODS, "default");
     let cpu = server.cpu()?;
     let mut took: Vec<Duration> = Vec::new();
     for _ in 0..LISTS {

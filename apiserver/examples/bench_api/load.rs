@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, Method, Request, StatusCode, Version};
@@ -18,6 +18,7 @@ use skiff_kit::cork::cork;
 use skiff_kit::pki::Identity;
 use skiff_kit::tls::client_config;
 use skiff_proto::grpc::api;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -29,6 +30,8 @@ const PREFIX_BYTES: usize = 5;
 /// As Go's client has them, with which kubectl reads its lists.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+/// Without a buffer, rustls reads from the socket in small pieces.
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// One connection, which any number of clients share.
 #[derive(Clone)]
@@ -41,7 +44,8 @@ impl Connection {
     pub async fn open(server: &Server) -> Result<Self> {
         let identity =
             Identity { cert_pem: server.cert_pem.clone(), key_pem: server.key_pem.clone() };
-        let mut tls = client_config(&server.ca_pem, Some(&identity))?;
+        let identity = Some(&identity).filter(|identity| !identity.cert_pem.is_empty());
+        let mut tls = client_config(&server.ca_pem, identity)?;
         // kube-apiserver speaks HTTP/2 only to a client that offers it.
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let tls = TlsConnector::from(Arc::new(tls));
@@ -49,6 +53,7 @@ impl Connection {
         let stream = TcpStream::connect(address).await.context("connecting to the API server")?;
         stream.set_nodelay(true)?;
         let name = ServerName::from(stream.peer_addr()?.ip());
+        let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
         let stream = tls.connect(name, stream).await.context("TLS with the API server")?;
         let (stream, outlet) = cork(stream);
         let (requests, connection) = h2::client::Builder::new()
@@ -86,7 +91,7 @@ impl Connection {
         Ok(response.await?)
     }
 
-    /// Creates an object through gRPC, and reads the envelope of what was created.
+    /// The response is not decoded, because its type differs in release 936b530.
     async fn create_by_grpc(&self, message: Bytes) -> Result<()> {
         let request = Request::builder()
             .method(Method::POST)
@@ -97,13 +102,10 @@ impl Connection {
         let response = self.send(request.body(())?, message).await?;
         check(response.headers(), true)?;
         let mut body = response.into_body();
-        let mut answer = collect(&mut body).await?;
+        let answer = collect(&mut body).await?;
         let trailers = body.trailers().await?.context("an answer without trailers")?;
         check(&trailers, false)?;
         ensure!(answer.len() > PREFIX_BYTES, "an answer without an object");
-        answer.advance(PREFIX_BYTES);
-        let written = api::WriteResponse::decode(answer)?;
-        ensure!(written.created && written.object.is_some(), "nothing was created");
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use skiff_client::Target;
-use skiff_client::grpc::GrpcApi;
 use skiff_proto::resource::PODS;
 
 use super::figures::Figures;
@@ -18,7 +17,7 @@ const REST: Duration = Duration::from_secs(20);
 
 pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
     figures.add("memory: at start, MiB", server.memory("VmRSS")?);
-    objects::create_account(&*GrpcApi::connect(&server.endpoint).await?).await?;
+    objects::create_account(&server.endpoint).await?;
     let watches = rest::watch(server).await?;
     let transport = Transport::Grpc(Target::all(&PODS, "default"));
     create_all(&server.endpoint, &transport, (0..PODS_CREATED).map(objects::pod)).await?;

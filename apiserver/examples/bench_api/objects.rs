@@ -3,8 +3,11 @@
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use serde_json::{Value, json};
+use skiff_client::grpc::Server;
 use skiff_client::{Api, Target, WriteOptions};
 use skiff_proto::resource::SERVICE_ACCOUNTS;
+
+use super::load::{Transport, create_all};
 
 /// A pod such as a Deployment makes.
 pub fn pod(n: usize) -> String {
@@ -23,10 +26,11 @@ pub fn pod(n: usize) -> String {
 }
 
 /// What a namespace has where there are controllers; pods want it.
-pub async fn create_account(api: &dyn Api) -> Result<()> {
+pub async fn create_account(server: &Server) -> Result<()> {
     let account =
         json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
-    create(api, &Target::all(&SERVICE_ACCOUNTS, "default"), account).await
+    let transport = Transport::Grpc(Target::all(&SERVICE_ACCOUNTS, "default"));
+    create_all(server, &transport, [account.to_string()].into_iter()).await.map(drop)
 }
 
 pub async fn create(api: &dyn Api, target: &Target, object: Value) -> Result<()> {

@@ -1,7 +1,7 @@
 //! A load against an API server that already runs on this machine:
-//! `bench_api other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc]`. `./dev bench kubectl`
-//! starts a kube-apiserver and calls this. `grpc` needs a new skiff server for each round, started
-//! with `--disable controllers`.
+//! `bench_api other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc|grpc-create]`.
+//! `./dev bench kubectl` and `./dev bench compare grpc` call this. The gRPC loads need a new skiff
+//! server for each round, started with `--disable controllers`.
 
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::{admission, grpc, rest};
 
 pub fn run(arguments: &[String]) -> Result<()> {
     let [rounds, url, tls, pid, load @ ..] = arguments else {
-        bail!("expected: other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc]");
+        bail!("expected: other ROUNDS URL CERTIFICATE_DIR PID [rest|admission|grpc|grpc-create]");
     };
     let server = Served::running(url, tls.as_ref(), pid.parse()?)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -24,7 +24,8 @@ pub fn run(arguments: &[String]) -> Result<()> {
             "rest" => runtime.block_on(round(&server, &mut figures))?,
             "admission" => runtime.block_on(admission::measure(&server, &mut figures))?,
             "grpc" => runtime.block_on(grpc::measure(&server, &mut figures))?,
-            other => bail!("unknown load {other}; choose one of rest, admission, grpc"),
+            "grpc-create" => runtime.block_on(grpc::create(&server, &mut figures))?,
+            other => bail!("unknown load {other}; choose one of rest, admission, grpc, grpc-create"),
         }
     }
     figures.print();

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http::{Method, StatusCode};
 use serde_json::json;
-use skiff_client::grpc::GrpcApi;
 
 use super::figures::{Figures, quantile};
 use super::load::{Connection, Transport, collect, create_all, next};
@@ -34,7 +33,7 @@ const FORMATS: [(&str, &str); 3] = [
 ];
 
 pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
-    objects::create_account(&*GrpcApi::connect(&server.endpoint).await?).await?;
+    objects::create_account(&server.endpoint).await?;
     create_and_list(server, figures).await?;
     fan_out(server, figures).await?;
     latency(server, figures).await?;
