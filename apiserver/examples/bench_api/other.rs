@@ -25,7 +25,9 @@ pub fn run(arguments: &[String]) -> Result<()> {
             "admission" => runtime.block_on(admission::measure(&server, &mut figures))?,
             "grpc" => runtime.block_on(grpc::measure(&server, &mut figures))?,
             "grpc-create" => runtime.block_on(grpc::create(&server, &mut figures))?,
-            other => bail!("unknown load {other}; choose one of rest, admission, grpc, grpc-create"),
+            other => {
+                bail!("unknown load {other}; choose one of rest, admission, grpc, grpc-create")
+            }
         }
     }
     figures.print();

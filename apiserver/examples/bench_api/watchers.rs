@@ -54,7 +54,8 @@ impl Watcher {
     async fn watch(&self, version: &str) -> Result<RecvStream> {
         let path = format!("{}?watch=1&resourceVersion={version}", self.path);
         let headers = [("authorization", self.authorization.as_str())];
-        let (status, body) = self.connection.ask(Method::GET, &path, &headers, Bytes::new()).await?;
+        let (status, body) =
+            self.connection.ask(Method::GET, &path, &headers, Bytes::new()).await?;
         ensure!(status == StatusCode::OK, "watching {path}: {status}");
         Ok(body)
     }
