@@ -2,7 +2,7 @@
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
 #   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [prometheus] [qemu] [apparmor] [containerd-1.7] [containerd-2]
-#               [mmdebstrap] [vagrant-libvirt] [mirror]
+#               [mmdebstrap] [vagrant-libvirt] [mirror] [python-linters]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -107,6 +107,19 @@ vagrant_libvirt() {
     echo "$root"
 }
 
+# The directory with ruff and mypy.
+python_linters() {
+    local ruff=0.17.8 mypy=2.5.0
+    local root=$cache/ruff-$ruff-mypy-$mypy
+    if [ ! -e "$root/complete" ]; then
+        echo "installing: ruff and mypy into $root" >&2
+        python3 -m venv --clear "$root" >&2
+        "$root/bin/pip" install --quiet --disable-pip-version-check "ruff==$ruff" "mypy==$mypy" >&2
+        touch "$root/complete"
+    fi
+    echo "$root/bin"
+}
+
 mkdir -p "$cache"
 for name in "$@"; do
     # Several tests may ask at a time.
@@ -126,6 +139,7 @@ for name in "$@"; do
         mmdebstrap) from_debian bookworm mmdebstrap mmdebstrap usr/bin/mmdebstrap ;;
         vagrant-libvirt) vagrant_libvirt ;;
         mirror) mirror ;;
-        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror" ;;
+        python-linters) python_linters ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror, python-linters" ;;
     esac
 done

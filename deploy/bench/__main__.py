@@ -1,12 +1,43 @@
 """The verbs of `./dev bench`."""
 
+import os
 import signal
 import sys
+from collections.abc import Callable
+from functools import partial
 
-from . import compare
+from . import compare, machines, node, peers
+from .host import Figures, require
+from .programs import program
+from .report import show
+from .rest import Size
+
+COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store}
+# These run on a temporary host.
+MEASUREMENTS: dict[str, Callable[..., Figures]] = {
+    "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
+    "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
+    "machines": machines.measure}
+
+
+def main(verb: str = "all", *arguments: str) -> None:
+    verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
+    require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
+    if verb in COMMANDS:
+        return COMMANDS[verb](*arguments)
+    if verb == "kubectl":
+        known = arguments[:1] in [(), ("rest",)] or (arguments[0] == "admission" and arguments[1:])
+        require(known, "expected: kubectl [rest [ROUNDS] | admission FILE]")
+        for name in ["kubectl", "kube-apiserver", "etcd"] + ["bench_api"] * bool(arguments):
+            program(name)
+    if verb != "install":
+        print(f"load average {os.getloadavg()[0]:.1f}; the binary has {os.path.getsize(program('skiff')) / 1e6:.0f} MB", flush=True)
+    for name in ["start", "pods", "idle"] if verb == "all" else [verb]:
+        show(name, {"": partial(MEASUREMENTS[name], *arguments)}, 5 if name == "start" else 1)
+
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 try:
-    compare.main(sys.argv[2:])
+    main(*sys.argv[1:])
 except KeyboardInterrupt:
     sys.exit("bench: interrupted")

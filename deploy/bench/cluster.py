@@ -2,6 +2,7 @@
 
 import json
 import os
+import subprocess
 import tarfile
 from base64 import b64encode
 from pathlib import Path
@@ -22,7 +23,7 @@ RATE_LIMIT = 100_000
 
 def skiff(*arguments: object, objects: list[Object] | None = None) -> str:
     """Runs the client. `objects` go to its standard input."""
-    return run(program("skiff"), *arguments, input="\n---\n".join(map(json.dumps, objects or [])))
+    return run(program("skiff"), *arguments, stderr=subprocess.PIPE, input="\n---\n".join(map(json.dumps, objects or [])))
 
 
 def pod(name: str, containers: int = 1, container: Object | None = None, **spec: object) -> Object:
@@ -134,11 +135,11 @@ def start_control_plane(side: str, controllers: bool = True) -> list[int]:
 
 def simulate(nodes: int) -> None:
     """Returns when the simulated nodes accept pods."""
-    start("simulate", program("skiff"), "simulate", f"--nodes={nodes}")
+    start("simulate", program("skiff"), "simulate", f"--nodes={nodes}", "--no-taint")
     wait_for(f"{nodes} simulated nodes", lambda: f"{nodes} nodes are ready" in Path("simulate.log").read_text(), 900)
     api = Api()
     wait_for("the nodes' taints and pod CIDRs", lambda: all(
-        node["spec"].get("podCIDR") and "node.kubernetes.io" not in str(node["spec"].get("taints")) for node in api.items("/api/v1/nodes")), 900)
+        node["spec"].get("podCIDR") and not node["spec"].get("taints") for node in api.items("/api/v1/nodes")), 900)
 
 
 def start_containerd() -> str:
@@ -173,9 +174,12 @@ def start_kubelet(socket: str) -> None:
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "containerRuntimeEndpoint": f"unix://{socket}",
         "cgroupRoot": f"/{here.name}", "volumePluginDir": f"{here}/plugins", "failSwapOn": False, "failCgroupV1": False, "oomScoreAdj": 0,
         "evictionHard": {"nodefs.available": "16Mi"}, "imageGCHighThresholdPercent": 100, "kubeAPIQPS": RATE_LIMIT,
-        "kubeAPIBurst": RATE_LIMIT, "makeIPTablesUtilChains": False,
-        # It then accepts that the host's kernel settings are read-only.
-        "featureGates": {"KubeletInUserNamespace": True}}))
+        "kubeAPIBurst": RATE_LIMIT, "makeIPTablesUtilChains": False}))
+    # The kubelet would change these settings for the whole machine, so it sees files that already have its values.
+    for setting, value in {"vm/overcommit_memory": 1, "vm/panic_on_oom": 0, "kernel/panic": 10, "kernel/panic_on_oops": 1,
+                           "kernel/keys/root_maxkeys": 1_000_000, "kernel/keys/root_maxbytes": 25_000_000}.items():
+        Path(Path(setting).name).write_text(f"{value}\n")
+        run("mount", "--bind", Path(setting).name, f"/proc/sys/{setting}")
     start_upstream("kubelet", "--config=kubelet.json", "--kubeconfig=kubeconfig", f"--root-dir={here}/kubelet",
                    f"--cert-dir={here}/kubelet/pki", "--hostname-override=bench", f"--node-ip={ADDRESS}")
     wait_for_node()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import report, rest
+from . import machines, node, report, rest, scale
 from .host import Figures, require, run
 from .programs import BASELINE, program
 from .report import Target
@@ -30,10 +30,22 @@ ROWS = {
     "list": Row(rest.list_pods, BOTH, ("h2load",), {"List": Target(10)}),
     "watch": Row(rest.watch, BOTH, ("h2load", "bench_api"), {"Watch": Target(10)}),
     "grpc": Row(rest.grpc, ("skiff", BASELINE), ("bench_api", "baseline"), {"Pod creates": Target(1)}),
+    "deploy": Row(scale.deployments, BOTH, (), {"Deployments": Target(10)}),
+    "cpu": Row(scale.cpu_per_pod, ("500 nodes", "5000 nodes"), (), {"CPU per pod": Target(at_most=1.2)}),
+    "memory": Row(scale.memory, ("skiff",), (), {"Memory": Target(at_most=250)}),
+    "scale": Row(scale.limit, ("skiff",), ("h2load",), {
+        "Memory": Target(at_most=1024), "Peak": Target(at_most=1024), "API p99": Target(at_most=100), "Restart": Target(at_most=10),
+        "Nodes": Target(at_most=0)}),
+    "overload": Row(scale.overload, ("skiff",), ("h2load",), {
+        "Load": Target(10), "Rejected": Target(1), "Slowest": Target(at_most=10_000), "Nodes": Target(at_most=0)}),
+    "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=3)}),
+    "pod-start": Row(node.pod_start, BOTH, ("containerd", "ctr"), {"Pod start": Target(5)}),
+    "idle": Row(node.idle, ("skiff",), (), {"Idle memory": Target(at_most=20), "Idle disk": Target(at_most=0)}),
+    "idle-three": Row(machines.idle_three, ("skiff",), (), {"Idle CPU": Target(at_most=0.5)}),
 }
 
 
-def main(arguments: list[str]) -> None:
+def main(*arguments: str) -> None:
     parser = argparse.ArgumentParser("./dev bench compare", description="Measure skiff and Kubernetes with the same work.")
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"{', '.join(ROWS)} (default: all)")
     parser.add_argument("--rounds", type=int, metavar="N", help="rounds for each side (default: 5, or 1 with --quick)")

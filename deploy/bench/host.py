@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 ROOT = Path(__file__).resolve().parents[2]
 ADDRESS = "198.18.255.2"
@@ -39,7 +39,7 @@ def require(condition: object, message: str) -> None:
 def run(*command: object, timeout: float = 1000, **options: Any) -> str:
     words = [str(word) for word in command]
     done = subprocess.run(words, stdout=subprocess.PIPE, text=True, timeout=timeout, check=False, **options)
-    require(done.returncode == 0, f"{' '.join(words)[:200]} failed with status {done.returncode}\n{done.stdout[-2000:]}")
+    require(done.returncode == 0, f"{' '.join(words)[:200]} failed with status {done.returncode}\n{done.stdout[-2000:]}{done.stderr or ''}")
     return str(done.stdout)
 
 
@@ -54,6 +54,15 @@ def start(name: str, *command: object, **options: Any) -> Process:
 def stop(name: str) -> None:
     started[name].terminate()
     started.pop(name).wait(120)
+
+
+def restart(name: str) -> float:
+    """Returns the time of the new start."""
+    command = started[name].args
+    stop(name)
+    begin = time.monotonic()
+    start(name, *cast(list[str], command))
+    return begin
 
 
 def check_processes() -> None:
@@ -109,7 +118,7 @@ def isolated(measure: Callable[[], Figures]) -> list[tuple[str, float]] | None:
                 if process.wait(ROUND_TIMEOUT_SECONDS) == 0:
                     return list(pickle.loads((work / "figures").read_bytes()))
             for log in sorted(work.glob("*.log")):
-                print(f"--- {log.name}", *(line[:300] for line in run("tail", "-n5", log).splitlines()), sep="\n", file=sys.stderr)
+                print(f"--- {log.name}", *(line[:300] for line in run("tail", "-n3", log).splitlines()), sep="\n", file=sys.stderr)
             return None
         finally:
             if process.poll() is None:

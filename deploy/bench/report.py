@@ -68,6 +68,10 @@ def line(result: Result, target: Target | None = None) -> str:
     return f"{result.label:66} " + "   ".join([*cells, target.judge(result) if target else ""]).rstrip()
 
 
+def show(name: str, sides: dict[str, Callable[[], Figures]], rounds: int) -> None:
+    print(*map(line, measure(name, sides, rounds) or sys.exit(1)), sep="\n", flush=True)
+
+
 def chart(title: str, results: list[Result]) -> str:
     """A pair of bars for each result, scaled to the longer one."""
     height = 50 + 72 * len(results)
@@ -76,7 +80,7 @@ def chart(title: str, results: list[Result]) -> str:
     for index, result in enumerate(results):
         top, better = 58 + 72 * index, "more" if result.label.endswith("/s") else "less"
         parts.append(f'<text x="16" y="{top}"><tspan font-weight="bold">{escape(result.label)}</tspan> ({better} is better)</text>')
-        for y, color, side, value in zip((top + 8, top + 28), ("#0969da", "#8c959f"), result.samples, result.medians()):
+        for y, color, side, value in zip((top + 8, top + 28), ("#0969da", "#8c959f"), result.samples, result.medians(), strict=True):
             width = max(1, round(470 * value / max(result.medians())))
             parts.append(f'<text x="16" y="{y + 13}">{escape(side)}</text><text x="{106 + width}" y="{y + 13}">{number(value)}</text>'
                          f'<rect x="100" y="{y}" width="{width}" height="16" fill="{color}"/>')
