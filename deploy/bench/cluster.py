@@ -15,8 +15,6 @@ from .programs import program
 IMAGE = "skiff.local/demo-web:1"
 PAUSE_IMAGE = "skiff.local/pause:1"
 ETCD = "http://127.0.0.1:3379"
-# Large enough for 5,000 nodes.
-POD_CIDR = "10.64.0.0/10"
 DEFAULT_ACCOUNT = "/api/v1/namespaces/default/serviceaccounts/default"
 RATE_LIMIT = 100_000
 
@@ -119,7 +117,7 @@ def start_control_plane(side: str, controllers: bool = True) -> list[int]:
     else:
         etcd = [start_etcd()] if side == "skiff+etcd" else []
         flags = [f"--datastore-endpoint={ETCD}"] * len(etcd) + ["--disable=controllers,scheduler"] * (not controllers)
-        pids = [start_server("--disable-agent", f"--cluster-cidr={POD_CIDR}", *flags), *etcd]
+        pids = [start_server("--disable-agent", *flags), *etcd]
     wait_for("the API server", lambda: serves("/readyz") and serves("/api/v1/namespaces/default"))
     if not controllers:
         Api().create(manifest("v1", "ServiceAccount", "default"))
@@ -127,8 +125,8 @@ def start_control_plane(side: str, controllers: bool = True) -> list[int]:
         flags = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0", f"--kube-api-qps={RATE_LIMIT}",
                  f"--kube-api-burst={RATE_LIMIT}"]
         pids += [start_upstream("kube-scheduler", *flags),
-                 start_upstream("kube-controller-manager", *flags, "--allocate-node-cidrs", f"--cluster-cidr={POD_CIDR}",
-                                f"--root-ca-file={TLS}/cluster-ca.crt", f"--flex-volume-plugin-dir={Path.cwd()}/plugins")]
+                 start_upstream("kube-controller-manager", *flags, f"--root-ca-file={TLS}/cluster-ca.crt",
+                                f"--flex-volume-plugin-dir={Path.cwd()}/plugins")]
     wait_for("the default service account", lambda: serves(DEFAULT_ACCOUNT))
     return pids
 
@@ -137,9 +135,7 @@ def simulate(nodes: int) -> None:
     """Returns when the simulated nodes accept pods."""
     start("simulate", program("skiff"), "simulate", f"--nodes={nodes}", "--no-taint")
     wait_for(f"{nodes} simulated nodes", lambda: f"{nodes} nodes are ready" in Path("simulate.log").read_text(), 900)
-    api = Api()
-    wait_for("the nodes' taints and pod CIDRs", lambda: all(
-        node["spec"].get("podCIDR") and not node["spec"].get("taints") for node in api.items("/api/v1/nodes")), 900)
+    wait_for("the nodes to lose their taints", lambda: not any(node["spec"].get("taints") for node in Api().items("/api/v1/nodes")), 600)
 
 
 def start_containerd() -> str:
