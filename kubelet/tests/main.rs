@@ -16,6 +16,7 @@ mod runtime_images;
 mod runtime_network;
 mod runtime_pulls;
 mod runtime_restart;
+mod runtime_shims;
 mod static_pods;
 mod support;
 mod volumes;

@@ -28,7 +28,7 @@ async fn a_container_runs_logs_and_ends() {
     assert_nothing_left(&host).await;
 }
 
-async fn assert_nothing_left(host: &Host) {
+pub async fn assert_nothing_left(host: &Host) {
     let (sandboxes, containers) = host.runtime.state().await.expect("a state");
     assert!(sandboxes.is_empty() && containers.is_empty());
     assert_eq!(support::mounts_under(&host.dir), Vec::<String>::new());

@@ -323,7 +323,9 @@ impl Inner {
 
     pub(super) async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
         let known = self.created.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
-        if known.is_none() && self.started(id).is_none() {
+        let maybe_interrupted = known.is_none() && self.started(id).is_none();
+        // The shim of a container that is already removed may belong to the rest of its pod.
+        if maybe_interrupted && matches!(self.record(id).await, Ok(Some(_))) {
             self.end_lost_shim(id).await;
         }
         let result = self.remove_all(id).await;

@@ -18,6 +18,10 @@ impl Inner {
         if task.is_some_and(|task| task.status() != TaskStatus::Unknown) {
             return;
         }
+        // A shim keeps the ID of its first container, and may still run the pod's other containers.
+        if self.shares_shim(id).await.unwrap_or(true) {
+            return;
+        }
         if let Err(why) = end_shims_of(id).await {
             tracing::warn!(container = id, error = %why, "failed to stop a leftover shim that has no task");
         }

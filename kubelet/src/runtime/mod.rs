@@ -43,6 +43,7 @@ pub mod reference;
 mod resize;
 mod sandbox;
 mod setup;
+mod shim_group;
 mod spec;
 mod staging;
 mod stalled_shim;
@@ -149,6 +150,8 @@ struct Inner {
     up_since: std::time::SystemTime,
     /// One change of a container at a time.
     locks: keyed_mutex::KeyedMutex,
+    /// By sandbox ID: see `shim_group`.
+    shim_locks: keyed_mutex::KeyedMutex,
     starts: Arc<crate::start_limit::StartLimit>,
     records: Arc<records::Records>,
     /// What `create_container` knows and `start_container` would have to ask for.
@@ -191,6 +194,7 @@ impl Containerd {
                 up_since: up_since.map_err(io("record the boot id in the state directory"))?,
                 starts: crate::start_limit::StartLimit::new(config.starts_at_once),
                 locks: keyed_mutex::KeyedMutex::default(),
+                shim_locks: keyed_mutex::KeyedMutex::default(),
                 image_dir: tokio::sync::OnceCell::new(),
                 records: Arc::default(),
                 created: Mutex::default(),

@@ -16,10 +16,8 @@ use crate::user_namespace::{IDS_PER_POD, IdRange};
 
 pub(super) use capabilities::{names as capability_names, wanted as wanted_capabilities};
 
-/// Containers with the same value share one shim, for as long as one of them is there: the pause program's stays with
-/// the pod. Without that program a shim ends with its last container, and one that starts in that moment would be
-/// lost with it: so each has a shim of its own.
-const SHIM_GROUP: &str = "io.containerd.runc.v2.group";
+/// Containers with the same value share one shim: see `shim_group`.
+pub(super) const SHIM_GROUP: &str = "io.containerd.runc.v2.group";
 const OCI_VERSION: &str = "1.0.2-dev";
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Nobody: the pause program needs no rights.

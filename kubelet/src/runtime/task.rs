@@ -148,6 +148,14 @@ impl Inner {
     ) -> Result<(), Status> {
         let id = request.container_id.clone();
         self.records.note(&id, |kept| kept.is_taskless = false);
+        let shim = self.lock_shim(&id).await?;
+        if let Err(status) = self.join_shim(&id).await {
+            tracing::warn!(
+                container = id,
+                why = status.message(),
+                "failed to join the pod's shim; the container gets its own"
+            );
+        }
         let _permit = self.starts.acquire(priority).await;
         let tasks = self.connection.tasks();
         let created = self.begun(&id, tasks.create(self.connection.request(request))).await;
@@ -171,6 +179,7 @@ impl Inner {
             Ok(_) => Ok(()),
             Err(_) if again && self.runs(&id).await? => Ok(()),
             Err(status) => {
+                drop(shim);
                 let _ = self.delete_task(&id).await;
                 Err(status)
             }
@@ -307,6 +316,7 @@ impl Inner {
         if self.is_taskless(id) {
             return Ok(());
         }
+        let _shim = self.lock_shim(id).await?;
         let request = api::DeleteTaskRequest { container_id: id.to_owned() };
         let tasks = self.connection.tasks();
         let deleted = self.answered(id, tasks.delete(self.connection.request(request))).await;

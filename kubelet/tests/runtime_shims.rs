@@ -1,0 +1,111 @@
+//! The containers of a pod without a pause container share one shim.
+
+use std::time::Duration;
+
+use nix::mount::{MntFlags, umount2};
+use skiff_kubelet::ports::{ContainerConfig, Phase, Runtime};
+
+use crate::runtime_containers::assert_nothing_left;
+use crate::support::{self, Host};
+
+const POD: &str = "pod";
+const SLEEP: &[&str] = &["sleep", "1000"];
+
+async fn sandbox(host: &Host) -> String {
+    let mut config = host.sandbox(POD);
+    config.network_namespace = Some(support::make_network_namespace(&host.dir.join("net")));
+    host.runtime.run_sandbox(&config).await.expect("a sandbox")
+}
+
+async fn create(host: &Host, sandbox: &str, name: &str, attempt: u32, command: &[&str]) -> String {
+    let config = ContainerConfig { attempt, ..host.container(POD, name, command) };
+    host.runtime.create_container(sandbox, &config).await.expect("a container")
+}
+
+async fn start(host: &Host, sandbox: &str, name: &str, attempt: u32, command: &[&str]) -> String {
+    let id = create(host, sandbox, name, attempt, command).await;
+    host.runtime.start_container(&id).await.expect("the container starts");
+    id
+}
+
+/// The PID of the container's shim, which is its parent process.
+async fn shim_of(host: &Host, id: &str) -> u32 {
+    let pid = host.container_state(POD, id).await.pid.expect("the container runs");
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
+    parent.expect("a parent").trim().parse().expect("a PID")
+}
+
+async fn remove(host: &Host, sandbox: &str) {
+    host.runtime.stop_sandbox(sandbox).await.expect("stopped");
+    host.runtime.remove_sandbox(sandbox).await.expect("removed");
+    umount2(&host.dir.join("net"), MntFlags::MNT_DETACH).expect("unmounted");
+    assert_nothing_left(host).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shim_outlives_its_first_container_and_restarts() {
+    let mut host = Host::start().await;
+    let sandbox = sandbox(&host).await;
+    let first = start(&host, &sandbox, "first", 0, SLEEP).await;
+    let script = "until [ -e /dev/shm/go ]; do sleep 0.05; done; echo later; exit 7";
+    let second = start(&host, &sandbox, "app", 0, &["sh", "-c", script]).await;
+    let shim = shim_of(&host, &first).await;
+    assert_eq!(shim_of(&host, &second).await, shim);
+
+    host.runtime.stop_container(&first, Duration::ZERO).await.expect("stopped");
+    for _ in 0..2 {
+        host.runtime.remove_container(&first).await.expect("removed");
+    }
+    host.supervisor.take().expect("a supervisor").stop().await;
+    let config = Host::supervisor_config(&host.dir);
+    let restarted = skiff_kubelet::containerd_supervisor::Supervisor::start(config).await;
+    host.supervisor = Some(restarted.expect("containerd starts again"));
+    host.connect_again().await;
+
+    let first = start(&host, &sandbox, "first", 1, SLEEP).await;
+    assert_eq!((shim_of(&host, &first).await, shim_of(&host, &second).await), (shim, shim));
+    assert_eq!(host.exec(&first, &["sh", "-c", ": > /dev/shm/go"], None).await.1, 0);
+    assert_eq!(host.wait_for(POD, &second, Phase::Exited).await.exit_code, Some(7));
+    host.runtime.settle(&second).await.expect("its task is deleted");
+    assert_eq!(host.log(POD, "app"), ["stdout F later"]);
+    remove(&host, &sandbox).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_start_leaves_the_shim_and_its_containers_running() {
+    let mut host = Host::start().await;
+    let sandbox = sandbox(&host).await;
+    let first = start(&host, &sandbox, "first", 0, SLEEP).await;
+    let second = start(&host, &sandbox, "second", 0, SLEEP).await;
+    let shim = shim_of(&host, &first).await;
+    let broken = create(&host, &sandbox, "broken", 0, &["no-such-program"]).await;
+    host.runtime.start_container(&broken).await.expect_err("the program does not exist");
+    host.runtime.remove_container(&broken).await.expect("removed");
+
+    // A start that this process did not prepare looks for a leftover shim with the container's ID.
+    host.runtime.stop_container(&first, Duration::ZERO).await.expect("stopped");
+    host.connect_again().await;
+    host.runtime.start_container(&first).await.expect("started again");
+    assert_eq!(shim_of(&host, &second).await, shim);
+    remove(&host, &sandbox).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn containers_start_while_the_last_one_of_the_shim_exits() {
+    let host = Host::start().await;
+    let sandbox = sandbox(&host).await;
+    let crash_loop = async |name: &str, script: &str| {
+        for attempt in 0..10 {
+            let id = start(&host, &sandbox, name, attempt, &["sh", "-c", script]).await;
+            assert_eq!(host.wait_for(POD, &id, Phase::Exited).await.exit_code, Some(3));
+            host.runtime.settle(&id).await.expect("its task is deleted");
+        }
+        assert_eq!(host.log(POD, name), ["stdout F ran"; 10]);
+    };
+    tokio::join!(
+        crash_loop("a", "echo ran; exit 3"),
+        crash_loop("b", "echo ran; sleep 0.03; exit 3")
+    );
+    remove(&host, &sandbox).await;
+}
