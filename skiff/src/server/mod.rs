@@ -29,7 +29,7 @@ mod readiness;
 mod removal;
 mod seat;
 mod snapshots;
-mod store;
+pub(crate) mod store;
 mod trace;
 
 use std::net::SocketAddr;
