@@ -12,7 +12,12 @@ const POD: &str = "pod";
 const SLEEP: &[&str] = &["sleep", "1000"];
 
 async fn sandbox(host: &Host) -> String {
+    sandbox_with_handler(host, "").await
+}
+
+async fn sandbox_with_handler(host: &Host, handler: &str) -> String {
     let mut config = host.sandbox(POD);
+    config.handler = handler.into();
     config.network_namespace = Some(support::make_network_namespace(&host.dir.join("net")));
     host.runtime.run_sandbox(&config).await.expect("a sandbox")
 }
@@ -107,5 +112,18 @@ async fn containers_start_while_the_last_one_of_the_shim_exits() {
         crash_loop("a", "echo ran; exit 3"),
         crash_loop("b", "echo ran; sleep 0.03; exit 3")
     );
+    remove(&host, &sandbox).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn containers_of_another_runtime_have_their_own_shims() {
+    let host = Host::start_with(|config| {
+        config.handlers = [("youki".to_owned(), "/usr/sbin/runc".into())].into();
+    })
+    .await;
+    let sandbox = sandbox_with_handler(&host, "youki").await;
+    let first = start(&host, &sandbox, "first", 0, SLEEP).await;
+    let second = start(&host, &sandbox, "second", 0, SLEEP).await;
+    assert_ne!(shim_of(&host, &first).await, shim_of(&host, &second).await);
     remove(&host, &sandbox).await;
 }

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::Inner;
 
 /// What every node has.
-const RUNC: &str = "runc";
+pub(super) const RUNC: &str = "runc";
 /// Handlers and their programs. Whatever else lies in the path need not be a runtime.
 const KNOWN: [(&str, &str); 3] =
     [("crun", "crun"), ("youki", "youki"), ("nvidia", "nvidia-container-runtime")];

@@ -8,6 +8,9 @@
 //! A pause container keeps its pod's shim running, so such pods use the sandbox ID as their group.
 //! In any other pod, a container joins the group of a running container, or else starts a new group.
 //! A lock per sandbox keeps that container's task from being deleted until the new one exists.
+//!
+//! A shim's working directory is deleted with its first container, and the OCI runtime inherits it.
+//! runc does not use that directory. Other runtimes may, so their containers do not join a group.
 
 use std::sync::Arc;
 
@@ -18,6 +21,7 @@ use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
+use super::handlers::RUNC;
 use super::record::Kind;
 use super::records::Kept;
 use super::spec::SHIM_GROUP;
@@ -33,7 +37,10 @@ impl Inner {
     /// Puts a container that is about to start into the group of its pod's running containers.
     pub(super) async fn join_shim(&self, id: &str) -> Result<(), Status> {
         let Some(sandbox) = self.sandbox_of(id).await? else { return Ok(()) };
-        if !namespaces::are_pinned(&self.container_dir(&sandbox)) {
+        let uses_runc = self.record(&sandbox).await?.is_some_and(|kept| {
+            matches!(&kept.record.kind, Kind::Sandbox { handler, .. } if handler.is_empty() || handler == RUNC)
+        });
+        if !uses_runc || !namespaces::are_pinned(&self.container_dir(&sandbox)) {
             return Ok(());
         }
         for sibling in self.siblings(id, &sandbox).await? {
