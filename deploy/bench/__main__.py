@@ -1,5 +1,6 @@
 """The verbs of `./dev bench`."""
 
+import inspect
 import os
 import signal
 import sys
@@ -23,6 +24,12 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
+    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull"))
+    require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
+    try:
+        inspect.signature(COMMANDS.get(verb) or MEASUREMENTS.get(verb, node.pods)).bind(*arguments)
+    except TypeError:
+        sys.exit(f"bench: too many arguments for {verb}; run ./dev for the usage")
     if verb in COMMANDS:
         return COMMANDS[verb](*arguments)
     if verb == "kubectl":

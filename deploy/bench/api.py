@@ -89,6 +89,7 @@ class Responses:
     millis: list[float]
     seconds: float
     body_bytes: int
+    sent: int
 
     def percentile(self, percent: int) -> float:
         return sorted(self.millis)[len(self.millis) * percent // 100]
@@ -112,7 +113,8 @@ def finish_load(process: "subprocess.Popen[str]", allowed: tuple[int, ...] = (20
     require(rows and set(statuses) <= set(allowed), f"requests failed; responses by status: {dict(statuses)}")
     micros = max(begin + took for begin, _, took in rows) - min(begin for begin, _, _ in rows)
     body_bytes = int(summary.split(") data")[0].rsplit("(", 1)[1])
-    return Responses(statuses, [took / 1000 for _, _, took in rows], micros / 1e6, body_bytes)
+    sent = int(summary.split(" started,")[0].split()[-1])
+    return Responses(statuses, [took / 1000 for _, _, took in rows], micros / 1e6, body_bytes, sent)
 
 
 def load(token: str, path: str, body: Object | None, count: int, *flags: str) -> Responses:

@@ -128,6 +128,7 @@ def churn(seconds: str = "420") -> Figures:
             for step in "scale --replicas=6", "rollout status --timeout=60s", "rollout restart", "scale --replicas=1", "rollout status --timeout=60s":
                 skiff(*step.split(), "deployment/churn")
             print(f"    {time.monotonic() - begin:.0f} s: {mebibytes(pid):.1f} MiB", end="\r", flush=True)
+        print()
         count = len({row.split()[0] for row in Path("pods.log").read_text().splitlines()})
         yield f"Pods in {seconds} s", count
         yield "Server CPU per pod, ms", (cpu_seconds(pid) - cpu) * 1000 / count

@@ -127,7 +127,7 @@ def overload(side: str, size: Size) -> Figures:
             renewals.append(millis(begin))
             time.sleep(1)
         responses = finish_load(flood, allowed=(200, 201, 429))
-        yield f"Load offered, in multiples of the capacity for {name}", len(responses.millis) / seconds / capacity
+        yield f"Load offered, in multiples of the capacity for {name}", responses.sent / seconds / capacity
         yield f"Rejected with 429, % of {name}", 100 * responses.statuses[429] / len(responses.millis)
         yield f"Served, % of the capacity for {name}", 100 * (len(responses.millis) - responses.statuses[429]) / seconds / capacity
         yield f"Peak memory under too many {name}, MiB", mebibytes(pid, "VmHWM")
