@@ -29,6 +29,7 @@ for link in lo peer eth0; do ip link set $link up; done; ip route add default vi
 Figures = Iterator[tuple[str, float]]
 Process = subprocess.Popen[str]
 started: dict[str, Process] = {}
+last_progress = 0.0
 
 
 def require(condition: object, message: str) -> None:
@@ -72,14 +73,15 @@ def check_processes() -> None:
 
 def wait_for(what: str, condition: Callable[[], object], limit: float = 180, begin: float = 0) -> float:
     """Returns the seconds since `begin`. It polls at 2% of that time, which keeps long waits cheap."""
-    begin = reported = begin or time.monotonic()
+    global last_progress
+    begin = begin or time.monotonic()
     while not condition():
         check_processes()
         now = time.monotonic()
         require(now - begin < limit, f"timed out after {limit} s waiting for {what}")
-        if now - reported > 30:
+        if now - max(begin, last_progress) > 30:
             print(f"    {now - begin:.0f} s: waiting for {what}", file=sys.stderr)
-            reported = now
+            last_progress = now
         time.sleep(max(0.005, (now - begin) / 50))
     return time.monotonic() - begin
 
