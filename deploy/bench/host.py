@@ -72,7 +72,7 @@ def check_processes() -> None:
 
 
 def wait_for(what: str, condition: Callable[[], object], limit: float = 180, begin: float = 0) -> float:
-    """Returns the seconds since `begin`. It polls at 2% of that time, which keeps long waits cheap."""
+    """Returns the seconds since `begin`. It polls at 2% of that time, up to 5 s, which keeps long waits cheap."""
     global last_progress
     begin = begin or time.monotonic()
     while not condition():
@@ -82,7 +82,7 @@ def wait_for(what: str, condition: Callable[[], object], limit: float = 180, beg
         if now - max(begin, last_progress) > 30:
             print(f"    {now - begin:.0f} s: waiting for {what}", file=sys.stderr)
             last_progress = now
-        time.sleep(max(0.005, (now - begin) / 50))
+        time.sleep(min(max(0.005, (now - begin) / 50), 5))
     return time.monotonic() - begin
 
 

@@ -111,13 +111,14 @@ def overload(side: str, size: Size) -> Figures:
     load(token, PODS, POD, 1000, *CLIENTS)
     # The simulated nodes have an administrator's credentials, which flow control exempts. This node does not.
     issue("node", "/O=system:nodes/CN=system:node:probe")
-    node = Api("node")
-    node.create(manifest("coordination.k8s.io/v1", "Lease", "probe", spec={"holderIdentity": "probe"}), "kube-node-lease")
+    Api("node").create(manifest("coordination.k8s.io/v1", "Lease", "probe", spec={"holderIdentity": "probe"}), "kube-node-lease")
     time.sleep(size(10, 1))
-    for name, path, body, count in ("lists", PODS, None, size(1000, 200)), ("creates", f"{PODS}?dryRun=All", POD, size(20_000, 2000)):
+    for name, path, body, count in ("lists", PODS, None, size(500, 200)), ("creates", f"{PODS}?dryRun=All", POD, size(20_000, 2000)):
         capacity = count / load(token, path, body, count, *CLIENTS).seconds
         yield f"Memory before too many {name}, MiB", mebibytes(pid)
         Path(f"/proc/{pid}/clear_refs").write_text("5")
+        node = Api("node")
+        node.get(f"{LEASES}/probe")
         flood = start_load(token, path, body, f"--duration={seconds}", f"--clients={clients}", "--max-concurrent-streams=1000",
                            f"--rps={11 * capacity / clients}")
         renewals, deadline = [], time.monotonic() + seconds + 120
