@@ -1,5 +1,6 @@
 """The rows with simulated nodes, and with all controllers and the scheduler running."""
 
+import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -117,6 +118,7 @@ def overload(side: str, size: Size) -> Figures:
         capacity = count / load(token, path, body, count, *CLIENTS).seconds
         yield f"Memory before too many {name}, MiB", mebibytes(pid)
         Path(f"/proc/{pid}/clear_refs").write_text("5")
+        print(f"    the server can serve {capacity:.0f} {name} per second; sending more for {seconds} s", file=sys.stderr)
         node = Api("node")
         node.get(f"{LEASES}/probe")
         flood = start_load(token, path, body, f"--duration={seconds}", f"--clients={clients}", "--max-concurrent-streams=1000",
