@@ -114,8 +114,9 @@ def overload(side: str, size: Size) -> Figures:
     issue("node", "/O=system:nodes/CN=system:node:probe")
     Api("node").create(manifest("coordination.k8s.io/v1", "Lease", "probe", spec={"holderIdentity": "probe"}), "kube-node-lease")
     time.sleep(size(10, 1))
-    for name, path, body, count in ("lists", PODS, None, size(500, 200)), ("creates", f"{PODS}?dryRun=All", POD, size(20_000, 2000)):
-        capacity = count / load(token, path, body, count, *CLIENTS).seconds
+    for name, path, body in ("lists", PODS, None), ("creates", f"{PODS}?dryRun=All", POD):
+        responses = finish_load(start_load(token, path, body, f"--duration={size(10, 4)}", *CLIENTS))
+        capacity = len(responses.millis) / responses.seconds
         yield f"Memory before too many {name}, MiB", mebibytes(pid)
         Path(f"/proc/{pid}/clear_refs").write_text("5")
         print(f"    the server can serve {capacity:.0f} {name} per second; sending more for {seconds} s", file=sys.stderr)
