@@ -26,7 +26,17 @@ pub async fn bind(address: SocketAddr, flag: &str) -> anyhow::Result<TcpListener
     TcpListener::bind(address).await.map_err(|error| refusal(address, flag, &error))
 }
 
-/// The same for a port of a node's own, which its pods have to give back.
+/// Fails if the API port is in use. A joining server cannot choose another, because all servers share it.
+pub async fn check_api_port(address: SocketAddr) -> anyhow::Result<()> {
+    TcpListener::bind(address).await.map(drop).map_err(|error| {
+        anyhow::anyhow!(
+            "{}. All servers of this cluster use this API port, so it must be free before this server joins",
+            bind_error(address, &error)
+        )
+    })
+}
+
+/// Like [`bind`], for a port of a node's own, which its pods have to give back.
 pub async fn take(
     config: &ServerConfig,
     address: SocketAddr,
@@ -61,14 +71,20 @@ pub fn skiff_listener(port: u16) -> Option<u32> {
 }
 
 fn refusal(address: SocketAddr, flag: &str, error: &Error) -> anyhow::Error {
-    let port = address.port();
+    let message = bind_error(address, error);
+    if listeners(address).is_empty() {
+        anyhow::anyhow!("{message}; choose another port with {flag}")
+    } else {
+        anyhow::anyhow!("{message}. Stop it first, or choose another port with {flag}")
+    }
+}
+
+/// Names the processes that use the port, if there are any.
+fn bind_error(address: SocketAddr, error: &Error) -> String {
     let holders: Vec<String> = listeners(address).into_iter().map(process).collect();
-    match holders.as_slice() {
-        [] => anyhow::anyhow!("listen on {address}: {error}; choose another port with {flag}"),
-        _ => anyhow::anyhow!(
-            "listen on {address}: {} is using port {port}. Stop it first, or choose another port with {flag}",
-            holders.join(" and ")
-        ),
+    match holders.join(" and ").as_str() {
+        "" => format!("listen on {address}: {error}"),
+        holders => format!("listen on {address}: {holders} is using port {}", address.port()),
     }
 }
 

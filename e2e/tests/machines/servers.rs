@@ -1,5 +1,7 @@
 //! An all-in-one that grows to three servers while it runs, and loses any of them.
 
+use std::io::Read;
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -138,6 +140,27 @@ fn wait_ingress_at(asked: &Cluster, one_of: &[&Cluster]) {
             Err(address)
         }
     });
+}
+
+#[test]
+fn a_joining_server_with_a_port_in_use_does_not_cost_the_quorum() {
+    // Holds the port until its standard input closes.
+    const LISTEN: &str = "import socket, sys; s = socket.create_server(('', int(sys.argv[1]))); print(flush=True); sys.stdin.read()";
+    let machines = Machines::start_on(Lan::new(3), 0, &[]);
+    let token = machines.server.skiff(&["token", "create", "--role", "server"]).trim().to_owned();
+    let host = Host::on(&machines.lan, 1);
+    for port in ["10250", "2380", "6443"] {
+        let mut command = host.command("python3");
+        command.args(["-c", LISTEN, port]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut listener = command.spawn().expect("starts");
+        listener.stdout.as_mut().expect("is piped").read_exact(&mut [0]).expect("listens");
+        refused(&machines, 1, &token, "node-2", &format!("is using port {port}"));
+        listener.wait().expect("ends");
+        machines.server.skiff(&["create", "configmap", &format!("after-{port}")]);
+    }
+    std::mem::forget(host);
+    let third = join(&machines, 2, &token);
+    wait_node(&third, "node-3", "True", SOON);
 }
 
 /// What a server hears that may not join.

@@ -149,6 +149,25 @@ impl ServerArgs {
         all
     }
 
+    /// The flags that are set here, but have another value in the result of `of_cluster`.
+    pub fn overridden_by(&self, effective: &Self) -> Vec<&'static str> {
+        let fixed = |args: &Self| {
+            let mask = |bits: Option<u8>| bits.map(|bits| bits.to_string());
+            [
+                ("https-listen-port", args.api.https_listen_port.map(|port| port.to_string())),
+                ("cluster-cidr", joined(&args.pod_range.cluster_cidr)),
+                ("service-cidr", joined(&args.services.service_cidr)),
+                ("cluster-domain", args.services.cluster_domain.clone()),
+                ("cluster-dns", joined(&args.services.cluster_dns)),
+                ("node-cidr-mask-size-ipv4", mask(args.shares.node_cidr_mask_size_ipv4)),
+                ("node-cidr-mask-size-ipv6", mask(args.shares.node_cidr_mask_size_ipv6)),
+            ]
+        };
+        let pairs = fixed(self).into_iter().zip(fixed(effective));
+        let differing = pairs.filter(|((_, own), (_, used))| own.is_some() && own != used);
+        differing.map(|((flag, _), _)| flag).collect()
+    }
+
     /// What agents have to know of it, too.
     pub fn of_nodes(settings: &BTreeMap<String, String>) -> Self {
         let text = |name: &str| settings.get(name).filter(|value| !value.is_empty()).cloned();

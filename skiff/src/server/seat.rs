@@ -18,6 +18,7 @@ use super::members::{SHARED_FILES, peer_url};
 use super::store::Seat;
 use crate::agent::join::{Failure, refused, retried, trusted};
 use crate::config::{ServerArgs, ServerConfig};
+use crate::port;
 use crate::token::Token;
 
 const FILE: &str = "server.json";
@@ -41,8 +42,27 @@ pub async fn take(
         None => join(&args, &config, &dir).await?,
     };
     let seat = Seat { cluster_id: kept.cluster_id, member_id: kept.member_id };
-    let config = ServerConfig::from_args(args.of_cluster(&kept.settings))?;
+    let effective = args.clone().of_cluster(&kept.settings);
+    for flag in args.overridden_by(&effective) {
+        tracing::warn!("ignoring --{flag}: a server that joins uses the cluster's value");
+    }
+    let config = ServerConfig::from_args(effective)?;
+    // The member becomes a voter soon after its store starts. If it failed later, it could cost the cluster its quorum.
+    if !dir.join("member").exists() {
+        check_local_ports(&config).await?;
+        port::check_api_port(config.api).await?;
+    }
     Ok((config, Some(seat)))
+}
+
+/// Fails if one of the ports that each server chooses for itself is in use.
+async fn check_local_ports(config: &ServerConfig) -> anyhow::Result<()> {
+    port::bind(config.store_peer, "--store-peer-port").await?;
+    port::bind(config.store_client, "--store-listen-port").await?;
+    if config.enabled("kubelet") {
+        port::bind(config.kubelet, "--kubelet-port").await?;
+    }
+    Ok(())
 }
 
 fn read(path: &Path) -> anyhow::Result<Option<Kept>> {
@@ -74,6 +94,8 @@ async fn join(args: &ServerArgs, config: &ServerConfig, store: &Path) -> anyhow:
             "a server token is required to join: run `skiff token create --role server` on an existing server",
         )?
         .parse()?;
+    // Before the other members record this server's peer port.
+    check_local_ports(config).await?;
     let servers = args.server.join(",");
     let (machine, _) = machine_key(&config.data_dir, &config.node_name)?;
     let request = ServerRequest {
@@ -149,6 +171,7 @@ mod tests {
         let first = ServerConfig::from_args(first).expect("reads");
         let kept = Kept { settings: first.shared_settings(), cluster_id: u64::MAX, member_id: 7 };
         let text = serde_json::to_string(&kept).expect("JSON");
+        write_private(&dir.path().join("store/member"), b"").expect("writes");
         write_private(&dir.path().join("store").join(FILE), text.as_bytes()).expect("writes");
         let (config, seat) = take(args.clone(), config).await.expect("joined");
         assert_eq!(seat, Some(Seat { cluster_id: u64::MAX, member_id: 7 }));
@@ -156,6 +179,11 @@ mod tests {
         assert_eq!(config.shared_settings(), first.shared_settings());
         assert!(!config.enabled("dns") && !config.enabled("kubelet") && config.enabled("proxy"));
         assert_eq!(config.load_balancer_pool.to_string(), "192.0.2.7");
+        let mut own_port = args.clone();
+        own_port.api.https_listen_port = Some(7443);
+        own_port.services.cluster_domain = Some(first.cluster_domain.clone());
+        let effective = own_port.clone().of_cluster(&kept.settings);
+        assert_eq!(own_port.overridden_by(&effective), ["https-listen-port", "cluster-cidr"]);
         let mut changed = args;
         changed.backend.network_backend = Some("host-gw".into());
         let (config, _) = take(changed, config).await.expect("joined");
