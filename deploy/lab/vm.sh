@@ -109,6 +109,11 @@ kvm_works() { # BOX
     grep -qs 'Linux version' "$state/probe.log"
 }
 
+# Bytes 18 and 19 of an ELF file name its machine.
+is_amd64() { # PACKAGE_OR_BINARY
+    [ "$(dpkg-deb --field "$1" Architecture 2>/dev/null)" = amd64 ] || [ "$(od -An -tx1 -j18 -N2 "$1" 2>/dev/null)" = " 3e 00" ]
+}
+
 # Copies the package or binary for the VMs into the lab, and prints the setting that names it. By default it packs $skiff.
 stage_artifact() {
     local name file
@@ -117,6 +122,7 @@ stage_artifact() {
         [ -n "${!name:-}" ] || continue
         file=$state/artifact/$(basename "${!name}")
         cp "${!name}" "$file" || fail "$name=${!name} is not a file"
+        is_amd64 "$file" || fail "$name=${!name} is not a skiff package or binary for amd64; build one with: ./dev dist amd64"
         echo "$name=$file"
     done
     [ -z "${file:-}" ] || return 0
