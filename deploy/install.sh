@@ -137,6 +137,12 @@ check_binary() { # FILE
             "Nothing was changed."
 }
 
+# skiff parses the flags that come before --help, and starts nothing.
+check_flags() { # BINARY ROLE FLAGS
+    local output
+    output=$(timeout 60 "$@" --help 2>&1) || fail "$output"$'\n'"The service's flags were not changed."
+}
+
 check_package() { # FILE
     local name architecture
     command -v apt-get >/dev/null || fail "SKIFF_PACKAGE needs apt; on this host, use the .tar.gz archive"
@@ -207,6 +213,9 @@ service() { # ROLE FLAGS
     elif ! installed skiff; then
         binary=$(binary)
         check_binary "$binary"
+        check_flags "$(realpath "$binary")" "$role" "${args[@]}"
+        [ ! -e "$conf/config.yaml" ] || [[ " ${args[*]} " == *" --config "* ]] ||
+            echo "install.sh: warning: the service ignores $conf/config.yaml unless you pass --config $conf/config.yaml" >&2
     elif [ -n "${SKIFF_BINARY:-}" ] || [ -e "$here/skiff" ]; then
         fail "skiff is installed as a package: upgrade it with a .deb file, or first run: sudo apt-get remove skiff"
     fi
@@ -225,6 +234,7 @@ service() { # ROLE FLAGS
             put /etc/modules-load.d/skiff.conf 644 <<<$'overlay\nbr_netfilter'
         fi
     fi
+    [ -n "$binary" ] || check_flags /usr/bin/skiff "$role" "${args[@]}"
     # A proxy's URL can contain a password.
     proxies=$(proxy_variables)
     [ -z "$proxies" ] || put "$conf/proxy.env" 600 <<<"$proxies"
