@@ -134,7 +134,7 @@ pub fn who(global: &Global) -> anyhow::Result<Caller> {
             files.shown(),
             match crate::program() {
                 "skiffctl" => "copy one from a server",
-                _ => "start the server",
+                _ => "start the server, copy one from a server",
             }
         ),
         _ => caller(&files.merged(), global)?,
@@ -194,7 +194,11 @@ impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "The connection to the server was refused or lost: {}", self.0)?;
         // What rustls says when one side does not trust the other.
-        let distrust = ["received fatal alert", "invalid peer certificate: UnknownIssuer"];
+        let distrust = [
+            "received fatal alert",
+            "invalid peer certificate: UnknownIssuer",
+            "invalid peer certificate: BadSignature",
+        ];
         if distrust.iter().any(|words| self.0.message.contains(words)) {
             f.write_str(
                 ". The kubeconfig may have expired, belong to another cluster, or predate \

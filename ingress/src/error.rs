@@ -29,7 +29,7 @@ fn mend(addr: &SocketAddr, source: &io::Error) -> String {
     match source.kind() {
         io::ErrorKind::AddrInUse => format!(
             "another program is using port {port}; find it with `ss -ltnp 'sport = :{port}'` and stop \
-             it, or give the ingress another address"
+             it, or set --ingress-http-port or --ingress-https-port"
         ),
         io::ErrorKind::PermissionDenied => {
             format!("port {port} needs root or CAP_NET_BIND_SERVICE")

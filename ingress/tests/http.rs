@@ -481,7 +481,7 @@ async fn a_port_already_taken_is_one_clear_error() {
         error,
         format!(
             "ingress cannot listen on {addr}: another program is using port {port}; find it with \
-             `ss -ltnp 'sport = :{port}'` and stop it, or give the ingress another address"
+             `ss -ltnp 'sport = :{port}'` and stop it, or set --ingress-http-port or --ingress-https-port"
         )
     );
     // Another ingress that would share the port is refused as well.

@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// Configuration file that the server or agent will use [default: $SKIFF_CONFIG_FILE]
+    /// Configuration file that the server or agent will use [default: $SKIFF_CONFIG_FILE, or
+    /// /etc/skiff/config.yaml if the package is installed]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Data directory that the server or agent will use [default: /var/lib/skiff]
@@ -88,7 +89,7 @@ const PROGRAMS: [(&str, &str); 5] = [
 /// The exit code is the number of things missing, at most 1.
 pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     let flags = ServerArgs {
-        config: args.config.clone(),
+        config: args.config.clone().or_else(crate::config::file::of_package),
         server: args.server.clone(),
         machine: args.machine.clone(),
         folders: FolderArgs { data_dir: args.data_dir.clone(), ..FolderArgs::default() },

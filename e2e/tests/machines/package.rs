@@ -115,6 +115,10 @@ fn the_package_installs_upgrades_and_purges() {
          systemctl restart skiff"
     ));
     wait_for(server, "skiff get nodes -l from=file", " Ready ");
+    let check = server.sh(
+        "echo 'tls-sans: x' >>/etc/skiff/config.yaml; skiff check 2>&1; sed -i '$d' /etc/skiff/config.yaml",
+    );
+    assert!(check.contains("unknown key tls-sans: did you mean tls-san?"), "{check}");
 
     let token = server.sh("skiff token create");
     let join = format!(
@@ -126,6 +130,7 @@ fn the_package_installs_upgrades_and_purges() {
     let pid = |host: &Booted| host.sh("systemctl show -P MainPID skiff");
     agent.sh(&join);
     let first = pid(agent);
+    agent.sh(&format!("! {join} --no-such-flag"));
     agent.sh(&join);
     assert_eq!(pid(agent), first, "the same package and flags do not restart the service");
     wait_for(server, "skiff get node agent", " Ready ");
@@ -157,6 +162,9 @@ fn the_package_replaces_a_service_of_the_installer() {
 
     let error = host.sh(&format!("! {install} --no-such-flag 2>&1"));
     assert!(error.contains("unexpected argument '--no-such-flag'"), "{error}");
+    host.sh("[ ! -e /etc/skiff/service.env ]");
+    let error = host.sh(&format!("! {install} --cluster-cidr nonsense 2>&1"));
+    assert!(error.contains("nonsense"), "{error}");
     let proxy = r#"http://user:p$a"s\s@127.0.0.1:9"#;
     host.sh(&format!(
         "HTTPS_PROXY='{proxy}' {install} --node-name kept --eviction-hard '{EVICTION}'"

@@ -21,6 +21,13 @@ pub fn locate(flag: Option<PathBuf>) -> Option<PathBuf> {
     flag.or_else(|| std::env::var_os(VARIABLE).map(PathBuf::from).filter(|path| !is_missing(path)))
 }
 
+/// The file that the Debian package's service reads, if that package is installed and `SKIFF_CONFIG_FILE` is not set.
+pub fn of_package() -> Option<PathBuf> {
+    let path = PathBuf::from("/etc/skiff/config.yaml");
+    let is_installed = Path::new("/lib/systemd/system/skiff.service").exists();
+    (is_installed && path.exists() && std::env::var_os(VARIABLE).is_none()).then_some(path)
+}
+
 pub fn read<T: Args>(path: &Path) -> anyhow::Result<T> {
     let text = skiff_kit::text::read(path, skiff_kit::text::Format::Commented);
     let flags = text.map_err(Into::into).and_then(|text| parse(&text));
@@ -65,6 +72,14 @@ fn explain(error: &clap::Error) -> anyhow::Error {
     {
         return anyhow!("the key {key} applies only to servers: remove it from this agent's file");
     }
+    if error.kind() == clap::error::ErrorKind::UnknownArgument {
+        return match error.get(ContextKind::SuggestedArg).map(ToString::to_string) {
+            Some(flag) => {
+                anyhow!("unknown key {key}: did you mean {}?", flag.trim_start_matches("--"))
+            }
+            None => anyhow!("unknown key {key}: the keys are the flags that --help lists"),
+        };
+    }
     let text = error.to_string();
     let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
     anyhow!("{}", first.replace("--", ""))
@@ -97,7 +112,7 @@ mod tests {
         for (text, expected) in [
             ("cluster-cidr: 10.1.0.0/16", "the key cluster-cidr applies only to servers"),
             ("disable-agent: true", "the key disable-agent applies only to servers"),
-            ("node-nam: a", "unexpected argument 'node-nam'"),
+            ("node-nam: a", "unknown key node-nam: did you mean node-name?"),
             ("config: other.yaml", "the key config is not allowed"),
         ] {
             let error = parse::<AgentArgs>(text).expect_err(text).to_string();

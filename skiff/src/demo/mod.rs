@@ -112,8 +112,8 @@ async fn show(demo: &Demo, ingress_port: u16) -> anyhow::Result<()> {
              another port, pass --ingress-port\n"
         )),
         None => tell(format_args!(
-            "warning: skipping the Ingress: the cluster has no ingress controller. Start the \
-             servers without `--disable ingress` to use the built-in one\n"
+            "warning: skipping the Ingress: no ingress controller is running. The built-in one is \
+             disabled, or cannot listen on its ports: run `sudo skiff check` on a server\n"
         )),
     }
     if commands.is_empty() {
