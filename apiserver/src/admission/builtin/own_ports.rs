@@ -43,6 +43,11 @@ impl BuiltinPlugin for OwnPorts {
             let fault = node.as_str().and_then(|node| env.host_port_fault(pod, node));
             return fault.map_or(Ok(()), |fault| Err(request.forbidden(&fault)));
         }
+        // Finding the reserved ports parses every Node, and only external addresses can conflict.
+        let external = ["/spec/externalIPs/0", "/status/loadBalancer/ingress/0"];
+        if external.iter().all(|path| object.pointer(path).is_none()) {
+            return Ok(());
+        }
         let mut errors = reserved_ports::errors(object, &env.own_ports());
         match request.subresource {
             // The addresses that it has are judged when they are given to it.
