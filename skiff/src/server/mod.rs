@@ -29,7 +29,7 @@ mod readiness;
 mod removal;
 mod seat;
 mod snapshots;
-pub(crate) mod store;
+mod store;
 mod trace;
 
 use std::net::SocketAddr;

@@ -12,10 +12,6 @@ use super::{Wiring, others};
 use crate::config::{Datastore, ServerConfig};
 use crate::port;
 
-/// Raft wakes five times per heartbeat, which is most of an idle server's CPU time. The store waits
-/// 150 ms before an election anyway, and a longer interval would make it wait longer.
-pub const RAFT_HEARTBEAT_MS: u64 = 150;
-
 /// What a server brings that has joined others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seat {
@@ -93,7 +89,6 @@ fn settings(config: &ServerConfig, tls: PeerTls, seat: Option<Seat>) -> skiff_st
         // A segment is read whole to be cleaned. Those of a large store are larger by themselves.
         engine_segment_bytes: 1 << 20,
         engine: config.store_engine,
-        heartbeat_ms: RAFT_HEARTBEAT_MS,
         peer_urls: vec![peer_url(config)],
         peer_tls: Some(tls),
         force_new_cluster: config.force_new_cluster,

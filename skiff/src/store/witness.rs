@@ -62,7 +62,6 @@ pub async fn run(args: &StoreArgs) -> anyhow::Result<()> {
     let address: SocketAddr = seat.peer_url.trim_start_matches("https://").parse()?;
     let config = Config {
         witness: true,
-        heartbeat_ms: crate::server::store::RAFT_HEARTBEAT_MS,
         initial_state: InitialState::Existing,
         cluster_id: Some(seat.cluster_id),
         member_id: Some(seat.member_id),
