@@ -10,6 +10,7 @@ use skiff_cli::connect::{explain, told};
 use skiff_cli::manifest::{self, text};
 use skiff_cli::out::{print, tell};
 use skiff_client::{Api, DeleteOptions, ListOptions, Patch, Target, WriteOptions};
+use skiff_proto::status::reason;
 use skiff_proto::{Object, Resource, Status, resource};
 use tokio::time::{Instant, sleep};
 
@@ -152,7 +153,10 @@ impl Demo {
             let progress = match pending().await {
                 Ok(None) => return Ok(true),
                 Ok(Some(progress)) => progress,
-                Err(status) if status.is_unavailable() => "the API server".to_owned(),
+                // A read times out while the servers elect a leader.
+                Err(status) if status.is_unavailable() || status.is(reason::TIMEOUT) => {
+                    "the API server".to_owned()
+                }
                 Err(status) => return Err(explain(status)),
             };
             if self.started.elapsed() >= self.timeout {
@@ -169,4 +173,20 @@ impl Demo {
 
 fn value(object: &Object) -> Result<Value, Status> {
     object.parse().map_err(|error| Status::internal(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_client::testing::FakeApi;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wait_continues_after_a_request_times_out() {
+        let api = FakeApi::new();
+        api.fail("get", &resource::NAMESPACES, 1, Status::new(reason::TIMEOUT, "timed out"));
+        let demo = Demo::new(api.clone(), Duration::from_secs(600));
+        demo.wait_for_deletion().await.expect("the second request finds no namespace");
+        assert_eq!(api.calls("get", &resource::NAMESPACES), 2);
+    }
 }
