@@ -56,9 +56,9 @@ def join() -> Figures:
         wait_for_node(name)
         yield "skiff agent to node Ready, including the join, ms", (time.time() - (HOSTS / name / "pid").stat().st_mtime) * 1000
         time.sleep(2)
-        known, cidr = next((at, words[1]) for at, words in nodes if words[0] == name and "<none>" not in words)
-        last = max(next(at for at, words in host if words[0] == cidr) for host in routes)
-        yield "Routes to the new node on all other nodes, ms", max(0, last - known) * 1000
+        assigned, cidr = next((at, fields[1]) for at, fields in nodes if fields[0] == name and "<none>" not in fields)
+        last = max(next(at for at, fields in host if fields[0] == cidr) for host in routes)
+        yield "Routes to the new node on all other nodes, ms", max(0, last - assigned) * 1000
     for name in agents:
         lab("remove", "agents", name)
 
