@@ -98,6 +98,8 @@ start() {
             [ -e "$dir/data/agent/settings.json" ] || role+=" --token $(client token create --ttl 1h)"
             ;;
     esac
+    # The hosts share a developer's disk, which is often nearly full.
+    role+=" --eviction-hard nodefs.available<16Mi"
     if [ -e "$dir/boot-id" ]; then
         # After a reboot the kernel has another boot id, for this host alone: its mounts are its own, too.
         # shellcheck disable=SC2016 # for the inner shell

@@ -130,8 +130,7 @@ impl Cluster {
             ("--write-kubeconfig", path("kubeconfig")),
             ("--node-name", "node-1".to_owned()),
             ("--node-ip", self.host.address.clone()),
-            // Builds fill the disks of machines that test; pods are to run there all the same.
-            ("--eviction-hard", "nodefs.available<16Mi".to_owned()),
+            ("--eviction-hard", crate::EVICTION_HARD.to_owned()),
         ]
         .into_iter()
         .filter(|(flag, _)| !self.omitted.contains(flag))

@@ -21,6 +21,10 @@ use std::time::{Duration, Instant};
 /// machine, and only a failing test waits for it.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The `--eviction-hard` of test nodes. Builds fill the disk that they share, and the default
+/// threshold would then reject every pod.
+pub const EVICTION_HARD: &str = "nodefs.available<16Mi";
+
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 

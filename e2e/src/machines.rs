@@ -104,6 +104,7 @@ impl Agent {
         let log = File::options().create(true).append(true).open(self.path("agent.log"));
         let mut command = self.host.command(&binary().display().to_string());
         command.args(["agent", "--server", &self.server]).args(self.flags()).args(&self.extra);
+        command.args(["--eviction-hard", crate::EVICTION_HARD]);
         if !self.token.is_empty() {
             command.args(["--token", &self.token]);
         }

@@ -11,7 +11,7 @@ use skiff_e2e::store::lan::Lan;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// The disk of a build machine is often nearly full.
-const EVICTION: &str = "nodefs.available<16Mi";
+const EVICTION: &str = skiff_e2e::EVICTION_HARD;
 
 /// Hosts whose /opt has the `deploy` directory and a stripped `skiff`.
 struct Hosts {

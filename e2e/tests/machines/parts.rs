@@ -201,7 +201,7 @@ fn all_parts() -> Parts {
     );
     parts.add("scheduler", &["system:kube-scheduler"], &[]);
     let folders = ["--data-dir", &node, "--run-dir", &run, "--log-dir", &logs];
-    let room = ["--eviction-hard", "nodefs.available<16Mi"];
+    let room = ["--eviction-hard", skiff_e2e::EVICTION_HARD];
     let user =
         ["system:node:node-1", "--group", "system:nodes", "--host", "node-1", "--host", &address];
     parts.add("kubelet", &user, &[&whose[..], &folders, &room].concat());

@@ -65,6 +65,17 @@ fn provision(machine: &Value, host: &Booted) -> String {
     output(&mut provisioner(machine, host))
 }
 
+/// Sets the threshold outside the service's flags and /etc, both of which the tests check.
+fn tolerate_a_full_disk(host: &Booted) {
+    host.sh(&format!(
+        "cd /usr/local && mkdir -p lib/systemd/system/skiff.service.d && \
+         echo 'eviction-hard: {}' >test.yaml && \
+         printf '[Service]\\nEnvironment=SKIFF_CONFIG_FILE=/usr/local/test.yaml\\n' \
+           >lib/systemd/system/skiff.service.d/disk.conf && systemctl daemon-reload",
+        skiff_e2e::EVICTION_HARD
+    ));
+}
+
 /// A copy of `deploy`, because the lab keeps its secrets beside the Vagrantfile.
 struct Lab {
     dir: PathBuf,
@@ -107,7 +118,9 @@ impl Lab {
             for folder in described["folders"].as_array().expect("folders") {
                 copy(folder, &disk);
             }
-            hosts.push(Booted::on(netns, &disk, name));
+            let host = Booted::on(netns, &disk, name);
+            tolerate_a_full_disk(&host);
+            hosts.push(host);
         }
         (lan, hosts)
     }

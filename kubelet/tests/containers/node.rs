@@ -37,6 +37,8 @@ impl Node {
         config.root_dir = host.dir.join("kubelet");
         config.volumes_dir = host.dir.join("volumes");
         config.log_dir = host.dir.join("logs");
+        // The state of the host that runs the tests must not evict or reject pods.
+        config.eviction.hard = Default::default();
         config.cgroup_root = format!("/{}", host.name);
         let (api, stop) = (FakeApi::new(), CancellationToken::new());
         let (ready, is_ready) = tokio::sync::oneshot::channel();
