@@ -6,7 +6,11 @@
 //! cache's alone, which the kernel takes back first when memory is short; what is still needed is
 //! mapped again at its next use, without reading the disk.
 
+mod allocator;
+
 use std::io;
+
+pub use allocator::Allocator;
 
 /// Lets go of the mapped code of program and libraries, and of the program's constants. Returns how
 /// much there is of it in all, in bytes.
@@ -45,13 +49,32 @@ fn unwritten(line: &str, program: &str) -> Option<(usize, usize)> {
     Some((number(from)?, number(to)?))
 }
 
+/// The runtime of a server or an agent. Call it before the process starts its first thread.
+pub fn server_runtime() -> io::Result<tokio::runtime::Runtime> {
+    let workers = workers_for(std::thread::available_parallelism().map_or(1, usize::from));
+    configure_allocator(workers);
+    // Only workers park, so the threads for blocking calls never enable their caches.
+    allocator::request_flush();
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers.into())
+        .on_thread_park(allocator::flush_if_requested)
+        .on_thread_stop(allocator::disable_cache)
+        .enable_all()
+        .build()
+}
+
+/// Half of the CPUs, because each worker costs memory and the pods need the rest.
+fn workers_for(cpus: usize) -> u8 {
+    (cpus / 2).clamp(2, 16) as u8
+}
+
 /// Sets the allocator up for a server that is to stay small (mallopt(3)). To be called before the
 /// first thread: an arena is a thread's for good.
-pub fn configure_allocator() {
+fn configure_allocator(workers: u8) {
     #[cfg(target_env = "gnu")]
     for (setting, value) in [
         // One for each worker. Each arena keeps free memory of its own.
-        (libc::M_ARENA_MAX, 2),
+        (libc::M_ARENA_MAX, workers.into()),
         // Larger buffers are mapped alone, and go back when they are freed. Left to itself the
         // allocator raises this limit after the first such buffer, and the next one grows the heap.
         (libc::M_MMAP_THRESHOLD, 256 << 10),
@@ -68,6 +91,7 @@ pub fn configure_allocator() {
 /// its heap, so that one small object there keeps all the pages before it. Takes about a
 /// millisecond for ten megabytes: for when a load is over.
 pub fn give_back() {
+    allocator::request_flush();
     #[cfg(target_env = "gnu")]
     // SAFETY: takes no pointers, and the allocator holds its own locks.
     unsafe {
@@ -78,6 +102,11 @@ pub fn give_back() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn workers_grow_with_the_cpus_only_on_large_hosts() {
+        assert_eq!([1, 2, 4, 8, 32, 1024].map(workers_for), [2, 2, 2, 4, 16, 16]);
+    }
 
     #[test]
     fn code_and_constants_are_what_was_never_written() {

@@ -24,11 +24,12 @@ const CASES: [&str; 5] = ["job", "cronjobs", "statefulset", "daemonset", "idle"]
 /// After so long the server has forgotten its watch history (75 s) and given the memory back (every 15 s).
 const REST: Duration = Duration::from_secs(120);
 
-/// Two workers and two arenas of the allocator, as the server has.
+#[global_allocator]
+static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
+
+/// The workers and allocator settings are the same as the server's.
 fn main() -> Result<()> {
-    skiff_kit::memory::configure_allocator();
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.worker_threads(2).enable_all().build()?.block_on(cases())
+    skiff_kit::memory::server_runtime()?.block_on(cases())
 }
 
 async fn cases() -> Result<()> {

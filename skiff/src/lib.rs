@@ -36,6 +36,9 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::command::{Cli, Command};
 
+#[global_allocator]
+static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
+
 /// All that the program does; the result is its exit code.
 pub fn main() -> ExitCode {
     // A kubelet calls network plugins by their own names, with the command in the environment.
@@ -67,20 +70,16 @@ fn run(cli: Cli) -> anyhow::Result<i32> {
     outcome
 }
 
-/// Servers get two workers: more only cost memory on the small machines skiff is for.
+/// Long-running commands get several worker threads, and the others run on one thread.
 fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
-    let mut builder = match command {
+    match command {
         Command::Server(_) | Command::Agent(_) | Command::Store(_) | Command::Role(_) => {
-            skiff_kit::memory::configure_allocator();
             allow_many_files();
             systemd::adopt();
-            let mut builder = tokio::runtime::Builder::new_multi_thread();
-            builder.worker_threads(2);
-            builder
+            skiff_kit::memory::server_runtime()
         }
-        _ => tokio::runtime::Builder::new_current_thread(),
-    };
-    builder.enable_all().build()
+        _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+    }
 }
 
 /// A shell allows 1,024 open files unless more are asked for. That would be some 300 clients of the

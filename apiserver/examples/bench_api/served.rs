@@ -16,8 +16,6 @@ use tempfile::TempDir;
 
 /// The argument with which this program is the server.
 pub const ROLE: &str = "serve";
-/// As `skiff server` has them.
-const WORKERS: usize = 2;
 
 /// A server as a process of its own.
 pub struct Served {
@@ -105,11 +103,12 @@ impl Drop for Served {
     }
 }
 
+#[global_allocator]
+static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
+
 /// The server's side: says where it listens, and serves until its input ends.
 pub fn run(dir: &str) -> Result<()> {
-    skiff_kit::memory::configure_allocator();
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build()?;
+    let runtime = skiff_kit::memory::server_runtime()?;
     let (store, core) = runtime.block_on(start(Path::new(dir)))?;
     std::io::stdin().read_to_end(&mut Vec::new())?;
     core.config().shutdown.cancel();
