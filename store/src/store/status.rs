@@ -63,6 +63,9 @@ impl Store {
     /// Returns when this member cannot go on, as with a disk that failed, and says why. Never
     /// when it is shut down.
     pub async fn failed(&self) -> String {
+        // The full metrics change with every write and tick. These close when Raft has ended.
+        let mut server = self.inner.raft.server_metrics();
+        while server.changed().await.is_ok() {}
         let mut metrics = self.inner.raft.metrics();
         loop {
             let fault = match &metrics.borrow_and_update().running_state {
