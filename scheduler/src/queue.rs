@@ -33,6 +33,8 @@ pub struct SchedulingQueue {
     active: BTreeSet<(Reverse<i32>, u64, PodUid)>,
     backoff: BTreeSet<(Moment, PodUid)>,
     unschedulable: BTreeSet<(Moment, PodUid)>,
+    /// Those of `unschedulable` that the placement of another pod can help.
+    dependent: BTreeSet<(Moment, PodUid)>,
     arrivals: u64,
     /// Attempts of pods that are being tried or bound, so that a failure does not start over.
     attempts: HashMap<PodUid, u32>,
@@ -119,8 +121,21 @@ impl SchedulingQueue {
 
     /// Wakes those for which `helps` holds, given the filters that refused them.
     pub fn wake(&mut self, now: Moment, helps: impl Fn(&PodInfo, u32) -> bool) {
-        let woken: Vec<(PodUid, Moment)> = self
-            .unschedulable
+        self.wake_among(|queue| &queue.unschedulable, now, helps);
+    }
+
+    /// Like `wake`, but skips the pods that no placement of another pod can help.
+    pub fn wake_dependent(&mut self, now: Moment, helps: impl Fn(&PodInfo, u32) -> bool) {
+        self.wake_among(|queue| &queue.dependent, now, helps);
+    }
+
+    fn wake_among(
+        &mut self,
+        candidates: fn(&Self) -> &BTreeSet<(Moment, PodUid)>,
+        now: Moment,
+        helps: impl Fn(&PodInfo, u32) -> bool,
+    ) {
+        let woken: Vec<(PodUid, Moment)> = candidates(self)
             .iter()
             .filter_map(|(_, uid)| {
                 let waiting = self.waiting.get(uid)?;
@@ -201,6 +216,9 @@ impl SchedulingQueue {
             }
             State::Unschedulable { since, .. } => {
                 self.unschedulable.insert((since, uid.clone()));
+                if !pod.rules.affinity.is_empty() || pod.rules.spread.iter().any(|rule| rule.hard) {
+                    self.dependent.insert((since, uid.clone()));
+                }
             }
             State::Gated => {}
         }
@@ -219,6 +237,7 @@ impl SchedulingQueue {
             }
             State::Unschedulable { since, .. } => {
                 self.unschedulable.remove(&(since, uid.clone()));
+                self.dependent.remove(&(since, uid.clone()));
             }
             State::Gated => {}
         }
@@ -283,6 +302,14 @@ mod tests {
         queue.wake(at(2), |_, refused_by| refused_by == 0b10);
         assert_eq!(pop(&mut queue, at(2)).as_deref(), Some("b"));
         assert_eq!(pop(&mut queue, at(2)), None);
+        assert_eq!(queue.depths(), Depths { unschedulable: 1, ..Depths::default() });
+    }
+
+    #[test]
+    fn a_placement_does_not_visit_pods_without_affinity_or_spreading() {
+        let mut queue = SchedulingQueue::default();
+        queue.add_unschedulable(pod("a", 0).into(), 1, at(0));
+        queue.wake_dependent(at(2), |_, _| true);
         assert_eq!(queue.depths(), Depths { unschedulable: 1, ..Depths::default() });
     }
 

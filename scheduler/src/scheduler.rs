@@ -286,13 +286,17 @@ impl Scheduler {
 
     fn wake(&mut self, event: &ClusterEvent<'_>, now: Moment) {
         let framework = &self.framework;
-        self.queue.wake(now, |pod, by| {
+        let helps = |pod: &PodInfo, by: u32| {
             let may_help = panics::catch(|| framework.may_help(event, pod, by));
             // A wrong "yes" costs an attempt.
             may_help.unwrap_or_else(|panicked| {
                 panicked.tell("scheduler", &pod.key);
                 true
             })
-        });
+        };
+        match event {
+            ClusterEvent::PodPlaced(_) => self.queue.wake_dependent(now, helps),
+            _ => self.queue.wake(now, helps),
+        }
     }
 }

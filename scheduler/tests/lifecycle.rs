@@ -81,6 +81,19 @@ fn room_wakes_who_waits_for_it() {
 }
 
 #[test]
+fn a_placed_pod_wakes_the_pod_with_an_affinity_for_it() {
+    let mut s = scheduler([node("n", json!({"metadata": {"labels": {"zone": "a"}}}))]);
+    let term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "db"}}});
+    let affinity =
+        json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    assert_ne!(place(&mut s, pod("web", json!({"spec": {"affinity": affinity}}))), "n");
+    assert_eq!(next(&mut s, at(5)), "nothing");
+    let db = pod("db", json!({"metadata": {"labels": {"app": "db"}}}));
+    s.set_pod(assigned(&db, "n"), at(5));
+    assert_eq!(next(&mut s, at(5)), "n");
+}
+
+#[test]
 fn a_new_node_or_a_removed_taint_wakes() {
     let tainted = json!({"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}});
     let mut s = scheduler([node("n", tainted)]);
