@@ -39,6 +39,7 @@ use crate::service_cidrs::ServiceCidrs;
 
 pub struct Admission {
     pub chain: Chain,
+    pub cluster: Cluster,
     /// These two are not plugins, because they add to the transaction that writes the object.
     pub lifecycle: Lifecycle,
     pub quota: Quota,
@@ -65,6 +66,7 @@ impl Admission {
             chain: Chain::new(builtin, dynamic),
             lifecycle: Lifecycle::new(cluster.storage.clone()),
             quota: Quota::new(cluster.storage.clone()),
+            cluster,
         }
     }
 }

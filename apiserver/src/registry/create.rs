@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use serde_json::Value;
 use skiff_kinds::KindRef;
 use skiff_kit::panics;
+use skiff_proto::resource::PODS;
 use skiff_proto::{Object, Resource, Status, Timestamp};
 
 use super::Registry;
@@ -49,6 +50,11 @@ impl Registry {
         json: &[u8],
     ) -> Result<Value, Status> {
         let ObjectRef { kind, namespace, .. } = request.target;
+        if kind.is(&PODS) {
+            // Admission needs this for every pod. Waiting here keeps the decoded tree in the CPU's
+            // cache from its first use to its last.
+            self.admission.cluster.refresh(request.context).await?;
+        }
         let (mut object, warnings) = request.ownership.decode(kind, json, request.options)?;
         request.context.warn_all(warnings);
         let given = field_managers::take(&mut object);
@@ -106,7 +112,7 @@ impl Registry {
             if attempt == 0 || unallocated.is_some() {
                 self.admission.chain.validate(&admission, &object).await?;
             }
-            if let Some(created) = self.insert(request, &object, &allocation).await? {
+            if let Some(created) = self.insert(request, &mut object, &allocation).await? {
                 return Ok(created);
             }
             self.storage.hub().fresh().await?;
@@ -121,7 +127,7 @@ impl Registry {
     async fn insert(
         &self,
         request: WriteRequest<'_>,
-        object: &Value,
+        object: &mut Value,
         allocation: &Allocation,
     ) -> Result<Option<Arc<Object>>, Status> {
         let target = request.target;
@@ -146,8 +152,14 @@ impl Registry {
         let mut more = allocation.writes();
         more.append(&mut charged.writes);
         let lease = self.storage.lease(kind, &prepared).await?;
-        let write =
-            Write { key: target.key(), expected: 0, object: Some(prepared), lease, guards, more };
+        // The next request can reuse the tree's memory while this one waits for the disk. A custom
+        // object is kept, because conversion may have changed what `prepared` holds.
+        let is_freed = matches!(kind, KindRef::Builtin(_));
+        if is_freed {
+            *object = Value::Null;
+        }
+        let (key, encoded) = (target.key(), Some(prepared.clone()));
+        let write = Write { key, expected: 0, object: encoded, lease, guards, more };
         match self.commit(kind, write).await? {
             Outcome::Done { entry, .. } => Ok(entry.map(|entry| entry.object.clone())),
             Outcome::Lost { object: Some(_), .. } => {
@@ -155,6 +167,9 @@ impl Registry {
             }
             Outcome::Lost { object: None, guards } => {
                 allocation.lost(kind, name, guards.get(first_allocated..).unwrap_or_default())?;
+                if is_freed {
+                    *object = prepared.parse()?;
+                }
                 Ok(None)
             }
         }

@@ -217,6 +217,10 @@ impl GuaranteedUpdate<'_> {
             guards: allocation.guards().chain(std::mem::take(&mut charged.guards)).collect(),
             more,
         };
+        // The next request can reuse the trees' memory while this one waits for the disk. A retry
+        // reads the object again.
+        drop((new, self.seen.value.take()));
+        let seen = &self.seen;
         let outcome = registry.commit(kind, write).await?;
         drop(charged);
         match outcome {

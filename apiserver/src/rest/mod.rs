@@ -17,6 +17,7 @@ mod accept;
 mod aggregated;
 mod body;
 mod discovery;
+mod lists;
 mod metrics;
 mod node_images;
 mod node_page;

@@ -21,10 +21,10 @@ use tonic::body::Body;
 
 use super::accept;
 use super::query::Query;
-use super::reply::Reply;
+use super::reply::{Pieces, Reply};
 use super::stream::{logs, switch, upgrade};
 use super::view::{Include, View};
-use super::{Answer, Asked, body, method_not_allowed, options, reply, watch};
+use super::{Answer, Asked, body, lists, method_not_allowed, options, reply, watch};
 use crate::core::Core;
 use crate::metrics::Verb;
 use crate::registry::options::forbidden;
@@ -33,9 +33,6 @@ use crate::storage::list::parse_version;
 /// A watch without a time ends by itself after one to two of these, as upstream's, so that
 /// clients spread over the servers again.
 const WATCH_TIME: Duration = Duration::from_secs(1800);
-
-/// Objects of a list that one processor writes at a time: some milliseconds' work.
-const PART: usize = 256;
 
 /// In upstream's words, to who deletes a Job and may not know it.
 const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress this warning";
@@ -88,20 +85,6 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, query: Query) -> A
     }
 }
 
-/// A list whose items have to be written anew: by all processors, and without holding up for long
-/// what else they have to do.
-async fn in_parts(view: &View, list: &List) -> Result<Vec<Bytes>, skiff_proto::Status> {
-    let parts = list.items.chunks(PART).map(|part| {
-        let (view, part) = (view.clone(), part.to_vec());
-        skiff_kit::spawn(async move { view.part(&part) })
-    });
-    let mut items = Vec::new();
-    for part in parts.collect::<Vec<_>>() {
-        items.push(part.await.map_err(skiff_proto::Status::internal)?);
-    }
-    Ok(view.enclosed(list, items))
-}
-
 /// The response to a create that stores no object.
 fn created(json: Bytes, written: &Written) -> http::Response<Body> {
     let mut response = reply::json(StatusCode::CREATED, json);
@@ -136,7 +119,7 @@ impl Call {
         &self,
         code: StatusCode,
         warnings: Vec<String>,
-        show: impl FnOnce(&View) -> Vec<Bytes>,
+        show: impl FnOnce(&View) -> Pieces,
     ) -> Answer {
         let view = self.view()?;
         let gzip = accept::takes_encoding(self.header(header::ACCEPT_ENCODING), "gzip");
@@ -183,11 +166,7 @@ impl Call {
 
     async fn list(&self) -> Answer {
         let list = self.api.list(&self.target, &options::list(&self.query)?).await?;
-        let view = self.view()?;
-        let pieces = match list.items.len() > PART && view.converts() {
-            true => in_parts(&view, &list).await?,
-            false => view.list(&list),
-        };
+        let pieces = lists::render(&self.view()?, list).await?;
         self.reply(StatusCode::OK, self.read_warnings(), |_| pieces)
     }
 

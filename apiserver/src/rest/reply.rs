@@ -14,6 +14,7 @@ use http_body_util::{Full, StreamBody};
 use hyper::body::Frame;
 use serde_json::Value;
 use skiff_proto::Status;
+use skiff_proto::object::Json;
 use tonic::body::Body;
 
 use super::accept::Format;
@@ -29,11 +30,41 @@ const TRUNCATED_WARNING_CHARS: usize = 256;
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
+/// The parts of a response body. Each is rendered or decompressed only when it is sent.
+pub struct Pieces {
+    pub items: Box<dyn Iterator<Item = Json> + Send>,
+    /// Exact for protobuf, and otherwise an estimate.
+    pub bytes: usize,
+}
+
+impl Pieces {
+    pub fn new(items: impl Iterator<Item = Json> + Send + 'static, bytes: usize) -> Self {
+        Self { items: Box::new(items), bytes }
+    }
+
+    pub fn one(piece: impl Into<Json>) -> Self {
+        let piece = piece.into();
+        let bytes = piece.len();
+        Self::new(std::iter::once(piece), bytes)
+    }
+
+    pub fn concat(mut self) -> Bytes {
+        let Some(first) = self.items.next() else { return Bytes::new() };
+        let mut rest = self.items.peekable();
+        if rest.peek().is_none() {
+            return first.bytes().into_owned();
+        }
+        let mut all = Vec::with_capacity(self.bytes);
+        [first].into_iter().chain(rest).for_each(|piece| all.extend_from_slice(&piece.bytes()));
+        all.into()
+    }
+}
+
 /// An answer of one document, in pieces.
 pub struct Reply {
     pub code: StatusCode,
     pub format: Format,
-    pub pieces: Vec<Bytes>,
+    pub pieces: Pieces,
     pub warnings: Vec<String>,
     /// The client takes it.
     pub gzip: bool,
@@ -41,7 +72,7 @@ pub struct Reply {
 
 impl Reply {
     pub fn send(self) -> Result<Response<Body>, Status> {
-        let bytes: usize = self.pieces.iter().map(Bytes::len).sum();
+        let bytes = self.pieces.bytes;
         let gzip = self.gzip && bytes >= GZIP_BYTES && self.format != Format::Yaml;
         let kind = match self.format {
             Format::Protobuf => PROTOBUF,
@@ -54,13 +85,7 @@ impl Reply {
                 let text = skiff_kinds::tree::to_yaml(&value).map_err(Status::internal)?;
                 whole(self.code, "application/yaml", text)
             }
-            _ if bytes < CHUNK_BYTES => {
-                let body = match <[Bytes; 1]>::try_from(self.pieces) {
-                    Ok([one]) => one,
-                    Err(pieces) => pieces.concat().into(),
-                };
-                whole(self.code, kind, body)
-            }
+            _ if bytes < CHUNK_BYTES => whole(self.code, kind, self.pieces.concat()),
             _ => {
                 let chunks = Chunks::new(self.pieces, gzip);
                 let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
@@ -103,20 +128,20 @@ fn warning_value(text: &str) -> Option<HeaderValue> {
 
 /// The pieces put together to chunks of one size, compressed if that is wanted.
 struct Chunks {
-    pieces: std::vec::IntoIter<Bytes>,
+    pieces: Box<dyn Iterator<Item = Json> + Send>,
     gzip: Option<GzEncoder<Vec<u8>>>,
 }
 
 impl Chunks {
-    fn new(pieces: Vec<Bytes>, gzip: bool) -> Self {
+    fn new(pieces: Pieces, gzip: bool) -> Self {
         let encoder = || GzEncoder::new(Vec::with_capacity(CHUNK_BYTES), Compression::fast());
-        Self { pieces: pieces.into_iter(), gzip: gzip.then(encoder) }
+        Self { pieces: pieces.items, gzip: gzip.then(encoder) }
     }
 
     fn compressed(&mut self, mut encoder: GzEncoder<Vec<u8>>) -> Option<Bytes> {
         for piece in self.pieces.by_ref() {
             // Writing to memory does not fail.
-            let _ = encoder.write_all(&piece);
+            let _ = encoder.write_all(&piece.bytes());
             if encoder.get_ref().len() >= CHUNK_BYTES {
                 let chunk = std::mem::take(encoder.get_mut());
                 self.gzip = Some(encoder);
@@ -127,16 +152,16 @@ impl Chunks {
     }
 
     fn plain(&mut self) -> Option<Bytes> {
-        let first = self.pieces.next()?;
+        let first = self.pieces.next()?.bytes().into_owned();
         if first.len() >= CHUNK_BYTES {
             return Some(first);
         }
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES * 2);
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8);
         chunk.extend_from_slice(&first);
         while chunk.len() < CHUNK_BYTES
             && let Some(piece) = self.pieces.next()
         {
-            chunk.extend_from_slice(&piece);
+            chunk.extend_from_slice(&piece.bytes());
         }
         Some(chunk.into())
     }
@@ -200,10 +225,11 @@ mod tests {
         let pieces: Vec<Bytes> =
             (0..500u32).map(|n| Bytes::from(vec![n as u8; (n as usize * 37) % 900])).collect();
         let whole = pieces.concat();
-        let plain: Vec<Bytes> = Chunks::new(pieces.clone(), false).collect();
+        let pieces = || Pieces::new(pieces.clone().into_iter().map(Json::from), whole.len());
+        let plain: Vec<Bytes> = Chunks::new(pieces(), false).collect();
         assert!(plain.len() > 2 && plain.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
         assert_eq!(plain.concat(), whole);
-        let packed = Chunks::new(pieces, true).collect::<Vec<_>>().concat();
+        let packed = Chunks::new(pieces(), true).collect::<Vec<_>>().concat();
         let mut unpacked = Vec::new();
         flate2::read::GzDecoder::new(&packed[..]).read_to_end(&mut unpacked).expect("gzip");
         assert!(unpacked == whole && packed.len() < whole.len());

@@ -2,6 +2,7 @@
 //! are pieces of JSON already; what is said around them is written beside, and nothing is
 //! printed again. Pure.
 
+use std::iter::once;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -12,8 +13,10 @@ use skiff_kinds::columns::{self, SCALE};
 use skiff_kinds::protobuf::write::{self as protobuf, Document};
 use skiff_kinds::{Column, KindRef};
 use skiff_proto::Object;
+use skiff_proto::object::Json;
 
 use super::accept::{Format, Shape};
+use super::reply::Pieces;
 
 /// What a row of a table says of its object, beside the cells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,23 +39,27 @@ pub struct View {
 const META: &str = "meta.k8s.io/v1";
 
 impl View {
-    pub fn one(&self, object: &Arc<Object>) -> Vec<Bytes> {
+    pub fn one(&self, object: &Arc<Object>) -> Pieces {
         if self.format == Format::Protobuf {
             // A document that has no message was not negotiated as one.
             let whole = protobuf::one(self.document(object, &object.json.bytes()));
-            return vec![whole.unwrap_or_default().into()];
+            return Pieces::one(Bytes::from(whole.unwrap_or_default()));
         }
         match self.shape {
-            Shape::Whole => vec![object.json.bytes().into_owned()],
-            Shape::Metadata => vec![self.part(std::slice::from_ref(object))],
+            Shape::Whole => Pieces::one(object.json.clone()),
+            Shape::Metadata => Pieces::one(self.part(std::slice::from_ref(object))),
             Shape::Table => self.table(object, true),
         }
     }
 
-    pub fn list(&self, list: &List) -> Vec<Bytes> {
+    pub fn list(&self, list: &List) -> Pieces {
         let items = match self.converts() {
-            true => vec![self.part(&list.items)],
-            false => list.items.iter().map(|object| object.json.bytes().into_owned()).collect(),
+            true => Pieces::one(self.part(&list.items)),
+            false => {
+                let objects = list.items.clone();
+                let bytes = objects.iter().map(|object| object.json.len()).sum();
+                Pieces::new(objects.into_iter().map(|object| object.json.clone()), bytes)
+            }
         };
         self.enclosed(list, items)
     }
@@ -64,7 +71,7 @@ impl View {
 
     /// Objects of a list that follow each other, for `enclosed`: in one piece, since a list may have
     /// thousands of them.
-    pub fn part(&self, objects: &[Arc<Object>]) -> Bytes {
+    pub fn part(&self, objects: &[Arc<Object>]) -> Json {
         let mut out = Vec::with_capacity(objects.iter().map(|object| object.json.len()).sum());
         for (at, object) in objects.iter().enumerate() {
             if self.format == Format::Protobuf {
@@ -81,11 +88,11 @@ impl View {
                 Shape::Table => self.put_row(&mut out, object),
             }
         }
-        out.into()
+        Bytes::from(out).into()
     }
 
     /// The whole answer: what `list` says, and its items in the pieces that they were written to.
-    pub fn enclosed(&self, list: &List, items: Vec<Bytes>) -> Vec<Bytes> {
+    pub fn enclosed(&self, list: &List, items: Pieces) -> Pieces {
         let mut metadata = json!({"resourceVersion": list.resource_version});
         if !list.continue_token.is_empty() {
             metadata["continue"] = list.continue_token.as_str().into();
@@ -102,15 +109,15 @@ impl View {
         };
         let head = json!({"apiVersion": version, "kind": kind, "metadata": metadata});
         if self.format == Format::Protobuf {
-            let bytes = items.iter().map(Bytes::len).sum();
-            let head = Bytes::from(protobuf::list_head(&head, bytes));
-            return std::iter::once(head).chain(items).collect();
+            let head = Bytes::from(protobuf::list_head(&head, items.bytes));
+            let bytes = head.len() + items.bytes;
+            return Pieces::new(once(head.into()).chain(items.items), bytes);
         }
         enclose(&head, "items", items)
     }
 
     /// The object of one event of a watch. Only the first table names its columns.
-    pub fn event(&self, object: &Arc<Object>, first: bool) -> Vec<Bytes> {
+    pub fn event(&self, object: &Arc<Object>, first: bool) -> Pieces {
         match self.shape {
             Shape::Table => self.table(object, first),
             _ => self.one(object),
@@ -134,7 +141,7 @@ impl View {
     }
 
     /// Of one object.
-    fn table(&self, object: &Arc<Object>, with_columns: bool) -> Vec<Bytes> {
+    fn table(&self, object: &Arc<Object>, with_columns: bool) -> Pieces {
         let metadata = json!({"resourceVersion": object.resource_version()});
         let row = self.part(std::slice::from_ref(object));
         let columns = match with_columns {
@@ -142,7 +149,7 @@ impl View {
             true => self.kind.columns(),
             false => Vec::new(),
         };
-        enclose(&table_head(&metadata, &columns), "rows", vec![row])
+        enclose(&table_head(&metadata, &columns), "rows", Pieces::one(row))
     }
 
     fn put_row(&self, out: &mut Vec<u8>, object: &Object) {
@@ -194,21 +201,15 @@ fn put_metadata(out: &mut Vec<u8>, json: &[u8]) {
 }
 
 /// `{HEAD..., "KEY": [ITEM, ...]}`
-fn enclose(head: &Value, key: &str, items: Vec<Bytes>) -> Vec<Bytes> {
-    const COMMA: Bytes = Bytes::from_static(b",");
+fn enclose(head: &Value, key: &str, items: Pieces) -> Pieces {
     let mut head = head.to_string();
     // It ends with a brace.
     head.pop();
-    let mut pieces = Vec::with_capacity(2 * items.len() + 2);
-    pieces.push(Bytes::from(format!("{head},\"{key}\":[")));
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
-            pieces.push(COMMA);
-        }
-        pieces.push(item);
-    }
-    pieces.push(Bytes::from_static(b"]}\n"));
-    pieces
+    let head = Bytes::from(format!("{head},\"{key}\":["));
+    let bytes = head.len() + items.bytes;
+    let text = |text: &'static str| Json::from(Bytes::from_static(text.as_bytes()));
+    let items = items.items.flat_map(move |item| [text(","), item]).skip(1);
+    Pieces::new(once(head.into()).chain(items).chain([text("]}\n")]), bytes)
 }
 
 #[cfg(test)]
@@ -237,7 +238,7 @@ mod tests {
         }
     }
 
-    fn read(pieces: Vec<Bytes>) -> Value {
+    fn read(pieces: Pieces) -> Value {
         serde_json::from_slice(&pieces.concat()).expect("JSON")
     }
 

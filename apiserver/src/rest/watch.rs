@@ -143,9 +143,13 @@ impl Lines {
             let event = protobuf::event(kind, self.view.document(&object, &object.json.bytes()));
             return text.extend(event.unwrap_or_default());
         }
-        text.extend_from_slice(format!("{{\"type\":\"{kind}\",\"object\":").as_bytes());
-        for piece in self.view.event(&object, self.first) {
-            text.extend_from_slice(piece.trim_ascii_end());
+        // Room for the whole line, in one allocation.
+        text.reserve(object.json.len() + 32);
+        for part in ["{\"type\":\"", kind, "\",\"object\":"] {
+            text.extend_from_slice(part.as_bytes());
+        }
+        for piece in self.view.event(&object, self.first).items {
+            text.extend_from_slice(piece.bytes().trim_ascii_end());
         }
         text.extend_from_slice(b"}\n");
         self.first = false;

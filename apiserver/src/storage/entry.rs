@@ -28,7 +28,20 @@ pub struct Entry {
     pub outdated: bool,
 }
 
-pub type Fields = Box<[Box<str>]>;
+/// The values of the selectable fields, concatenated to save allocations.
+#[derive(Debug, Clone, Default)]
+pub struct Fields {
+    text: Box<str>,
+    ends: Box<[u32]>,
+}
+
+impl Fields {
+    pub fn get(&self, position: usize) -> Option<&str> {
+        let end = *self.ends.get(position)? as usize;
+        let start = position.checked_sub(1).map_or(0, |before| self.ends[before] as usize);
+        self.text.get(start..end)
+    }
+}
 
 /// An object about to be written, whose revision is not known yet. Writer and watch make
 /// one `Entry` of it, whoever comes first.
@@ -144,6 +157,11 @@ impl Prepared {
         Arc::new(Object { json: json.into(), index })
     }
 
+    /// The object as its kind shows it.
+    pub fn parse(&self) -> Result<Value, Status> {
+        serde_json::from_slice(&self.json).map_err(Status::internal)
+    }
+
     /// `None`: not written yet.
     pub fn revision(&self) -> Option<i64> {
         match &*self.stage() {
@@ -204,5 +222,10 @@ pub(super) fn build(
 }
 
 pub(super) fn fields_of(kind: &KindRef, object: &Value) -> Fields {
-    kind.selectable().map(|path| kind.field_text(object, path).unwrap_or_default().into()).collect()
+    let mut text = String::new();
+    let ends = kind.selectable().map(|path| {
+        text.push_str(&kind.field_text(object, path).unwrap_or_default());
+        text.len() as u32
+    });
+    Fields { ends: ends.collect(), text: text.into() }
 }

@@ -7,6 +7,9 @@
 //! written ──▶ plain ──two calls of `compress_if_unread`, no read between──▶ compressed
 //!               ▲──────────────────────── a read ─────────────────────────────┘
 //! ```
+//!
+//! An object can also be compressed against a similar one. That form is permanent, because reading
+//! it costs little more than a copy.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,6 +23,9 @@ use flate2::write::DeflateEncoder;
 
 /// Less would save little, and a list of thousands would wait for each of them.
 const COMPRESSED_FROM_BYTES: usize = 4 << 10;
+
+/// The smallest JSON that [`Json::compress_with`] compresses.
+const LARGE_BYTES: usize = 1 << 10;
 
 /// Shared bytes: a clone copies nothing.
 #[derive(Clone)]
@@ -37,6 +43,10 @@ enum Form {
         was_read: bool,
     },
     Compressed(Box<[u8]>),
+    Delta {
+        dictionary: Bytes,
+        lz4: Box<[u8]>,
+    },
     /// Such as an archive in a Secret.
     Incompressible(Bytes),
 }
@@ -64,30 +74,56 @@ impl Json {
 
     /// Whether [`Json::compress_if_unread`] has anything left to do.
     pub fn is_compressible(&self) -> bool {
+        self.len() >= COMPRESSED_FROM_BYTES && self.is_plain()
+    }
+
+    /// True if the JSON is uncompressed, and large enough for [`Json::compress_with`].
+    pub fn is_plain(&self) -> bool {
         match &self.0 {
             Size::Small(_) => false,
             Size::Large { form, .. } => matches!(*lock(form), Form::Plain { .. }),
         }
     }
 
+    /// Keeps only what differs from `dictionary`, if that at least halves the size. Returns true if
+    /// it did.
+    pub fn compress_with(&self, dictionary: &Bytes) -> bool {
+        let Size::Large { len, form } = &self.0 else { return false };
+        let mut form = lock(form);
+        let Form::Plain { bytes, .. } = &*form else { return false };
+        let lz4 = lz4_flex::block::compress_with_dict(bytes, dictionary);
+        let is_worthwhile = lz4.len() <= len / 2;
+        if is_worthwhile {
+            *form = Form::Delta { dictionary: dictionary.clone(), lz4: lz4.into() };
+        }
+        is_worthwhile
+    }
+
     /// Compresses the JSON unless it was read since the last call. Takes some ten milliseconds for
     /// a megabyte.
     pub fn compress_if_unread(&self) {
-        let Size::Large { form, .. } = &self.0 else { return };
+        let Size::Large { len: COMPRESSED_FROM_BYTES.., form } = &self.0 else { return };
         let mut form = lock(form);
         match &mut *form {
             Form::Plain { was_read: was_read @ true, .. } => *was_read = false,
             Form::Plain { bytes, .. } => *form = compressed(bytes),
-            Form::Compressed(_) | Form::Incompressible(_) => {}
+            Form::Compressed(_) | Form::Delta { .. } | Form::Incompressible(_) => {}
         }
     }
 }
 
 impl Form {
     fn read(&mut self, len: usize) -> Bytes {
-        let bytes = match self {
+        let bytes: Bytes = match self {
             Self::Incompressible(bytes) => return bytes.clone(),
-            Self::Plain { bytes, .. } => bytes.clone(),
+            Self::Delta { dictionary, lz4 } => {
+                let plain = lz4_flex::block::decompress_with_dict(lz4, len, dictionary);
+                return plain.expect("this process compressed it").into();
+            }
+            Self::Plain { bytes, was_read } => {
+                *was_read = true;
+                return bytes.clone();
+            }
             Self::Compressed(deflated) => {
                 let mut plain = vec![0; len];
                 let read = DeflateDecoder::new(&deflated[..]).read_exact(&mut plain);
@@ -116,7 +152,7 @@ fn lock(form: &Mutex<Form>) -> MutexGuard<'_, Form> {
 impl From<Bytes> for Json {
     fn from(bytes: Bytes) -> Self {
         let len = bytes.len();
-        if len < COMPRESSED_FROM_BYTES {
+        if len < LARGE_BYTES {
             return Self(Size::Small(bytes));
         }
         let form = Form::Plain { bytes, was_read: true };
@@ -152,7 +188,7 @@ mod tests {
     fn held_bytes(json: &Json) -> usize {
         let Size::Large { len, form } = &json.0 else { return json.len() };
         match &*lock(form) {
-            Form::Compressed(held) => held.len(),
+            Form::Compressed(held) | Form::Delta { lz4: held, .. } => held.len(),
             _ => *len,
         }
     }
@@ -180,6 +216,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_similar_dictionary_is_used_and_reads_do_not_undo_it() {
+        let random =
+            |seed: u8| -> Vec<u8> { (0..64).flat_map(|n| Sha256::digest([seed, n])).collect() };
+        let plain = Bytes::from([&random(0)[..], b"own"].concat());
+        let json = Json::from(plain.clone());
+        assert!(!json.compress_with(&random(1).into()) && !json.compress_with(&Bytes::new()));
+        assert!(json.is_plain() && json.compress_with(&random(0).into()));
+        assert_eq!(*json.bytes(), plain);
+        assert!(held_bytes(&json) < 100 && !json.is_plain());
+    }
+
+    #[test]
     fn what_is_read_now_and_then_stays_plain() {
         let json = Json::from(endpoints(200));
         for _ in 0..3 {
@@ -192,7 +240,7 @@ mod tests {
     #[test]
     fn what_is_small_or_random_stays_plain() {
         let random: Vec<u8> = (0..=255u8).flat_map(|n| Sha256::digest([n])).collect();
-        for plain in [endpoints(10), random.into()] {
+        for plain in [endpoints(10), endpoints(50), random.into()] {
             let json = Json::from(plain.clone());
             json.compress_if_unread();
             json.compress_if_unread();

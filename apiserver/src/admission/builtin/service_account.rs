@@ -3,6 +3,7 @@
 //! libraries look for them.
 
 use serde_json::{Map, Value, json};
+use skiff_client::scan;
 use skiff_proto::resource::{PODS, SERVICE_ACCOUNTS};
 use skiff_proto::{Resource, Status};
 
@@ -57,14 +58,21 @@ impl BuiltinPlugin for Accounts {
             );
             return Err(request.forbidden(&why));
         };
-        let account: Value = account.object.parse().map_err(Status::internal)?;
+        let account = account.object.json.bytes();
         let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return Ok(()) };
-        let none = |list: Option<&Value>| list.is_none_or(|list| list == &json!([]));
-        if none(spec.get("imagePullSecrets")) && !none(account.get("imagePullSecrets")) {
-            spec.insert("imagePullSecrets".to_owned(), account["imagePullSecrets"].clone());
+        let of_account = |key| {
+            let member = scan::member(&account, key).map(serde_json::from_slice::<Value>);
+            member.transpose().map_err(Status::internal)
+        };
+        let is_empty = |list: &Value| list == &json!([]);
+        if spec.get("imagePullSecrets").is_none_or(is_empty)
+            && let Some(secrets) = of_account("imagePullSecrets")?.filter(|list| !is_empty(list))
+        {
+            spec.insert("imagePullSecrets".to_owned(), secrets);
         }
         const AUTOMOUNT: &str = "automountServiceAccountToken";
-        let said = [spec.get(AUTOMOUNT), account.get(AUTOMOUNT)];
+        let default = of_account(AUTOMOUNT)?;
+        let said = [spec.get(AUTOMOUNT), default.as_ref()];
         let automount = said.into_iter().flatten().find_map(Value::as_bool).unwrap_or(true);
         if automount && env.config.tokens.is_some() {
             mount_token(spec);

@@ -303,7 +303,7 @@ static NODE_NAME: LazyLock<Option<usize>> = LazyLock::new(|| {
 });
 
 fn node_of(pod: &Entry) -> &str {
-    NODE_NAME.and_then(|at| pod.fields.get(at)).map_or("", |node| node)
+    NODE_NAME.and_then(|at| pod.fields.get(at)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -21,12 +21,22 @@ pub struct Filter {
     path: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Field {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Field {
     Name,
     Namespace,
     /// Position in `KindRef::selectable`.
     Selectable(usize),
+}
+
+impl Field {
+    pub(super) fn value(self, entry: &Entry) -> &str {
+        match self {
+            Self::Name => entry.object.name(),
+            Self::Namespace => entry.object.namespace(),
+            Self::Selectable(position) => entry.fields.get(position).unwrap_or_default(),
+        }
+    }
 }
 
 impl Filter {
@@ -92,17 +102,23 @@ impl Filter {
         self.path.as_deref()
     }
 
+    /// A field that has this value in every object that matches.
+    pub(super) fn required_value(&self) -> Option<(Field, &str)> {
+        let equal = self.fields.iter().filter(|(_, term)| !term.negated);
+        let terms = equal.map(|(field, term)| (*field, term.value.as_str()));
+        let namespace =
+            (!self.namespace.is_empty()).then_some((Field::Namespace, &*self.namespace));
+        // The other fields select fewer objects than a namespace does.
+        terms.chain(namespace).min_by_key(|(field, _)| *field == Field::Namespace)
+    }
+
     pub fn matches(&self, entry: &Entry) -> bool {
         let object = &entry.object;
         (self.namespace.is_empty() || self.namespace == object.namespace())
-            && self.fields.iter().all(|(field, term)| {
-                let value = match field {
-                    Field::Name => object.name(),
-                    Field::Namespace => object.namespace(),
-                    Field::Selectable(n) => entry.fields.get(*n).map_or("", |v| v),
-                };
-                (value == term.value) != term.negated
-            })
+            && self
+                .fields
+                .iter()
+                .all(|(field, term)| (field.value(entry) == term.value) != term.negated)
             && (self.labels.is_empty() || self.labels.matches(object.labels()))
     }
 }

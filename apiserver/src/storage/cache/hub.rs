@@ -19,6 +19,7 @@ use skiff_store::kv::{
 use tokio::sync::{Notify, OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::compressor::{self, Compressor};
 use super::observer::Observer;
 use super::resource::{Limits, Now, ResourceCache, Update};
 use crate::storage::codec::{Codec, storage_kind};
@@ -256,6 +257,7 @@ impl Hub {
         let prefix = Bytes::from(cache.prefix.clone());
         let end = prefix_end(&prefix);
         let (mut start, mut revision, mut objects) = (prefix, 0, Vec::new());
+        let mut compressor: Option<Compressor> = None;
         loop {
             let mut request = RangeRequest::new(KeyRange::Between(start, end.clone()));
             (request.revision, request.limit) = (revision, FILL_PAGE);
@@ -267,6 +269,12 @@ impl Hub {
                 self.codec.keyring.decrypt(&*self.kv, kv).await?;
                 if let Some((_, path)) = key::split(&kv.key) {
                     let (revision, now) = (kv.mod_revision, self.read(cache, path, kv));
+                    // At once, so that the next object reuses the memory.
+                    if objects.len() >= compressor::MIN_OBJECTS
+                        && let Now::Object(entry) = &now
+                    {
+                        compressor.get_or_insert_default().compress(&entry.object);
+                    }
                     objects.push(Update { path: path.into(), revision, now });
                 }
             }

@@ -1,10 +1,12 @@
 //! The watch cache: every object in memory once, lists and watches served from shared bytes.
 
+mod compressor;
 pub mod filter;
 pub mod history;
 pub mod hub;
 pub mod observer;
 pub mod resource;
+mod watcher_index;
 pub mod watchers;
 
 pub use crate::storage::entry::Entry;

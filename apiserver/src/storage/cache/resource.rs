@@ -19,6 +19,7 @@ use std::time::Instant;
 use skiff_proto::Status;
 use skiff_proto::object::Json;
 
+use super::compressor::{self, Compressor};
 use super::filter::Filter;
 use super::history::{Change, History};
 use super::observer::Observer;
@@ -81,6 +82,8 @@ struct State {
     revision: i64,
     history: History,
     watchers: Watchers,
+    /// Only while the cache is large.
+    compressor: Option<Compressor>,
     /// What came in before the first list did; `None` once it is there.
     early: Option<Vec<Update>>,
 }
@@ -105,6 +108,7 @@ impl ResourceCache {
             revision: 0,
             history: History::new(0, limits.history_bytes),
             watchers: Watchers::new(&kind.resource().plural),
+            compressor: None,
             early: Some(Vec::new()),
         };
         Self {
@@ -136,6 +140,7 @@ impl ResourceCache {
         for observer in &self.observers {
             observer.listed(self.kind.resource(), &mut state.objects.values());
         }
+        state.adjust_compressor();
         if let Some(early) = state.early.take() {
             state.apply(early, self);
         }
@@ -227,8 +232,7 @@ impl ResourceCache {
                 }
             },
         };
-        let (id, queue) =
-            state.watchers.add(filter.clone(), from.unwrap_or(0), bookmarks, &self.limits);
+        let (id, queue) = state.watchers.add(&filter, from.unwrap_or(0), bookmarks, &self.limits);
         Ok(Subscription { cache: self.clone(), id, filter, backlog, queue, done: false })
     }
 
@@ -244,8 +248,8 @@ impl ResourceCache {
         all.filter(|json| json.is_compressible()).cloned().collect()
     }
 
-    pub fn unsubscribe(&self, id: u64) {
-        self.write().watchers.remove(id);
+    pub fn unsubscribe(&self, id: u64, filter: &Filter) {
+        self.write().watchers.remove(id, filter);
     }
 
     pub fn watchers(&self) -> usize {
@@ -315,11 +319,24 @@ impl State {
             for observer in &cache.observers {
                 observer.changed(cache.kind.resource(), old.as_deref(), entry.as_deref());
             }
+            if let (Some(compressor), Some(entry)) = (&mut self.compressor, &entry) {
+                compressor.written(entry);
+            }
             let change = Arc::new(Change::new(revision, old, entry));
             self.watchers.send(&change);
             self.history.push(change);
         }
         self.watchers.bookmark(self.revision, Instant::now());
+        self.adjust_compressor();
+    }
+
+    fn adjust_compressor(&mut self) {
+        if self.objects.len() < compressor::MIN_OBJECTS / 2 {
+            self.compressor = None;
+        } else if self.objects.len() >= compressor::MIN_OBJECTS && self.compressor.is_none() {
+            let compressor = self.compressor.insert(Compressor::default());
+            self.objects.values().for_each(|entry| compressor.compress(&entry.object));
+        }
     }
 
     fn range(

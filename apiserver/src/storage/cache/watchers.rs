@@ -2,7 +2,7 @@
 //! one that does not empty it is cut off and must list again, so that it cannot hold up or
 //! grow the others.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::filter::Filter;
 use super::history::{Change, Delivery};
 use super::resource::{Limits, ResourceCache};
+use super::watcher_index::WatcherIndex;
 use crate::storage::entry::Entry;
 
 /// Events waiting for one watcher. A burst of a thousand pods and their first updates fits;
@@ -34,7 +35,7 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Watchers {
     /// `pods`
     resource: String,
-    watchers: HashMap<u64, Watcher>,
+    watchers: WatcherIndex<Watcher>,
     next: u64,
     bookmarked: Instant,
 }
@@ -90,12 +91,12 @@ impl Queue {
 impl Watchers {
     pub fn new(resource: &str) -> Self {
         let resource = resource.to_owned();
-        Self { resource, watchers: HashMap::new(), next: 0, bookmarked: Instant::now() }
+        Self { resource, watchers: WatcherIndex::default(), next: 0, bookmarked: Instant::now() }
     }
 
     pub fn add(
         &mut self,
-        filter: Filter,
+        filter: &Filter,
         after: i64,
         bookmarks: bool,
         limits: &Limits,
@@ -104,25 +105,26 @@ impl Watchers {
         let queued_bytes = Arc::<AtomicUsize>::default();
         let end = Queue { events, bytes: queued_bytes.clone() };
         let limit_bytes = limits.queue_bytes;
-        let watcher = Watcher { filter, after, bookmarks, queue, queued_bytes, limit_bytes };
+        let watcher =
+            Watcher { filter: filter.clone(), after, bookmarks, queue, queued_bytes, limit_bytes };
         self.next += 1;
-        self.watchers.insert(self.next, watcher);
+        self.watchers.insert(self.next, filter, watcher);
         (self.next, end)
     }
 
-    pub fn remove(&mut self, id: u64) {
-        self.watchers.remove(&id);
+    pub fn remove(&mut self, id: u64, filter: &Filter) {
+        self.watchers.remove(id, filter);
     }
 
     pub fn count(&self) -> usize {
-        self.watchers.len()
+        self.watchers.count()
     }
 
     /// Sends `change` to those who see it. A full queue cuts its watcher off, and so does a
     /// panic over what it is to see: it must list again.
     pub fn send(&mut self, change: &Change) {
         let resource = &self.resource;
-        self.watchers.retain(|_, watcher| {
+        self.watchers.retain_concerned(change, |watcher| {
             if change.revision <= watcher.after {
                 return true;
             }
@@ -148,7 +150,7 @@ impl Watchers {
             return;
         }
         self.bookmarked = now;
-        self.watchers.retain(|_, watcher| {
+        self.watchers.retain(|watcher| {
             let bookmark = || WatchEvent::Bookmark {
                 resource_version: revision.to_string(),
                 initial_events_end: false,
@@ -159,7 +161,7 @@ impl Watchers {
 
     /// Cuts everybody off.
     pub fn clear(&mut self) {
-        self.watchers.clear();
+        self.watchers = WatcherIndex::default();
     }
 }
 
@@ -228,6 +230,6 @@ impl Stream for Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.cache.unsubscribe(self.id);
+        self.cache.unsubscribe(self.id, &self.filter);
     }
 }
