@@ -15,6 +15,7 @@ use skiff_proto::{Object, Status};
 
 use super::encryption::{Keyring, key_id};
 use super::entry::{Entry, Fields, Prepared, build, fields_of};
+use super::outline::outline;
 use super::print::{Printed, print};
 use super::splice::VersionSpan;
 use super::{ip_address, key};
@@ -104,16 +105,18 @@ impl Codec {
             let index = serde_json::from_slice(json).map_err(broken)?;
             return Ok(build(json, VersionSpan::find(json), index, Fields::default(), revision));
         }
-        let mut value: Value = serde_json::from_slice(json).map_err(broken)?;
         if !kind.converts() {
+            let text = str::from_utf8(json).map_err(|error| error.to_string())?;
+            let index = serde_json::from_str(text).map_err(broken)?;
+            let value = outline(text)?;
             let is_malformed = |part: &&str| !value[*part].is_object() && !value[*part].is_null();
             if let Some(part) = ["spec", "status"].into_iter().find(is_malformed) {
                 return Err(format!("its {part} is not an object"));
             }
-            let index = Index::deserialize(&value).map_err(broken)?;
             let fields = fields_of(kind, &value);
             return Ok(build(json, VersionSpan::find(json), index, fields, revision));
         }
+        let mut value: Value = serde_json::from_slice(json).map_err(broken)?;
         let outdated = match kind {
             KindRef::Builtin(_) => kind.present(&mut value),
             KindRef::Custom(custom) => {

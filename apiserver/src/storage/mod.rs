@@ -15,6 +15,7 @@ pub mod ip_address;
 pub mod key;
 pub mod list;
 mod other_keys;
+mod outline;
 pub mod print;
 mod probe;
 mod read;
