@@ -57,9 +57,9 @@ impl Env {
         if wanted.is_empty() {
             return None;
         }
-        let nodes = self.nodes();
-        let here = nodes.iter().find(|known| known.metadata.name == node).map(addresses_of)?;
-        let own = self.own_ports_of(&nodes);
+        let known: Node = self.look(&NODES, "", node)?.object.parse().ok()?;
+        let here = addresses_of(&known);
+        let own = self.own_ports_of(&[known]);
         let own = meets(&wanted, &here, &own)?;
         let (port, whose) = (own.at.port(), &own.whose);
         Some(format!(
