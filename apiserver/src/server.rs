@@ -45,6 +45,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Streams of one connection: a client may watch many collections over one.
 const MAX_STREAMS: u32 = 1000;
+/// For each stream. It is the memory that a list takes while the client is not reading it.
+const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// How long running requests may take once the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
 /// The same, on a connection whose client is believed no more.
@@ -171,11 +173,13 @@ impl Server {
             .http2()
             .timer(TokioTimer::new())
             .max_concurrent_streams(MAX_STREAMS)
+            // Under overload, a client may time out and cancel all its requests at once.
+            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
             .keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(4 << 20)
-            .max_send_buf_size(1 << 20);
+            .max_send_buf_size(MAX_SEND_BUFFER_BYTES);
         let Self { faces, shutdown, .. } = self;
         let (revoked, checked) = (faces.core.revoked().clone(), shown.clone());
         let revocation = async {

@@ -29,7 +29,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { all: 4096, of_one_address: 2048, strangers: 512, silence: Duration::from_secs(10) }
+        Self { all: 16_384, of_one_address: 2048, strangers: 512, silence: Duration::from_secs(10) }
     }
 }
 
