@@ -46,6 +46,14 @@ def follow(name: str, *command: object) -> list[tuple[float, list[str]]]:
     return lines
 
 
+def first_line(lines: list[tuple[float, list[str]]], word: str) -> tuple[float, list[str]]:
+    """Waits for the first line that starts with `word` and has no empty column."""
+    def matching() -> list[tuple[float, list[str]]]:
+        return [(at, fields) for at, fields in lines if fields[0] == word and "<none>" not in fields]
+    wait_for(word, matching)
+    return matching()[0]
+
+
 def join() -> Figures:
     routes = [follow(f"routes-{host}", "ip", "-n", f"lab-{host}", "-o", "monitor", "route") for host in os.listdir(HOSTS)]
     nodes = follow("nodes", program("skiff"), "get", "nodes", "-w", "--no-headers", "-o",
@@ -55,9 +63,8 @@ def join() -> Figures:
         lab("grow", "agents", size)
         wait_for_node(name)
         yield "skiff agent to node Ready, including the join, ms", (time.time() - (HOSTS / name / "pid").stat().st_mtime) * 1000
-        time.sleep(2)
-        assigned, cidr = next((at, fields[1]) for at, fields in nodes if fields[0] == name and "<none>" not in fields)
-        last = max(next(at for at, fields in host if fields[0] == cidr) for host in routes)
+        assigned, fields = first_line(nodes, name)
+        last = max(first_line(host, fields[1])[0] for host in routes)
         yield "Routes to the new node on all other nodes, ms", max(0, last - assigned) * 1000
     for name in agents:
         lab("remove", "agents", name)
