@@ -53,7 +53,7 @@ fn unwritten(line: &str, program: &str) -> Option<(usize, usize)> {
 pub fn server_runtime() -> io::Result<tokio::runtime::Runtime> {
     let workers = workers_for(std::thread::available_parallelism().map_or(1, usize::from));
     configure_allocator(workers);
-    // Only workers park, so the threads for blocking calls never enable their caches.
+    // A worker's first flush enables its cache. Threads for blocking calls never park, and get none.
     allocator::request_flush();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers.into())
