@@ -37,8 +37,8 @@ impl Node {
         config.root_dir = host.dir.join("kubelet");
         config.volumes_dir = host.dir.join("volumes");
         config.log_dir = host.dir.join("logs");
-        // The state of the host that runs the tests must not evict or reject pods.
-        config.eviction.hard = Default::default();
+        // Only the default memory threshold, because the disk of a build machine is often nearly full.
+        config.eviction.hard = "memory.available<100Mi".parse().expect("a threshold");
         config.cgroup_root = format!("/{}", host.name);
         let (api, stop) = (FakeApi::new(), CancellationToken::new());
         let (ready, is_ready) = tokio::sync::oneshot::channel();
