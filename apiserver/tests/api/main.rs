@@ -5,6 +5,7 @@
 mod access;
 mod admission_webhooks;
 mod aggregated;
+mod allocations;
 mod applies;
 mod audit;
 mod conformance;
