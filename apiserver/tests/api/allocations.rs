@@ -80,11 +80,9 @@ async fn pod_writes_stay_within_their_allocation_budgets() {
         server.api.patch(&target, patch, &options).await.unwrap();
     })
     .await;
-    for (write, count, budget) in [("create", create, 480), ("bind", bind, 620), ("status", status, 900)]
+    for (write, count, budget) in
+        [("create", create, 480), ("bind", bind, 620), ("status", status, 900)]
     {
-        assert!(
-            count <= budget,
-            "a {write} made {count} allocations, and may make {budget}"
-        );
+        assert!(count <= budget, "a {write} made {count} allocations, and may make {budget}");
     }
 }
