@@ -122,3 +122,14 @@ async fn unknown_resources_and_names() {
         "{refused}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_reads_every_page_of_a_large_resource() {
+    let server = Server::start().await;
+    let names: Vec<String> = (0..9001).map(|n| format!("c{n:04}")).collect();
+    for batch in names.chunks(500) {
+        futures_util::future::join_all(batch.iter().map(|name| server.config_map(name, "1"))).await;
+    }
+    let server = server.restart(skiff_apiserver::Config::default()).await;
+    assert!(server.names(&CONFIG_MAPS, "default", &ListOptions::default()).await == names);
+}

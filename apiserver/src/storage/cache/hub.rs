@@ -13,13 +13,12 @@ use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
 use skiff_proto::{Resource, Status};
 use skiff_store::kv::{
-    Event, EventType, KeyRange, KeyValue, Kv, KvError, RangeRequest, Watch, WatchMessage,
-    WatchRequest,
+    Event, EventType, KeyRange, Kv, KvError, RangeRequest, Watch, WatchMessage, WatchRequest,
 };
 use tokio::sync::{Notify, OnceCell, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::compressor::{self, Compressor};
+use super::fill;
 use super::observer::Observer;
 use super::resource::{Limits, Now, ResourceCache, Update};
 use crate::storage::codec::{Codec, storage_kind};
@@ -34,8 +33,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const HISTORY_AGE: Duration = Duration::from_secs(75);
 /// How often the old is looked for. Giving memory back takes some milliseconds.
 const TRIM_INTERVAL: Duration = Duration::from_secs(15);
-/// Objects read at once when a cache is filled: bounds one answer of the store.
-const FILL_PAGE: i64 = 2000;
 
 /// All watch caches, and the one watch of the store that feeds them.
 pub struct Hub {
@@ -254,35 +251,7 @@ impl Hub {
     /// Lists a resource from the store. Changes since are already being collected, because
     /// the cache was registered before.
     async fn fill(&self, cache: &ResourceCache) -> Result<(), Status> {
-        let prefix = Bytes::from(cache.prefix.clone());
-        let end = prefix_end(&prefix);
-        let (mut start, mut revision, mut objects) = (prefix, 0, Vec::new());
-        let mut compressor: Option<Compressor> = None;
-        loop {
-            let mut request = RangeRequest::new(KeyRange::Between(start, end.clone()));
-            (request.revision, request.limit) = (revision, FILL_PAGE);
-            let mut answer = self.kv.range(request).await.map_err(error::status)?;
-            if revision == 0 {
-                revision = answer.revision;
-            }
-            for kv in &mut answer.kvs {
-                self.codec.keyring.decrypt(&*self.kv, kv).await?;
-                if let Some((_, path)) = key::split(&kv.key) {
-                    let (revision, now) = (kv.mod_revision, self.read(cache, path, kv));
-                    // At once, so that the next object reuses the memory.
-                    if objects.len() >= compressor::MIN_OBJECTS
-                        && let Now::Object(entry) = &now
-                    {
-                        compressor.get_or_insert_default().compress(&entry.object);
-                    }
-                    objects.push(Update { path: path.into(), revision, now });
-                }
-            }
-            match answer.kvs.last() {
-                Some(last) if answer.more => start = Bytes::from([&last.key[..], b"\0"].concat()),
-                _ => break,
-            }
-        }
+        let (objects, revision) = fill::list(&*self.kv, &self.codec, cache).await?;
         tracing::debug!(resource = %cache.kind.resource(), objects = objects.len(), revision, "watch cache filled");
         cache.fill(objects, revision);
         Ok(())
@@ -423,20 +392,6 @@ impl Hub {
         self.dropped.notify_one();
     }
 
-    /// One object, or why it is none, with a line in the log.
-    fn read(&self, cache: &ResourceCache, path: &str, kv: &KeyValue) -> Now {
-        match self.codec.decode(&cache.kind, path, &kv.value, kv.mod_revision) {
-            Ok(entry) => Now::Object(entry),
-            Err(error) => {
-                tracing::error!(
-                    revision = kv.mod_revision,
-                    "{error}; the object is skipped until it is deleted or rewritten"
-                );
-                Now::Unreadable(error.why.into())
-            }
-        }
-    }
-
     fn entry(&self, cache: &ResourceCache, path: &str, event: &Event) -> Now {
         let kv = &event.kv;
         let known = self.inflight.lock().unwrap_or_else(|p| p.into_inner()).get(&kv.key).cloned();
@@ -444,7 +399,7 @@ impl Hub {
             Some(prepared) if prepared.is(&cache.kind, &kv.value) => {
                 Now::Object(prepared.entry(kv.mod_revision))
             }
-            _ => self.read(cache, path, kv),
+            _ => fill::parse(&self.codec, &cache.kind, path, kv),
         }
     }
 }

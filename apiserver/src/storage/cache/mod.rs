@@ -1,6 +1,7 @@
 //! The watch cache: every object in memory once, lists and watches served from shared bytes.
 
 mod compressor;
+mod fill;
 pub mod filter;
 pub mod history;
 pub mod hub;
