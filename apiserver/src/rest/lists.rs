@@ -1,14 +1,23 @@
 //! Renders a list without keeping an unbounded copy of it in memory.
 
+use std::iter::{empty, once};
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{Response, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use serde_json::Value;
 use skiff_client::List;
+use skiff_kinds::tree::to_yaml;
 use skiff_proto::object::Json;
 use skiff_proto::{Object, Status};
 use tokio::sync::Semaphore;
+use tonic::body::Body;
 
-use super::accept::Format;
-use super::reply::Pieces;
+use super::accept::{Format, Shape};
+use super::reply::{self, Pieces};
 use super::view::View;
 
 /// Converting this many objects takes a few milliseconds.
@@ -49,6 +58,26 @@ async fn render_within(
     Ok(view.enclosed(&list, Pieces::new(items, bytes)))
 }
 
+/// Converts one object at a time, as the client reads. The list must not be empty.
+pub fn stream_yaml(view: View, list: List) -> Result<Response<Body>, Status> {
+    let key = if view.shape == Shape::Table { "rows" } else { "items" };
+    let head = view.enclosed(&list, Pieces::new(empty(), 0)).concat();
+    let mut head: serde_json::Map<String, Value> =
+        serde_json::from_slice(&head).map_err(Status::internal)?;
+    head.remove(key);
+    let head = to_yaml(&head.into()).map(|head| format!("{head}{key}:\n"));
+    let items = list.items.into_iter().map(move |object| {
+        let item = serde_json::from_slice(&view.part(&[object]).bytes());
+        to_yaml(&Value::Array(vec![item.map_err(|error| error.to_string())?]))
+    });
+    let frames = stream::iter(once(head).chain(items)).then(|text| async {
+        // Other requests run between the objects.
+        tokio::task::yield_now().await;
+        text.map(|text| Frame::data(Bytes::from(text)))
+    });
+    Ok(reply::with_head(StatusCode::OK, "application/yaml", Body::new(StreamBody::new(frames))))
+}
+
 /// Each part is a task, so that other requests run between them.
 async fn convert<T: Send + 'static>(
     view: &View,
@@ -75,7 +104,6 @@ mod tests {
     use skiff_proto::resource::CONFIG_MAPS;
 
     use super::*;
-    use crate::rest::accept::Shape;
     use crate::rest::view::Include;
 
     fn list() -> List {

@@ -166,8 +166,18 @@ impl Call {
 
     async fn list(&self) -> Answer {
         let list = self.api.list(&self.target, &options::list(&self.query)?).await?;
-        let pieces = lists::render(&self.view()?, list).await?;
-        self.reply(StatusCode::OK, self.read_warnings(), |_| pieces)
+        self.reply_list(list, self.read_warnings()).await
+    }
+
+    async fn reply_list(&self, list: List, warnings: Vec<String>) -> Answer {
+        let view = self.view()?;
+        if view.format == accept::Format::Yaml && !list.items.is_empty() {
+            let mut response = lists::stream_yaml(view, list)?;
+            reply::warn(response.headers_mut(), &warnings);
+            return Ok(response);
+        }
+        let pieces = lists::render(&view, list).await?;
+        self.reply(StatusCode::OK, warnings, |_| pieces)
     }
 
     async fn watch(&self, request: Request<Incoming>) -> Answer {
@@ -293,8 +303,7 @@ impl Call {
         let list = options::list(&self.query)?;
         let options = options::delete(&self.query, &self.json(body).await?)?;
         let items = self.api.delete_collection(&self.target, &list, &options).await?;
-        let list = List { items, ..List::default() };
-        self.reply(StatusCode::OK, self.deprecation(), |view| view.list(&list))
+        self.reply_list(List { items, ..List::default() }, self.deprecation()).await
     }
 
     /// How to treat duplicate keys in YAML. They do not survive the conversion to JSON.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use skiff_apiserver::Config;
 use skiff_kinds::protobuf::wire::{self, Envelope, Wire};
 use skiff_kinds::protobuf::{self, write::Document};
+use skiff_kinds::tree;
 
 use crate::custom::certs;
 use crate::grpc::TlsServer;
@@ -128,5 +129,34 @@ async fn strict_validation_rejects_duplicate_keys_in_yaml() {
         let status: Value = serde_json::from_slice(&content(write("Strict").await).await).unwrap();
         let message = status["message"].as_str().unwrap_or_default();
         assert!(message.ends_with(r#"line 3: key "a" already set in map"#), "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_yaml_list_is_streamed_and_equals_the_json_list() {
+    let server = TlsServer::with(Config::default()).await;
+    let list = async |accept: String| {
+        let path = "/api/v1/namespaces/default/configmaps?labelSelector=!other";
+        send(&server, "GET", path, &[("accept", &accept)], "").await
+    };
+    for (number, text) in ["two\nlines\n\n\n", "- a\n---\n...", " x\n", ""].iter().enumerate() {
+        server.server.config_map(&format!("c{number}"), text).await;
+    }
+    for shape in
+        ["", ";as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", ";as=Table;g=meta.k8s.io;v=v1"]
+    {
+        let response = list(format!("application/yaml{shape}")).await;
+        assert_eq!(response.headers()["transfer-encoding"], "chunked");
+        let text = String::from_utf8(content(response).await.into()).unwrap();
+        let yaml = tree::from_yaml(&text, tree::Duplicates::Refused).unwrap();
+        let json = content(list(format!("application/json{shape}")).await).await;
+        let json: Value = serde_json::from_slice(&json).unwrap();
+        // The cells have ages, and the list's resourceVersion follows every write.
+        let items = |list: &Value| match list["rows"].as_array() {
+            Some(rows) => rows.iter().map(|row| row["object"].clone()).collect(),
+            None => list["items"].as_array().unwrap().clone(),
+        };
+        assert!(items(&json).len() >= 4);
+        assert_eq!((&yaml["kind"], items(&yaml)), (&json["kind"], items(&json)), "{text}");
     }
 }
