@@ -110,7 +110,7 @@ pub fn run_on(
         };
         let routes = follower.routes.clone();
         follower.turn();
-        follower.config.inspector.attach(&server, &routes);
+        follower.config.inspector.attach(&server, &routes, &metrics);
         tracing::info!(addrs = ?server.local_addrs(), tls = ?server.tls_addrs(), "ingress started");
         // The server's end ends the rest, whether it was asked to or failed.
         let stop = shutdown.child_token();

@@ -11,6 +11,7 @@ use skiff_proto::model::TracedIngress;
 
 use crate::annotations::Protocol;
 use crate::certificates::Certificates;
+use crate::metrics::Metrics;
 use crate::proxy::body::ResponseBody;
 use crate::proxy::headers::Client;
 use crate::proxy::stopped;
@@ -31,21 +32,29 @@ impl fmt::Debug for Inspector {
 #[derive(Clone)]
 struct Serving {
     routes: Arc<Routes>,
+    metrics: Arc<Metrics>,
     certificates: Option<Arc<Certificates>>,
     ports: Vec<u16>,
     tls_ports: Vec<u16>,
 }
 
 impl Inspector {
-    pub fn attach(&self, server: &Server, routes: &Arc<Routes>) {
+    pub fn attach(&self, server: &Server, routes: &Arc<Routes>, metrics: &Arc<Metrics>) {
         let ports = |addrs: &[SocketAddr]| addrs.iter().map(SocketAddr::port).collect();
         let serving = Serving {
             routes: routes.clone(),
+            metrics: metrics.clone(),
             certificates: server.certificates(),
             ports: ports(server.local_addrs()),
             tls_ports: ports(server.tls_addrs()),
         };
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(serving);
+    }
+
+    /// The text of the ingress's `/metrics`, or `None` if no ingress is running.
+    pub fn metrics(&self) -> Option<String> {
+        let serving = self.0.read().unwrap_or_else(PoisonError::into_inner).clone()?;
+        Some(serving.metrics.render())
     }
 
     /// None: no ingress serves the port of the URL by its scheme.

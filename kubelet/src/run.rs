@@ -35,7 +35,10 @@ use crate::server::{self, trace::Tracer};
 use crate::shutdown;
 use crate::start_limit::StartLimit;
 use crate::static_pod::{self, StaticPods};
-use crate::stats::{Stats, http::ServicesPage};
+use crate::stats::{
+    Stats,
+    http::{IngressPage, ServicesPage},
+};
 use crate::tokens::Tokens;
 use crate::volume::claims::VolumesInUse;
 
@@ -67,6 +70,8 @@ pub struct NodeServer {
     pub tracer: Option<Tracer>,
     /// How many connections there were to Services; `None`: nobody knows.
     pub services: Option<ServicesPage>,
+    /// `None` if the ingress does not run in this process.
+    pub ingress: Option<IngressPage>,
 }
 
 /// Runs until `shutdown`; containers stay as they are then, and are taken up again by the

@@ -38,7 +38,8 @@ async fn serve() -> Served {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("https://{}", listener.local_addr().expect("an address"));
     let tls = Arc::new(tls);
-    let server = NodeServer { listener, links: None, tls, tracer: None, services: None };
+    let server =
+        NodeServer { listener, links: None, tls, tracer: None, services: None, ingress: None };
     let node = Node::start_serving(Some(server)).await;
     node.bind("web", json!({"containers": [{"name": "c", "image": "app:1"}]}));
     node.until_ready("web").await;

@@ -85,7 +85,7 @@ pub async fn serve(ctx: Arc<Context>, node: NodeServer, shutdown: CancellationTo
         acceptor: TlsAcceptor::from(node.tls),
         grpc: node_server::NodeServer::new(Service { ctx: ctx.clone(), tracer: node.tracer }),
         authorizer: Authorizer::new(ctx.api.clone(), ctx.config.node_name.clone()),
-        pages: Pages { ctx, services: node.services },
+        pages: Pages { ctx, services: node.services, ingress: node.ingress },
         responses: Arc::new(Semaphore::new(MAX_RESPONSES)),
         shutdown: shutdown.clone(),
     });

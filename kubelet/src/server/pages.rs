@@ -14,7 +14,10 @@ use tonic::body::Body;
 use super::log_files;
 use crate::edge;
 use crate::pod::context::Context;
-use crate::stats::{self, http::ServicesPage};
+use crate::stats::{
+    self,
+    http::{IngressPage, ServicesPage},
+};
 
 pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain; charset=utf-8";
@@ -22,6 +25,7 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 pub struct Pages {
     pub ctx: Arc<Context>,
     pub services: Option<ServicesPage>,
+    pub ingress: Option<IngressPage>,
 }
 
 impl Pages {
@@ -42,6 +46,7 @@ impl Pages {
         match path {
             "/healthz" if has("verbose") => page(TEXT, "[+]ping ok\nhealthz check passed\n"),
             "/healthz" | "/healthz/ping" => page(TEXT, "ok"),
+            "/metrics/ingress" => stats::http::ingress(self.ingress.as_ref()),
             "/pods" => pods(&self.ctx).await,
             "/logs" if has("query") => failure(
                 StatusCode::NOT_IMPLEMENTED,

@@ -23,6 +23,9 @@ use crate::server::pages::{JSON, failure, not_found, page};
 pub type ServicesPage =
     Arc<dyn Fn() -> BoxFuture<'static, Result<String, ServicesError>> + Send + Sync>;
 
+/// Makes the text of `/metrics/ingress`, or `None` if no ingress is running.
+pub type IngressPage = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// The cause is the service proxy's, whose types the kubelet does not know.
 #[derive(Debug, thiserror::Error)]
 #[error("count the connections to Services: {0}")]
@@ -36,6 +39,10 @@ impl ServicesError {
 
 /// Prometheus' text format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+pub fn ingress(metrics: Option<&IngressPage>) -> Response<Body> {
+    metrics.and_then(|metrics| metrics()).map_or_else(not_found, |text| page(METRICS, text))
+}
 
 pub async fn answer(ctx: &Context, services: Option<&ServicesPage>, path: &str) -> Response<Body> {
     if path == "/metrics/services"

@@ -462,10 +462,12 @@ fn add_kubelet(graph: &mut Graph, wiring: Wiring) {
             let (tls, tracer) =
                 (tls.clone(), Some(trace::tracer(&shared.counters, &shared.inspector)));
             let services = config.enabled("proxy").then(|| trace::services(&shared.counters));
+            let ingress = Some(trace::ingress(&shared.inspector));
             let settings = node_settings(&config, &node, among_others, &shared.node_end);
             async move {
                 let listener = TcpListener::from_std(socket?)?;
-                let server = skiff_kubelet::NodeServer { listener, links, tls, tracer, services };
+                let server =
+                    skiff_kubelet::NodeServer { listener, links, tls, tracer, services, ingress };
                 skiff_kubelet::run(api, runtime, network, settings, Some(server), stop, ready)
                     .await
                     .map_err(anyhow::Error::from)

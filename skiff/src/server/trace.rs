@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skiff_ingress::Inspector;
 use skiff_kubelet::server::trace::Tracer;
-use skiff_kubelet::stats::http::{ServicesError, ServicesPage};
+use skiff_kubelet::stats::http::{IngressPage, ServicesError, ServicesPage};
 use skiff_proto::model::{NodeTraceStatus, TracedTraffic};
 use skiff_proxy::Counters;
 use skiff_proxy::live::{Sandbox, look};
@@ -56,4 +56,10 @@ pub fn services(counters: &Counters) -> ServicesPage {
         let counters = counters.clone();
         Box::pin(async move { counters.page().await.map_err(ServicesError::new) })
     })
+}
+
+/// The page `/metrics/ingress` of the node.
+pub fn ingress(inspector: &Inspector) -> IngressPage {
+    let inspector = inspector.clone();
+    Arc::new(move || inspector.metrics())
 }
