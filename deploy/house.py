@@ -42,7 +42,7 @@ REGISTRY = "registry+"
 # The other systems that skiffctl builds for, each with a pattern for the crates that do not work there.
 LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-plugin|containerd-client"
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
-CLIENT_CRATES = {"cel", "cli", "client", "kinds", "kit", "proto"}
+CLIENT_CRATES = {"cel", "cli", "client", "console", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
 PLATFORM_FILES = {"cli/src/platform/unix.rs", "kit/src/memory.rs"}
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use skiff_client::{PrinterColumn, ResourceInfo};
-use skiff_kinds::columns::{Columns, NAME_AND_AGE, SCALE, is_scale, pairs};
-use skiff_kinds::custom;
+use skiff_inspect::columns::KindColumns;
+use skiff_kinds::columns::{SCALE, is_scale, pairs};
 
 use crate::connect::Session;
 use crate::manifest::text;
@@ -25,78 +25,6 @@ pub struct Style<'a> {
     pub with_kind: bool,
     /// The words in the column STATUS have colours.
     pub coloured: bool,
-}
-
-/// The columns of a kind: known here, or told by the server for a custom one.
-enum Shown {
-    Known(&'static Columns),
-    Told(Vec<custom::columns::Column>),
-}
-
-impl Shown {
-    fn of(info: &ResourceInfo) -> Self {
-        if info.columns.is_empty() {
-            let resource = &info.resource;
-            let kind = skiff_kinds::find(&resource.group, &resource.version, &resource.plural);
-            let kind = kind.or_else(|| skiff_kinds::measured::find(resource));
-            return Self::Known(kind.map_or(&NAME_AND_AGE, |kind| kind.columns));
-        }
-        let told = info.columns.iter().filter_map(|column| {
-            let (name, type_, path) = (&column.name, &column.type_, &column.json_path);
-            custom::columns::Column::told(name, type_, path, column.priority)
-        });
-        Self::Told(told.collect())
-    }
-
-    fn header(&self, wide: bool) -> Vec<String> {
-        let shown = |priority: i32| wide || priority == 0;
-        match self {
-            Self::Known(kind) => {
-                let columns = kind.columns.iter().filter(|column| shown(column.priority));
-                columns.map(|column| column.name.to_uppercase()).collect()
-            }
-            Self::Told(columns) => {
-                let columns = columns.iter().filter(|column| shown(column.priority));
-                let names = columns.map(|column| column.name.to_uppercase());
-                std::iter::once("NAME".to_owned()).chain(names).collect()
-            }
-        }
-    }
-
-    fn cells(&self, object: &Value, wide: bool, now: SystemTime) -> Vec<String> {
-        let shown = |priority: i32| wide || priority == 0;
-        match self {
-            Self::Known(kind) => {
-                let cells = (kind.columns.iter()).zip((kind.cells)(object, now));
-                let cells = cells.filter(|(column, _)| shown(column.priority));
-                cells.map(|(_, cell)| printed(&cell)).collect()
-            }
-            Self::Told(columns) => {
-                let columns = columns.iter().filter(|column| shown(column.priority));
-                let cells = columns.map(|column| printed(&column.cell(object).value(now)));
-                let name = text(object, &["metadata", "name"]).to_owned();
-                std::iter::once(name).chain(cells).collect()
-            }
-        }
-    }
-}
-
-/// A cell as kubectl prints it: of a text its first line.
-fn printed(cell: &Value) -> String {
-    match cell {
-        Value::Null => String::new(),
-        Value::String(text) => match text.split_once(['\n', '\r', '\u{c}']) {
-            Some((first, _)) => format!("{}...", tame(first)),
-            None => tame(text),
-        },
-        Value::Number(_) => crate::gojson::shown(cell),
-        other => other.to_string(),
-    }
-}
-
-/// An object's text must not steer the terminal.
-fn tame(text: &str) -> String {
-    text.replace('\u{1b}', "^[")
 }
 
 impl Session {
@@ -152,7 +80,7 @@ pub fn rows(
     let scales = objects
         .first()
         .is_some_and(|first| is_scale(text(first, &["apiVersion"]), text(first, &["kind"])));
-    let columns = if scales { Shown::Known(&SCALE) } else { Shown::of(info) };
+    let columns = if scales { KindColumns::BuiltIn(&SCALE) } else { KindColumns::of(info) };
     let mut header = Vec::new();
     if style.all_namespaces && info.namespaced {
         header.push("NAMESPACE".to_owned());
@@ -169,7 +97,7 @@ pub fn rows(
 
 fn row(
     info: &ResourceInfo,
-    columns: &Shown,
+    columns: &KindColumns,
     object: &Value,
     style: Style<'_>,
     now: SystemTime,

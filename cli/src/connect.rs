@@ -1,14 +1,15 @@
 //! From flags and kubeconfig to a connected API.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{fmt, io};
 
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::{GrpcApi, Said, Server};
 use skiff_client::rest::{Rest, RestApi};
 use skiff_client::{Api, ResourceInfo};
+pub use skiff_inspect::errors::{Invalid, Lost, explain, is_not_found};
 use skiff_proto::Status;
 use tokio::io::AsyncReadExt;
 
@@ -167,78 +168,4 @@ pub fn warn(warning: &str) {
 /// How many were told.
 pub fn warnings() -> usize {
     TOLD.lock().unwrap_or_else(PoisonError::into_inner).len()
-}
-
-/// A failure in kubectl's words: `Error from server (NotFound): pods "x" not found`.
-pub fn explain(status: skiff_proto::Status) -> anyhow::Error {
-    if status.code == 503 && status.details.is_none() {
-        return Lost(status).into();
-    }
-    match status.reason.as_str() {
-        "" => anyhow::anyhow!("Error from server: {status}"),
-        "Invalid" => Invalid(status).into(),
-        reason => anyhow::anyhow!("Error from server ({reason}): {status}"),
-    }
-}
-
-/// Whether `explain` has told of something that does not exist.
-pub fn is_not_found(error: &anyhow::Error) -> bool {
-    error.to_string().starts_with("Error from server (NotFound)")
-}
-
-/// There is no server, or none that answers.
-#[derive(Debug)]
-pub struct Lost(skiff_proto::Status);
-
-impl fmt::Display for Lost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "The connection to the server was refused or lost: {}", self.0)?;
-        // What rustls says when one side does not trust the other.
-        let distrust = [
-            "received fatal alert",
-            "invalid peer certificate: UnknownIssuer",
-            "invalid peer certificate: BadSignature",
-        ];
-        if distrust.iter().any(|words| self.0.message.contains(words)) {
-            f.write_str(
-                ". The kubeconfig may have expired, belong to another cluster, or predate \
-                 `skiff cert rotate-ca`: run `skiff kubeconfig` on a server to create a new \
-                 one",
-            )?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for Lost {}
-
-/// Broken rules. By themselves kubectl tells them in its own way, among other failures as the server does.
-#[derive(Debug)]
-pub struct Invalid(pub Status);
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&invalid(&self.0))
-    }
-}
-
-impl std::error::Error for Invalid {}
-
-/// `The Deployment "web" is invalid: spec.replicas: Invalid value: ...`, several causes below one
-/// another, as kubectl tells them.
-fn invalid(status: &skiff_proto::Status) -> String {
-    let details = status.details.clone().unwrap_or_default();
-    let head = match details.kind.is_empty() && details.name.is_empty() {
-        true => "The request is invalid".to_owned(),
-        false => format!("The {} {:?} is invalid", details.kind, details.name),
-    };
-    let cause = |c: &skiff_proto::status::Cause| format!("{}: {}", c.field, c.message);
-    match details.causes.as_slice() {
-        [] => format!("{head}: {}", status.message),
-        [only] => format!("{head}: {}", cause(only)),
-        many => {
-            let lines: Vec<_> = many.iter().map(|c| format!("* {}", cause(c))).collect();
-            format!("{head}: \n{}", lines.join("\n"))
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! The kubectl-like client: verbs, flags and output that kubectl users know, over gRPC.
 //!
-//! What is printed is made by pure functions (`columns`, `describe`, `manifest`);
+//! What is printed is made by pure functions (`columns`, `manifest`, and those of `skiff-inspect`);
 //! `verbs` reads flags, calls the API and prints.
 
 #![allow(clippy::result_large_err)]
@@ -8,7 +8,6 @@
 mod colour;
 pub mod columns;
 pub mod connect;
-pub mod describe;
 mod editor;
 pub mod explain;
 mod flags;
@@ -16,7 +15,6 @@ use skiff_proto::go_duration as duration;
 mod global;
 use skiff_kinds::gojson;
 pub mod gotemplate;
-pub mod goyaml;
 pub mod help;
 pub mod kubeconfig;
 mod kustomize;
@@ -27,11 +25,9 @@ pub mod output;
 mod platform;
 mod plugin;
 pub mod resources;
-mod rules;
 mod spaced_values;
 pub mod standalone;
 pub mod table;
-pub mod tabs;
 mod terminal;
 mod verbs;
 
@@ -39,6 +35,8 @@ mod verbs;
 mod fuzz;
 
 use clap::{Parser, Subcommand};
+pub use skiff_inspect::goyaml;
+use skiff_inspect::{describe, rules, tabs};
 
 pub use global::{Global, program};
 pub use plugin::parse;
@@ -129,6 +127,10 @@ pub enum Verb {
     Taint(verbs::nodes::taint::Taint),
     /// Show the path of a request to a Service, pod, URL or DNS name
     Trace(verbs::trace::Trace),
+    /// Explain why an object is not healthy, and how to fix it
+    Why(verbs::why::Why),
+    /// Open the cluster's web console in a browser
+    Console(verbs::console::Console),
     /// Describe the fields of a resource type
     Explain(verbs::explain::Explain),
     /// List recent events

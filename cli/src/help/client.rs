@@ -15,6 +15,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "Troubleshooting",
         &[
+            "console",
+            "why",
             "describe",
             "logs",
             "events",
@@ -64,7 +66,11 @@ const EXAMPLES: &[Example] = &[
     ("drain", "Prepare a node for maintenance", "node-2 --ignore-daemonsets --delete-emptydir-data"),
     ("taint", "Reserve a node for pods that tolerate the taint", "nodes node-2 dedicated=db:NoSchedule"),
     ("taint", "Remove that taint", "nodes node-2 dedicated:NoSchedule-"),
-    ("describe", "Find out why a pod does not start", "pod/web-0"),
+    ("console", "Look at the cluster without being able to change it", "--read-only"),
+    ("console", "Print the link instead of opening it, as on a remote host", "--port 8090 --no-open"),
+    ("why", "Find out why a pod does not start", "pod/web-0"),
+    ("why", "Find out why a rollout is stuck", "deployment/web"),
+    ("describe", "Show a pod with its containers and events", "pod/web-0"),
     ("logs", "Follow the log of one pod of a Deployment", "deployment/web -f"),
     ("logs", "Read the log of a container that crashed", "web-0 -c web --previous"),
     ("events", "List the warnings of all namespaces", "-A --types Warning"),

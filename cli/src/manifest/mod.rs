@@ -11,8 +11,7 @@ use skiff_kinds::tree::{self, Duplicates};
 
 pub use check::type_name;
 
-/// The annotation in which `apply` keeps the manifest, for the next time.
-pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+pub use skiff_inspect::fields::{LAST_APPLIED, text};
 
 /// Quoted texts of one document that are mended before it is refused: each is another reading.
 const MAX_MENDED_QUOTES: usize = 64;
@@ -186,14 +185,6 @@ fn flatten(source: &str, mut object: Value, reader: Reader, documents: &mut Vec<
         }
         flatten(source, item, reader, documents);
     }
-}
-
-/// A text at a path of keys, or nothing.
-pub fn text<'a>(object: &'a Value, path: &[&str]) -> &'a str {
-    path.iter()
-        .try_fold(object, |value, key| value.get(key))
-        .and_then(Value::as_str)
-        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write, stdin};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use futures_util::stream::{BoxStream, poll_fn};
 use nix::sys::signal::{SigHandler, Signal, raise, signal};
@@ -24,6 +24,29 @@ pub const SERVER_KUBECONFIG: Option<&str> =
 
 pub fn home_directory() -> Option<PathBuf> {
     std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from)
+}
+
+/// Starts the user's browser, and does not wait for it.
+pub fn open_in_browser(url: &str) -> io::Result<()> {
+    let is_macos = cfg!(target_os = "macos");
+    // Without a display, xdg-open would use up the link in a text browser.
+    if !is_macos
+        && ["DISPLAY", "WAYLAND_DISPLAY"].iter().all(|name| std::env::var_os(name).is_none())
+    {
+        return Err(io::Error::other("there is no display"));
+    }
+    if nix::unistd::geteuid().is_root() {
+        return Err(io::Error::other("it would run as root"));
+    }
+    let mut command = Command::new(if is_macos { "open" } else { "xdg-open" });
+    // In its own process group, the browser survives Ctrl+C.
+    command
+        .arg(url)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0);
+    command.spawn().map(drop)
 }
 
 /// Options that create a file that only its owner can read.

@@ -35,6 +35,10 @@ fn variable(name: &str) -> Option<String> {
 }
 
 /// As in kubectl, a candidate that has a kubeconfig wins over one that merely exists.
+pub fn open_in_browser(url: &str) -> io::Result<()> {
+    Command::new("rundll32").args(["url.dll,FileProtocolHandler", url]).spawn().map(drop)
+}
+
 pub fn home_directory() -> Option<PathBuf> {
     let [home, profile] = ["HOME", "USERPROFILE"].map(|name| variable(name).map(PathBuf::from));
     let on_drive = variable("HOMEDRIVE").zip(variable("HOMEPATH"));

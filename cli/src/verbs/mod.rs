@@ -8,6 +8,7 @@ pub mod certificate;
 pub mod cluster_info;
 pub mod completion;
 pub mod config;
+pub mod console;
 pub mod cp;
 pub mod create;
 pub mod debug;
@@ -44,6 +45,7 @@ pub mod together;
 pub mod top;
 pub mod trace;
 pub mod wait;
+pub mod why;
 pub mod writing;
 
 #[cfg(test)]
@@ -57,6 +59,7 @@ use clap::Args;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use skiff_client::{ListOptions, ResourceInfo, Target};
+use skiff_inspect::list;
 use skiff_proto::{FieldSelector, Object, Resource, Selector, Status};
 use tokio::time::timeout;
 
@@ -146,6 +149,7 @@ async fn in_session(global: Global, verb: Verb, session: Session) -> anyhow::Res
         Verb::Drain(verb) => verb.run(&session).await,
         Verb::Taint(verb) => verb.run(&session).await,
         Verb::Trace(verb) => verb.run(&session).await,
+        Verb::Why(verb) => verb.run(&session).await,
         Verb::Explain(verb) => verb.run(&session, &rest(&global)?).await,
         Verb::Events(verb) => verb.run(&session).await,
         Verb::ClusterInfo(verb) => verb.run(&session, &server(&global)?.0.url).await,
@@ -153,6 +157,7 @@ async fn in_session(global: Global, verb: Verb, session: Session) -> anyhow::Res
         Verb::ApiResources(verb) => verb.run(&session),
         verb @ (Verb::Version(_)
         | Verb::Proxy(_)
+        | Verb::Console(_)
         | Verb::Config(_)
         | Verb::Kustomize(_)
         | Verb::Plugin(_)
@@ -168,6 +173,7 @@ fn is_alone(verb: &Verb) -> bool {
         verb,
         Verb::Version(_)
             | Verb::Proxy(_)
+            | Verb::Console(_)
             | Verb::Config(_)
             | Verb::Kustomize(_)
             | Verb::Plugin(_)
@@ -180,6 +186,7 @@ fn is_alone(verb: &Verb) -> bool {
 async fn alone(global: Global, verb: Verb) -> anyhow::Result<i32> {
     match verb {
         Verb::Version(verb) => verb.run(&global).await,
+        Verb::Console(verb) => verb.run(&global).await,
         Verb::Proxy(verb) => verb.run(who(&global)?).await,
         Verb::Config(verb) => verb.run(&global),
         Verb::Options(verb) => verb.run(),
@@ -272,7 +279,7 @@ impl Session {
                 self.namespace_of(&asked.info, selection.all_namespaces),
             );
             let options = selection.options()?;
-            let listed = self.pages(&target, options.clone()).await;
+            let listed = list::all(&*self.api, &target, options.clone()).await;
             let listed = listed.map_err(|status| explain(unfound(&target, &options, status)));
             return listed.map(|(objects, _)| objects);
         }
@@ -328,10 +335,7 @@ impl Session {
         target: &Target,
         options: ListOptions,
     ) -> anyhow::Result<Result<Vec<Arc<Object>>, Status>> {
-        match self.pages(target, options).await {
-            Err(status) if status.code != 403 => Err(explain(status)),
-            listed => Ok(listed.map(|(objects, _)| objects)),
-        }
+        list::if_allowed(&*self.api, target, options).await
     }
 
     /// The objects, and the version to follow them from: an object's own version may be older than
@@ -341,23 +345,7 @@ impl Session {
         target: &Target,
         options: ListOptions,
     ) -> anyhow::Result<(Vec<Arc<Object>>, String)> {
-        self.pages(target, options).await.map_err(explain)
-    }
-
-    async fn pages(
-        &self,
-        target: &Target,
-        mut options: ListOptions,
-    ) -> Result<(Vec<Arc<Object>>, String), Status> {
-        let mut items = Vec::new();
-        loop {
-            let page = self.api.list(target, &options).await?;
-            items.extend(page.items);
-            if page.continue_token.is_empty() {
-                return Ok((items, page.resource_version));
-            }
-            options.continue_token = page.continue_token;
-        }
+        list::all(&*self.api, target, options).await.map_err(explain)
     }
 
     /// One object, if it is there, and the version to follow it from.

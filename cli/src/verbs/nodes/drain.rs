@@ -11,12 +11,12 @@ use skiff_client::{DeleteOptions, ListOptions, Target, WriteOptions};
 use skiff_proto::status::reason;
 use skiff_proto::{FieldSelector, Object, Selector, Status, resource};
 
-use super::removal::{Allowed, Removal, daemon_set, removal};
 use super::{Nodes, cordon, suffix};
 use crate::connect::{Session, explain};
 use crate::duration::GoDuration;
 use crate::out::{errln, outln};
 use crate::verbs::delete;
+use skiff_inspect::drain::{Allowed, Removal, daemon_set, removal};
 
 /// Between tries while a budget refuses.
 const RETRY: Duration = Duration::from_secs(5);

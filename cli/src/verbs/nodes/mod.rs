@@ -1,7 +1,6 @@
 //! What is done to nodes: `cordon`, `uncordon`, `drain`, `taint`.
 
 pub mod drain;
-mod removal;
 pub mod taint;
 
 use std::sync::Arc;

@@ -1,0 +1,54 @@
+//! `console`: serves the web console on loopback, and opens it in a browser.
+
+use clap::Args;
+use skiff_client::rest::Rest;
+use skiff_console::{Cluster, Settings};
+
+use crate::connect::{connect, who};
+use crate::out::{errln, flush, outln};
+use crate::{Global, platform};
+
+#[derive(Debug, Args)]
+pub struct Console {
+    /// Port to listen on, at 127.0.0.1. 0 picks a free port [default: 8090, or a free port if that
+    /// is in use]
+    #[arg(short, long)]
+    port: Option<u16>,
+    /// Only print the sign-in link, without opening a browser
+    #[arg(long)]
+    no_open: bool,
+    /// Reject all changes and shells, whatever the user's permissions are
+    #[arg(long)]
+    read_only: bool,
+}
+
+impl Console {
+    pub async fn run(self, global: &Global) -> anyhow::Result<i32> {
+        skiff_console::Console::check_build()?;
+        let (session, caller) = (connect(global).await?, who(global)?);
+        let rest = Rest::new(&caller.server, &caller.said)?;
+        let settings = Settings {
+            server: caller.server,
+            namespace: session.namespace,
+            has_namespace_flag: session.enforced,
+            read_only: self.read_only,
+        };
+        let cluster = Cluster::new(session.api, rest, session.catalog.infos(), settings);
+        let console = skiff_console::Console::bind(cluster, self.port).await?;
+        outln!(
+            "Open this link to sign in. It works once. Press Ctrl+C to stop the console.\n\n  {}\n",
+            console.link()
+        );
+        flush();
+        if !self.no_open
+            && let Err(error) = platform::open_in_browser(&console.link())
+        {
+            errln!("Cannot open a browser: {error}. Open the link yourself.");
+        }
+        let on_sign_in = |link: &str| {
+            outln!("A browser has signed in. The link for another one is:\n\n  {link}\n");
+            flush();
+        };
+        match console.serve(on_sign_in).await {}
+    }
+}

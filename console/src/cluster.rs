@@ -1,0 +1,93 @@
+//! The connection to the API server, and the kinds that it serves.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use serde::Deserialize;
+use serde_json::Value;
+use skiff_client::grpc::Server;
+use skiff_client::rest::Rest;
+use skiff_client::{Api, ResourceInfo, Target};
+pub(crate) use skiff_inspect::objects::parse_without_managed_fields as parse;
+use skiff_proto::status::reason;
+use skiff_proto::{LabelSelector, Selector, Status};
+
+pub struct Settings {
+    pub server: Server,
+    /// The namespace of the kubeconfig's context, or of `--namespace`.
+    pub namespace: String,
+    /// Start with that namespace, even if the user may see all.
+    pub has_namespace_flag: bool,
+    pub read_only: bool,
+}
+
+pub struct Cluster {
+    pub(crate) api: Arc<dyn Api>,
+    pub(crate) rest: Rest,
+    pub(crate) settings: Settings,
+    kinds: RwLock<Arc<[ResourceInfo]>>,
+}
+
+/// How the page names an object, or a list if `name` is empty.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Address {
+    /// `pods`, `deployments.apps`
+    pub resource: String,
+    #[serde(default)]
+    pub namespace: String,
+    #[serde(default)]
+    pub name: String,
+}
+
+impl Cluster {
+    pub fn new(api: Arc<dyn Api>, rest: Rest, kinds: &[ResourceInfo], settings: Settings) -> Self {
+        Self { api, rest, settings, kinds: RwLock::new(kinds.into()) }
+    }
+
+    pub(crate) fn kinds(&self) -> Arc<[ResourceInfo]> {
+        self.kinds.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) async fn discover(&self) -> Result<(), Status> {
+        let kinds = self.api.discover().await?;
+        *self.kinds.write().unwrap_or_else(PoisonError::into_inner) = kinds.into();
+        Ok(())
+    }
+
+    /// Discovery lists a resource's preferred version first.
+    pub(crate) fn resolve(&self, address: &Address) -> Result<(ResourceInfo, Target), Status> {
+        let kinds = self.kinds();
+        let info = kinds.iter().find(|info| info.resource.group_resource() == address.resource);
+        let info = info.ok_or_else(|| {
+            Status::new(
+                reason::NOT_FOUND,
+                format!("the server has no resource type {:?}", address.resource),
+            )
+        })?;
+        let namespace = if info.namespaced { &address.namespace } else { "" };
+        Ok((info.clone(), Target::one(&info.resource, namespace, &address.name)))
+    }
+
+    pub(crate) async fn get(&self, target: &Target) -> Result<Value, Status> {
+        Ok(parse(&*self.api.get(target).await?))
+    }
+
+    pub(crate) fn check_writable(&self) -> Result<(), Status> {
+        match self.settings.read_only {
+            true => Err(Status::new(reason::FORBIDDEN, "the console was started with --read-only")),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Selects the pods of a workload or a Service. `None` for other objects.
+pub fn pod_selector(object: &Value) -> Option<Selector> {
+    let selector = &object["spec"]["selector"];
+    let selector = match (object["apiVersion"].as_str()?, object["kind"].as_str()?) {
+        ("v1", "Service" | "ReplicationController") => {
+            Selector::from_labels(&Deserialize::deserialize(selector).ok()?)
+        }
+        ("apps/v1" | "batch/v1", _) => LabelSelector::deserialize(selector).ok()?.compile().ok()?,
+        _ => return None,
+    };
+    (!selector.is_empty()).then_some(selector)
+}

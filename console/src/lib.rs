@@ -1,0 +1,19 @@
+//! The server behind `skiff console`. It serves the page on loopback, and computes each view with
+//! the user's own credentials. README.md describes the protocol.
+
+#![allow(clippy::result_large_err)]
+
+mod actions;
+mod assets;
+mod cluster;
+mod edit;
+mod guard;
+mod live;
+mod rights;
+mod secrets;
+mod server;
+mod socket;
+mod views;
+
+pub use cluster::{Cluster, Settings};
+pub use server::{Console, StartError};

@@ -1,0 +1,94 @@
+//! The state of the connection and of the servers. Neither has a watch.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use skiff_client::grpc::{channel, dialer};
+use skiff_client::{ListOptions, ResourceInfo, Target};
+use skiff_inspect::{list, quorum};
+use skiff_proto::Status;
+use skiff_proto::grpc::join::join_client::JoinClient;
+use skiff_proto::grpc::join::{Server, ServersRequest};
+use skiff_proto::resource::{NAMESPACES, PODS};
+use tokio::time::sleep;
+
+use super::{POLL_TIMEOUT, within};
+use crate::cluster::Cluster;
+use crate::live::is_unreadable;
+use crate::rights;
+use crate::socket::Socket;
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// The user, kinds and namespaces. The page shows an error of this view as a lost connection.
+pub async fn send(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
+    let (settings, all_pods) = (&cluster.settings, Target::all(&PODS, ""));
+    let first = async {
+        tokio::try_join!(
+            rights::user_name(cluster),
+            rights::may(cluster, "list", &all_pods),
+            cluster.api.version()
+        )
+    };
+    let (user, sees_all, version) = within(POLL_TIMEOUT, first).await?;
+    loop {
+        let namespaces = within(POLL_TIMEOUT, namespaces(cluster)).await?;
+        let view = json!({
+            "server": settings.server.url,
+            "version": version.version,
+            "user": user,
+            "readOnly": settings.read_only,
+            "namespace": if sees_all && !settings.has_namespace_flag { "" } else { &settings.namespace },
+            "defaultNamespace": settings.namespace,
+            "namespaces": namespaces,
+            "kinds": kinds(&cluster.kinds()),
+        });
+        socket.send(view).await;
+        sleep(INTERVAL).await;
+        within(POLL_TIMEOUT, cluster.discover()).await?;
+    }
+}
+
+/// `None` if the user may not list them.
+async fn namespaces(cluster: &Cluster) -> Result<Option<Vec<String>>, Status> {
+    // The cache also responds without a quorum.
+    let options = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
+    match list::all(&*cluster.api, &Target::all(&NAMESPACES, ""), options).await {
+        Ok((all, _)) => Ok(Some(all.iter().map(|namespace| namespace.name().to_owned()).collect())),
+        Err(status) if is_unreadable(&status) => Ok(None),
+        Err(status) => Err(status),
+    }
+}
+
+fn kinds(served: &[ResourceInfo]) -> Vec<Value> {
+    let mut seen = BTreeSet::new();
+    let listable = served.iter().filter(|info| info.verbs.iter().any(|verb| verb == "list"));
+    let kind = |info: &ResourceInfo| {
+        json!({
+            "resource": info.resource.group_resource(),
+            "group": info.resource.group,
+            "kind": info.kind,
+            "shortNames": info.short_names,
+            "namespaced": info.namespaced,
+            "custom": !info.columns.is_empty(),
+            "verbs": info.verbs,
+            "scalable": info.subresources.iter().any(|subresource| subresource == "scale"),
+        })
+    };
+    listable.filter(|info| seen.insert(info.resource.group_resource())).map(kind).collect()
+}
+
+pub async fn send_servers(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
+    let dialer = dialer(&cluster.settings.server).map_err(Status::internal)?;
+    let mut client = JoinClient::new(channel(dialer));
+    loop {
+        let request = async { client.servers(ServersRequest {}).await.map_err(Status::from) };
+        let servers = within(POLL_TIMEOUT, request).await?.into_inner().servers;
+        let row = |server: &Server| json!({"name": server.name, "version": server.version, "state": quorum::state(server)});
+        let rows: Vec<Value> = servers.iter().map(row).collect();
+        let has_quorum = quorum::spare(&servers).is_some();
+        socket.send(json!({"servers": rows, "hasQuorum": has_quorum, "verdict": quorum::verdict(&servers)})).await;
+        sleep(INTERVAL).await;
+    }
+}

@@ -1,0 +1,143 @@
+//! The subscriptions of the page. Each has a WebSocket, and runs until the page closes it.
+
+mod cluster;
+mod ingress;
+mod list;
+mod logs;
+mod map;
+mod object;
+mod overview;
+mod shell;
+mod trace;
+mod usage;
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use skiff_client::upgraded::{self, Wire};
+use skiff_client::websocket::Speaker;
+use skiff_inspect::objects::Source;
+use skiff_inspect::why::Facts;
+use skiff_proto::{Status, resource};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::cluster::{Address, Cluster};
+use crate::live::Live;
+use crate::socket::Socket;
+
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Deserialize)]
+#[serde(tag = "view", rename_all = "camelCase")]
+pub enum View {
+    Cluster,
+    Servers,
+    Certificates,
+    NodeUsage,
+    Traffic,
+    Overview { namespace: String },
+    Map { namespace: String },
+    Table { list: Address },
+    Object { object: Address },
+    Usage { object: Address },
+    Logs { object: Address, container: String, previous: bool },
+    Shell { object: Address, container: String },
+    Trace(trace::Query),
+}
+
+pub async fn serve(
+    cluster: &Cluster,
+    view: View,
+    connection: impl AsyncRead + AsyncWrite + Send + 'static,
+) {
+    let (sender, mut receiver) = upgraded::open(connection, Wire::WebSocket(Speaker::Server));
+    let socket = &mut Socket::new(sender);
+    if let View::Shell { object, container } = view {
+        return shell::serve(cluster, &object, container, socket, receiver).await;
+    }
+    let sending = async {
+        // The object may be created later, or the server may come back.
+        while let Err(status) = send(cluster, &view, socket).await {
+            socket.error(&status).await;
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    };
+    let closed = async { while let Ok(Some(_)) = receiver.next().await {} };
+    tokio::select! {
+        () = Box::pin(sending) => {}
+        () = closed => {}
+    }
+}
+
+async fn send(cluster: &Cluster, view: &View, socket: &mut Socket) -> Result<(), Status> {
+    match view {
+        View::Cluster => cluster::send(cluster, socket).await,
+        View::Servers => cluster::send_servers(cluster, socket).await,
+        View::Certificates => ingress::send_certificates(cluster, socket).await,
+        View::Traffic => ingress::send_traffic(cluster, socket).await,
+        View::NodeUsage => usage::send_nodes(cluster, socket).await,
+        View::Overview { namespace } => {
+            send_summary(cluster, namespace, socket, overview::build).await
+        }
+        View::Map { namespace } => send_summary(cluster, namespace, socket, map::build).await,
+        View::Table { list } => list::send(cluster, list, socket).await,
+        View::Object { object } => object::send(cluster, object, socket).await,
+        View::Usage { object } => usage::send(cluster, object, socket).await,
+        View::Logs { object, container, previous } => {
+            logs::send(cluster, object, container, *previous, socket).await
+        }
+        View::Trace(query) => trace::send(cluster, query, socket).await,
+        View::Shell { .. } => Ok(()),
+    }
+}
+
+#[derive(Serialize)]
+struct Summary<T> {
+    #[serde(flatten)]
+    content: T,
+    unreadable: Vec<String>,
+}
+
+/// Sends a view that is computed from all workloads of a namespace, or of the cluster.
+async fn send_summary<T: Serialize>(
+    cluster: &Cluster,
+    namespace: &str,
+    socket: &mut Socket,
+    build: fn(Facts<'_>) -> T,
+) -> Result<(), Status> {
+    use resource::*;
+    let namespaced = [
+        PODS,
+        EVENTS,
+        DEPLOYMENTS,
+        REPLICA_SETS,
+        STATEFUL_SETS,
+        DAEMON_SETS,
+        JOBS,
+        CRON_JOBS,
+        SERVICES,
+        ENDPOINT_SLICES,
+        INGRESSES,
+        PERSISTENT_VOLUME_CLAIMS,
+    ];
+    let mut sources: Vec<Source> =
+        namespaced.iter().map(|all| Source::new(all, namespace)).collect();
+    sources.extend(
+        [NODES, NAMESPACES, STORAGE_CLASSES, PERSISTENT_VOLUMES].map(|all| Source::new(&all, "")),
+    );
+    let mut live = Live::new(&cluster.api, &sources);
+    loop {
+        live.changed().await?;
+        let content = build(Facts { objects: &live.objects, now: SystemTime::now() });
+        socket.send(Summary { content, unreadable: live.unreadable_names() }).await;
+    }
+}
+
+/// Limits one round of a view that polls.
+async fn within<T>(
+    limit: Duration,
+    request: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = || Status::unavailable(format!("no response in {} seconds", limit.as_secs()));
+    tokio::time::timeout(limit, request).await.unwrap_or_else(|_| Err(late()))
+}

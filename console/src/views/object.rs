@@ -1,0 +1,142 @@
+//! The details of one object, with the explanation of its problem.
+
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+use skiff_client::{ListOptions, ResourceInfo};
+use skiff_inspect::columns::KindColumns;
+use skiff_inspect::fields::{
+    Reference, is_owned_by, items, name, namespace, selects, text, time, uid,
+};
+use skiff_inspect::goyaml;
+use skiff_inspect::objects::Source;
+use skiff_inspect::why::{self, Facts, Finding, LogTails};
+use skiff_proto::resource::{JOBS, PODS, REPLICA_SETS};
+use skiff_proto::{Resource, Status};
+
+use super::list::Columns;
+use super::overview;
+use crate::cluster::{Address, Cluster, parse, pod_selector};
+use crate::live::{Feed, Live, Update, is_unreadable};
+use crate::secrets;
+use crate::socket::Socket;
+
+const MAX_PODS: usize = 100;
+const MAX_EVENTS: usize = 30;
+
+pub async fn send(cluster: &Cluster, address: &Address, socket: &mut Socket) -> Result<(), Status> {
+    let (info, target) = cluster.resolve(address)?;
+    let mut object = cluster.get(&target).await?;
+    let mut feed = Feed::new(&cluster.api);
+    feed.follow(&target, ListOptions::default());
+    let gone = || Status::not_found(&target.resource, &target.name);
+    let (mut followed, mut live) = (Vec::new(), Live::new(&cluster.api, &[]));
+    let mut logs = LogTails::default();
+    loop {
+        secrets::hide_values(&mut object);
+        let sources = sources(&object, &cluster.kinds());
+        if sources != followed {
+            (live, followed) = (Live::new(&cluster.api, &sources), sources);
+        }
+        if live.is_synced() {
+            let facts = Facts { objects: &live.objects, now: SystemTime::now() };
+            let mut finding = why::explain(facts, &object);
+            if let Some(finding) = &mut finding {
+                logs.add_to(&*cluster.api, finding).await;
+            }
+            socket.send(details(facts, &info, &object, finding, live.unreadable_names())).await;
+        }
+        let updates = tokio::select! {
+            updates = feed.next() => updates,
+            changed = live.changed() => changed.map(|()| Vec::new())?,
+        };
+        for (_, update) in updates {
+            match update {
+                Update::Listed(found) => object = parse(found.first().ok_or_else(gone)?),
+                Update::Put(changed) => object = parse(&changed),
+                Update::Removed(_) => return Err(gone()),
+                // The user may get the object, but not list it.
+                Update::Failed(status) if is_unreadable(&status) => {
+                    object = cluster.get(&target).await?
+                }
+                Update::Failed(_) => {}
+            }
+        }
+    }
+}
+
+fn is_node(object: &Value) -> bool {
+    object["apiVersion"] == "v1" && object["kind"] == "Node"
+}
+
+fn sources(object: &Value, served: &[ResourceInfo]) -> Vec<Source> {
+    let mut sources = why::sources(object, served);
+    if is_node(object) && sources.iter().all(|source| source.target.resource != PODS) {
+        sources.push(Source::new(&PODS, "").with("spec.nodeName", name(object)));
+    }
+    sources
+}
+
+fn details(
+    facts: Facts<'_>,
+    info: &ResourceInfo,
+    object: &Value,
+    finding: Option<Finding>,
+    unreadable: Vec<String>,
+) -> Value {
+    let (metadata, spec) = (&object["metadata"], &object["spec"]);
+    let columns = Columns::new(KindColumns::of(info), true);
+    let owner = |owner: &Value| Reference::new(owner, namespace(object), text(owner, &["name"]));
+    let condition = |condition: &Value| {
+        ["type", "status", "reason", "message"].map(|key| text(condition, &[key]).to_owned())
+    };
+    let mut pods: Vec<_> =
+        pods(facts, object).into_iter().map(|pod| (why::pod_state(facts, pod), pod)).collect();
+    pods.sort_by_key(|(state, _)| *state);
+    let pod = |(state, pod): &(why::PodState, &Value)| json!({"object": Reference::to(pod), "state": state, "node": pod["spec"]["nodeName"]});
+    let is_pod = info.resource == PODS;
+    let pod_spec = if is_pod {
+        spec
+    } else {
+        pods.first().map_or(&spec["template"]["spec"], |(_, pod)| &pod["spec"])
+    };
+    let containers = ["containers", "initContainers", "ephemeralContainers"]
+        .iter()
+        .flat_map(|list| items(&pod_spec[list]));
+    let keys = object["data"].as_object().filter(|_| secrets::is_secret(object));
+    json!({
+        "uid": uid(object),
+        "created": time(&metadata["creationTimestamp"]).map(|at| at.unix()),
+        "labels": metadata["labels"],
+        "annotations": metadata["annotations"],
+        "owners": items(&metadata["ownerReferences"]).iter().map(owner).collect::<Vec<_>>(),
+        "summary": columns.names().into_iter().zip(columns.cells(object, facts.now)).collect::<Vec<_>>(),
+        "conditions": items(&object["status"]["conditions"]).iter().map(condition).collect::<Vec<_>>(),
+        "checked": why::has_checks(object),
+        "finding": finding,
+        "events": facts.objects.events(object).into_iter().take(MAX_EVENTS).map(overview::event).collect::<Vec<_>>(),
+        "pods": pods.iter().take(MAX_PODS).map(pod).collect::<Vec<_>>(),
+        "podCount": pods.len(),
+        "hasLogs": is_pod || pod_selector(object).is_some(),
+        "containers": containers.map(|container| text(container, &["name"])).collect::<Vec<_>>(),
+        "replicas": spec["replicas"].as_u64(),
+        "port": spec["ports"][0]["port"].as_u64(),
+        "unschedulable": spec["unschedulable"] == true,
+        "secretKeys": keys.map(|data| data.keys().collect::<Vec<_>>()),
+        "yaml": goyaml::text(object),
+        "unreadable": unreadable,
+    })
+}
+
+/// The pods that run on a node, that a Service selects, or that belong to a workload.
+fn pods<'a>(facts: Facts<'a>, object: &'a Value) -> Vec<&'a Value> {
+    let list = |resource: &Resource| facts.objects.list(resource, namespace(object));
+    let owned = list(&REPLICA_SETS).chain(list(&JOBS)).filter(|other| is_owned_by(other, object));
+    let owners: Vec<&Value> = owned.chain([object]).collect();
+    let belongs = |pod: &&Value| match text(object, &["kind"]) {
+        "Node" => pod["spec"]["nodeName"] == name(object),
+        "Service" => selects(object, pod),
+        _ => owners.iter().any(|owner| is_owned_by(pod, owner)),
+    };
+    list(&PODS).filter(belongs).collect()
+}

@@ -1,0 +1,127 @@
+//! Reads the fields of parsed objects. A missing or malformed field reads as empty.
+
+use serde::Serialize;
+use serde_json::Value;
+use skiff_proto::Timestamp;
+
+/// The annotation in which `apply` keeps the manifest, for the next time.
+pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// Identifies an object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Reference {
+    pub api_version: String,
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+}
+
+impl Reference {
+    pub fn to(object: &Value) -> Self {
+        Self::new(object, namespace(object), name(object))
+    }
+
+    /// `typed` is anything with an `apiVersion` and a `kind`, such as an owner reference.
+    pub fn new(typed: &Value, namespace: &str, name: &str) -> Self {
+        Self {
+            api_version: text(typed, &["apiVersion"]).to_owned(),
+            kind: text(typed, &["kind"]).to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+}
+
+/// A text at a path of keys, or nothing.
+pub fn text<'a>(object: &'a Value, path: &[&str]) -> &'a str {
+    path.iter()
+        .try_fold(object, |value, key| value.get(key))
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+}
+
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub fn number(value: &Value) -> i64 {
+    value.as_i64().unwrap_or(0)
+}
+
+pub fn time(value: &Value) -> Option<Timestamp> {
+    Timestamp::parse(value.as_str()?)
+}
+
+pub fn name(object: &Value) -> &str {
+    text(object, &["metadata", "name"])
+}
+
+pub fn namespace(object: &Value) -> &str {
+    text(object, &["metadata", "namespace"])
+}
+
+pub fn uid(object: &Value) -> &str {
+    text(object, &["metadata", "uid"])
+}
+
+pub fn is_terminating(object: &Value) -> bool {
+    object["metadata"]["deletionTimestamp"].is_string()
+}
+
+/// True for a pod whose containers will not run again.
+pub fn has_ended(pod: &Value) -> bool {
+    matches!(text(pod, &["status", "phase"]), "Succeeded" | "Failed")
+}
+
+/// The condition of this type, if it has this status.
+pub fn condition<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a Value> {
+    let mut conditions = items(&object["status"]["conditions"]).iter();
+    conditions.find(|condition| condition["type"] == kind && condition["status"] == status)
+}
+
+pub fn is_ready(object: &Value) -> bool {
+    condition(object, "Ready", "True").is_some()
+}
+
+/// The owner reference with `controller: true`.
+pub fn controller(object: &Value) -> Option<&Value> {
+    items(&object["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true)
+}
+
+pub fn is_owned_by(object: &Value, owner: &Value) -> bool {
+    let mut owners = items(&object["metadata"]["ownerReferences"]).iter();
+    owners.any(|reference| reference["uid"] == uid(owner))
+}
+
+/// Whether a Service's selector matches a pod or a pod template. An empty one matches nothing.
+pub fn selects(service: &Value, pod: &Value) -> bool {
+    let labels = &pod["metadata"]["labels"];
+    service["spec"]["selector"].as_object().is_some_and(|selector| {
+        !selector.is_empty() && selector.iter().all(|(key, value)| labels[key] == *value)
+    })
+}
+
+/// The Service backends of an Ingress, each with a `name` and a `port`.
+pub fn backends(ingress: &Value) -> impl Iterator<Item = &Value> {
+    let paths = items(&ingress["spec"]["rules"]).iter().flat_map(|r| items(&r["http"]["paths"]));
+    let all = paths.map(|path| &path["backend"]).chain([&ingress["spec"]["defaultBackend"]]);
+    all.filter_map(|backend| backend.get("service"))
+}
+
+/// When an Event last occurred.
+pub fn last_seen(event: &Value) -> Option<Timestamp> {
+    let times = [
+        &event["series"]["lastObservedTime"],
+        &event["lastTimestamp"],
+        &event["eventTime"],
+        &event["metadata"]["creationTimestamp"],
+    ];
+    times.into_iter().find_map(time)
+}
+
+/// `app=web,tier=front`
+pub fn pairs(map: &Value) -> String {
+    let pair = |(key, value): (&String, &Value)| format!("{key}={}", text(value, &[]));
+    map.as_object().into_iter().flatten().map(pair).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,92 @@
+//! `trace`: the way of a request, hop by hop, as objects and kernels have it now, and where and why it ends.
+//!
+//! ```text
+//! target   what is asked for            (pure)
+//! world    objects, and what nodes say
+//! host, url, service                    the ways there are
+//! endpoints, ingress, packet, container what decides at a stage (pure)
+//! live, follow                          a real packet; again when something changes
+//! story -> text, svg, JSON              (pure)
+//! ```
+
+mod container;
+mod endpoints;
+mod follow;
+mod host;
+mod ingress;
+mod live;
+mod packet;
+mod service;
+mod story;
+pub mod svg;
+mod target;
+pub mod text;
+mod traffic;
+mod url;
+mod world;
+
+use std::sync::Arc;
+
+use skiff_client::Api;
+
+pub use follow::Changes;
+pub use story::Story;
+pub use traffic::traffic;
+
+use target::{From, To};
+use world::World;
+
+/// What to trace.
+pub struct Request {
+    way: (Option<From>, To),
+    /// For the objects that are named without one.
+    namespace: String,
+    /// Whether to send a real packet too.
+    live: bool,
+}
+
+impl Request {
+    /// `words` is `[SOURCE] DESTINATION`, as on the command line.
+    pub fn parse(
+        words: &[String],
+        from: Option<&str>,
+        namespace: &str,
+        live: bool,
+    ) -> anyhow::Result<Self> {
+        let way = target::parse(words, from)?;
+        anyhow::ensure!(
+            !live || !matches!(way.0, Some(From::Address(_))),
+            "--live cannot send from an arbitrary address: set --from to pod/NAME, node/NAME or outside"
+        );
+        Ok(Self { way, namespace: namespace.to_owned(), live })
+    }
+
+    /// Watches the objects that the path depends on.
+    pub fn changes(&self, api: &Arc<dyn Api>) -> Changes {
+        let is_https = matches!(&self.way.1, To::Url(url) if url.is_https);
+        Changes::watch(api, &target::namespaces(&self.way, &self.namespace), is_https)
+    }
+
+    pub async fn trace(&self, api: &Arc<dyn Api>) -> anyhow::Result<Story> {
+        let (from, to) = (self.way.0.clone(), &self.way.1);
+        let world = World::look(api, &self.namespace).await?;
+        let mut story = match to {
+            To::Url(url) => match from {
+                // It may know the name otherwise than we do.
+                Some(From::Pod(_)) => host::to_url(&world, url, from).await?,
+                from => url::trace(&world, url, from.unwrap_or(From::Outside), None).await?,
+            },
+            To::Host(host) => host::trace(&world, host, from).await?,
+            To::Name(name) => return host::look_up(&world, name, from).await,
+            To::Service { name, port } => {
+                service::to_service(&world, name, port, None, from).await?
+            }
+            To::Pod { name, port } => service::to_pod(&world, name, *port, None, from).await?,
+        };
+        if self.live {
+            live::send(&world, &mut story).await;
+        }
+        story.qualify();
+        Ok(story)
+    }
+}

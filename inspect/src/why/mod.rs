@@ -1,0 +1,67 @@
+//! Explains why an object is not healthy, as a chain of causes that ends in a fix.
+//!
+//! `sources` names the lists that an explanation needs, and `explain` reads them. Only `gather`
+//! does I/O.
+
+mod claim;
+mod container;
+mod deletion;
+mod finding;
+mod gather;
+mod node;
+mod pod;
+mod render;
+mod scheduling;
+mod service;
+mod sources;
+#[cfg(test)]
+mod tests;
+mod workload;
+
+use std::time::SystemTime;
+
+use serde_json::Value;
+
+use crate::fields::{is_terminating, text};
+use crate::objects::Objects;
+pub use finding::{ContainerLog, Finding};
+pub use gather::{LogTails, gather};
+pub use pod::{PodState, state as pod_state};
+pub use render::render;
+pub use sources::sources;
+
+/// What an explanation is based on.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    pub objects: &'a Objects,
+    pub now: SystemTime,
+}
+
+type Check = fn(Facts<'_>, &Value) -> Option<Finding>;
+
+fn check_for(object: &Value) -> Option<Check> {
+    Some(match (text(object, &["apiVersion"]), text(object, &["kind"])) {
+        ("v1", "Pod") => pod::explain,
+        ("v1", "Node") => node::explain,
+        ("v1", "PersistentVolumeClaim") => claim::explain,
+        ("v1", "Service") => service::explain,
+        ("networking.k8s.io/v1", "Ingress") => service::explain_ingress,
+        ("apps/v1", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet") => workload::explain,
+        ("batch/v1", "Job") => workload::explain_job,
+        ("batch/v1", "CronJob") => workload::explain_cron_job,
+        _ => return None,
+    })
+}
+
+/// False for the kinds of which only a stuck deletion can be explained.
+pub fn has_checks(object: &Value) -> bool {
+    check_for(object).is_some()
+}
+
+/// `None` if nothing is wrong with the object.
+pub fn explain(facts: Facts<'_>, object: &Value) -> Option<Finding> {
+    match is_terminating(object) {
+        true => Some(deletion::explain(facts, object)),
+        false => check_for(object)?(facts, object),
+    }
+}

@@ -1,0 +1,157 @@
+//! The cases that depend on time, or that a test cluster cannot easily produce. The others are in
+//! `console/web/tests/why.test.mjs`.
+
+use std::time::Duration;
+
+use serde_json::json;
+use skiff_proto::resource::{
+    DEPLOYMENTS, ENDPOINT_SLICES, EVENTS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, STORAGE_CLASSES,
+};
+use skiff_proto::{Object, Resource, Timestamp};
+
+use super::*;
+
+const START: &str = "2026-01-01T12:00:00Z";
+
+fn object(kind: &str, name: &str, mut fields: Value) -> Value {
+    fields["apiVersion"] = if kind == "Deployment" { "apps/v1" } else { "v1" }.into();
+    fields["kind"] = kind.into();
+    for (key, value) in [("name", name), ("uid", name), ("creationTimestamp", START)] {
+        fields["metadata"][key] = value.into();
+    }
+    if !matches!(kind, "Node" | "StorageClass") {
+        fields["metadata"]["namespace"] = "shop".into();
+    }
+    fields
+}
+
+fn event(about: &str, reason: &str, message: &str) -> (Resource, Value) {
+    let about = json!({"namespace": "shop", "name": about, "uid": about});
+    (
+        EVENTS,
+        object(
+            "Event",
+            reason,
+            json!({"involvedObject": about, "reason": reason, "message": message}),
+        ),
+    )
+}
+
+/// A pod with one container that has run since `START`, and is not ready.
+fn unready_pod(mut container: Value, mut status: Value) -> Value {
+    container["name"] = "app".into();
+    status["name"] = "app".into();
+    status["state"] = json!({"running": {"startedAt": START}});
+    let spec = json!({"nodeName": "n1", "restartPolicy": "Always", "containers": [container]});
+    let status = json!({"phase": "Running", "containerStatuses": [status]});
+    object(
+        "Pod",
+        "web",
+        json!({"metadata": {"labels": {"app": "web"}}, "spec": spec, "status": status}),
+    )
+}
+
+/// Compares the chain at some seconds after `START`. A failure is marked with `!`.
+#[track_caller]
+fn check(subject: &Value, others: &[(Resource, Value)], seconds: u64, expected: &str) {
+    let mut objects = Objects::default();
+    [PODS, ENDPOINT_SLICES].iter().for_each(|resource| objects.replace(resource, []));
+    for (resource, other) in others {
+        objects.put(resource, &Object::from_json(other.to_string().into()).expect("an object"));
+    }
+    let now = Timestamp::parse(START).expect("a time").system_time() + Duration::from_secs(seconds);
+    let finding = explain(Facts { objects: &objects, now }, subject).expect("a finding");
+    let link = |link: &&Finding| {
+        format!("{}{} {}", if link.in_progress { "" } else { "!" }, link.object.name, link.summary)
+    };
+    assert_eq!(finding.flatten().iter().map(link).collect::<Vec<_>>().join(" > "), expected);
+}
+
+#[test]
+fn a_slow_start_fails_only_after_the_time_that_its_probes_allow() {
+    let events = [event("web", "Unhealthy", "Readiness probe failed: connection refused")];
+    let summary = "web fails the readiness probe of its container app";
+    let pod = unready_pod(json!({"readinessProbe": {}}), json!({}));
+    check(&pod, &events, 50, summary);
+    check(&pod, &events, 70, &format!("!{summary}"));
+    let probes = json!({"readinessProbe": {}, "startupProbe": {"periodSeconds": 10, "failureThreshold": 30}});
+    check(&unready_pod(probes, json!({"started": true})), &events, 300, summary);
+}
+
+#[test]
+fn a_restart_after_a_long_run_is_not_a_crash_loop() {
+    let restarted = |started_at: &str| {
+        let last =
+            json!({"terminated": {"exitCode": 255, "startedAt": started_at, "finishedAt": START}});
+        unready_pod(json!({}), json!({"restartCount": 5, "lastState": last}))
+    };
+    check(&restarted("2025-12-01T00:00:00Z"), &[], 5, "web is starting");
+    check(
+        &restarted("2026-01-01T11:59:58Z"),
+        &[],
+        5,
+        "!web has a container, app, that exits with code 255",
+    );
+}
+
+#[test]
+fn a_failed_pod_does_not_blame_its_sidecar() {
+    let ended = |name, code| json!([{"name": name, "state": {"terminated": {"exitCode": code}}}]);
+    let spec = json!({"nodeName": "n1", "initContainers": [{"name": "proxy", "restartPolicy": "Always"}], "containers": [{"name": "app"}]});
+    let status = json!({"phase": "Failed", "initContainerStatuses": ended("proxy", 143), "containerStatuses": ended("app", 2)});
+    let pod = object("Pod", "task", json!({"spec": spec, "status": status}));
+    check(&pod, &[], 5, "!task has a container, app, that exits with code 2");
+}
+
+#[test]
+fn an_external_provisioner_gets_time() {
+    let claim =
+        object("PersistentVolumeClaim", "data", json!({"spec": {"storageClassName": "disk"}}));
+    let class = object("StorageClass", "disk", json!({"provisioner": "a.test"}));
+    let others = [(STORAGE_CLASSES, class), event("data", "ExternalProvisioning", "")];
+    check(&claim, &others, 30, "data waits for the provisioner a.test");
+    check(&claim, &others, 300, "!data waits for the provisioner a.test");
+}
+
+#[test]
+fn a_service_is_explained_by_its_workload() {
+    let ports = json!([{"port": 9090, "targetPort": "metrics"}, {"port": 80, "targetPort": 8080}]);
+    let service =
+        object("Service", "front", json!({"spec": {"selector": {"app": "web"}, "ports": ports}}));
+    let starting = [(PODS, unready_pod(json!({}), json!({})))];
+    check(&service, &starting, 5, "front has no ready endpoints > web is starting");
+    let spec = json!({"replicas": 0, "template": {"metadata": {"labels": {"app": "web"}}}});
+    let stopped = [(DEPLOYMENTS, object("Deployment", "web", json!({"spec": spec})))];
+    check(&service, &stopped, 5, "front has no ready endpoints > web is scaled to 0");
+}
+
+#[test]
+fn a_claim_waits_for_its_pod_which_waits_for_its_node() {
+    let metadata =
+        json!({"deletionTimestamp": START, "finalizers": ["kubernetes.io/pvc-protection"]});
+    let claim = object("PersistentVolumeClaim", "data", json!({"metadata": metadata}));
+    let spec =
+        json!({"nodeName": "n1", "volumes": [{"persistentVolumeClaim": {"claimName": "data"}}]});
+    let pod = object(
+        "Pod",
+        "web",
+        json!({"metadata": {"deletionTimestamp": "2026-01-01T12:00:30Z"}, "spec": spec}),
+    );
+    let mut others = vec![(PERSISTENT_VOLUME_CLAIMS, claim.clone()), (PODS, pod)];
+    check(
+        &claim,
+        &others,
+        20,
+        "data waits for the pods that use it to be deleted > web is shutting down",
+    );
+    others.push((NODES, object("Node", "n1", json!({}))));
+    let chain = "!data waits for the pods that use it to be deleted > !web cannot be deleted while its node is not ready";
+    check(&claim, &others, 20, &format!("{chain} > !n1 has stopped reporting"));
+}
+
+#[test]
+fn control_characters_do_not_reach_the_terminal() {
+    let finding =
+        Finding::new(&object("Pod", "web", json!({})), "fails").evidence(["\u{1b}[2Ja\rb"]);
+    assert_eq!(render(&finding), "Pod web fails\n   [2Ja b\n");
+}
