@@ -31,8 +31,11 @@ run=(iptables nftables iproute2 conntrack ca-certificates)
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
 build=(protobuf-compiler libprotobuf-dev gcc libc6-dev)
-dist=(binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
-test=("${dist[@]}" createrepo-c dnf lintian rpm bind9-dnsutils busybox-static curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
+# For the console's page. A Node.js from another source includes npm, and conflicts with Debian's.
+page=()
+command -v npm >/dev/null || page=(nodejs npm)
+dist=("${page[@]}" binutils mmdebstrap debian-archive-keyring python3-venv xz-utils)
+test=("${dist[@]}" createrepo-c dnf lintian rpm bind9-dnsutils busybox-static chromium curl dnsmasq-base dnsperf docker-registry cpio e2fsprogs etcd-client etcd-server kmod nghttp2-client containernetworking-plugins python3 python3-grpcio python3-venv python3-websockets iputils-ping musl-tools openssl procps redis-server shellcheck systemd vagrant)
 peers=(haproxy ipvsadm nginx unbound)
 # The services that the test and benchmark packages would enable at boot, where they take skiff's ports.
 declare -A units=([docker-registry]=docker-registry [etcd-server]=etcd [redis-server]=redis-server [haproxy]=haproxy [ipvsadm]=ipvsadm [nginx]=nginx [unbound]=unbound)
@@ -300,7 +303,7 @@ for arg in "$@"; do
     case "$arg" in
         --build) wanted+=("${build[@]}") ;;
         --rust) wanted+=(cargo-web rust-web-clippy rustfmt-web) ;;
-        --demo) wanted+=("${build[@]}" busybox-static curl python3) ;;
+        --demo) wanted+=("${build[@]}" "${page[@]}" busybox-static curl python3) ;;
         --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
         --test) wanted+=("${build[@]}" "${test[@]}") programs+=(etcd) ;;
         --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;

@@ -53,6 +53,7 @@ for architecture in "$@"; do
 done
 deploy/install.sh --dist
 use_zigbuild
+console/build.sh
 mkdir -p "$output"
 for architecture in "$@"; do
     triple=${triples[$architecture]}

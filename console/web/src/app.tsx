@@ -1,0 +1,78 @@
+// The session, the connection's state, and the choice of view.
+
+import type { JSX } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { type Session, signIn, useView } from "./api";
+import { ClusterContext } from "./cluster";
+import { href, useRoute } from "./router";
+import type { Cluster, Problem } from "./types";
+import { Empty, Loading, Page } from "./ui/basics";
+import { Frame } from "./ui/frame";
+import { KindList } from "./views/kinds";
+import { MapView } from "./views/map";
+import { ObjectView } from "./views/object";
+import { Overview } from "./views/overview";
+import { TableView } from "./views/table";
+import { TraceView } from "./views/trace";
+
+function route([view, resource, namespace, name]: string[]): JSX.Element {
+  if (!view) return <Overview />;
+  if (view === "map") return <MapView />;
+  if (view === "trace") return <TraceView />;
+  if (view === "objects" && !resource) return <KindList />;
+  if (view === "objects" && resource && !name) return <TableView key={resource} resource={resource} />;
+  if (view === "objects" && resource && namespace) {
+    const object = { resource, namespace: namespace === "-" ? "" : namespace, name };
+    return <ObjectView key={location.pathname} object={object} />;
+  }
+  return (
+    <Page title="Not found">
+      <Empty title="There is no such page">
+        <a href={href("/")}>Go to the overview</a>
+      </Empty>
+    </Page>
+  );
+}
+
+function ConnectionBanner({ error }: { error: Problem }): JSX.Element {
+  const title = error.code === 0 ? "The console has stopped." : "Cannot reach the API server.";
+  return (
+    <div class="banner" role="alert">
+      <strong>{title}</strong> Showing the last known state, and reconnecting. <span>{error.message}</span>
+    </div>
+  );
+}
+
+export function App(): JSX.Element {
+  const path = useRoute();
+  const [session, setSession] = useState<Session>();
+  const { data: cluster, error } = useView<Cluster>(session && session !== "missing" ? { view: "cluster" } : null);
+  const isDisconnected = error?.code === 0;
+  useEffect(() => {
+    const check = (): void => void signIn().then(setSession);
+    // A WebSocket does not say why it failed. A console that was started again has a new session.
+    const timer = isDisconnected ? setInterval(check, 2000) : undefined;
+    check();
+    addEventListener("hashchange", check);
+    addEventListener("storage", check);
+    return () => {
+      clearInterval(timer);
+      removeEventListener("hashchange", check);
+      removeEventListener("storage", check);
+    };
+  }, [isDisconnected]);
+
+  if (session === "missing") {
+    return (
+      <Empty title="You are not signed in">
+        Each sign-in link works once. Open the latest link that <code>skiff console</code> has printed in your terminal.
+      </Empty>
+    );
+  }
+  if (!cluster) return error ? <Empty title="Cannot reach the cluster">{error.message}</Empty> : <Loading />;
+  return (
+    <ClusterContext.Provider value={cluster}>
+      <Frame banner={error && <ConnectionBanner error={error} />}>{route(path)}</Frame>
+    </ClusterContext.Provider>
+  );
+}

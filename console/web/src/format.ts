@@ -1,0 +1,38 @@
+// Numbers and times as text.
+
+/** The time since a Unix timestamp in seconds: `45s`, `12m`, `3h`, `20d`. */
+export function age(time: number | null): string {
+  if (time === null) return "";
+  const seconds = Math.max(0, Date.now() / 1000 - time);
+  if (seconds < 120) return `${Math.floor(seconds)}s`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)}m`;
+  return seconds < 172800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86400)}d`;
+}
+
+export function short(value: number): string {
+  return value >= 100 ? Math.round(value).toLocaleString("en") : String(Number(value.toPrecision(2)));
+}
+
+export function bytes(value: number): string {
+  return value >= 2 ** 30 ? `${short(value / 2 ** 30)} GiB` : `${short(value / 2 ** 20)} MiB`;
+}
+
+export function cores(value: number): string {
+  return value >= 1 ? short(value) : `${short(value * 1000)}m`;
+}
+
+/** `1 pod`, `2 pods` */
+export function count(number: number, noun: string): string {
+  return `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
+}
+
+export function plural(kind: string): string {
+  if (kind.endsWith("ss")) return `${kind}es`;
+  return kind.endsWith("s") ? kind : `${kind.replace(/([^aeiou])y$/, "$1ie")}s`;
+}
+
+/** `CLUSTER-IP` becomes `Cluster-IP`. */
+export function heading(column: string): string {
+  const lower = column.toLowerCase().replace(/\b(ips?|cpu|url|cidrs?)\b/g, (word) => word.toUpperCase());
+  return lower.charAt(0).toUpperCase() + lower.slice(1);
+}

@@ -1,0 +1,81 @@
+// The messages of the console's server. The Rust code in console/src/views defines them.
+
+export type Problem = { code: number; message: string };
+export type Message<T> = { data: T } | { error: Problem };
+
+/** An object, or a list if it has no name. `resource` is `pods` or `deployments.apps`. */
+export type Address = { resource: string; namespace: string; name?: string };
+export type Reference = { apiVersion: string; kind: string; namespace: string; name: string };
+
+export type Kind = {
+  resource: string;
+  group: string;
+  kind: string;
+  shortNames: string[];
+  namespaced: boolean;
+  custom: boolean;
+  verbs: string[];
+  scalable: boolean;
+};
+
+export type Cluster = {
+  server: string;
+  version: string;
+  user: string;
+  readOnly: boolean;
+  /** The namespace to start with. Empty means all. */
+  namespace: string;
+  defaultNamespace: string;
+  namespaces: string[] | null;
+  kinds: Kind[];
+};
+
+export type Finding = {
+  object: Reference;
+  summary: string;
+  evidence: string[];
+  fix: string;
+  inProgress: boolean;
+  alike: number;
+  log?: { container: string; previous: boolean; lines: string[] };
+  causes: Finding[];
+};
+
+export type PodState = "failing" | "starting" | "terminating" | "ready" | "completed";
+export type Health = PodState | "unready" | "";
+export type Amounts = { cpu: number; memory: number };
+
+export type ClusterEvent = {
+  object: Reference;
+  warning: boolean;
+  reason: string;
+  message: string;
+  count: number;
+  time: number | null;
+};
+
+export type Details = {
+  uid: string;
+  created: number | null;
+  labels: Record<string, string> | null;
+  annotations: Record<string, string> | null;
+  owners: Reference[];
+  summary: [string, string][];
+  conditions: [type: string, status: string, reason: string, message: string][];
+  /** False if only a stuck deletion can be explained for this kind. */
+  checked: boolean;
+  finding: Finding | null;
+  events: ClusterEvent[];
+  pods: { object: Reference; state: PodState; node: string | null }[];
+  podCount: number;
+  hasLogs: boolean;
+  containers: string[];
+  replicas: number | null;
+  port: number | null;
+  unschedulable: boolean;
+  secretKeys: string[] | null;
+  yaml: string;
+  unreadable: string[];
+};
+
+export type Right = "logs" | "update" | "patch" | "delete" | "scale" | "exec" | "evict";

@@ -1,0 +1,257 @@
+// The map: Ingress, Service and workload from left to right, then the pods on each node.
+
+import type { ComponentChildren, JSX } from "preact";
+import { useView } from "../api";
+import { useNamespace } from "../cluster";
+import { count, short } from "../format";
+import { href, objectHref } from "../router";
+import type { PodState, Reference } from "../types";
+import { Badge, Dot, Empty, ObjectLink, Page, SearchBox, searchFilter, show, Unreadable } from "../ui/basics";
+import { Icon } from "../ui/icon";
+
+type Column = { nodes: number; name: string; ready: boolean; cordoned: boolean };
+type PodGroup = { column: number; state: PodState; outdated: boolean; count: number; names: string[] };
+type Card = {
+  object: Reference;
+  detail: string;
+  problem: string;
+  inProgress: boolean;
+  trace: string;
+  links: number[];
+  groups: PodGroup[];
+};
+type App = { ingresses: Card[]; services: Card[]; workloads: Card[] };
+type ClusterMap = { columns: Column[]; apps: App[]; unreadable: string[] };
+type Traffic = Record<string, { requests: number; errors: number }>;
+
+/** The height of a card with its margin, as in map.css. Lines are drawn without measuring the page. */
+const ROW_PIXELS = 84;
+
+function cards({ ingresses, services, workloads }: App): Card[] {
+  return [...ingresses, ...services, ...workloads];
+}
+
+function health({ problem, inProgress }: Card): PodState {
+  if (!problem) return "ready";
+  return inProgress ? "starting" : "failing";
+}
+
+function columnName({ nodes, name }: Column, isOnly: boolean): string {
+  if (nodes === 0) return "Not scheduled";
+  return nodes === 1 && name ? name : count(nodes, isOnly ? "node" : "other node");
+}
+
+function CardView({ card, children }: { card: Card; children?: ComponentChildren }): JSX.Element {
+  const { object, detail, problem, trace } = card;
+  return (
+    <div class={`card ${health(card)}`} data-kind={object.kind}>
+      <ObjectLink to={object} class="stop">
+        <span class="kind">
+          {object.kind}
+          {children}
+        </span>
+        <strong title={object.name}>{object.name}</strong>
+        <span class="detail" title={`${detail}\n${problem}`}>
+          {(object.kind === "Ingress" && card.links.length > 0 ? "" : problem) || detail}
+        </span>
+      </ObjectLink>
+      {trace && (
+        <a
+          class="to-trace"
+          href={href("/trace", { to: trace })}
+          title="Trace a request"
+          aria-label={`Trace ${object.kind} ${object.name}`}
+        >
+          <Icon name="trace" />
+        </a>
+      )}
+    </div>
+  );
+}
+
+function Lines({ from, to, isBusy }: { from: Card[]; to: Card[]; isBusy?: (card: Card) => boolean }): JSX.Element {
+  const height = Math.max(from.length, to.length) * ROW_PIXELS;
+  const middle = (row: number): number => (row + 0.5) * ROW_PIXELS;
+  return (
+    <svg class="lines" viewBox={`0 0 40 ${height}`} height={height} preserveAspectRatio="none" aria-hidden="true">
+      {from.flatMap((card, row) =>
+        card.links.map((link) => (
+          <path
+            key={`${row} ${link}`}
+            class={`${health(card) === "failing" && health(to[link] ?? card) === "failing" ? "broken" : ""} ${isBusy?.(card) ? "busy" : ""}`}
+            d={`M0 ${middle(row)}C22 ${middle(row)} 18 ${middle(link)} 40 ${middle(link)}`}
+          />
+        )),
+      )}
+    </svg>
+  );
+}
+
+function Pods({ group, owner }: { group: PodGroup; owner: Reference }): JSX.Element {
+  const { state, outdated, names } = group;
+  const style = `pod ${state} ${outdated ? "outdated" : ""}`;
+  const note = `${state}${outdated ? ", previous version" : ""}`;
+  if (group.count > names.length) {
+    return (
+      <ObjectLink to={owner} class={`${style} folded`}>
+        {group.count} {note.replace(", previous version", ", old")}
+      </ObjectLink>
+    );
+  }
+  const link = (name: string): string => objectHref({ resource: "pods", namespace: owner.namespace, name });
+  return (
+    <>
+      {names.map((name) => (
+        <a key={name} class={style} href={link(name)} title={`${name}: ${note}`}>
+          <span class="hidden">
+            {name}: {note}
+          </span>
+        </a>
+      ))}
+    </>
+  );
+}
+
+function AppView({ app, columns, traffic }: { app: App; columns: Column[]; traffic?: Traffic }): JSX.Element {
+  const { ingresses, services, workloads } = app;
+  const rates = ({ object }: Card): Traffic[string] | undefined =>
+    traffic && (traffic[`${object.namespace}/${object.name}`] ?? { requests: 0, errors: 0 });
+  const rate = (card: Card): ComponentChildren => {
+    const { requests, errors } = rates(card) ?? {};
+    if (requests === undefined) return null;
+    return (
+      <span class={errors ? "rate errors" : "rate"}>
+        {short(requests)} req/s{errors ? `, ${short((100 * errors) / requests)}% 5xx` : ""}
+      </span>
+    );
+  };
+  const rows = Math.max(ingresses.length, services.length, workloads.length);
+  return (
+    <div class="app" style={{ containIntrinsicHeight: `auto ${rows * ROW_PIXELS}px` }}>
+      <div>
+        {ingresses.map((card) => (
+          <CardView key={card.object.name} card={card}>
+            {rate(card)}
+          </CardView>
+        ))}
+      </div>
+      <Lines from={ingresses} to={services} isBusy={(card) => Boolean(rates(card)?.requests)} />
+      <div>
+        {services.map((card) => (
+          <CardView key={card.object.name} card={card} />
+        ))}
+      </div>
+      <Lines from={services} to={workloads} />
+      <div class="placed">
+        {workloads.map((card) => (
+          <div key={`${card.object.kind} ${card.object.name}`} class="workload">
+            <CardView card={card} />
+            {columns.map((column, at) => (
+              <div
+                key={`${column.nodes} ${column.name}`}
+                class={column.ready || column.nodes !== 1 ? "cell" : "cell down"}
+                data-node={columnName(column, false)}
+              >
+                {card.groups
+                  .filter((group) => group.column === at)
+                  .map((group) => (
+                    <Pods key={`${group.state} ${group.outdated}`} group={group} owner={card.object} />
+                  ))}
+              </div>
+            ))}
+          </div>
+        ))}
+      </div>
+    </div>
+  );
+}
+
+function ColumnHead({ column, isOnly }: { column: Column; isOnly: boolean }): JSX.Element {
+  const { nodes, name, ready, cordoned } = column;
+  return (
+    <div class="node-head">
+      {nodes > 0 && <Dot state={ready ? "ready" : "failing"} />}
+      {name ? (
+        <a href={objectHref({ resource: "nodes", namespace: "", name })} title={name}>
+          {name}
+        </a>
+      ) : (
+        <span>{columnName(column, isOnly)}</span>
+      )}
+      {cordoned && <Badge>cordoned</Badge>}
+    </div>
+  );
+}
+
+function Graph({ map: { columns, apps } }: { map: ClusterMap }): JSX.Element {
+  const traffic = useView<Traffic>(apps.some((app) => app.ingresses.length > 0) ? { view: "traffic" } : null);
+  const matches = searchFilter();
+  const shown = apps.filter((app) =>
+    matches(
+      cards(app)
+        .map(({ object, detail }) => `${object.namespace} ${object.name} ${detail}`)
+        .join(" "),
+    ),
+  );
+  const namespaceOf = (app?: App): string => (app && cards(app)[0]?.object.namespace) ?? "";
+  if (shown.length === 0) {
+    return apps.length > 0 ? (
+      <Empty title="Nothing matches the search" />
+    ) : (
+      <Empty title="Nothing runs here yet">
+        Select another namespace, or try <code>sudo skiff demo</code> on a server.
+      </Empty>
+    );
+  }
+  return (
+    <div class="map panel" style={{ "--nodes": columns.length }}>
+      <div class="map-head">
+        <div>Ingress</div>
+        <div />
+        <div>Service</div>
+        <div />
+        <div class="workload">
+          <div>Workload</div>
+          {columns.map((column) => (
+            <ColumnHead key={`${column.nodes} ${column.name}`} column={column} isOnly={!columns[0]?.name} />
+          ))}
+        </div>
+      </div>
+      {shown.map((app, at) => (
+        <section key={JSON.stringify(cards(app)[0]?.object)}>
+          {namespaceOf(app) !== namespaceOf(shown[at - 1]) && <h2>{namespaceOf(app)}</h2>}
+          <AppView app={app} columns={columns} traffic={traffic.error ? undefined : traffic.data} />
+        </section>
+      ))}
+      {traffic.error && <p class="inset muted small">No request rates: {traffic.error.message}</p>}
+    </div>
+  );
+}
+
+export function MapView(): JSX.Element {
+  const loaded = useView<ClusterMap>({ view: "map", namespace: useNamespace() });
+  const legend = ["ready", "starting", "failing", "terminating", "ready outdated"].map((state) => (
+    <span key={state}>
+      <span class={`pod ${state}`} /> {state.replace("ready outdated", "previous version")}
+    </span>
+  ));
+  return (
+    <Page
+      title="Map"
+      fill
+      tools={
+        <>
+          <div class="legend muted small">{legend}</div>
+          <SearchBox label="Search the map" />
+        </>
+      }
+    >
+      {show(loaded, (map) => (
+        <>
+          <Graph map={map} />
+          <Unreadable resources={map.unreadable} />
+        </>
+      ))}
+    </Page>
+  );
+}
