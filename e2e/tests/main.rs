@@ -5,6 +5,7 @@ mod bad_input;
 mod client;
 mod config_file;
 mod conformance;
+mod console;
 mod csi;
 mod custom_objects;
 mod datastore;
