@@ -49,6 +49,11 @@ impl Why {
         match (self.output, &finding) {
             (Format::Json, _) => outln!("{}", serde_json::to_string_pretty(&finding)?),
             (_, Some(finding)) => out!("{}", why::render(finding)),
+            (_, None) if object["apiVersion"] == "v1" && kind == "Service" => outln!(
+                "Service {name} has no problem. To check its ports, rules and policies, run `{} trace svc/{}/{name}`.",
+                crate::program(),
+                target.namespace
+            ),
             (_, None) if why::has_checks(&object) => outln!("{kind} {name} has no problem."),
             (_, None) => outln!(
                 "{kind} {name} is not being deleted, which is all that is checked for this kind."

@@ -11,7 +11,7 @@ use skiff_inspect::why::{self, Facts, PodState};
 use skiff_proto::resource::*;
 
 /// Further nodes share one column.
-const MAX_NODE_COLUMNS: usize = 5;
+const MAX_NODE_COLUMNS: usize = 8;
 /// Further pods of a group are only counted.
 const MAX_NAMED_PODS: usize = 8;
 const REVISION: &str = "deployment.kubernetes.io/revision";

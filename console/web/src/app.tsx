@@ -5,7 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import { type Session, signIn, useView } from "./api";
 import { ClusterContext } from "./cluster";
 import { href, useRoute } from "./router";
-import type { Cluster, Problem } from "./types";
+import type { Cluster, Problem, Servers } from "./types";
 import { Empty, Loading, Page } from "./ui/basics";
 import { Frame } from "./ui/frame";
 import { KindList } from "./views/kinds";
@@ -15,8 +15,8 @@ import { Overview } from "./views/overview";
 import { TableView } from "./views/table";
 import { TraceView } from "./views/trace";
 
-function route([view, resource, namespace, name]: string[]): JSX.Element {
-  if (!view) return <Overview />;
+function route([view, resource, namespace, name]: string[], servers?: Servers): JSX.Element {
+  if (!view) return <Overview servers={servers} />;
   if (view === "map") return <MapView />;
   if (view === "trace") return <TraceView />;
   if (view === "objects" && !resource) return <KindList />;
@@ -43,10 +43,20 @@ function ConnectionBanner({ error }: { error: Problem }): JSX.Element {
   );
 }
 
+function QuorumBanner(): JSX.Element {
+  return (
+    <div class="banner" role="alert">
+      <strong>The servers have lost their quorum.</strong> What you see may be out of date, and changes fail.{" "}
+      <a href={href("/")}>See the servers</a>
+    </div>
+  );
+}
+
 export function App(): JSX.Element {
   const path = useRoute();
   const [session, setSession] = useState<Session>();
   const { data: cluster, error } = useView<Cluster>(session && session !== "missing" ? { view: "cluster" } : null);
+  const servers = useView<Servers>(cluster ? { view: "servers" } : null).data;
   const isDisconnected = error?.code === 0;
   useEffect(() => {
     const check = (): void => void signIn().then(setSession);
@@ -72,7 +82,9 @@ export function App(): JSX.Element {
   if (!cluster) return error ? <Empty title="Cannot reach the cluster">{error.message}</Empty> : <Loading />;
   return (
     <ClusterContext.Provider value={cluster}>
-      <Frame banner={error && <ConnectionBanner error={error} />}>{route(path)}</Frame>
+      <Frame banner={error ? <ConnectionBanner error={error} /> : servers?.hasQuorum === false && <QuorumBanner />}>
+        {route(path, servers)}
+      </Frame>
     </ClusterContext.Provider>
   );
 }

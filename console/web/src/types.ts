@@ -30,6 +30,12 @@ export type Cluster = {
   kinds: Kind[];
 };
 
+export type Servers = {
+  servers: { name: string; version: string; state: string }[];
+  hasQuorum: boolean;
+  verdict: string;
+};
+
 export type Finding = {
   object: Reference;
   summary: string;

@@ -80,7 +80,7 @@ suite("views", {
   async "the map folds alike pods, and shows a lost node"({ page }) {
     const ready = (status) => JSON.stringify({ status: { conditions: [{ type: "Ready", status }] } });
     apply(manifest("v1", "Node", "far"), deployment("many", 20, {}, { nodeSelector: { missing: "yes" } }));
-    await sees(page.locator('[data-node="Not scheduled"]'), "20 failing");
+    await sees(page.locator('[data-node="No node"]'), "20 failing");
     // The node has no Lease, so the node controller may undo this.
     await eventually(async () => {
       skiff("patch", "node/far", "--subresource=status", "-p", ready("True"));
@@ -97,7 +97,7 @@ suite("views", {
     const stages = await page.locator(".stage").allInnerTexts();
     for (const stage of ["DNS", "Ingress rule", "EndpointSlice", "Route", "Bridge and veth", "Container"])
       assert.ok(stages.includes(stage), `${stage} in ${stages}`);
-    await page.getByLabel("Destination").fill("svc/web");
+    await page.getByLabel(/^Destination/).fill("svc/web");
     await page.getByLabel("From").fill("pod/client");
     await click(page, "Send a packet");
     await sees(page, "Real packet");

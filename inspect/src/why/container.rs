@@ -166,7 +166,7 @@ impl Container<'_> {
             _ => self.finding(format!("has a container, {name}, that exits with code {code}")).fix(match code {
                 0 => "The program finishes, so it is restarted. Keep it in the foreground, or run it as a Job.",
                 126 | 127 => "Check that the command exists in the image and is executable.",
-                137 | 143 => "A signal ended the program. Check the node's memory, and what else could have killed it.",
+                137 | 143 => "A signal ended the program. Check the container's memory limit, the node's memory, and what else could have killed it.",
                 _ => "Correct the error in the container's log.",
             }),
         };

@@ -70,8 +70,14 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     // The taints of an unhealthy node are a symptom.
     let is_symptom =
         ["not-ready", "unreachable", "-pressure"].iter().any(|taint| reasons.contains(taint));
-    let unhealthy =
-        nodes.iter().filter(|_| is_symptom).filter_map(|node| node::explain(facts, node));
+    let could_run = |node: &Value| {
+        let mut selector = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
+        selector.all(|(key, value)| node["metadata"]["labels"][key] == *value)
+    };
+    let unhealthy = nodes
+        .iter()
+        .filter(|node| is_symptom && could_run(node))
+        .filter_map(|node| node::explain(facts, node));
     let fixes = FIXES
         .iter()
         .filter(|(words, _)| reasons.contains(words) && !(is_symptom && words.contains("taint")));

@@ -155,3 +155,16 @@ fn control_characters_do_not_reach_the_terminal() {
         Finding::new(&object("Pod", "web", json!({})), "fails").evidence(["\u{1b}[2Ja\rb"]);
     assert_eq!(render(&finding), "Pod web fails\n   [2Ja b\n");
 }
+
+#[test]
+fn a_lost_node_is_a_cause_only_if_the_pod_could_run_on_it() {
+    let message = "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/unreachable: }.";
+    let status =
+        json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]});
+    let pod = |disk| {
+        object("Pod", "web", json!({"spec": {"nodeSelector": {"disk": disk}}, "status": status}))
+    };
+    let nodes = [(NODES, object("Node", "n1", json!({"metadata": {"labels": {"disk": "ssd"}}})))];
+    check(&pod("ssd"), &nodes, 5, "!web cannot be scheduled > !n1 has stopped reporting");
+    check(&pod("tape"), &nodes, 5, "!web cannot be scheduled");
+}

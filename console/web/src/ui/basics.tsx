@@ -66,7 +66,13 @@ export function isOutage({ code }: Problem): boolean {
 /** Renders the data, or else the error or a progress note. */
 export function show<T>({ data, error }: Loaded<T>, render: (data: T) => ComponentChildren): ComponentChildren {
   if (data !== undefined && (!error || isOutage(error))) return render(data);
-  return error ? <Empty title={ERROR_TITLES[error.code] ?? "Cannot show this"}>{error.message}</Empty> : <Loading />;
+  return error ? (
+    <Empty title={ERROR_TITLES[error.code] ?? "Cannot show this"}>
+      <Prose text={error.message} />
+    </Empty>
+  ) : (
+    <Loading />
+  );
 }
 
 export function Unreadable({ resources }: { resources: string[] }): JSX.Element | null {

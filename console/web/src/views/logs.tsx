@@ -135,7 +135,7 @@ export function Logs({ object, containers }: { object: Address; containers: stri
     if (lines.length > 0) return <Lines lines={lines} label={label} follow={!frozen} onScrollUp={pause} />;
     if (all.length > 0) return <Empty title="No line matches the search" />;
     if (log.containers > 0) return <Empty title="The log is empty">New lines appear here as they are written.</Empty>;
-    return <Empty title={previous ? "No container has been restarted" : "No container has started yet"} />;
+    return <Empty title={previous ? "No container has been restarted" : "No container has a log yet"} />;
   };
   return (
     <>

@@ -37,7 +37,7 @@ function health({ problem, inProgress }: Card): PodState {
 }
 
 function columnName({ nodes, name }: Column, isOnly: boolean): string {
-  if (nodes === 0) return "Not scheduled";
+  if (nodes === 0) return "No node";
   return nodes === 1 && name ? name : count(nodes, isOnly ? "node" : "other node");
 }
 

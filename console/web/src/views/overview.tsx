@@ -5,7 +5,7 @@ import { useView } from "../api";
 import { useNamespace } from "../cluster";
 import { bytes, cores, count } from "../format";
 import { href, objectHref } from "../router";
-import type { Amounts, ClusterEvent, Finding, PodState } from "../types";
+import type { Amounts, ClusterEvent, Finding, PodState, Servers } from "../types";
 import { Badge, Dot, ObjectLink, Page, Panel, Prose, show, Unreadable } from "../ui/basics";
 import { Events } from "../ui/events";
 import { rootCause } from "../ui/finding";
@@ -24,7 +24,6 @@ type Summary = {
   unreadable: string[];
 };
 
-type Servers = { servers: { name: string; version: string; state: string }[]; hasQuorum: boolean; verdict: string };
 type Certificate = { name: string; expires: number; fix: string };
 
 const MAX_NODES = 8;
@@ -91,9 +90,13 @@ function ProblemRow({ finding }: { finding: Finding }): JSX.Element {
 
 function Problems({ summary, expiring }: { summary: Summary; expiring: Certificate[] }): JSX.Element {
   const total = summary.problemCount + expiring.length;
+  const inProgress = summary.problems.filter((problem) => problem.inProgress).length;
   const unlisted = summary.problemCount - summary.problems.length;
   return (
-    <Panel title="Problems" note={total > 0 && total}>
+    <Panel
+      title="Problems"
+      note={[total > 0 && total, inProgress > 0 && `${inProgress} in progress`].filter(Boolean).join(", and ")}
+    >
       <ul class="rows">
         {total === 0 && (
           <li class="healthy">
@@ -191,10 +194,8 @@ function ServerList({ servers, hasQuorum, verdict }: Servers): JSX.Element {
   );
 }
 
-export function Overview(): JSX.Element {
+export function Overview({ servers }: { servers?: Servers }): JSX.Element {
   const loaded = useView<Summary>({ view: "overview", namespace: useNamespace() });
-  // Without a quorum, the servers are known while the rest is not.
-  const servers = useView<Servers>({ view: "servers" }).data;
   const certificates = useView<Certificate[]>({ view: "certificates" }).data ?? [];
   const expiring = certificates.filter((certificate) => daysLeft(certificate) < EXPIRY_WARNING_DAYS);
   return (

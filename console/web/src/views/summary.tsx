@@ -145,6 +145,7 @@ export function Summary({ object, details }: { object: Address; details: Details
       {!finding && details.checked && (
         <p class="outcome ready">
           <Icon name="check" /> No problems found.
+          {object.resource === "services" && " Trace also checks its ports, rules and policies."}
         </p>
       )}
       <div class="halves">

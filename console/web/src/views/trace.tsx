@@ -176,14 +176,14 @@ export function TraceView(): JSX.Element {
     <Page title="Trace">
       <form class="trace-form" key={`${to} ${from}`} onSubmit={onSubmit}>
         <label>
-          Destination
+          Destination, in the namespace {query.namespace} unless it names one
           <input
             class="search"
             name="to"
             defaultValue={to}
             required
             spellcheck={false}
-            placeholder="https://shop.example/cart, svc/web:80 or pod/web-0:8080"
+            placeholder="https://shop.example/cart, svc/web:80 or svc/shop/web:80"
           />
         </label>
         <label>
