@@ -83,7 +83,7 @@ const CASES = {
   "default Pod picky": ["cannot be scheduled", "Node node-1 has kubernetes.io/os=linux", "Label a node"],
   "default Pod imageless": ["cannot get the image skiff.local/none:1", "skiff image import"],
   "default Pod crashing": ["exits with code 7", "cannot open database", "Correct the error"],
-  "default Pod hungry": ["runs out of memory", "24Mi", "Raise resources.limits.memory"],
+  "default Pod hungry": ["memory", "The memory limit is 24Mi", "Raise resources.limits.memory"],
   "default Pod unconfigured": ["cannot configure its container app", "absent", "Create"],
   "default Pod unmounted": ["cannot mount a volume", "absent", "Create"],
   "default Pod unready": ["fails the readiness probe", "refused", "Check that readinessProbe"],

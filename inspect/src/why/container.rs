@@ -144,9 +144,9 @@ impl Container<'_> {
         let was_killed = self
             .messages("Killing")
             .any(|message| message.contains(name) && message.contains("probe"));
+        let limit = self.spec["resources"]["limits"]["memory"].as_str();
         let mut finding = match (text(end, &["reason"]), probe) {
             ("OOMKilled", _) => {
-                let limit = self.spec["resources"]["limits"]["memory"].as_str();
                 self.finding(format!("runs out of memory in its container {name}"))
                     .evidence(limit.map(|limit| format!("The memory limit is {limit}.")))
                     .fix(match limit {
@@ -163,10 +163,14 @@ impl Container<'_> {
             ("StartError" | "ContainerCannotRun", _) => self
                 .finding(format!("cannot run the command of its container {name}"))
                 .fix("Check that the command exists in the image and is executable."),
+            _ if code == 137 && limit.is_some() => self
+                .finding(format!("has a container, {name}, that is killed, possibly for using too much memory"))
+                .evidence(limit.map(|limit| format!("The memory limit is {limit}.")))
+                .fix("Raise resources.limits.memory if the program is near it. Otherwise check what else sends it SIGKILL."),
             _ => self.finding(format!("has a container, {name}, that exits with code {code}")).fix(match code {
                 0 => "The program finishes, so it is restarted. Keep it in the foreground, or run it as a Job.",
                 126 | 127 => "Check that the command exists in the image and is executable.",
-                137 | 143 => "A signal ended the program. Check the container's memory limit, the node's memory, and what else could have killed it.",
+                137 | 143 => "A signal ended the program. Check the node's memory, and what else could have killed it.",
                 _ => "Correct the error in the container's log.",
             }),
         };

@@ -168,3 +168,14 @@ fn a_lost_node_is_a_cause_only_if_the_pod_could_run_on_it() {
     check(&pod("ssd"), &nodes, 5, "!web cannot be scheduled > !n1 has stopped reporting");
     check(&pod("tape"), &nodes, 5, "!web cannot be scheduled");
 }
+
+#[test]
+fn a_kill_is_blamed_on_memory_as_far_as_the_status_proves_it() {
+    let killed = |reason: &str| {
+        let status = json!({"restartCount": 1, "lastState": {"terminated": {"exitCode": 137, "reason": reason}}});
+        unready_pod(json!({"resources": {"limits": {"memory": "24Mi"}}}), status)
+    };
+    check(&killed("OOMKilled"), &[], 5, "!web runs out of memory in its container app");
+    let unproven = "!web has a container, app, that is killed, possibly for using too much memory";
+    check(&killed("Error"), &[], 5, unproven);
+}
