@@ -281,7 +281,7 @@ metadata: {name: two}
 spec:
   terminationGracePeriodSeconds: 0
   containers:
-  - {name: reads, image: "skiff.local/demo-web:1", command: [sh, -c, 'until cat /v/f; do sleep 0.1; done 2>/dev/null; sleep 300'], volumeMounts: [{name: v, mountPath: /v}]}
+  - {name: reads, image: "skiff.local/demo-web:1", command: [sh, -c, 'until grep . /v/f; do sleep 0.1; done 2>/dev/null; sleep 300'], volumeMounts: [{name: v, mountPath: /v}]}
   - {name: writes, image: "skiff.local/demo-web:1", command: [sh, -c, 'echo shared >/v/f; sleep 300'], volumeMounts: [{name: v, mountPath: /v}]}
   volumes: [{name: v, emptyDir: {}}]
 EOF
