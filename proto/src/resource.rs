@@ -104,6 +104,18 @@ pub const API_SERVICES: Resource = Resource::new("apiregistration.k8s.io", "v1",
 pub const CERTIFICATE_SIGNING_REQUESTS: Resource =
     Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
 pub const INGRESS_CLASSES: Resource = Resource::new("networking.k8s.io", "v1", "ingressclasses");
+pub const GATEWAY_CLASSES: Resource =
+    Resource::new("gateway.networking.k8s.io", "v1", "gatewayclasses");
+pub const GATEWAYS: Resource = Resource::new("gateway.networking.k8s.io", "v1", "gateways");
+pub const HTTP_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "httproutes");
+pub const GRPC_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "grpcroutes");
+pub const TLS_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "tlsroutes");
+pub const TCP_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "tcproutes");
+pub const UDP_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "udproutes");
+pub const REFERENCE_GRANTS: Resource =
+    Resource::new("gateway.networking.k8s.io", "v1", "referencegrants");
+pub const BACKEND_TLS_POLICIES: Resource =
+    Resource::new("gateway.networking.k8s.io", "v1", "backendtlspolicies");
 pub const NETWORK_POLICIES: Resource = Resource::new("networking.k8s.io", "v1", "networkpolicies");
 pub const ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "roles");
 pub const ROLE_BINDINGS: Resource =

@@ -136,6 +136,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+pub mod acme;
 pub mod api_service;
 pub mod apps;
 pub mod autoscaling;
@@ -144,6 +145,7 @@ pub mod coordination;
 pub mod core;
 pub mod discovery;
 pub mod event;
+pub mod gateway;
 pub mod metrics;
 pub mod networking;
 pub mod node;

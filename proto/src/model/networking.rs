@@ -25,6 +25,22 @@ impl Ingress {
     pub fn tls_secrets(&self) -> impl Iterator<Item = &str> {
         self.spec.tls.iter().map(|tls| tls.secret_name.as_str()).filter(|name| !name.is_empty())
     }
+
+    /// The Secret that an annotation such as `auth-secret` names, as `name` or `namespace/name`.
+    /// `None` if it is not set or is in another namespace, which an Ingress cannot use.
+    pub fn annotated_secret(&self, annotation: &str) -> Option<&str> {
+        let key = format!("nginx.ingress.kubernetes.io/{annotation}");
+        let value = self.metadata.annotations.get(&key)?.trim();
+        let (namespace, name) = value.split_once('/').unwrap_or((&self.metadata.namespace, value));
+        (namespace == self.metadata.namespace && !name.is_empty()).then_some(name)
+    }
+
+    /// The names of the Secrets with the passwords and CAs that authenticate clients.
+    pub fn auth_secrets(&self) -> impl Iterator<Item = &str> {
+        ["auth-secret", "auth-tls-secret"]
+            .into_iter()
+            .filter_map(|name| self.annotated_secret(name))
+    }
 }
 
 model! {

@@ -108,7 +108,20 @@ model! {
         certificate: String,
         /// Why clients refuse that certificate: `expired at 2026-01-01T00:00:00Z`; empty: it is within its time.
         certificate_fault: String,
+        /// The kind of the object in `ingress`, such as `HTTPRoute`. Empty: it is an Ingress.
+        kind: String,
+        /// The Gateway that has the request's port and host, as `namespace/name`, and its listener.
+        gateway: String,
+        listener: String,
+        /// All backends of a rule that has several. `service` and `port` are the one with the most weight.
+        backends: Vec<TracedBackend>,
+        /// What a client must present before its request is forwarded, such as `a password`.
+        credentials: Vec<String>,
+        /// The ingress forwards the connection without terminating TLS.
+        passthrough: bool,
     }
+    /// `service` is empty for an invalid backend.
+    TracedBackend { service: String, port: String, weight: u32 }
     TracedPod {
         /// The node's end of the pod's link.
         link: String,
