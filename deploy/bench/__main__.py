@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import compare, console, machines, node, peers
+from . import compare, console, machines, node, peers, routes
 from .host import Figures, require
 from .programs import program
 from .report import show
@@ -18,7 +18,7 @@ COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": pe
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
     "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
-    "machines": machines.measure, "console": console.measure}
+    "machines": machines.measure, "console": console.measure, "routes": routes.measure}
 
 
 def main(verb: str = "all", *arguments: str) -> None:
@@ -40,7 +40,7 @@ def main(verb: str = "all", *arguments: str) -> None:
     if verb != "install":
         print(f"load average {os.getloadavg()[0]:.1f}; the binary has {os.path.getsize(program('skiff')) / 1e6:.0f} MB", flush=True)
     for name in ["start", "pods", "idle"] if verb == "all" else [verb]:
-        show(name, {"": partial(MEASUREMENTS[name], *arguments)}, 5 if name in ("start", "console") else 1)
+        show(name, {"": partial(MEASUREMENTS[name], *arguments)}, 5 if name in ("start", "console", "routes") else 1)
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)

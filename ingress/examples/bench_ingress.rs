@@ -3,29 +3,26 @@
 //!
 //! wrk asks each proxy by 64 connections that are kept, h2load does so over TLS, and then with a new connection for each
 //! request. The pod behind all of them is an nginx that says hello. Processor time is the proxy's alone, and the kernel's
-//! part of it is told apart: it compares also where others use the machine, which rates do not. Before that, what
-//! thousands of Ingresses take, and what it takes to change one of them.
+//! part of it is told apart: it compares also where others use the machine, which rates do not. skiff is measured
+//! through an Ingress, through an HTTPRoute, and through an Ingress whose annotation rules out `proxy::direct`.
 
 use std::fs;
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use serde_json::json;
-use skiff_ingress::route::{Classes, Router};
-use skiff_ingress::routes::Routes;
-use skiff_ingress::target::Services;
-use skiff_ingress::{Config, Own, Server, Tls};
-use skiff_kit::pki::{Ca, Request};
-use skiff_proto::ObjectKey;
-use skiff_proto::model::{EndpointSlice, Ingress, Service};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use skiff_client::testing::FakeApi;
+use skiff_ingress::{Config, Own, Server, Tls, run_on};
+use skiff_kit::pki::{Ca, Identity, Request};
+use skiff_proto::{Resource, resource};
 use tokio_util::sync::CancellationToken;
 
 const CLIENTS: u64 = 64;
 const CONNECTIONS: u64 = 500;
-const INGRESSES: usize = 10_000;
 /// Of the pod, and of each peer: plain, and over TLS.
 const POD: u16 = 18080;
 const NGINX: [u16; 2] = [18081, 18481];
@@ -45,23 +42,30 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let tls = Tls {
         listen: listen(),
         own: Own::Fixed(skiff_kit::tls::live::Live::new(&identity)?),
-        secrets: false,
+        secrets: true,
     };
-    let config = Config { listen: listen(), tls: Some(tls), workers: 2, ..Config::default() };
+    let config = Config {
+        listen: listen(),
+        tls: Some(tls),
+        workers: 2,
+        special_endpoints: true,
+        ..Config::default()
+    };
     let server = Server::bind(&config)?;
     let ports = [server.local_addrs()[0].port(), server.tls_addrs()[0].port()];
-    let (routes, shutdown) = (Arc::new(Routes::default()), CancellationToken::new());
-    let web = Pod(([127, 0, 0, 1], POD).into());
-    thousands(&web)?;
-    let mut router = router()?;
-    router.set_ingress(&ObjectKey::new("default", "web"), Some(&ingress("web")), &web);
-    routes.replace(router.table());
-    let serving = tokio::spawn(server.serve(routes, shutdown.clone()));
+    let (api, shutdown) = (FakeApi::new(), CancellationToken::new());
+    create_objects(&api, &identity);
+    let (sender, ready) = tokio::sync::oneshot::channel();
+    let on_ready = Box::new(move || _ = sender.send(()));
+    let serving = tokio::spawn(run_on(server, api, config, shutdown.clone(), on_ready));
+    ready.await?;
     let measured = tokio::task::spawn_blocking(move || {
         while TcpStream::connect(("127.0.0.1", POD)).is_err() {
             std::thread::sleep(Duration::from_millis(10));
         }
-        measure("skiff", &[std::process::id()], ports, seconds);
+        for name in ["ingress", "route", "general"] {
+            measure(name, &[std::process::id()], ports, seconds);
+        }
         for (name, start, ports) in [
             ("nginx", peer_nginx as fn(&Path) -> Option<Child>, NGINX),
             ("haproxy", peer_haproxy, HAPROXY),
@@ -82,59 +86,58 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// What each Service leads to.
-struct Pod(SocketAddr);
-
-impl Services for Pod {
-    fn service(&self, _: &ObjectKey) -> Option<Service> {
-        serde_json::from_value(json!({"spec": {"ports": [{"port": 80}]}})).ok()
-    }
-
-    fn slices(&self, _: &ObjectKey) -> Vec<EndpointSlice> {
-        let (ip, port) = (self.0.ip(), self.0.port());
-        let slice = json!({"ports": [{"port": port}], "endpoints": [{"addresses": [ip]}]});
-        vec![serde_json::from_value(slice).expect("a slice")]
-    }
-}
-
-/// With one path to one Service, all of its name.
-fn ingress(name: &str) -> Ingress {
-    let backend = json!({"service": {"name": name, "port": {"number": 80}}});
-    let path = json!({"path": "/", "pathType": "Prefix", "backend": backend});
-    let rule = json!({"host": format!("{name}.example"), "http": {"paths": [path]}});
-    let ingress = json!({"metadata": {"namespace": "default", "name": name},
-        "spec": {"ingressClassName": "skiff", "rules": [rule]}});
-    serde_json::from_value(ingress).expect("an Ingress")
-}
-
-fn router() -> Result<Router, serde_json::Error> {
-    let class = json!({"metadata": {"name": "skiff"}, "spec": {"controller": "skiff.dev/ingress"}});
-    let mut router = Router::default();
-    router.set_classes(Classes::new([&serde_json::from_value(class)?]));
-    Ok(router)
-}
-
-fn thousands(pod: &Pod) -> Result<(), serde_json::Error> {
-    let (mut router, routes) = (router()?, Routes::default());
-    let (before, begin) = (resident_kib(), Instant::now());
-    let mut set = |n: usize| {
-        let name = format!("many-{n}");
-        router.set_ingress(&ObjectKey::new("default", &name), Some(&ingress(&name)), pod);
-        if n == INGRESSES {
-            routes.replace(router.table());
+/// Routes from the hosts `ingress.example`, `general.example` and `route.example` to the pod.
+fn create_objects(api: &FakeApi, identity: &Identity) {
+    let put = |resource: Resource, name: &str, mut object: Value| {
+        object["metadata"]["name"] = json!(name);
+        if !resource.plural.ends_with("classes") {
+            object["metadata"]["namespace"] = json!("default");
         }
+        api.put(&resource, object)
     };
-    (1..=INGRESSES).for_each(&mut set);
-    println!("{INGRESSES} Ingresses: {} KiB, {:?}", resident_kib() - before, begin.elapsed());
-    let begin = Instant::now();
-    (1..=100).for_each(|_| set(INGRESSES));
-    println!("changing one of them: {:?}", begin.elapsed() / 100);
-    Ok(())
-}
-
-fn resident_kib() -> u64 {
-    let statm = fs::read_to_string("/proc/self/statm").expect("reads");
-    statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4
+    put(resource::SERVICES, "web", json!({"spec": {"ports": [{"port": 80}]}}));
+    let slice = json!({"metadata": {"labels": {"kubernetes.io/service-name": "web"}},
+        "ports": [{"port": POD}], "endpoints": [{"addresses": ["127.0.0.1"]}]});
+    put(resource::ENDPOINT_SLICES, "web", slice);
+    put(resource::INGRESS_CLASSES, "skiff", json!({"spec": {"controller": "skiff.dev/ingress"}}));
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let paths = json!({"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]});
+    let redirect = json!({"nginx.ingress.kubernetes.io/app-root": "/x"});
+    for (name, annotations) in [("ingress", json!({})), ("general", redirect)] {
+        let rules = [json!({"host": format!("{name}.example"), "http": paths})];
+        let spec = json!({"ingressClassName": "skiff", "rules": rules});
+        put(
+            resource::INGRESSES,
+            name,
+            json!({"metadata": {"annotations": annotations}, "spec": spec}),
+        );
+    }
+    let (crt, key) = (STANDARD.encode(&identity.cert_pem), STANDARD.encode(&identity.key_pem));
+    put(
+        resource::SECRETS,
+        "web",
+        json!({"type": "kubernetes.io/tls", "data": {"tls.crt": crt, "tls.key": key}}),
+    );
+    put(
+        resource::GATEWAY_CLASSES,
+        "skiff",
+        json!({"spec": {"controllerName": "skiff.dev/gateway"}}),
+    );
+    let listeners = json!([
+        {"name": "http", "protocol": "HTTP", "port": 80},
+        {"name": "https", "protocol": "HTTPS", "port": 443, "tls": {"certificateRefs": [{"name": "web"}]}},
+    ]);
+    let gateway = put(
+        resource::GATEWAYS,
+        "web",
+        json!({"spec": {"gatewayClassName": "skiff", "listeners": listeners}}),
+    );
+    let owner = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "name": "web", "uid": gateway.uid()});
+    put(resource::SERVICES, "web-skiff", json!({"metadata": {"ownerReferences": [owner]}}));
+    let rules = json!([{"backendRefs": [{"name": "web", "port": 80}]}]);
+    let spec =
+        json!({"parentRefs": [{"name": "web"}], "hostnames": ["route.example"], "rules": rules});
+    put(resource::HTTP_ROUTES, "web", json!({"spec": spec}));
 }
 
 fn pod_conf() -> String {
@@ -240,8 +243,8 @@ impl Took {
 
 fn measure(name: &str, pids: &[u32], [plain, tls]: [u16; 2], seconds: u64) {
     let (clients, duration) = (format!("-c{CLIENTS}"), format!("-d{seconds}s"));
-    let url = format!("http://127.0.0.1:{plain}/");
-    let args = ["-t1", &clients, &duration, "--latency", "-H", "Host: web.example", &url];
+    let (url, host) = (format!("http://127.0.0.1:{plain}/a"), format!("Host: {name}.example"));
+    let args = ["-t1", &clients, &duration, "--latency", "-H", &host, &url];
     let (said, took) = timed(pids, || run("wrk", &args));
     assert!(!said.contains("Non-2xx"), "{said}");
     println!(
@@ -252,9 +255,11 @@ fn measure(name: &str, pids: &[u32], [plain, tls]: [u16; 2], seconds: u64) {
     );
     let (to, duration) = (format!("127.0.0.1:{tls}"), format!("-D{seconds}"));
     let load = |more: &[&str]| {
-        let args = [&["--h1", "-t1", "--connect-to", &to], more, &["https://web.example/"]];
+        let url = format!("https://{name}.example/a");
+        let args = [&["--h1", "-t1", "--connect-to", &to], more, &[&url]];
         let said = run("h2load", &args.concat());
         assert!(said.contains(" 0 failed, 0 errored, 0 timeout"), "{said}");
+        assert!(said.contains(" 0 3xx, 0 4xx, 0 5xx"), "{said}");
         said
     };
     let (said, took) = timed(pids, || load(&[&clients, &duration]));

@@ -1,7 +1,6 @@
 //! Clients that come back to the same pod, by a cookie. Pure.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
 
 use http::HeaderMap;
 use http::header::COOKIE;
@@ -41,7 +40,7 @@ impl Default for Affinity {
 }
 
 /// Stands for an endpoint in the cookie: the same on every node, and no address to read.
-pub fn id(endpoint: SocketAddr) -> u64 {
+pub fn id(endpoint: impl Hash) -> u64 {
     // Without keys of its own, so that all processes agree.
     let mut hasher = DefaultHasher::new();
     endpoint.hash(&mut hasher);
@@ -125,6 +124,7 @@ mod tests {
         headers.append(COOKIE, "a=b; INGRESSCOOKIE=0000000000000abc".parse().expect("a value"));
         assert_eq!(affinity.known(&headers), Some(0xabc));
         assert_eq!(affinity.take("name", "a b"), Err("cannot be part of a cookie"));
-        assert_ne!(id(([10, 0, 0, 1], 80).into()), id(([10, 0, 0, 1], 81).into()));
+        let at = |port: u16| std::net::SocketAddr::from(([10, 0, 0, 1], port));
+        assert_ne!(id(at(80)), id(at(81)));
     }
 }

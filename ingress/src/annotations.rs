@@ -5,18 +5,17 @@
 //! it open would be worse than not to serve it.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use http::StatusCode;
 
 use crate::affinity::Affinity;
-use crate::canary;
-use crate::cors::Cors;
+use crate::auth;
 use crate::range::Range;
 use crate::redirect::Redirect;
 use crate::restrictions::{controller_annotation, is_host_wide, may_restrict_access};
 use crate::rewrite::Rewrite;
+pub use crate::route::policy::{Policy, Protocol, ToHttps};
 use crate::template::Template;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -24,7 +23,9 @@ const INVALID_REWRITE: &str = "the Ingress has an invalid rewrite-target";
 
 /// Annotations that have no effect without another: the start of the name, the annotation that it
 /// requires, and the message if that is missing.
-const REQUIRED: [(&str, &str, &str); 7] = [
+const REQUIRED: [(&str, &str, &str); 9] = [
+    ("proxy-redirect-to", "proxy-redirect-from", "has no effect without proxy-redirect-from"),
+    ("upstream-hash-by-", "upstream-hash-by", "has no effect without upstream-hash-by"),
     ("affinity-", "affinity", "has no effect without affinity"),
     ("session-cookie-", "affinity", "has no effect without affinity"),
     ("canary-", "canary", "has no effect without canary"),
@@ -34,115 +35,7 @@ const REQUIRED: [(&str, &str, &str); 7] = [
     ("temporal-redirect-", "temporal-redirect", "has no effect without temporal-redirect"),
 ];
 
-/// The conditions that an Ingress' paths are served on.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Policy {
-    /// Why nobody is served.
-    pub closed: Option<&'static str>,
-    /// The unsupported restriction also applies to other Ingresses on the same hosts.
-    pub closes_host: bool,
-    pub to_https: ToHttps,
-    /// Paths are regular expressions. `rewrite_target` has the same effect.
-    pub use_regex: bool,
-    pub rewrite_target: Option<Rewrite>,
-    pub max_body_bytes: Option<u64>,
-    /// Until the response begins, and between two pieces of it.
-    pub read_timeout: Option<Duration>,
-    /// Between two pieces of a request that the pod takes.
-    pub send_timeout: Option<Duration>,
-    pub connect_timeout: Option<Duration>,
-    /// Clients that are served; all, unless it is set.
-    pub allowed: Option<Vec<Range>>,
-    /// Of them, those that are not.
-    pub denied: Vec<Range>,
-    pub protocol: Option<Protocol>,
-    /// `AUTO_HTTP`: requests that arrive over HTTPS are forwarded over HTTPS.
-    pub follows_scheme: bool,
-    pub affinity: Option<Affinity>,
-    /// It has no route of its own, but some of the requests of another Ingress.
-    pub canary: Option<canary::Rule>,
-    pub cors: Option<Cors>,
-    /// Everybody is sent elsewhere.
-    pub redirect: Option<Redirect>,
-    /// Who asks for `/` is sent there.
-    pub app_root: Option<Redirect>,
-    /// More hosts with the same rules.
-    pub aliases: Vec<String>,
-    /// Hosts have a twin with or without `www.`, which sends clients to them.
-    pub www: bool,
-    /// The host that pods are told.
-    pub upstream_host: Option<Template>,
-    /// The part of the path that a proxy has taken away, for pods that make links.
-    pub forwarded_prefix: Option<Template>,
-    /// Its requests are not written into the access log.
-    pub unlogged: bool,
-}
-
-/// Whether plain HTTP is sent to HTTPS.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ToHttps {
-    /// For hosts of `spec.tls`.
-    #[default]
-    WithTls,
-    Always,
-    Never,
-}
-
-/// What pods speak.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub enum Protocol {
-    #[default]
-    Http,
-    Https,
-    /// HTTP/2 without TLS, which gRPC servers speak.
-    H2c,
-    H2,
-}
-
-impl Protocol {
-    /// Of a Service's port. Other protocols are not for an ingress to know.
-    pub fn of_port(app_protocol: &str) -> Self {
-        match app_protocol.to_ascii_lowercase().as_str() {
-            "https" | "kubernetes.io/wss" => Self::Https,
-            "kubernetes.io/h2c" | "grpc" => Self::H2c,
-            _ => Self::Http,
-        }
-    }
-
-    pub fn is_http2(self) -> bool {
-        matches!(self, Self::H2c | Self::H2)
-    }
-
-    pub fn is_secure(self) -> bool {
-        matches!(self, Self::Https | Self::H2)
-    }
-}
-
 impl Policy {
-    /// Whether requests go to pods as they are, if their bodies are not too large.
-    pub fn only_passes(&self) -> bool {
-        let Self {
-            closed,
-            rewrite_target,
-            affinity,
-            canary,
-            cors,
-            redirect,
-            app_root,
-            upstream_host,
-            ..
-        } = self;
-        closed.is_none()
-            && rewrite_target.is_none()
-            && affinity.is_none()
-            && canary.is_none()
-            && cors.is_none()
-            && redirect.is_none()
-            && app_root.is_none()
-            && upstream_host.is_none()
-            && self.forwarded_prefix.is_none()
-    }
-
     /// What annotations say over `defaults`, and what is wrong with them, each named.
     pub fn read(defaults: &Self, annotations: &BTreeMap<String, String>) -> (Self, Vec<String>) {
         // A canary inherits everything from its main Ingress, including the defaults.
@@ -185,6 +78,12 @@ impl Policy {
             return Err(why);
         }
         self.take(name, value)?;
+        if name == "proxy-redirect-from"
+            && self.redirect_from.is_some()
+            && !is_set("proxy-redirect-to")
+        {
+            return Err("has no effect without proxy-redirect-to");
+        }
         if is_canary && !name.starts_with("canary") {
             return Err("is ignored: a canary uses the annotations of its main Ingress");
         }
@@ -235,6 +134,15 @@ impl Policy {
             "preserve-trailing-slash" if flag(value)? => {}
             "canary" => self.canary.get_or_insert_default().enabled = flag(value)?,
             "enable-cors" => self.cors.get_or_insert_default().enabled = flag(value)?,
+            "ssl-passthrough" => self.passthrough = flag(value)?,
+            "upstream-hash-by" => self.hash_by = Some(Template::parse(value)?),
+            // nginx's default only replaces the name of its own upstream, which pods never see.
+            "proxy-redirect-from" | "proxy-redirect-to" if ["off", "default"].contains(&value) => {}
+            "proxy-redirect-from" if value.starts_with('~') => {
+                return Err("cannot be a regular expression");
+            }
+            "proxy-redirect-from" => self.redirect_from = Some(Template::parse(value)?),
+            "proxy-redirect-to" => self.redirect_to = Some(Template::parse(value)?),
             "enable-access-log" => self.unlogged = !flag(value)?,
             "permanent-redirect"
             | "permanent-redirect-code"
@@ -303,6 +211,16 @@ impl Policy {
             // `affinity` was before it.
             return self.affinity.as_mut().map_or(Ok(()), |affinity| affinity.take(name, value));
         }
+        if auth::annotations::is_supported(name) {
+            self.auth_annotations.insert(name.to_owned(), value.to_owned());
+            return Ok(());
+        }
+        if name.starts_with("auth-cache-") || name.starts_with("auth-keepalive") {
+            return Err("has no effect here");
+        }
+        if let Some(name) = name.strip_prefix("limit-") {
+            return self.limits.take(name, value);
+        }
         if let Some(name) = name.strip_prefix("cors-") {
             return self.cors.get_or_insert_default().take(name, value);
         }
@@ -352,32 +270,12 @@ impl Policy {
         }
         ranges.ok_or("contains an invalid CIDR; all requests are rejected")
     }
-
-    pub fn closed(why: &'static str) -> Self {
-        Self { closed: Some(why), ..Self::default() }
-    }
-
-    pub fn restricts_access(&self) -> bool {
-        self.closed.is_some() || self.allowed.is_some() || !self.denied.is_empty()
-    }
-
-    /// True if `other` enforces each access restriction of this policy too.
-    pub fn is_enforced_by(&self, other: &Self) -> bool {
-        other.closed.is_some()
-            || self.closed.is_none()
-                && (self.allowed.is_none() || self.allowed == other.allowed)
-                && (self.denied.is_empty() || self.denied == other.denied)
-    }
-
-    pub fn admits(&self, client: IpAddr) -> bool {
-        let holds = |ranges: &[Range]| ranges.iter().any(|range| range.contains(client));
-        self.allowed.as_deref().is_none_or(holds) && !holds(&self.denied)
-    }
 }
 
 /// The message for an annotation or setting that another one takes precedence over.
 pub fn overridden(name: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
     match name {
+        "upstream-hash-by" if is_set("affinity") => Some("is overridden by affinity"),
         "whitelist-source-range" if is_set("allowlist-source-range") => {
             Some("is overridden by allowlist-source-range")
         }
@@ -431,6 +329,7 @@ fn bytes(value: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cors::Cors;
 
     fn read(annotations: &[(&str, &str)]) -> (Policy, Vec<String>) {
         let full = |(name, value): &(&str, &str)| (format!("{PREFIX}{name}"), (*value).to_owned());
@@ -498,7 +397,7 @@ mod tests {
             allowed: Some(allowed.iter().filter_map(|range| Range::parse(range)).collect()),
             protocol: Some(Protocol::H2c),
             affinity: Some(Affinity { cookie: "route".into(), ..Affinity::default() }),
-            canary: None,
+            ..Policy::default()
         };
         assert_eq!(policy, expected);
         let forced = read(&[("force-ssl-redirect", "true"), ("ssl-redirect", "false")]).0;
@@ -530,9 +429,11 @@ mod tests {
             ("upstream-vhost", "a b", "is not a valid host name", false),
             ("cors-allow-origin", "example", "has no effect without enable-cors", false),
             ("proxy-send-timeout", "0", "is not a positive number of seconds", false),
-            ("auth-url", "http://auth/", "is not supported and may restrict", true),
+            ("auth-snippet", "return 200;", "is not supported and may restrict", true),
             ("configuration-snippet", "return 200;", "is not supported and may restrict", true),
             ("canary-by-header-pattern", "a.*", "has no effect without canary", false),
+            ("limit-rps", "ten", "is not a whole number", false),
+            ("proxy-redirect-from", "http://a/", "has no effect without proxy-redirect-to", false),
             ("mirror-target", "http://a", "has no effect here", false),
             ("proxy-ssl-verify", "on", "is not supported and may restrict", true),
         ] {

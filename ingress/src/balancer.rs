@@ -108,6 +108,12 @@ impl Balancer {
         (!tried.contains(&found.addr) && !found.is_left_out(now)).then(|| found.clone())
     }
 
+    /// The endpoint for a hash, which only changes when that endpoint goes (rendezvous hashing).
+    pub fn by_hash(&self, hash: u64, tried: &[SocketAddr], now: Moment) -> Option<Arc<Endpoint>> {
+        let untried = self.endpoints.iter().filter(|endpoint| !tried.contains(&endpoint.addr));
+        untried.max_by_key(|e| (!e.is_left_out(now), affinity::id((hash, e.addr)))).cloned()
+    }
+
     /// The endpoint to try next, other than those `tried`; `None` once all were.
     pub fn pick(&self, tried: &[SocketAddr], now: Moment) -> Option<Arc<Endpoint>> {
         let count = self.endpoints.len();

@@ -7,35 +7,36 @@
 //! ```
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use skiff_proto::{ObjectKey, Timestamp};
 
 #[derive(Debug)]
-pub struct Claims<C> {
-    ingresses: HashMap<Arc<ObjectKey>, Arc<Part<C>>>,
-    hosts: HashMap<Arc<str>, Vec<Arc<Part<C>>>>,
+pub struct Claims<C, K = Arc<ObjectKey>> {
+    ingresses: HashMap<K, Arc<Part<C, K>>>,
+    hosts: HashMap<Arc<str>, Vec<Arc<Part<C, K>>>>,
 }
 
 /// All that one Ingress asks for.
 #[derive(Debug)]
-struct Part<C> {
-    age: (Option<Timestamp>, Arc<ObjectKey>),
+struct Part<C, K> {
+    age: (Option<Timestamp>, K),
     /// Sorted by host; of one host in the order of its rules.
     claims: Box<[(Arc<str>, C)]>,
 }
 
-impl<C> Default for Claims<C> {
+impl<C, K> Default for Claims<C, K> {
     fn default() -> Self {
         Self { ingresses: HashMap::new(), hosts: HashMap::new() }
     }
 }
 
-impl<C> Claims<C> {
+impl<C, K: Clone + Ord + Hash> Claims<C, K> {
     /// Puts what an Ingress asks for in the place of what it has asked for before, and tells the hosts of both.
     pub fn set(
         &mut self,
-        ingress: &Arc<ObjectKey>,
+        ingress: &K,
         created: Option<Timestamp>,
         mut claims: Vec<(Arc<str>, C)>,
     ) -> Vec<Arc<str>> {
@@ -70,13 +71,18 @@ impl<C> Claims<C> {
         self.hosts.get_key_value(host).map(|(host, _)| host.clone())
     }
 
+    /// The objects that claim a host.
+    pub fn owners(&self, host: &str) -> impl Iterator<Item = &K> {
+        self.hosts.get(host).into_iter().flatten().map(|part| &part.age.1)
+    }
+
     /// Of a host.
     pub fn of(&self, host: &str) -> impl Iterator<Item = &C> {
         self.hosts.get(host).into_iter().flatten().flat_map(move |part| part.of(host))
     }
 }
 
-impl<C> Part<C> {
+impl<C, K> Part<C, K> {
     fn hosts(&self) -> impl Iterator<Item = &Arc<str>> {
         self.claims.chunk_by(|(one, _), (other, _)| one == other).map(|claims| &claims[0].0)
     }

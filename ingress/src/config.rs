@@ -37,6 +37,8 @@ pub struct Config {
     /// Tells what becomes of a request, once this ingress serves.
     pub inspector: Inspector,
     pub limits: Limits,
+    /// Ports that other components use, on which no Gateway may listen.
+    pub reserved_ports: Vec<u16>,
 }
 
 #[derive(Debug, Clone)]
@@ -111,6 +113,7 @@ impl Default for Config {
             cluster_domain: "cluster.local".to_owned(),
             inspector: Inspector::default(),
             limits: Limits::default(),
+            reserved_ports: Vec::new(),
         }
     }
 }

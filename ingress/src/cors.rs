@@ -1,6 +1,8 @@
 //! Pages of other origins that may ask (the Fetch standard's CORS), as ingress-nginx' annotations
 //! `cors-*` say it. Pure.
 
+pub mod rules;
+
 use http::HeaderMap;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,

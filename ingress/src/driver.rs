@@ -1,29 +1,35 @@
 //! Follows the API: each change goes into the route table and the certificates where it belongs, and who has the Ingress
 //! is told what is wrong with it, and its address.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use serde_json::json;
+use serde_json::{Value, json};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Queue, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
-use skiff_proto::{ObjectKey, Status, resource};
+use skiff_proto::model::gateway;
+use skiff_proto::{ObjectKey, Resource, resource};
 use tokio_util::sync::CancellationToken;
 
 use crate::certificates::table::Keyring;
 use crate::certificates::{Certificates, Key, Own};
 use crate::config::Config;
 use crate::error::IngressError;
+use crate::gateway::writer::StatusWriter;
+use crate::gateway::{Changes, NodePorts};
 use crate::health;
 use crate::metrics::Metrics;
 use crate::objects::{Changed, Objects};
+use crate::route::listener::Socket;
 use crate::route::{CLASS_NAME, CONTROLLER, DEFAULT_CLASS_ANNOTATION, Router};
 use crate::routes::Routes;
-use crate::server::Server;
+use crate::server::{GatewaySockets, Server};
 use crate::status;
 use crate::told::{SETTINGS, Teller, Told};
 
@@ -34,6 +40,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// A timer does not run while a machine is suspended, and a clock may be set: so often the
 /// certificates' times are looked at again.
 const CLOCK_LOOK: Duration = Duration::from_secs(6 * 3600);
+/// The start waits so long for the Gateway API, which an older API server does not serve.
+const GATEWAY_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Before a port that another program has is asked for again.
 const PORT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -78,7 +86,7 @@ pub fn run_on(
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, Result<(), IngressError>> {
     Box::pin(async move {
-        let objects = Objects::start(&api, &shutdown, &config);
+        let mut objects = Objects::start(&api, &shutdown, &config);
         let nodes = match config.tls.as_ref().map(|tls| &tls.own) {
             Some(Own::Issued(by)) => Some(by.reserved.follow_nodes(api.clone(), &shutdown)),
             _ => None,
@@ -88,14 +96,31 @@ pub fn run_on(
             if let Some(nodes) = &nodes {
                 nodes.synced().await;
             }
+            let gateways = async {
+                objects.gateway.synced().await;
+                objects.gateway.start_if_used();
+                objects.gateway.synced().await;
+            };
+            let _ = tokio::time::timeout(GATEWAY_SYNC_TIMEOUT, gateways).await;
+            objects.news.note(|changed| changed.gateway.all = true);
         };
         if shutdown.run_until_cancelled(synced).await.is_none() {
             return Ok(());
         }
         let metrics = Arc::<Metrics>::default();
         let statuses = Queue::new();
+        let mut router = Router::new(metrics.clone());
+        router.gateways.node = NodePorts {
+            http: server.local_addrs().first().map(SocketAddr::port),
+            https: server.tls_addrs().first().map(SocketAddr::port),
+            reserved: config.reserved_ports.clone(),
+            addresses: config.node_addresses.clone(),
+        };
         let mut follower = Follower {
-            router: Router::new(metrics.clone()),
+            router,
+            sockets: server.gateway_sockets(),
+            unbound: BTreeSet::new(),
+            gateway_statuses: StatusWriter::new(),
             keyring: Keyring::default(),
             routes: Arc::default(),
             certificates: server.certificates(),
@@ -124,8 +149,11 @@ pub fn run_on(
         // Routes must not wait for an API that refuses to take what is written.
         let writing = status::write(api.clone(), ingresses, news, statuses, addresses, leading);
         skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
-        if !follower.objects.has_class(CLASS_NAME) {
-            let creating = async move { create_class(&*api).await };
+        let writing =
+            follower.gateway_statuses.clone().run(api.clone(), follower.config.leading.clone());
+        skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
+        for (resource, class) in missing_classes(&follower.objects) {
+            let creating = create_class(api.clone(), resource, class);
             skiff_kit::spawn(stop.clone().run_until_cancelled_owned(creating));
         }
         let follower = skiff_kit::spawn(stop.clone().run_until_cancelled_owned(follower.follow()));
@@ -147,6 +175,10 @@ struct Follower {
     metrics: Arc<Metrics>,
     /// Ingresses that do not say yet where they are reached.
     statuses: Arc<Queue<ObjectKey>>,
+    gateway_statuses: Arc<StatusWriter>,
+    sockets: GatewaySockets,
+    /// The sockets of Gateways that could not be opened.
+    unbound: BTreeSet<Socket>,
     teller: Option<Teller>,
     config: Config,
 }
@@ -155,8 +187,9 @@ impl Follower {
     async fn follow(mut self) {
         loop {
             let (news, next) = (self.objects.news.clone(), self.keyring.next());
-            if let Some(next) = next {
-                let wait = next.duration_since(SystemTime::now()).unwrap_or_default();
+            let next = next.map(|next| next.duration_since(SystemTime::now()).unwrap_or_default());
+            let rebind = (!self.unbound.is_empty()).then_some(RETRY);
+            if let Some(wait) = next.into_iter().chain(rebind).min() {
                 // Either way it is time to look.
                 let _ = tokio::time::timeout(wait.min(CLOCK_LOOK), news.came.notified()).await;
             } else {
@@ -174,11 +207,13 @@ impl Follower {
         let Err(panicked) = panics::catch(|| self.look(changed)) else { return true };
         panicked.tell("ingress", "the route table");
         // What was changed so far may not fit together.
+        let node = self.router.gateways.node.clone();
         self.router = Router::new(self.metrics.clone());
+        self.router.gateways.node = node;
         self.keyring = Keyring::default();
         let all = self.objects.ingresses.list();
         self.objects.news.note(|changed| {
-            changed.rest = true;
+            (changed.rest, changed.gateway.all) = (true, true);
             changed.ingresses.extend(all.iter().map(|entry| entry.object.key()));
         });
         false
@@ -189,6 +224,7 @@ impl Follower {
         if changed.rest {
             let all =
                 [router.set_classes(objects.classes()), router.set_settings(objects.settings())];
+            router.set_challenges(objects.challenges());
             router.set_location(objects.location(), objects);
             if all.contains(&true) {
                 let all = objects.ingresses.list();
@@ -201,21 +237,31 @@ impl Follower {
         for secret in &changed.secrets {
             changed.ingresses.extend(self.keyring.naming(secret));
         }
+        if !changed.secrets.is_empty() {
+            let users =
+                router.auth_secrets().filter(|(_, secret)| changed.secrets.contains(secret));
+            changed.ingresses.extend(users.map(|(ingress, _)| ingress.clone()));
+        }
         changed.ingresses.extend(self.keyring.due(now));
-        if changed.ingresses.is_empty() && !changed.rest {
+        changed.gateway.secrets = changed.secrets;
+        router.gateways.retain_relevant(&mut changed.gateway);
+        let is_idle = changed.ingresses.is_empty() && changed.gateway.is_empty() && !changed.rest;
+        if is_idle && self.unbound.is_empty() {
             return;
         }
         for key in &changed.ingresses {
             let ingress = objects.ingress(key);
             router.set_ingress(key, ingress.as_ref(), objects);
             let served = ingress.filter(|ingress| router.serves(ingress));
-            self.keyring.set_ingress(key, served.as_ref(), |name| objects.secrets.get(name), now);
+            let certificate =
+                |name: &ObjectKey| Some(objects.secrets.get(name)?.certificate.clone());
+            self.keyring.set_ingress(key, served.as_ref(), certificate, now);
             let addresses = &self.config.node_addresses;
             if served.is_some_and(|ingress| status::missing(&ingress, addresses).is_some()) {
                 self.statuses.add(key.clone());
             }
         }
-        self.routes.replace(router.table());
+        self.update_gateways(changed.gateway);
         if let Some(certificates) = &self.certificates {
             let (table, hosts) = self.keyring.table();
             certificates.replace(table, hosts.iter().map(|(host, _)| &**host));
@@ -225,9 +271,45 @@ impl Follower {
         self.tell();
     }
 
+    /// Also replaces the table in use.
+    fn update_gateways(&mut self, changes: Changes) {
+        if changes.all {
+            self.objects.gateway.start_if_used();
+        }
+        if self.objects.gateway.is_synced() {
+            self.router.update_gateways(changes, &self.objects);
+        }
+        let table = self.router.table();
+        let wanted = table.ports.keys().copied().collect();
+        self.routes.replace(table);
+        let failures = self.sockets.reconcile(wanted);
+        for (socket, error) in failures.iter().filter(|(socket, _)| !self.unbound.contains(socket))
+        {
+            tracing::warn!(%error, "cannot listen on {socket} for a Gateway, retrying");
+        }
+        self.unbound = failures.keys().copied().collect();
+        let (gateways, objects) = (&mut self.router.gateways, &mut self.objects.gateway);
+        gateways.set_bind_failures(failures);
+        objects.config_maps.follow(gateways.config_maps().iter().collect());
+        // Until a ConfigMap's watch has synced, the ConfigMap only seems to be missing.
+        let writes = *self.config.leading.borrow()
+            && self.teller.is_some()
+            && objects.config_maps.is_synced();
+        for (id, status) in gateways.take_statuses().into_iter().filter(|_| writes) {
+            if let Some(object) = objects.object(&id.0, &id.1) {
+                self.gateway_statuses.add(id, status, object);
+            }
+        }
+    }
+
     fn follow_secrets(&mut self) {
         if self.certificates.is_some() && !self.objects.secrets.reads_all() {
-            let wanted = self.objects.node_ends_tls().then(|| self.keyring.secrets());
+            let wanted = self.objects.node_ends_tls().then(|| {
+                let mut wanted = self.keyring.secrets();
+                wanted.extend(self.router.auth_secrets().map(|(_, secret)| secret));
+                wanted.extend(self.router.gateways.secrets());
+                wanted
+            });
             self.objects.secrets.follow(wanted.unwrap_or_default());
         }
     }
@@ -249,28 +331,35 @@ impl Follower {
     }
 }
 
-/// Makes our class, the default one, unless somebody did meanwhile.
-async fn create_class(api: &dyn Api) {
-    let class = json!({
+/// skiff's own classes that do not exist. The IngressClass is the default one.
+fn missing_classes(objects: &Objects) -> impl Iterator<Item = (Resource, Value)> + use<> {
+    let ingress = json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "IngressClass",
         "metadata": {"name": CLASS_NAME, "annotations": {DEFAULT_CLASS_ANNOTATION: "true"}},
         "spec": {"controller": CONTROLLER},
     });
-    let json = Bytes::from(class.to_string());
-    let target = Target::all(&resource::INGRESS_CLASSES, "");
-    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-    loop {
-        match api.create(&target, json.clone(), &WriteOptions::default()).await {
-            Ok(_) => return,
-            Err(status) if status.is_already_exists() => return,
-            Err(status) => retry(&mut backoff, &status).await,
-        }
-    }
+    let gateway = json!({
+        "apiVersion": resource::GATEWAY_CLASSES.api_version(),
+        "kind": "GatewayClass",
+        "metadata": {"name": gateway::CLASS},
+        "spec": {"controllerName": gateway::CONTROLLER},
+    });
+    let creates_gateway = objects.secrets.reads_all() && !objects.gateway.has_class(gateway::CLASS);
+    let ingress = (!objects.has_class(CLASS_NAME)).then_some((resource::INGRESS_CLASSES, ingress));
+    ingress.into_iter().chain(creates_gateway.then_some((resource::GATEWAY_CLASSES, gateway)))
 }
 
-async fn retry(backoff: &mut Backoff, status: &Status) {
-    let wait = backoff.next();
-    tracing::warn!(?wait, "creating IngressClass {CLASS_NAME} failed, trying again: {status}");
-    tokio::time::sleep(wait).await;
+/// Creates a class, unless another node did meanwhile.
+async fn create_class(api: Arc<dyn Api>, resource: Resource, class: Value) {
+    let (json, target) = (Bytes::from(class.to_string()), Target::all(&resource, ""));
+    let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+    while let Err(status) = api.create(&target, json.clone(), &WriteOptions::default()).await {
+        if status.is_already_exists() {
+            return;
+        }
+        let (wait, kind) = (backoff.next(), class["kind"].as_str().unwrap_or_default());
+        tracing::warn!(?wait, "creating {kind} {CLASS_NAME} failed, trying again: {status}");
+        tokio::time::sleep(wait).await;
+    }
 }

@@ -1,23 +1,31 @@
 //! What would become of a request, asked of the ingress as it serves now: for `skiff trace`.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use http::header::LOCATION;
-use http::{Response, Uri};
-use skiff_proto::model::TracedIngress;
+use http::{HeaderMap, Method, Response, Uri};
+use skiff_proto::model::gateway::RouteKind;
+use skiff_proto::model::{TracedBackend, TracedIngress};
 
 use crate::annotations::Protocol;
+use crate::auth::client::Mode;
 use crate::certificates::Certificates;
+use crate::certificates::read::out_of_time;
+use crate::matcher::canonical;
 use crate::metrics::Metrics;
 use crate::proxy::body::ResponseBody;
-use crate::proxy::headers::Client;
+use crate::proxy::headers::{Bound, Client};
 use crate::proxy::stopped;
-use crate::route::Route;
+use crate::route::conditions::RequestHead;
+use crate::route::listener::{Listener, ListenerProtocol, Socket};
+use crate::route::{HostTls, Lookup, Route, RouteTable};
 use crate::routes::Routes;
 use crate::server::Server;
+use crate::template::Variables;
 
 /// Says nothing until an ingress serves that was given a clone of it.
 #[derive(Clone, Default)]
@@ -57,59 +65,173 @@ impl Inspector {
         Some(serving.metrics.render())
     }
 
-    /// None: no ingress serves the port of the URL by its scheme.
+    /// `None`: nothing serves the port of the URL by its scheme. For a Gateway with its own address,
+    /// that is the port to which its Service forwards.
     pub fn ask(&self, url: &str, client: IpAddr) -> Option<TracedIngress> {
         let serving = self.0.read().unwrap_or_else(PoisonError::into_inner).clone()?;
-        let uri: Uri = url.parse().ok()?;
+        let (uri, (_, table)) = (url.parse::<Uri>().ok()?, serving.routes.load());
         let is_https = uri.scheme_str() == Some("https");
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
         let ports = if is_https { &serving.tls_ports } else { &serving.ports };
-        ports.contains(&port).then(|| serving.tell(&uri, &Client::new(client, port, is_https)))
+        let client = if ports.contains(&port) {
+            Client::new(client, port, is_https)
+        } else {
+            let of = table.ports.get(&Socket::tcp(port));
+            let of = of.filter(|of| {
+                of.protocol == ListenerProtocol::Tcp || of.protocol.is_tls() == is_https
+            })?;
+            Client {
+                bound: Bound { port, serves_ingresses: false },
+                ..Client::new(client, of.number, is_https)
+            }
+        };
+        Some(serving.trace(&table, &uri, &client))
     }
 }
 
 impl Serving {
-    fn tell(&self, uri: &Uri, client: &Client) -> TracedIngress {
+    /// The route of a GET request without headers.
+    fn trace(&self, table: &RouteTable, uri: &Uri, client: &Client) -> TracedIngress {
         let host = uri.authority().map_or("", |authority| authority.as_str());
-        let mut told = TracedIngress::default();
-        if let Some(known) = self.certificates.as_ref().filter(|_| client.is_secure()) {
-            let name = uri.host().unwrap_or_default();
-            told.certificate = known.whose(name).into();
-            told.certificate_fault = known.fault(name, SystemTime::now()).unwrap_or_default();
+        let name = canonical(host);
+        let head = RequestHead { method: &Method::GET, uri, headers: &HeaderMap::new(), host };
+        let (mut traced, listener) = (TracedIngress::default(), table.listener(client, host));
+        if let Some(listener) = listener {
+            (traced.gateway, traced.listener) =
+                (listener.gateway.to_string(), listener.name.clone());
+        } else if !client.bound.serves_ingresses {
+            let port = table.ports.get(&Socket::tcp(client.bound.port));
+            let gateways = port.iter().flat_map(|port| port.listeners.values());
+            let first = gateways.map(|listener| &listener.gateway).min();
+            traced.gateway = first.map(ToString::to_string).unwrap_or_default();
+            return traced;
         }
-        let (_, table) = self.routes.load();
-        let Some(route) = table.find(host, uri.path()) else { return told };
-        told.ingress = route.ingress.to_string();
-        let mut led_to: &Route = route;
-        if let Some(canary) = &route.canary {
-            told.canary = canary.route.ingress.to_string();
-            told.canary_service.clone_from(&canary.route.target.service);
-            told.canary_port = canary.route.target.port();
-            told.canary_percent = canary.percent();
-            if told.canary_percent == 100 {
-                led_to = &canary.route;
+        let stream = match (listener, table.host_tls(&name).filter(|_| client.is_secure())) {
+            (Some(listener), _) if !listener.protocol.is_http() => {
+                match listener.protocol {
+                    // Even without a route, so that the client does not expect an HTTP response.
+                    ListenerProtocol::TlsTerminate => traced.kind = RouteKind::Tls.name().into(),
+                    _ => traced.passthrough = true,
+                }
+                Some(listener.find_stream(&name))
             }
+            (None, Some(HostTls::Passthrough(route))) => {
+                traced.passthrough = true;
+                Some(Some(route))
+            }
+            _ => None,
+        };
+        if client.is_secure() && !traced.passthrough {
+            self.trace_certificate(listener, &name, &mut traced);
         }
-        told.service.clone_from(&led_to.target.service);
-        told.port = led_to.target.port();
-        told.protocol = match led_to.protocol(&led_to.target.backing(), client) {
-            Protocol::Http => "",
-            Protocol::Https => "HTTPS",
-            Protocol::H2c => "HTTP/2 without TLS",
-            Protocol::H2 => "HTTP/2 over TLS",
+        let route =
+            stream.unwrap_or_else(|| match table.lookup(client, host, uri.path(), Some(&head)) {
+                Lookup::Found(route) => Some(route),
+                Lookup::NotFound | Lookup::Misdirected => None,
+            });
+        let Some(route) = route else { return traced };
+        let https_port = self.tls_ports.first().copied();
+        let answer = |route: &Route| match stream {
+            Some(_) => why_closed(route, client),
+            None => stopped(https_port, &Variables { route, client, head }, 0)
+                .map(|response| in_words(route, client, &response)),
+        };
+        trace_route(route, client, &answer, &mut traced);
+        traced
+    }
+
+    fn trace_certificate(
+        &self,
+        listener: Option<&Arc<Listener>>,
+        name: &str,
+        traced: &mut TracedIngress,
+    ) {
+        let now = SystemTime::now();
+        let (whose, fault) = match (listener, &self.certificates) {
+            (Some(listener), _) => {
+                match listener.certificates.as_ref().and_then(|all| all.choose(name, |_| true)) {
+                    Some(key) => ("Secret", out_of_time(key, now)),
+                    None => ("Secret", Some("is missing or invalid".to_owned())),
+                }
+            }
+            (None, Some(known)) => (known.whose(name), known.fault(name, now)),
+            (None, None) => return,
+        };
+        (traced.certificate, traced.certificate_fault) = (whose.into(), fault.unwrap_or_default());
+    }
+}
+
+/// Describes the backends. `answer` is what the client gets if a backend does not get the request.
+fn trace_route(
+    route: &Route,
+    client: &Client,
+    answer: &dyn Fn(&Route) -> Option<String>,
+    traced: &mut TracedIngress,
+) {
+    traced.ingress = route.source.to_string();
+    traced.kind = route.kind.map_or("", RouteKind::name).into();
+    let main = route.backends().min_by_key(|(weight, to)| (answer(to).is_some(), Reverse(*weight)));
+    let mut led_to = main.map_or(route, |(_, route)| route);
+    if route.split.is_some() {
+        let backend = |(weight, to): (u32, &Route)| TracedBackend {
+            service: to.target.service.clone(),
+            port: to.target.port(),
+            weight,
+            answer: answer(to).unwrap_or_default(),
+        };
+        traced.backends = route.backends().map(backend).collect();
+    }
+    if let Some(canary) = &route.canary {
+        traced.canary = canary.route.source.to_string();
+        traced.canary_service.clone_from(&canary.route.target.service);
+        traced.canary_port = canary.route.target.port();
+        traced.canary_percent = canary.percent();
+        if traced.canary_percent == 100 {
+            led_to = &canary.route;
         }
-        .into();
-        told.checks_client = route.policy.allowed.is_some() || !route.policy.denied.is_empty();
-        let stopped = stopped(self.tls_ports.first().copied(), client, host, route, uri, 0);
-        told.answer = stopped.map_or(String::new(), |answer| in_words(route, client, &answer));
-        told
+    }
+    traced.service.clone_from(&led_to.target.service);
+    traced.port = led_to.target.port();
+    traced.protocol = match led_to.protocol(&led_to.target.backing(), client) {
+        _ if traced.passthrough => "",
+        Protocol::Http => "",
+        Protocol::Https => "HTTPS",
+        Protocol::H2c => "HTTP/2 without TLS",
+        Protocol::H2 => "HTTP/2 over TLS",
+    }
+    .into();
+    let policy = &led_to.policy;
+    traced.checks_client = policy.allowed.is_some() || !policy.denied.is_empty();
+    let needs_certificate = |mode| matches!(mode, Mode::Required | Mode::RequiredInHandshake);
+    let credentials = [
+        (
+            policy.client_auth.as_ref().is_some_and(|of| needs_certificate(of.mode)),
+            "a client certificate",
+        ),
+        (policy.basic_auth.is_some(), "a password"),
+        (policy.external_auth.is_some(), "the approval of the authentication service"),
+    ];
+    traced.credentials = credentials.iter().filter(|of| of.0).map(|of| of.1.to_owned()).collect();
+    traced.answer = answer(led_to).unwrap_or_default();
+}
+
+/// Why a connection that is forwarded as a whole is closed instead.
+fn why_closed(route: &Route, client: &Client) -> Option<String> {
+    let policy = &route.policy;
+    match policy.fault.as_deref().or(policy.closed) {
+        Some(why) => Some(why.to_owned()),
+        None if policy.authenticates() => {
+            Some("ssl-passthrough cannot be combined with authentication".to_owned())
+        }
+        None => (!policy.admits(client.ip))
+            .then(|| format!("client address {} is not allowed", client.ip)),
     }
 }
 
 fn in_words(route: &Route, client: &Client, response: &Response<ResponseBody>) -> String {
     let status = response.status();
     let url = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
-    match (url, route.policy.closed) {
+    match (url, route.policy.fault.as_deref().or(route.policy.closed)) {
         (Some(url), _) => format!("{status}, to {url}"),
         (None, Some(why)) => format!("{status}, because {why}"),
         (None, None) if !route.policy.admits(client.ip) => {

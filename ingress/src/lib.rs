@@ -1,16 +1,15 @@
-//! The ingress: HTTP from outside the cluster to pods, by the rules of Ingress objects.
+//! The ingress: traffic from outside the cluster to pods, by Ingresses and the Gateway API.
 //!
-//! `route` with `matcher`, `path`, `pattern`, `claims`, `hosts` and `target`, `annotations` with `canary`, `cors`,
-//! `range`, `redirect`, `restrictions`, `rewrite` and `template`, `settings`, `balancer`, `certificates::table`, `edge::framing`, `edge::head`,
-//! `edge::proxy_protocol`, and `proxy::direct`'s `request` and `response` are pure. `objects` and `secrets` are what
-//! the API shows, `driver` takes each change into the route table, `server` runs the threads, `certificates` are shown to
-//! who speaks TLS, `edge` refuses what is no request, `proxy` passes requests straight to pod addresses, not
-//! through the Service's; `metrics`, `health`, `access_log` and `inspector` tell of it. `outside` asks name servers
-//! for what is no Service's pods.
+//! `objects` watches the API, and `driver` applies each change to the route model in `route`, into
+//! which `route::reader` (with `annotations`) and `gateway` translate. `server` accepts connections,
+//! `edge` rejects malformed requests, and `proxy` applies a route's filters and forwards requests
+//! directly to pod addresses. `metrics`, `health`, `access_log` and `inspector` report on it.
 
 mod access_log;
+pub mod acme;
 mod affinity;
 pub mod annotations;
+pub mod auth;
 pub mod balancer;
 mod canary;
 pub mod certificates;
@@ -21,14 +20,17 @@ mod descriptors;
 mod driver;
 pub mod edge;
 mod error;
+pub mod gateway;
 mod health;
 mod hosts;
 mod http2;
 mod inspector;
 mod intern;
+mod limits;
 mod local;
 pub mod matcher;
 pub mod metrics;
+mod named;
 mod objects;
 pub mod outside;
 mod path;
@@ -40,6 +42,7 @@ mod restrictions;
 mod rewrite;
 pub mod route;
 pub mod routes;
+pub mod secret_data;
 mod secrets;
 pub mod server;
 pub mod settings;
@@ -48,6 +51,7 @@ pub mod target;
 pub mod template;
 pub mod told;
 
+pub use certificates::own::{Remote, Signer};
 pub use certificates::{Authority, Own, Reserved};
 pub use config::{Config, Limits, Tls};
 pub use driver::{run, run_on};

@@ -99,7 +99,42 @@ pub fn of_key(key: &str) -> Cow<'_, str> {
     if key.starts_with('.') { format!("*{key}").into() } else { key.into() }
 }
 
+/// The keys of Ingress hosts that match a canonical host, most specific first.
+pub fn ingress_keys(host: &str) -> [Option<&str>; 3] {
+    // What begins with a dot would be a wildcard's key.
+    let named = Some(host).filter(|host| !host.starts_with('.'));
+    [named, named.and_then(|host| Some(&host[host.find('.')?..])), Some("")]
+}
+
+/// The same for the Gateway API, where a wildcard stands for any number of labels.
+pub fn gateway_keys(host: &str) -> impl Iterator<Item = &str> {
+    let named = Some(host).filter(|host| !host.is_empty() && !host.starts_with('.'));
+    // No host name is longer. This bounds the work for a host with very many dots.
+    let suffixes = named.into_iter().flat_map(|host| {
+        let dots = host.match_indices('.').map(|(dot, _)| &host[dot..]);
+        dots.filter(|suffix| suffix.len() <= 253)
+    });
+    named.into_iter().chain(suffixes).chain([""])
+}
+
 impl<T> Matcher<T> {
+    pub fn has(&self, key: &str) -> bool {
+        self.hosts.get(key).is_some()
+    }
+
+    /// The key of the host whose paths this host uses, if it has any.
+    pub fn resolve_alias(&self, key: &str) -> Option<&str> {
+        let (key, paths) = self.hosts.entry(key)?;
+        Some(paths.alias_of.as_ref().unwrap_or(key))
+    }
+
+    /// The first route that `accepts`, by the Gateway API's precedence of hosts and paths.
+    pub fn find_where(&self, host: &str, path: &str, accepts: &dyn Fn(&T) -> bool) -> Option<&T> {
+        let (host, path) = (canonical(host), normal(path));
+        let mut tiers = gateway_keys(&host).filter_map(|key| self.hosts.get(key));
+        tiers.find_map(|paths| paths.find(&path, accepts).or(paths.fallback.as_ref()))
+    }
+
     pub fn set(&mut self, key: &Arc<str>, paths: Option<Paths<T>>) {
         self.hosts.set(key, paths.map(Arc::new));
     }
@@ -107,16 +142,13 @@ impl<T> Matcher<T> {
     /// `host` as the request names it, port and all; `path` without the query, however it is written.
     pub fn find(&self, host: &str, path: &str) -> Option<&T> {
         let (host, path) = (canonical(host), normal(path));
-        // What begins with a dot would be a wildcard's key.
-        let named = Some(&*host).filter(|host| !host.starts_with('.'));
-        let wildcard = named.and_then(|host| Some(&host[host.find('.')?..]));
-        let tiers = [named, wildcard, Some("")].map(|key| {
+        let tiers = ingress_keys(&host).map(|key| {
             let paths = self.hosts.get(key?)?;
             paths.alias_of.as_ref().map_or(Some(paths), |host| self.hosts.get(host))
         });
         let tiers = || tiers.iter().flatten();
         tiers()
-            .find_map(|paths| paths.find(&path))
+            .find_map(|paths| paths.find(&path, &|_| true))
             .or_else(|| tiers().find_map(|paths| paths.fallback.as_ref()))
     }
 }
@@ -130,7 +162,7 @@ pub struct Paths<T> {
     prefix: Box<[(Arc<str>, T)]>,
     /// Length of the longest prefix: longer paths need not be cut slash by slash above it.
     longest: usize,
-    /// In the order in which they are tried. A host has either these, or `exact` and `prefix`.
+    /// In the order in which they are tried. A host of Ingresses has either these, or `exact` and `prefix`.
     regex: Box<[(Arc<Pattern>, T)]>,
     /// For what no path matches.
     fallback: Option<T>,
@@ -158,6 +190,12 @@ impl<T> Paths<T> {
             }
             is_taken
         });
+        Self::ordered(routes)
+    }
+
+    /// Keeps routes with equal paths, which are then tried in the given order.
+    pub fn ordered(mut routes: Vec<(Path, T)>) -> Self {
+        routes.sort_by(|(one, _), (other, _)| one.identity().cmp(&other.identity()));
         let (mut exact, mut prefix, mut regex, mut fallback) =
             (Vec::new(), Vec::new(), Vec::new(), None);
         for (path, to) in routes {
@@ -168,7 +206,7 @@ impl<T> Paths<T> {
                     prefix.push((cut.unwrap_or(path), to));
                 }
                 Path::Regex(text, pattern) => regex.push((text, pattern, to)),
-                Path::Rest => fallback = Some(to),
+                Path::Rest => fallback = fallback.or(Some(to)),
             }
         }
         regex.sort_by_cached_key(|(text, pattern, _)| priority(text, pattern.end));
@@ -185,19 +223,20 @@ impl<T> Paths<T> {
     }
 
     /// An Exact path is the whole path, so nothing is longer.
-    fn find(&self, path: &str) -> Option<&T> {
-        let regex = || self.regex.iter().find(|(regex, _)| regex.is_match(path)).map(|(_, to)| to);
-        find(&self.exact, path).or_else(regex).or_else(|| self.find_prefix(path))
+    fn find(&self, path: &str, accepts: &dyn Fn(&T) -> bool) -> Option<&T> {
+        let matching = self.regex.iter().filter(|(regex, _)| regex.is_match(path));
+        let regex = || matching.map(|(_, to)| to).find(|to| accepts(to));
+        find(&self.exact, path, accepts).or_else(regex).or_else(|| self.find_prefix(path, accepts))
     }
 
-    fn find_prefix(&self, path: &str) -> Option<&T> {
+    fn find_prefix(&self, path: &str, accepts: &dyn Fn(&T) -> bool) -> Option<&T> {
         if self.prefix.is_empty() {
             return None;
         }
         let mut rest = path.strip_suffix('/').unwrap_or(path);
         loop {
             if rest.len() <= self.longest
-                && let Some(found) = find(&self.prefix, rest)
+                && let Some(found) = find(&self.prefix, rest, accepts)
             {
                 return Some(found);
             }
@@ -215,9 +254,14 @@ fn priority(text: &str, end: End) -> (bool, Reverse<(usize, String)>) {
     (end != End::Path, Reverse((text.len(), text)))
 }
 
-fn find<'p, T>(paths: &'p [(Arc<str>, T)], path: &str) -> Option<&'p T> {
-    let at = paths.binary_search_by(|(known, _)| (**known).cmp(path)).ok()?;
-    Some(&paths[at].1)
+fn find<'p, T>(
+    paths: &'p [(Arc<str>, T)],
+    path: &str,
+    accepts: &dyn Fn(&T) -> bool,
+) -> Option<&'p T> {
+    let first = paths.partition_point(|(known, _)| **known < *path);
+    let equal = paths[first..].iter().take_while(|(known, _)| **known == *path);
+    equal.map(|(_, to)| to).find(|to| accepts(to))
 }
 
 /// Lower case, without port and without the dot that ends an absolute name.

@@ -11,13 +11,36 @@ use skiff_kit::metrics::{MetricType, Page};
 use skiff_kit::panics;
 use skiff_proto::ObjectKey;
 
+use crate::gateway::RouteId;
+
 /// Bounds of the histogram in microseconds: Prometheus' own.
 const BOUNDS: [u64; 11] = [
     5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 5_000_000,
     10_000_000,
 ];
 
-/// Of one Ingress.
+/// The names of the families for one kind of object.
+struct Families {
+    requests: &'static str,
+    duration: &'static str,
+    sent_bytes: &'static str,
+    upstream_errors: &'static str,
+}
+
+const INGRESS: Families = Families {
+    requests: "nginx_ingress_controller_requests",
+    duration: "nginx_ingress_controller_request_duration_seconds",
+    sent_bytes: "skiff_ingress_sent_bytes_total",
+    upstream_errors: "skiff_ingress_upstream_errors_total",
+};
+const GATEWAY: Families = Families {
+    requests: "skiff_gateway_requests_total",
+    duration: "skiff_gateway_request_duration_seconds",
+    sent_bytes: "skiff_gateway_sent_bytes_total",
+    upstream_errors: "skiff_gateway_upstream_errors_total",
+};
+
+/// Of one Ingress or route.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// By the status' first digit, from 1 to 5.
@@ -50,46 +73,39 @@ impl Counts {
         self.upstream_errors.load(Relaxed)
     }
 
-    fn write(&self, page: &mut Page, ingress: &ObjectKey) {
-        let labels: [(&str, &str); 2] =
-            [("namespace", &ingress.namespace), ("ingress", &ingress.name)];
-        let mut requests = page.family(
-            "nginx_ingress_controller_requests",
-            "Requests answered.",
-            MetricType::Counter,
-        );
+    fn write_ingress(&self, page: &mut Page, key: &ObjectKey) {
+        self.write(page, &INGRESS, &[("namespace", &key.namespace), ("ingress", &key.name)]);
+    }
+
+    fn write(&self, page: &mut Page, names: &Families, labels: &[(&str, &str)]) {
+        let mut requests = page.family(names.requests, "Requests answered.", MetricType::Counter);
         for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(&self.answers) {
             let count = count.load(Relaxed);
             if count > 0 {
-                requests.sample(&[labels[0], labels[1], ("status", class)], &count);
+                requests.sample(&[labels, &[("status", class)]].concat(), &count);
             }
         }
-        let name = "nginx_ingress_controller_request_duration_seconds";
         let help = "Time from receiving the request headers to the end of the response.";
         let seconds = |micros: u64| micros as f64 / 1e6;
         let counts = self.durations.each_ref().map(|count| count.load(Relaxed));
         let sum = seconds(self.micros.load(Relaxed));
-        page.family(name, help, MetricType::Histogram).buckets(
-            &labels,
+        page.family(names.duration, help, MetricType::Histogram).buckets(
+            labels,
             &BOUNDS.map(seconds),
             &counts,
             sum,
         );
         let help = "Response body bytes sent to clients.";
-        page.counter(
-            "skiff_ingress_sent_bytes_total",
-            help,
-            &labels,
-            self.sent_bytes.load(Relaxed),
-        );
+        page.counter(names.sent_bytes, help, labels, self.sent_bytes.load(Relaxed));
         let help = "Endpoints that could not be reached or sent an invalid response.";
-        page.counter("skiff_ingress_upstream_errors_total", help, &labels, self.upstream_errors());
+        page.counter(names.upstream_errors, help, labels, self.upstream_errors());
     }
 }
 
 #[derive(Debug, Default)]
 pub struct Metrics {
     all: Mutex<BTreeMap<Arc<ObjectKey>, Arc<Counts>>>,
+    routes: Mutex<BTreeMap<RouteId, Arc<Counts>>>,
     /// Of requests that no Ingress has.
     pub others: Arc<Counts>,
     /// By host.
@@ -109,6 +125,18 @@ impl Metrics {
         self.all().remove(ingress);
     }
 
+    fn routes(&self) -> MutexGuard<'_, BTreeMap<RouteId, Arc<Counts>>> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn of_route(&self, route: &RouteId) -> Arc<Counts> {
+        self.routes().entry(route.clone()).or_default().clone()
+    }
+
+    pub fn forget_route(&self, route: &RouteId) {
+        self.routes().remove(route);
+    }
+
     /// `None`: no Secret has one for the host any more.
     pub fn set_certificate_end(&self, host: &Arc<str>, end: Option<SystemTime>) {
         let mut ends = self.certificate_ends.lock().unwrap_or_else(PoisonError::into_inner);
@@ -120,9 +148,15 @@ impl Metrics {
 
     pub fn render(&self) -> String {
         let mut page = Page::default();
-        self.others.write(&mut page, &ObjectKey::default());
+        self.others.write_ingress(&mut page, &ObjectKey::default());
         let all = self.all().clone();
-        all.iter().for_each(|(ingress, counts)| counts.write(&mut page, ingress));
+        all.iter().for_each(|(ingress, counts)| counts.write_ingress(&mut page, ingress));
+        let routes = self.routes().clone();
+        for (RouteId { key, kind }, counts) in &routes {
+            let labels =
+                [("namespace", &*key.namespace), ("kind", kind.name()), ("route", &key.name)];
+            counts.write(&mut page, &GATEWAY, &labels);
+        }
         let name = "nginx_ingress_controller_ssl_expire_time_seconds";
         let help = "Expiry time of a host's certificate, as a Unix timestamp.";
         let mut expiry = page.family(name, help, MetricType::Gauge);

@@ -9,6 +9,7 @@ use skiff_client::event::reference;
 use skiff_client::{Api, Cache};
 use skiff_kit::address::is_special;
 use skiff_proto::endpoints::Location;
+use skiff_proto::model::acme::{CHALLENGES_NAME, CHALLENGES_NAMESPACE};
 use skiff_proto::model::{
     ConfigMap, EndpointSlice, Ingress, IngressClass, Node, SERVICE_NAME_LABEL, Service,
     ends_ingress_tls,
@@ -17,8 +18,11 @@ use skiff_proto::{FieldSelector, Model, Object, ObjectKey, ObjectReference, Reso
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::acme::Challenges;
 use crate::config::Config;
+use crate::gateway::{self, objects::GatewayObjects};
 use crate::route::Classes;
+use crate::secret_data::SecretData;
 use crate::secrets::Secrets;
 use crate::settings::{self, Settings};
 use crate::target::Services;
@@ -30,6 +34,8 @@ pub struct Objects {
     slices: Arc<Cache<()>>,
     pub secrets: Secrets,
     pub settings: Arc<Cache<(Arc<Settings>, Vec<String>)>>,
+    challenges: Arc<Cache<Challenges>>,
+    pub gateway: GatewayObjects,
     /// This node alone; nobody waits for it.
     node: Option<Arc<Cache<Location>>>,
     pub news: Arc<News>,
@@ -44,8 +50,9 @@ pub struct Changed {
     /// Themselves, or their slices.
     pub services: HashSet<ObjectKey>,
     pub secrets: HashSet<ObjectKey>,
-    /// Classes, settings, or where this node is.
+    /// Classes, settings, ACME challenges, or where this node is.
     pub rest: bool,
+    pub gateway: gateway::Changes,
 }
 
 #[derive(Default)]
@@ -119,6 +126,16 @@ impl Objects {
             Ok((Arc::new(settings), faults))
         });
         let named = FieldSelector::equal("metadata.name", settings::NAME);
+        let challenges = Cache::projected(api.clone(), &resource::CONFIG_MAPS, |object| {
+            Ok(Challenges::read(&object.parse::<ConfigMap>()?.data))
+        });
+        let challenges = challenges.fields(FieldSelector::equal("metadata.name", CHALLENGES_NAME));
+        let services = {
+            let news = news.clone();
+            unread(resource::SERVICES).on_change(move |change| {
+                news.note(|changed| changed.gateway.services.extend([change.key.clone()]));
+            })
+        };
         let node = || {
             let read = |object: &Arc<Object>| Ok(Location::of(&object.parse::<Node>()?));
             let own = FieldSelector::equal("metadata.name", &config.node_name);
@@ -134,10 +151,12 @@ impl Objects {
         Self {
             ingresses: start!(unread(resource::INGRESSES), ingresses),
             classes: start!(Cache::typed(api.clone(), &resource::INGRESS_CLASSES)),
-            services: start!(unread(resource::SERVICES), services),
+            services: start!(services, services),
             slices,
             secrets: Secrets::start(api.clone(), news.clone(), shutdown.clone(), all_secrets),
             settings: start!(settings.namespace(settings::NAMESPACE).fields(named)),
+            challenges: start!(challenges.namespace(CHALLENGES_NAMESPACE)),
+            gateway: GatewayObjects::start(api, &news, shutdown),
             node: (!config.node_name.is_empty()).then(node),
             news,
             special_endpoints: config.special_endpoints,
@@ -168,6 +187,11 @@ impl Objects {
     pub fn settings(&self) -> Arc<Settings> {
         let entry = self.settings.get(settings::NAMESPACE, settings::NAME);
         entry.map(|entry| entry.value.0.clone()).unwrap_or_default()
+    }
+
+    pub fn challenges(&self) -> Arc<Challenges> {
+        let entry = self.challenges.get(CHALLENGES_NAMESPACE, CHALLENGES_NAME);
+        entry.map(|entry| entry.value).unwrap_or_default()
     }
 
     pub fn location(&self) -> Location {
@@ -204,6 +228,10 @@ impl Services for Objects {
         slices
     }
 
+    fn secret(&self, key: &ObjectKey) -> Option<Arc<SecretData>> {
+        self.secrets.get(key)
+    }
+
     fn cluster_domain(&self) -> &str {
         &self.cluster_domain
     }
@@ -214,7 +242,7 @@ impl Services for Objects {
 }
 
 /// One that cannot be read is left out.
-fn parse<T: Model>(object: &Object) -> Option<T> {
+pub fn parse<T: Model>(object: &Object) -> Option<T> {
     let told = |error: &serde_json::Error| {
         tracing::warn!(key = %object.key(), %error, "skipping an object that cannot be decoded");
     };

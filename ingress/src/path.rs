@@ -4,6 +4,11 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use http::Uri;
+
+/// Characters beside letters and digits that are not percent-encoded in a path.
+pub const PATH_CHARACTERS: &[u8] = b"/-._~!$&'()*+,;=:@[]";
+
 /// Decoded, and without dot segments (RFC 3986, 5.2.4) and empty elements.
 pub fn normal(path: &str) -> Cow<'_, str> {
     if is_normal(path) {
@@ -47,7 +52,7 @@ fn is_normal(path: &str) -> bool {
     })
 }
 
-fn decoded(path: &str) -> Vec<u8> {
+pub fn decoded(path: &str) -> Vec<u8> {
     let (mut bytes, mut rest) = (Vec::with_capacity(path.len()), path.as_bytes());
     while let [byte, after @ ..] = rest {
         let digits = after.get(..2).filter(|_| *byte == b'%');
@@ -65,6 +70,20 @@ fn decoded(path: &str) -> Vec<u8> {
         }
     }
     bytes
+}
+
+/// The decoded value of the first query parameter with this name.
+pub fn query_value(uri: &Uri, name: &str) -> Option<Vec<u8>> {
+    let decode = |text: &str| decoded(&text.replace('+', " "));
+    let mut pairs = uri.query()?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    pairs.find(|(found, _)| decode(found) == name.as_bytes()).map(|(_, value)| decode(value))
+}
+
+/// Percent-encodes text for use as the value of a query parameter.
+pub fn escape(text: &str) -> String {
+    let mut escaped = String::new();
+    encode(text.as_bytes(), b"-._~", &mut escaped);
+    escaped
 }
 
 /// Appends `bytes` to `text`, and percent-encodes all except letters, digits and `unescaped`.

@@ -33,7 +33,7 @@ impl Rewrite {
         if !self.is_redirect() && !text.starts_with('/') {
             text.insert(0, '/');
         }
-        let query = variables.uri.query().filter(|query| !query.is_empty());
+        let query = variables.head.uri.query().filter(|query| !query.is_empty());
         if let Some(query) = query.filter(|_| !self.target.ends_with('?')) {
             text.push(if text.contains('?') { '&' } else { '?' });
             text.push_str(query);

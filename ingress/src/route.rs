@@ -1,38 +1,126 @@
-//! From Ingresses, classes, Services and EndpointSlices to a route table. Pure: the same
-//! objects give the same table, in whatever order they came.
+//! The route model that the data plane serves. Ingresses (`reader`) and the Gateway API
+//! (`crate::gateway`) are both translated to it. Pure: the same objects give the same table, in
+//! whatever order they came.
 //!
 //! ```text
-//! an Ingress ─▶ reader ─▶ its claims ─▶ host by host, the oldest first ─▶ RouteTable
-//! a Service, its slices ─▶ Target, which the routes lead to already
+//! socket ─▶ Listener ─▶ host ─▶ path and Conditions ─▶ Route: Policy ─▶ Split ─▶ Target
+//!                                  (matches)                 (filters)   (weighted backends)
 //! ```
+//!
+//! All Ingresses together form one implicit listener on the ingress's own ports. A change of
+//! endpoints only updates the `Target` that routes already point to.
 
 mod classes;
+pub mod conditions;
 pub mod entry;
+pub mod filters;
 mod host;
+pub mod listener;
+pub mod policy;
 mod reader;
 mod router;
+pub mod split;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::classes::{CLASS_NAME, CONTROLLER, Classes, DEFAULT_CLASS_ANNOTATION};
+use self::conditions::RequestHead;
 pub use self::entry::Route;
+use self::listener::{Listener, Port, Socket};
 pub use self::router::Router;
-use crate::matcher::{Matcher, Path};
+use crate::acme::Challenges;
+use crate::auth::client::ClientAuth;
+use crate::hosts::Hosts;
+use crate::matcher::{Matcher, Path, canonical, ingress_keys};
 use crate::metrics::Counts;
+use crate::proxy::headers::Client;
 use crate::settings::Settings;
 
 /// Where requests go. What does not change is the same in the next one.
 #[derive(Debug, Clone, Default)]
 pub struct RouteTable {
+    /// The routes of Ingresses.
     matcher: Matcher<Arc<Route>>,
+    /// The hosts of Ingresses that need a special TLS handshake.
+    tls_hosts: Hosts<HostTls>,
+    /// The listeners of Gateways.
+    pub ports: BTreeMap<Socket, Arc<Port>>,
     pub settings: Arc<Settings>,
+    pub challenges: Arc<Challenges>,
     /// Of requests that no route is found for.
     pub others: Arc<Counts>,
 }
 
+/// How the TLS connections for a host of Ingresses are handled.
+#[derive(Debug, Clone)]
+pub enum HostTls {
+    ClientAuth(Arc<ClientAuth>),
+    Passthrough(Arc<Route>),
+}
+
+pub enum Lookup<'t> {
+    Found(&'t Arc<Route>),
+    NotFound,
+    /// The TLS connection was made for another listener than the request's.
+    Misdirected,
+}
+
 impl RouteTable {
+    /// The route of an Ingress for a host and path.
     pub fn find(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
         self.matcher.find(host, path)
+    }
+
+    /// The route for a request. Without `head`, a route with conditions is returned unchecked.
+    pub fn lookup(
+        &self,
+        client: &Client,
+        host: &str,
+        path: &str,
+        head: Option<&RequestHead<'_>>,
+    ) -> Lookup<'_> {
+        let mut serves_ingresses = client.bound.serves_ingresses;
+        if let Some(listener) = self.listener(client, host) {
+            let of_connection = client.tls.as_ref().map(|tls| self.listener(client, &tls.name));
+            if of_connection.is_some_and(|other| !other.is_some_and(|o| Arc::ptr_eq(o, listener))) {
+                return Lookup::Misdirected;
+            }
+            if let Some(route) = listener.find(host, path, head) {
+                return Lookup::Found(route);
+            }
+            // A listener for all hosts leaves those without a route to Ingress rules without a host.
+            serves_ingresses &= listener.hostname.is_empty() && !listener.has_routes_for(host);
+        }
+        let route = serves_ingresses.then(|| self.find(host, path)).flatten();
+        route.map_or(Lookup::NotFound, Lookup::Found)
+    }
+
+    /// The Gateway listener for a host on the client's port. On a port that is shared with
+    /// Ingresses, the more specific host name wins, and an Ingress wins a tie.
+    pub fn listener(&self, client: &Client, host: &str) -> Option<&Arc<Listener>> {
+        let port = self.ports.get(&Socket::tcp(client.bound.port))?;
+        let host = canonical(host);
+        let listener = port.listener(&host)?;
+        if !client.bound.serves_ingresses {
+            return Some(listener);
+        }
+        let [exact, wildcard, _] = ingress_keys(&host);
+        let has =
+            |key: Option<&str>| key.is_some_and(|key| !key.is_empty() && self.matcher.has(key));
+        let names_host = *listener.hostname == *host || listener.routes.has(&host);
+        (!has(exact) && (names_host || !has(wildcard))).then_some(listener)
+    }
+
+    /// The special handshake for a TLS server name that no Gateway listener has.
+    pub fn host_tls(&self, name: &str) -> Option<&HostTls> {
+        let name = canonical(name);
+        let keys = ingress_keys(&name).into_iter().flatten();
+        let keys = keys.filter_map(|key| self.matcher.resolve_alias(key));
+        // Requests fall through to less specific hosts, but whole connections do not.
+        keys.enumerate().find_map(|(tier, key)| {
+            self.tls_hosts.get(key).filter(|tls| tier == 0 || matches!(tls, HostTls::ClientAuth(_)))
+        })
     }
 }
 

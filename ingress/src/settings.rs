@@ -13,6 +13,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use http::StatusCode;
+
 use crate::annotations::{self, Policy, flag};
 use crate::range::Range;
 use crate::restrictions::setting_may_restrict_access;
@@ -41,6 +43,9 @@ pub struct Settings {
     /// Which proxies; all, unless it is set.
     trusted: Option<Vec<Range>>,
     pub access_log: Option<Form>,
+    /// The responses to requests over a rate limit and over a connection limit, instead of 503.
+    pub rate_limit_status: Option<StatusCode>,
+    pub connection_limit_status: Option<StatusCode>,
     /// What holds where an Ingress says nothing.
     pub defaults: Policy,
 }
@@ -79,6 +84,8 @@ impl Settings {
                 self.trusted = Some(ranges.clone().unwrap_or_default());
                 ranges.ok_or("contains an invalid CIDR; no proxy is trusted")?;
             }
+            "limit-req-status-code" => self.rate_limit_status = Some(error_status(value)?),
+            "limit-conn-status-code" => self.connection_limit_status = Some(error_status(value)?),
             "access-log" => {
                 self.access_log = match value {
                     "combined" => Some(Form::Combined),
@@ -105,6 +112,12 @@ impl Settings {
         let holds = |ranges: &Vec<Range>| ranges.iter().any(|range| range.contains(proxy));
         self.trusted.as_ref().is_none_or(holds)
     }
+}
+
+fn error_status(value: &str) -> Result<StatusCode, &'static str> {
+    let status = value.parse::<StatusCode>().ok();
+    let status = status.filter(|status| status.is_client_error() || status.is_server_error());
+    status.ok_or("must be a status code from 400 to 599")
 }
 
 #[cfg(test)]

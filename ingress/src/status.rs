@@ -31,14 +31,17 @@ pub(crate) async fn write(
 ) {
     loop {
         let key = tokio::select! {
-            key = queue.get() => key,
-            Ok(()) = leading.changed() => {
-                // The driver knows which of them are served, and queues those.
-                let all = ingresses.list();
-                news.note(|changed| changed.ingresses.extend(all.iter().map(|entry| entry.object.key())));
-                continue;
-            }
-        };
+                    key = queue.get() => key,
+                    Ok(()) = leading.changed() => {
+                        // The driver knows which of them are served, and queues those.
+                        let all = ingresses.list();
+                        news.note(|changed| {
+        changed.gateway.all = true;
+        changed.ingresses.extend(all.iter().map(|entry| entry.object.key()));
+        });
+                        continue;
+                    }
+                };
         let ingress =
             ingresses.get_key(&key).and_then(|entry| entry.object.parse::<Ingress>().ok());
         let ingress = ingress.filter(|_| *leading.borrow());

@@ -18,6 +18,8 @@ use crate::annotations::Protocol;
 use crate::balancer::{Balancer, Endpoint};
 use crate::intern::Interner;
 use crate::outside::Outside;
+use crate::route::listener::Transport;
+use crate::secret_data::SecretData;
 
 /// Names that lead from one Service to the next; more are a circle.
 const MAX_NAMES: usize = 8;
@@ -26,6 +28,10 @@ const MAX_NAMES: usize = 8;
 pub trait Services {
     fn service(&self, key: &ObjectKey) -> Option<Service>;
     fn slices(&self, service: &ObjectKey) -> Vec<EndpointSlice>;
+
+    fn secret(&self, _key: &ObjectKey) -> Option<Arc<SecretData>> {
+        None
+    }
 
     fn cluster_domain(&self) -> &str {
         "cluster.local"
@@ -43,6 +49,7 @@ pub struct Target {
     /// `namespace/name`.
     pub service: String,
     port: ServiceBackendPort,
+    transport: Transport,
     backing: RwLock<Arc<Backing>>,
 }
 
@@ -58,8 +65,23 @@ pub struct Backing {
 }
 
 impl Target {
-    pub fn new(service: String, port: ServiceBackendPort, backing: Backing) -> Arc<Self> {
-        Arc::new(Self { service, port, backing: RwLock::new(Arc::new(backing)) })
+    fn new(
+        service: String,
+        port: ServiceBackendPort,
+        transport: Transport,
+        backing: Backing,
+    ) -> Arc<Self> {
+        Arc::new(Self { service, port, transport, backing: RwLock::new(Arc::new(backing)) })
+    }
+
+    /// A target that is no Service and never has endpoints.
+    pub fn unavailable(why: &str) -> Arc<Self> {
+        Self::new(
+            String::new(),
+            ServiceBackendPort::default(),
+            Transport::Tcp,
+            Backing::nobody(why),
+        )
     }
 
     /// By number or name.
@@ -81,6 +103,19 @@ impl Backing {
         Self { protocol: Protocol::Http, balancer: Err(why.into()), outside: None }
     }
 
+    /// The endpoints, or why there are none. `found` holds those of a name outside the cluster.
+    pub async fn resolve<'b>(
+        &'b self,
+        found: &'b mut Option<Result<Arc<Balancer>, String>>,
+    ) -> Result<&'b Balancer, &'b str> {
+        let balancer = match &self.outside {
+            None => self.balancer.as_ref(),
+            // Boxed: it is rare, and would make the future of every request larger.
+            Some(outside) => found.insert(Box::pin(outside.balancer()).await).as_deref(),
+        };
+        balancer.map_err(String::as_str)
+    }
+
     pub fn has_somebody(&self) -> bool {
         self.balancer.is_ok() || self.outside.is_some()
     }
@@ -95,7 +130,7 @@ impl Backing {
 #[derive(Debug, Default)]
 pub struct Targets {
     /// By Service and port as text.
-    known: Interner<(ObjectKey, String), Target>,
+    known: Interner<(ObjectKey, String, Transport), Target>,
     /// Services may share pods, and what is known of a pod outlives a change.
     endpoints: Interner<SocketAddr, Endpoint>,
     /// Services of type ExternalName, by the Service that they are another name of.
@@ -113,17 +148,41 @@ impl Targets {
     ) -> Arc<Target> {
         let Some(IngressServiceBackend { name, port }) = &backend.service else {
             let why = "the Ingress has a backend that is not a Service, which is not supported";
-            return Target::new(String::new(), ServiceBackendPort::default(), Backing::nobody(why));
+            return Target::unavailable(why);
         };
-        let id = (ObjectKey::new(namespace, name), text(port));
+        self.of_service(ObjectKey::new(namespace, name), port, Transport::Tcp, services)
+    }
+
+    /// The target for the host of a URL: a Service by its DNS name, or else what the name resolves to.
+    pub fn of_host(&mut self, host: &str, number: u16, services: &dyn Services) -> Arc<Target> {
+        let (port, domain) =
+            (ServiceBackendPort { number, name: String::new() }, services.cluster_domain());
+        let service =
+            in_cluster(host, domain).or_else(|| in_cluster(&format!("{host}.{domain}"), domain));
+        if let Some(key) = service {
+            return self.of_service(key, &port, Transport::Tcp, services);
+        }
+        let outside = Outside::new(host.into(), host.into(), number, services.leads_to_the_node());
+        let backing = Backing { outside: Some(outside), ..Backing::nobody("") };
+        Target::new(host.into(), port, Transport::Tcp, backing)
+    }
+
+    pub fn of_service(
+        &mut self,
+        key: ObjectKey,
+        port: &ServiceBackendPort,
+        transport: Transport,
+        services: &dyn Services,
+    ) -> Arc<Target> {
+        let id = (key, text(port), transport);
         if let Some(known) = self.known.get(&id) {
             return known;
         }
         let (service, slices) = (services.service(&id.0), services.slices(&id.0));
-        let backing = self.backing(&id.0, port, service.as_ref(), &slices, 0);
+        let backing = self.backing(&id.0, (port, transport), service.as_ref(), &slices, 0);
         let backing =
             backing.unwrap_or_else(|named| self.elsewhere(&id.0, port, &named, services, 0));
-        let target = Target::new(id.0.to_string(), port.clone(), backing);
+        let target = Target::new(id.0.to_string(), port.clone(), transport, backing);
         self.known.put(id, &target);
         target
     }
@@ -137,8 +196,8 @@ impl Targets {
     }
 
     fn look_again(&mut self, key: &ObjectKey, services: &dyn Services) {
-        let of = self.known.starting_at((key.clone(), String::new()));
-        let of = of.take_while(|((service, _), _)| service == key).map(|(_, target)| target);
+        let of = self.known.starting_at((key.clone(), String::new(), Transport::Tcp));
+        let of = of.take_while(|((service, ..), _)| service == key).map(|(_, target)| target);
         let of: Vec<Arc<Target>> = of.collect();
         if of.is_empty() {
             return;
@@ -148,7 +207,8 @@ impl Targets {
             // Balancing goes on where it was, so that frequent changes do not favour the first endpoint.
             let turn = target.backing().balancer.as_ref().map_or(0, Balancer::turn);
             let port = &target.port;
-            let backing = self.backing(key, port, service.as_ref(), &slices, turn);
+            let backing =
+                self.backing(key, (port, target.transport), service.as_ref(), &slices, turn);
             target.exchange(
                 backing.unwrap_or_else(|named| self.elsewhere(key, port, &named, services, turn)),
             );
@@ -178,7 +238,7 @@ impl Targets {
             self.names.entry(other.clone()).or_default().insert(key.clone());
             let port = ServiceBackendPort { number, ..ServiceBackendPort::default() };
             let (service, slices) = (services.service(&other), services.slices(&other));
-            match self.backing(&other, &port, service.as_ref(), &slices, turn) {
+            match self.backing(&other, (&port, Transport::Tcp), service.as_ref(), &slices, turn) {
                 Ok(backing) => return backing,
                 Err(next) => {
                     number = port_elsewhere(&next, &port).map_or(number, |(number, _)| number);
@@ -191,8 +251,8 @@ impl Targets {
 
     /// All Services that rules lead to.
     pub fn services(&self) -> Vec<ObjectKey> {
-        let all = self.known.starting_at((ObjectKey::default(), String::new()));
-        let mut all: Vec<ObjectKey> = all.map(|((service, _), _)| service.clone()).collect();
+        let all = self.known.starting_at((ObjectKey::default(), String::new(), Transport::Tcp));
+        let mut all: Vec<ObjectKey> = all.map(|((service, ..), _)| service.clone()).collect();
         all.dedup();
         all
     }
@@ -201,7 +261,7 @@ impl Targets {
     fn backing(
         &mut self,
         key: &ObjectKey,
-        port: &ServiceBackendPort,
+        (port, transport): (&ServiceBackendPort, Transport),
         service: Option<&Service>,
         slices: &[EndpointSlice],
         turn: usize,
@@ -216,10 +276,10 @@ impl Targets {
             if port.name.is_empty() { p.port == port.number } else { p.name == port.name }
         });
         // A Service may have one number for UDP and for TCP.
-        let Some(port) = wanted.min_by_key(|p| !is_tcp(&p.protocol)) else {
+        let Some(port) = wanted.min_by_key(|p| !transport.is(&p.protocol)) else {
             return Ok(Backing::nobody(format!("Service {key} has no port {}", text(port))));
         };
-        let mut addresses = addresses(slices, &port.name, &self.location);
+        let mut addresses = addresses(slices, &port.name, transport, &self.location);
         // A Service of two families has each pod twice: the first family is the one that it prefers.
         let prefers_ipv6 = service.spec.ip_families.first().is_some_and(|first| first == "IPv6");
         let is_preferred = |addr: &SocketAddr| addr.is_ipv6() == prefers_ipv6;
@@ -240,10 +300,6 @@ impl Targets {
             endpoint
         })
     }
-}
-
-fn is_tcp(protocol: &str) -> bool {
-    protocol.is_empty() || protocol == "TCP"
 }
 
 fn text(port: &ServiceBackendPort) -> String {
@@ -276,10 +332,16 @@ fn in_cluster(name: &str, domain: &str) -> Option<ObjectKey> {
 }
 
 /// The endpoints that take traffic from here, in order and without doubles.
-fn addresses(slices: &[EndpointSlice], port_name: &str, location: &Location) -> Vec<SocketAddr> {
+fn addresses(
+    slices: &[EndpointSlice],
+    port_name: &str,
+    transport: Transport,
+    location: &Location,
+) -> Vec<SocketAddr> {
     let mut found: BTreeMap<SocketAddr, (Readiness, Nearness)> = BTreeMap::new();
     for slice in slices {
-        let Some(port) = slice.ports.iter().find(|p| p.name == port_name && is_tcp(&p.protocol))
+        let Some(port) =
+            slice.ports.iter().find(|p| p.name == port_name && transport.is(&p.protocol))
         else {
             continue;
         };

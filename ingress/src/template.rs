@@ -4,16 +4,18 @@
 //! An expanded template contains only visible ASCII characters, so it is safe in a header value
 //! and in a request line.
 
-use http::Uri;
+use http::HeaderName;
 use http::uri::{Authority, PathAndQuery};
 
-use crate::path::{encode, normal_bytes};
+use crate::affinity::cookie;
+use crate::path::{PATH_CHARACTERS, encode, escape, normal_bytes, query_value};
+use crate::proxy::headers::Client;
 use crate::route::Route;
+use crate::route::conditions::RequestHead;
 
 /// Each variable can expand to the size of a whole request line.
 const MAX_VARIABLES: usize = 32;
-/// Characters beside letters and digits that are not percent-encoded, in a path and in a query.
-const PATH_CHARACTERS: &[u8] = b"/-._~!$&'()*+,;=:@[]";
+/// Characters beside letters and digits that are not percent-encoded in a query.
 const QUERY_CHARACTERS: &[u8] = b"/-._~!$'()*,=:@[]";
 /// An annotation is already a URL: only spaces and non-ASCII characters are percent-encoded.
 const LITERAL_CHARACTERS: &[u8] = br##"!"#$%&'()*+,-./:;<=>?@[\]^_`{|}~"##;
@@ -40,16 +42,35 @@ enum Part {
     IngressName,
     ServiceName,
     ServicePort,
+    EscapedRequestUri,
+    Method,
+    ClientAddress,
+    Header(HeaderName),
+    Cookie(String),
+    Argument(String),
 }
 
 /// The request that variables are taken from.
 #[derive(Debug, Clone, Copy)]
 pub struct Variables<'r> {
     pub route: &'r Route,
-    pub uri: &'r Uri,
-    /// The validated `Host` header.
-    pub host: &'r str,
-    pub is_secure: bool,
+    pub client: &'r Client,
+    pub head: RequestHead<'r>,
+}
+
+impl Variables<'_> {
+    pub fn scheme(&self) -> &'static str {
+        if self.client.is_secure() { "https" } else { "http" }
+    }
+
+    /// The path and query, as the client sent them.
+    pub fn request_uri(&self) -> &str {
+        self.head.uri.path_and_query().map_or("/", PathAndQuery::as_str)
+    }
+
+    pub fn url(&self) -> String {
+        format!("{}://{}{}", self.scheme(), self.head.host, self.request_uri())
+    }
 }
 
 impl Template {
@@ -76,7 +97,8 @@ impl Template {
     }
 
     pub fn expand(&self, variables: &Variables<'_>) -> String {
-        let Variables { route, uri, host, is_secure } = *variables;
+        let Variables { route, client, head: RequestHead { method, uri, headers, host } } =
+            *variables;
         let path = normal_bytes(uri.path());
         let has_groups = self.0.iter().any(|part| matches!(part, Part::Group(_)));
         let groups = route.pattern.as_ref().filter(|_| has_groups).and_then(|p| p.captures(&path));
@@ -95,17 +117,27 @@ impl Template {
                     encode(group.map_or(&[][..], |group| group.as_bytes()), unescaped, &mut text);
                 }
                 Part::Uri => encode(&path, unescaped, &mut text),
-                Part::Scheme => text.push_str(if is_secure { "https" } else { "http" }),
+                Part::Scheme => text.push_str(variables.scheme()),
                 Part::Host => text.push_str(&host_name().to_ascii_lowercase()),
                 Part::HttpHost => text.push_str(host),
                 Part::PortSuffix => text.push_str(host.get(host_name().len()..).unwrap_or("")),
-                Part::RequestUri => {
-                    push_url(uri.path_and_query().map_or("/", PathAndQuery::as_str), &mut text);
+                Part::RequestUri => push_url(variables.request_uri(), &mut text),
+                Part::EscapedRequestUri => text.push_str(&escape(variables.request_uri())),
+                Part::Method => encode(method.as_str().as_bytes(), b"-", &mut text),
+                Part::ClientAddress => text.push_str(&client.ip.to_string()),
+                Part::Header(name) => {
+                    encode(headers.get(name).map_or(&[], |v| v.as_bytes()), unescaped, &mut text);
+                }
+                Part::Cookie(name) => {
+                    encode(cookie(headers, name).unwrap_or("").as_bytes(), unescaped, &mut text);
+                }
+                Part::Argument(name) => {
+                    encode(&query_value(uri, name).unwrap_or_default(), unescaped, &mut text);
                 }
                 Part::Args => push_url(uri.query().unwrap_or_default(), &mut text),
                 Part::IsArgs => text.extend(uri.query().filter(|q| !q.is_empty()).map(|_| '?')),
-                Part::Namespace => text.push_str(&route.ingress.namespace),
-                Part::IngressName => text.push_str(&route.ingress.name),
+                Part::Namespace => text.push_str(&route.source.namespace),
+                Part::IngressName => text.push_str(&route.source.name),
                 Part::ServiceName => text.extend(route.target.service.rsplit('/').next()),
                 Part::ServicePort => text.push_str(&route.target.port()),
             }
@@ -138,7 +170,7 @@ fn variable(text: &str) -> Option<(Part, &str)> {
         }
     };
     let part = match name {
-        "scheme" => Part::Scheme,
+        "scheme" | "pass_access_scheme" => Part::Scheme,
         "host" => Part::Host,
         "http_host" | "best_http_host" => Part::HttpHost,
         "request_uri" => Part::RequestUri,
@@ -149,7 +181,15 @@ fn variable(text: &str) -> Option<(Part, &str)> {
         "ingress_name" => Part::IngressName,
         "service_name" => Part::ServiceName,
         "service_port" => Part::ServicePort,
-        _ => return None,
+        "escaped_request_uri" => Part::EscapedRequestUri,
+        "request_method" => Part::Method,
+        "remote_addr" | "binary_remote_addr" => Part::ClientAddress,
+        _ => match name.split_once('_')? {
+            ("http", header) => Part::Header(header.replace('_', "-").parse().ok()?),
+            ("cookie", cookie) => Part::Cookie(cookie.to_owned()),
+            ("arg", argument) => Part::Argument(argument.to_owned()),
+            _ => return None,
+        },
     };
     Some((part, rest))
 }

@@ -4,17 +4,21 @@
 //! for `reserved` names.
 //! The driver exchanges the table: connections that exist go on, new ones see it.
 
+pub mod backend;
+pub mod listener;
 pub mod own;
 pub mod read;
 mod reserved;
 pub mod table;
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use rustls::ServerConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 pub use self::own::{Authority, Own};
@@ -22,6 +26,27 @@ pub use self::reserved::Reserved;
 use self::table::{Shown, Table};
 
 pub type Key = Arc<CertifiedKey>;
+
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+
+/// TLS 1.2 and 1.3, for HTTP/2 and HTTP/1.1. Sessions are not resumed.
+pub fn server_config(
+    certificates: Arc<dyn ResolvesServerCert>,
+    clients: Option<Arc<dyn ClientCertVerifier>>,
+) -> Result<ServerConfig, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(PROVIDER.clone());
+    let builder = builder.with_safe_default_protocol_versions()?;
+    let builder = match clients {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certificates);
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
 
 #[derive(Debug)]
 pub struct Certificates {
@@ -47,9 +72,9 @@ impl Certificates {
     /// Whose certificate a client sees that asks for a host: a `Secret`'s, one that the `cluster` issues, or the
     /// `node`'s.
     pub fn whose(&self, host: &str) -> &'static str {
-        match (self.current().find(&host.to_ascii_lowercase()), &self.own) {
-            (Shown::Secret(_), _) => "Secret",
-            (Shown::Own(host), Own::Issued(by)) if !by.reserved.covers(host) => "cluster",
+        match self.current().find(&host.to_ascii_lowercase()) {
+            Shown::Secret(_) => "Secret",
+            Shown::Own(host) if self.own.issues_for(host) => "cluster",
             _ => "node",
         }
     }
@@ -62,14 +87,16 @@ impl Certificates {
         }
     }
 
-    /// TLS 1.2 and 1.3, for HTTP/2 and HTTP/1.1.
+    /// Obtains the cluster's certificate for a host, if a handshake is about to need it.
+    pub async fn prepare(&self, name: &str) {
+        if let Shown::Own(host) = self.current().find(name) {
+            self.own.prepare(host).await;
+        }
+    }
+
+    /// The configuration for hosts without client certificates.
     pub fn server_config(self: &Arc<Self>) -> Result<ServerConfig, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_cert_resolver(self.clone());
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let mut config = server_config(self.clone(), None)?;
         // Clients keep what they need to come back without another proof; here it would be forgotten after some hundreds.
         config.ticketer = Ticketer::new()?;
         config.send_tls13_tickets = 1;

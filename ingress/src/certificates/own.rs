@@ -1,5 +1,7 @@
 //! Certificates for hosts that no Secret has one for.
 
+mod remote;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
@@ -12,6 +14,7 @@ use skiff_kit::pki::{self, Ca, Request};
 use skiff_kit::tls::Live;
 use tokio::sync::watch;
 
+pub use self::remote::{Remote, Signer};
 use super::reserved::Reserved;
 
 /// Whose certificates these are.
@@ -19,6 +22,8 @@ use super::reserved::Reserved;
 pub enum Own {
     /// Issued here, one for each host of an Ingress.
     Issued(Arc<Authority>),
+    /// Issued by a server, one for each host of an Ingress.
+    Remote(Arc<Remote>),
     /// The same for every host.
     Fixed(Arc<Live>),
 }
@@ -100,10 +105,30 @@ impl Authority {
 }
 
 impl Own {
+    /// Call this before a handshake that will `resolve` the same host. On an agent, it may wait a few
+    /// seconds for a server to issue the certificate.
+    pub async fn prepare(&self, host: &str) {
+        match self {
+            Self::Remote(remote) if !host.is_empty() => remote.prepare(host).await,
+            _ => {}
+        }
+    }
+
+    /// True if clients get a certificate of the cluster CA for this host of an Ingress. An agent
+    /// learns that a server rejects a host only in `prepare`.
+    pub fn issues_for(&self, host: &str) -> bool {
+        match self {
+            Self::Fixed(_) => false,
+            Self::Remote(remote) => !host.is_empty() && remote.issues_for(host),
+            Self::Issued(authority) => !authority.reserved.covers(host),
+        }
+    }
+
     /// `host` is one of an Ingress, or empty.
     pub fn resolve(&self, host: &str, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         match self {
             Self::Fixed(identity) => identity.resolve(hello),
+            Self::Remote(remote) => remote.identity(host).resolve(hello),
             Self::Issued(authority) => {
                 let host = if authority.reserved.covers(host) { "" } else { host };
                 authority.identity(host)?.resolve(hello)
@@ -113,8 +138,10 @@ impl Own {
 
     /// A host that is gone.
     pub fn forget(&self, host: &str) {
-        if let Self::Issued(authority) = self {
-            authority.forget(host);
+        match self {
+            Self::Fixed(_) => {}
+            Self::Remote(remote) => remote.forget(host),
+            Self::Issued(authority) => authority.forget(host),
         }
     }
 }

@@ -3,9 +3,10 @@
 use http::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 
-use super::body::ResponseBody;
+use super::body::{BodyError, ResponseBody};
 use super::hops::MAX_HOPS;
 use crate::edge::head::Refusal;
+use crate::route::listener::Listener;
 
 pub fn text(status: StatusCode, words: String) -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::text(words + "\n"));
@@ -18,6 +19,18 @@ pub fn text(status: StatusCode, words: String) -> Response<ResponseBody> {
 pub fn no_rule(host: &str, path: &str) -> Response<ResponseBody> {
     // Debug quoting: what a client sent is not echoed raw.
     text(StatusCode::NOT_FOUND, format!("no Ingress rule matches host {host:?} path {path:?}"))
+}
+
+pub fn no_route(host: &str, path: &str, listener: &Listener) -> Response<ResponseBody> {
+    let Listener { gateway, name, .. } = listener;
+    let message = format!(
+        "no route of Gateway {gateway}, listener {name}, matches host {host:?} path {path:?}"
+    );
+    text(StatusCode::NOT_FOUND, message)
+}
+
+pub fn misdirected() -> Response<ResponseBody> {
+    text(StatusCode::MISDIRECTED_REQUEST, "this host needs a TLS connection of its own".into())
 }
 
 pub fn unavailable(why: &str) -> Response<ResponseBody> {
@@ -76,9 +89,16 @@ pub fn client_too_slow() -> Response<ResponseBody> {
     closing(text(StatusCode::REQUEST_TIMEOUT, words))
 }
 
-pub fn malformed_body(why: &str) -> Response<ResponseBody> {
-    let words = format!("the body of the request cannot be read: {why}");
-    closing(text(StatusCode::BAD_REQUEST, words))
+/// The response to a request whose body could not be read from the client.
+pub fn failed_body(error: &BodyError) -> Response<ResponseBody> {
+    match error {
+        BodyError::Read(why) => {
+            let words = format!("the body of the request cannot be read: {}", chain(why));
+            closing(text(StatusCode::BAD_REQUEST, words))
+        }
+        BodyError::TooLarge(max) => body_too_large(*max),
+        BodyError::Idle(_) | BodyError::CutOff => client_too_slow(),
+    }
 }
 
 pub fn internal_error() -> Response<ResponseBody> {
@@ -100,4 +120,16 @@ pub fn loop_detected(service: &str) -> Response<ResponseBody> {
 
 pub fn gateway_timeout(service: &str, why: &str) -> Response<ResponseBody> {
     text(StatusCode::GATEWAY_TIMEOUT, format!("Service {service}: {why}"))
+}
+
+/// An error with its causes.
+pub fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        text.push_str(": ");
+        text.push_str(&cause.to_string());
+        source = cause.source();
+    }
+    text
 }

@@ -2,17 +2,20 @@
 //! takes it, and a side that gives none for too long ends the exchange.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use tokio::sync::oneshot;
-use tokio::time::Sleep;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, Sleep};
 
 use super::exchange::Exchange;
 use crate::balancer::InFlight;
+
+/// A mirror that falls further behind the backend is cut off.
+const MAX_MIRROR_LAG_FRAMES: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
@@ -22,6 +25,8 @@ pub enum BodyError {
     Idle(Duration),
     #[error("more than {0} bytes")]
     TooLarge(u64),
+    #[error("the body was cut off")]
+    CutOff,
 }
 
 /// A body whose next piece must come in time.
@@ -32,11 +37,12 @@ pub struct Timed {
     timer: Option<Pin<Box<Sleep>>>,
     passed_bytes: u64,
     max_bytes: Option<u64>,
+    deadline: Option<Instant>,
 }
 
 impl Timed {
     pub fn new(inner: Incoming, idle: Duration, max_bytes: Option<u64>) -> Self {
-        Self { inner, idle, timer: None, passed_bytes: 0, max_bytes }
+        Self { inner, idle, timer: None, passed_bytes: 0, max_bytes, deadline: None }
     }
 
     fn count(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, BodyError> {
@@ -48,11 +54,15 @@ impl Timed {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            return Poll::Ready(Some(Err(BodyError::CutOff)));
+        }
         if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(cx) {
             self.timer = None;
             return Poll::Ready(frame.map(|frame| self.count(frame?)));
         }
-        let idle = self.idle;
+        let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let idle = left.map_or(self.idle, |left| left.min(self.idle));
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle)));
         timer.as_mut().poll(cx).map(|()| Some(Err(BodyError::Idle(idle))))
     }
@@ -61,8 +71,29 @@ impl Timed {
 /// To a pod.
 pub enum RequestBody {
     Empty,
-    /// The sender is dropped with the body, which tells that the request has been sent.
-    Client(Timed, #[allow(dead_code, reason = "its drop is its use")] oneshot::Sender<()>),
+    Client {
+        body: Timed,
+        /// Dropped with the body, which tells that the request has been sent.
+        _sent: oneshot::Sender<()>,
+        /// Each gets a copy of the data, and then `None`.
+        mirrors: Vec<mpsc::Sender<Option<Bytes>>>,
+    },
+    Buffered(Bytes),
+    Mirrored(mpsc::Receiver<Option<Bytes>>),
+}
+
+impl RequestBody {
+    pub fn buffered(bytes: Bytes) -> Self {
+        if bytes.is_empty() { Self::Empty } else { Self::Buffered(bytes) }
+    }
+
+    /// A body that yields what is read from the client's.
+    pub fn tee(&mut self) -> Self {
+        let Self::Client { mirrors, .. } = self else { return Self::Empty };
+        let (sender, receiver) = mpsc::channel(MAX_MIRROR_LAG_FRAMES);
+        mirrors.push(sender);
+        Self::Mirrored(receiver)
+    }
 }
 
 impl Body for RequestBody {
@@ -75,21 +106,47 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             Self::Empty => Poll::Ready(None),
-            Self::Client(body, _) => body.poll(cx),
+            Self::Client { body, mirrors, .. } => {
+                let frame = ready!(body.poll(cx));
+                let data = frame.iter().flatten().find_map(Frame::data_ref);
+                let is_last =
+                    frame.as_ref().is_none_or(|f| f.is_ok() && body.inner.is_end_stream());
+                mirrors.retain(|mirror| {
+                    let is_current =
+                        data.is_none_or(|data| mirror.try_send(Some(data.clone())).is_ok());
+                    if is_current && is_last {
+                        let _ = mirror.try_send(None);
+                    }
+                    is_current && !is_last
+                });
+                Poll::Ready(frame)
+            }
+            Self::Buffered(bytes) => {
+                let frame = Frame::data(std::mem::take(bytes));
+                *self = Self::Empty;
+                Poll::Ready(Some(Ok(frame)))
+            }
+            Self::Mirrored(receiver) => receiver.poll_recv(cx).map(|received| match received {
+                Some(data) => data.map(|data| Ok(Frame::data(data))),
+                None => Some(Err(BodyError::CutOff)),
+            }),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Empty => true,
-            Self::Client(body, _) => body.inner.is_end_stream(),
+            Self::Client { body, .. } => body.inner.is_end_stream(),
+            Self::Buffered(_) | Self::Mirrored(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Empty => SizeHint::with_exact(0),
-            Self::Client(body, _) => body.inner.size_hint(),
+            Self::Client { body, .. } => body.inner.size_hint(),
+            Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Mirrored(_) => SizeHint::default(),
         }
     }
 }
@@ -114,6 +171,19 @@ impl ResponseBody {
 
     pub fn upstream(body: Timed, in_flight: InFlight) -> Self {
         Self { source: Source::Upstream(body, in_flight), exchange: None }
+    }
+
+    /// False for a response of the ingress itself.
+    pub fn is_upstream(&self) -> bool {
+        matches!(self.source, Source::Upstream(..))
+    }
+
+    /// The body fails if it has not ended by then.
+    pub fn until(mut self, deadline: Instant) -> Self {
+        if let Source::Upstream(body, _) = &mut self.source {
+            body.deadline = Some(body.deadline.map_or(deadline, |other| other.min(deadline)));
+        }
+        self
     }
 
     pub fn of(mut self, mut exchange: Exchange) -> Self {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use http::StatusCode;
 
 use crate::access_log::{AccessLog, End, Line};
+use crate::limits::Slot;
 use crate::metrics::Counts;
 
 /// It ends when it is dropped.
@@ -18,6 +19,8 @@ pub struct Exchange {
     pub sent_bytes: u64,
     pub upstream: Option<SocketAddr>,
     pub line: Option<(Box<Line>, Arc<AccessLog>)>,
+    /// Counts the request for `limit-connections`.
+    pub _slot: Option<Arc<Slot>>,
 }
 
 impl Drop for Exchange {

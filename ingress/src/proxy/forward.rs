@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use http::header::{
-    CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, SET_COOKIE, TE, TRANSFER_ENCODING,
+    CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, SET_COOKIE, TE, TRANSFER_ENCODING,
+    UPGRADE,
 };
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body, Incoming};
@@ -12,6 +14,7 @@ use hyper::upgrade::OnUpgrade;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
+use super::answer::chain;
 use super::body::{BodyError, RequestBody, ResponseBody, Timed};
 use super::headers::{self, Client};
 use super::pool::{self, Sender, Upstream};
@@ -19,21 +22,48 @@ use super::tunnel::join;
 use super::{Proxy, answer};
 use crate::affinity;
 use crate::annotations::{Policy, Protocol};
-use crate::balancer::{Balancer, Endpoint, InFlight};
+use crate::balancer::{Endpoint, InFlight};
+use crate::limits::Slot;
 use crate::route::Route;
 
 /// Endpoints that are tried before the client is told that none can be reached.
-const MAX_ENDPOINTS_TRIED: usize = 3;
+pub const MAX_ENDPOINTS_TRIED: usize = 3;
 /// Pooled connections that turn out to be closed before a new one is opened for sure.
 const MAX_STALE: usize = 3;
 
-/// A request on its way, with what is needed to send it again.
-struct Outgoing {
-    request: Request<RequestBody>,
-    /// Ends when the body has been sent; `None`: there is no body.
+/// A request in the form of HTTP/1.1, as a backend gets it.
+pub struct Outgoing {
+    pub request: Request<RequestBody>,
+    /// Ends when the client's body has been sent.
     sent: Option<oneshot::Receiver<()>>,
-    /// Sending it twice does no harm, and nothing of it was consumed.
-    replayable: bool,
+    /// The client's side of a protocol switch, with what counts its connection.
+    pub tunnel: Option<(OnUpgrade, Option<Arc<Slot>>)>,
+    /// Chooses the endpoint.
+    pub hash: Option<u64>,
+}
+
+impl Outgoing {
+    pub fn new(request: Request<RequestBody>) -> Self {
+        Self { request, sent: None, tunnel: None, hash: None }
+    }
+
+    /// The same request with another body.
+    pub fn with_body(&self, body: RequestBody) -> Self {
+        Self { hash: self.hash, ..Self::new(copy(&self.request).map(|_| body)) }
+    }
+
+    fn convert_to_http2(&mut self, protocol: Protocol) {
+        let request = &mut self.request;
+        let host = request.headers_mut().remove(HOST);
+        *request.version_mut() = Version::HTTP_2;
+        *request.uri_mut() = whole_form(request.uri(), host, protocol);
+        // gRPC servers want to be sure that their status arrives.
+        request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
+        if self.tunnel.take().is_some() {
+            request.headers_mut().remove(CONNECTION);
+            request.headers_mut().remove(UPGRADE);
+        }
+    }
 }
 
 /// Why an attempt failed.
@@ -50,30 +80,39 @@ impl Proxy {
     pub async fn forward(
         &self,
         client: &Client,
-        host: HeaderValue,
         route: &Route,
-        balancer: &Balancer,
-        protocol: Protocol,
-        mut request: Request<Incoming>,
+        mut outgoing: Outgoing,
     ) -> Response<ResponseBody> {
         let (service, policy) = (&*route.target.service, &*route.policy);
+        let (backing, mut found) = (route.target.backing(), None);
+        let balancer = match backing.resolve(&mut found).await {
+            Ok(balancer) => balancer,
+            Err(why) => {
+                route.counts.upstream_failed();
+                return answer::unavailable(why);
+            }
+        };
+        let protocol = route.protocol(&backing, client);
+        if protocol.is_http2() {
+            outgoing.convert_to_http2(protocol);
+        }
+        let request = &outgoing.request;
         let known = policy.affinity.as_ref().and_then(|affinity| affinity.known(request.headers()));
-        // A switch with a body is not offered: where it would begin is another's guess.
-        let switchable = request.version() == Version::HTTP_11
-            && request.body().is_end_stream()
-            && !protocol.is_http2();
-        let upgrade = switchable.then(|| headers::upgrade_of(request.headers())).flatten();
-        let tunnel = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
-        let mut outgoing = self.outgoing(client, host, upgrade, route, protocol, request);
+        // Sending it twice does no harm, and nothing of it is consumed.
+        let replayable = matches!(request.body(), RequestBody::Empty)
+            && [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
+        let tunnel = outgoing.tunnel.take();
         let (mut tried, mut stale): (Vec<SocketAddr>, usize) = (Vec::new(), 0);
         let mut why = Cow::Borrowed("has no endpoint left to try");
         while tried.len() < MAX_ENDPOINTS_TRIED {
             let now = self.routes.now();
             let endpoint = known.and_then(|id| balancer.known(id, &tried, now));
+            let endpoint = endpoint.or_else(|| balancer.by_hash(outgoing.hash?, &tried, now));
             let Some(endpoint) = endpoint.or_else(|| balancer.pick(&tried, now)) else { break };
             let guard = endpoint.enter();
             let send_timeout = policy.send_timeout.unwrap_or(self.limits.idle_timeout);
-            let to = Upstream { addr: endpoint.addr, protocol, send_timeout };
+            let tls = policy.backend_tls.as_ref().map(|tls| tls.id);
+            let to = Upstream { addr: endpoint.addr, protocol, send_timeout, tls };
             let pooled = if stale < MAX_STALE { self.pool.take(to) } else { None };
             let reused = pooled.is_some();
             let sender = match pooled {
@@ -90,7 +129,7 @@ impl Proxy {
                 },
             };
             // A connection that was open before may be closed by the pod in this moment.
-            let again = (reused && outgoing.replayable).then(|| copy(&outgoing.request));
+            let again = (reused && replayable).then(|| copy(&outgoing.request));
             let sent = self.send(sender, to, outgoing.request, &mut outgoing.sent, policy);
             outgoing.request = match (sent.await, again) {
                 (Ok(response), _) => match wrong(&response, tunnel.is_some()) {
@@ -115,38 +154,31 @@ impl Proxy {
     }
 
     /// The request as the pod gets it.
-    fn outgoing(
+    pub(super) fn outgoing(
         &self,
         client: &Client,
         host: HeaderValue,
-        upgrade: Option<HeaderValue>,
-        route: &Route,
-        protocol: Protocol,
-        request: Request<Incoming>,
+        policy: &Policy,
+        slot: &Option<Arc<Slot>>,
+        mut request: Request<Incoming>,
     ) -> Outgoing {
+        // A switch with a body is not offered: where it would begin is another's guess.
+        let switchable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
+        let upgrade = switchable.then(|| headers::upgrade_of(request.headers())).flatten();
+        let tunnel = upgrade.is_some().then(|| (hyper::upgrade::on(&mut request), slot.clone()));
         let (mut parts, body) = request.into_parts();
         headers::to_upstream(&mut parts.headers, client, host, upgrade);
-        if let Some(overrides) = parts.extensions.remove::<headers::Overrides>() {
-            overrides.apply(&mut parts.headers);
-        }
         parts.uri = origin_form(&parts.uri);
         parts.version = Version::HTTP_11;
-        if protocol.is_http2() {
-            parts.version = Version::HTTP_2;
-            parts.uri = whole_form(&parts.uri, parts.headers.remove(HOST), protocol);
-            // gRPC servers want to be sure that their status arrives.
-            parts.headers.insert(TE, HeaderValue::from_static("trailers"));
-        }
-        let empty = body.is_end_stream();
-        let safe = [Method::GET, Method::HEAD, Method::OPTIONS].contains(&parts.method);
-        let (body, sent) = if empty {
+        let (body, sent) = if body.is_end_stream() {
             (RequestBody::Empty, None)
         } else {
-            let (sender, sent) = oneshot::channel();
-            let body = Timed::new(body, self.limits.idle_timeout, route.policy.max_body_bytes);
-            (RequestBody::Client(body, sender), Some(sent))
+            let (_sent, sent) = oneshot::channel();
+            let idle = policy.body_timeout.unwrap_or(self.limits.idle_timeout);
+            let body = Timed::new(body, idle, policy.max_body_bytes);
+            (RequestBody::Client { body, _sent, mirrors: Vec::new() }, Some(sent))
         };
-        Outgoing { request: Request::from_parts(parts, body), sent, replayable: empty && safe }
+        Outgoing { request: Request::from_parts(parts, body), sent, tunnel, hash: None }
     }
 
     async fn connect(
@@ -158,7 +190,8 @@ impl Proxy {
         let within = policy.connect_timeout.unwrap_or(self.limits.connect_timeout);
         // Boxed: it is rare, and its TLS handshake would make the future of every request, which
         // is moved several times, many times larger.
-        let connected = Box::pin(self.pool.connect(to, within)).await;
+        let connected =
+            Box::pin(self.pool.connect(to, policy.backend_tls.as_deref(), within)).await;
         endpoint.tried(connected.is_ok(), self.routes.now());
         connected
     }
@@ -214,15 +247,15 @@ impl Proxy {
         &self,
         mut response: Response<Incoming>,
         guard: InFlight,
-        tunnel: Option<OnUpgrade>,
+        tunnel: Option<(OnUpgrade, Option<Arc<Slot>>)>,
         policy: &Policy,
     ) -> Response<ResponseBody> {
         let switching = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         *response.version_mut() = Version::HTTP_11;
-        if switching && let Some(client) = tunnel {
+        if switching && let Some((client, slot)) = tunnel {
             let upstream = hyper::upgrade::on(&mut response);
             let limit = policy.read_timeout.unwrap_or(self.limits.tunnel_timeout);
-            self.tunnels.spawn_local(join(client, upstream, guard, limit));
+            self.tunnels.spawn_local(join(client, upstream, (guard, slot), limit));
             return response.map(|_| ResponseBody::text(""));
         }
         headers::strip_hop_by_hop(response.headers_mut());
@@ -247,11 +280,9 @@ impl Proxy {
                 answer::gateway_timeout(service, &why)
             }
             // The client's own body failed, not the pod.
-            Failure::Lost(error) if error.is_user() => match of_body(error) {
-                Some(BodyError::Read(why)) => answer::malformed_body(&chain(why)),
-                Some(BodyError::TooLarge(max)) => answer::body_too_large(*max),
-                Some(BodyError::Idle(_)) | None => answer::client_too_slow(),
-            },
+            Failure::Lost(error) if error.is_user() => {
+                of_body(error).map_or_else(answer::client_too_slow, answer::failed_body)
+            }
             Failure::Wrong(why) => {
                 answer::bad_gateway(service, &format!("endpoint {addr} sent {why}"))
             }
@@ -305,6 +336,7 @@ fn is_chunked(headers: &HeaderMap) -> bool {
 fn copy(request: &Request<RequestBody>) -> Request<RequestBody> {
     let mut copy = Request::new(RequestBody::Empty);
     *copy.method_mut() = request.method().clone();
+    *copy.version_mut() = request.version();
     *copy.uri_mut() = request.uri().clone();
     *copy.headers_mut() = request.headers().clone();
     copy
@@ -344,16 +376,4 @@ fn keep_client(
     {
         response.headers_mut().append(SET_COOKIE, cookie);
     }
-}
-
-/// An error with its causes.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }

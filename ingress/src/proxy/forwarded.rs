@@ -68,7 +68,14 @@ pub fn client(peer: &Client, headers: &HeaderMap, settings: &Settings) -> Client
         value(format!("{told}, for={node}"))
     });
     let via = Via { chain: value(chain.join(", ")), host, forwarded };
-    Client { ip, address: value(ip.to_string()), port, scheme, via: Some(Box::new(via)) }
+    Client {
+        ip,
+        address: value(ip.to_string()),
+        port,
+        scheme,
+        via: Some(Box::new(via)),
+        ..peer.clone()
+    }
 }
 
 /// From the end of the chain; what is no address ends it.

@@ -2,10 +2,12 @@
 //! connection (RFC 9110 section 7.6.1), and the upstream learns who asked.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HOST, HeaderMap, HeaderName,
-    HeaderValue, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+    HeaderValue, LOCATION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, REFRESH, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE,
 };
 
 /// Beside `Connection`, what it lists, and `Transfer-Encoding`.
@@ -26,6 +28,8 @@ pub const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 use super::forwarded::Via;
+use crate::auth::client::TlsSession;
+use crate::route::filters::{HeaderEdit, HeaderEdits};
 use crate::template::{Template, Variables};
 
 /// Who asks, as headers tell it upstream.
@@ -39,6 +43,16 @@ pub struct Client {
     pub scheme: HeaderValue,
     /// Through which trusted proxies.
     pub via: Option<Box<Via>>,
+    pub bound: Bound,
+    pub tls: Option<Arc<TlsSession>>,
+}
+
+/// The socket on which a client was accepted.
+#[derive(Debug, Clone, Copy)]
+pub struct Bound {
+    pub port: u16,
+    /// False on a port that only Gateways use.
+    pub serves_ingresses: bool,
 }
 
 impl Client {
@@ -51,12 +65,14 @@ impl Client {
             port: header(port),
             scheme: HeaderValue::from_static(if is_secure { "https" } else { "http" }),
             via: None,
+            bound: Bound { port, serves_ingresses: true },
+            tls: None,
         }
     }
 
     /// The one that a load balancer has told of.
     pub fn behind(self, client: SocketAddr, server: SocketAddr) -> Self {
-        Self::new(client.ip(), server.port(), self.is_secure())
+        Self { bound: self.bound, ..Self::new(client.ip(), server.port(), self.is_secure()) }
     }
 
     pub fn is_secure(&self) -> bool {
@@ -131,27 +147,33 @@ pub fn to_upstream(
     headers.insert(HOST, host);
 }
 
-/// Request headers that annotations set. They are computed before the path is rewritten, and
+/// True for a header that describes a message's connection or length. No filter may change it.
+pub fn is_framing(name: &HeaderName) -> bool {
+    HOP_BY_HOP.contains(name) || [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING].contains(name)
+}
+
+/// The route's changes to the request headers. They are computed before the path is rewritten, and
 /// applied after `to_upstream`.
-#[derive(Debug, Clone)]
-pub struct Overrides(Vec<(HeaderName, HeaderValue)>);
+pub fn edits_of(variables: &Variables<'_>) -> HeaderEdits {
+    let policy = &variables.route.policy;
+    let expand = |(name, template): (HeaderName, &Option<Template>)| {
+        Some(HeaderEdit::Set(name, header(template.as_ref()?.expand(variables))))
+    };
+    let templates = [(HOST, &policy.upstream_host), (FORWARDED_PREFIX, &policy.forwarded_prefix)];
+    let filters = policy.filters.iter().flat_map(|filters| &filters.request_headers.0);
+    HeaderEdits(templates.into_iter().filter_map(expand).chain(filters.cloned()).collect())
+}
 
-impl Overrides {
-    pub fn of(variables: &Variables<'_>) -> Option<Self> {
-        let policy = &variables.route.policy;
-        let expand = |(name, template): (HeaderName, &Option<Template>)| {
-            Some((name, header(template.as_ref()?.expand(variables))))
-        };
-        let templates =
-            [(HOST, &policy.upstream_host), (FORWARDED_PREFIX, &policy.forwarded_prefix)];
-        let headers: Vec<_> = templates.into_iter().filter_map(expand).collect();
-        (!headers.is_empty()).then_some(Self(headers))
-    }
-
-    pub fn apply(self, headers: &mut HeaderMap) {
-        for (name, value) in self.0 {
-            headers.insert(name, value);
-        }
+/// Replaces the start of the URL in a backend's `Location` or `Refresh` header.
+pub fn replace_redirects(headers: &mut HeaderMap, from: &str, to: &str) {
+    for (name, marker) in [(LOCATION, ""), (REFRESH, "url=")] {
+        let replaced = headers.get(&name).and_then(|value| {
+            let text = value.to_str().ok()?;
+            let (before, url) =
+                text.split_at(text.to_ascii_lowercase().find(marker)? + marker.len());
+            HeaderValue::try_from(format!("{before}{to}{}", url.strip_prefix(from)?)).ok()
+        });
+        headers.extend(replaced.map(|value| (Some(name), value)));
     }
 }
 

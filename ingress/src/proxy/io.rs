@@ -7,7 +7,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper::rt::{Read, ReadBufCursor, Write};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Sleep;
+
+/// Any connection, so that the code that uses it is compiled once.
+pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<I: AsyncRead + AsyncWrite + Unpin + Send> Io for I {}
 
 pub struct WriteTimeout<I> {
     inner: I,

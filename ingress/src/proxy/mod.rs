@@ -1,6 +1,8 @@
 //! One request: find its Service, pass it to an endpoint, pass the answer back.
 
+mod access;
 pub mod answer;
+mod attempts;
 pub mod body;
 pub mod direct;
 mod exchange;
@@ -9,39 +11,57 @@ mod forwarded;
 pub mod headers;
 mod hops;
 pub mod io;
-mod pool;
-mod tunnel;
+pub(crate) mod pool;
+mod stream;
+pub(crate) mod tunnel;
 
 use std::cell::RefCell;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Instant;
 
-use http::header::{HOST, HeaderValue, ORIGIN};
+use http::header::{HOST, HeaderValue, ORIGIN, SET_COOKIE};
 use http::uri::{Authority, PathAndQuery};
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body, Incoming};
 use skiff_kit::panics;
+use skiff_proto::model::gateway::RouteKind;
+use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
+use self::access::Allowed;
 use self::body::ResponseBody;
 use self::exchange::Exchange;
-use self::headers::{Client, Overrides};
+use self::headers::Client;
 use self::pool::Pool;
 use crate::access_log::{AccessLog, Line};
+use crate::affinity;
 use crate::annotations::ToHttps;
+use crate::auth::basic::PasswordChecker;
+use crate::balancer::Moment;
 use crate::config::{Limits, MAX_HEADERS};
+use crate::cors::rules::is_preflight;
 use crate::edge::Shared;
 use crate::edge::head::too_many;
+use crate::limits::{Limiter, Slot};
 use crate::path::normal;
-use crate::route::RouteTable;
+use crate::route::conditions::RequestHead;
 use crate::route::entry::{Route, https_url};
+use crate::route::{Lookup, RouteTable};
 use crate::routes::Routes;
 use crate::template::Variables;
 
 /// Of one worker: what all workers count together would slow each of them down.
 type OwnTable = Rc<Arc<RouteTable>>;
+
+/// What all workers share.
+#[derive(Default)]
+pub struct Common {
+    access_log: Arc<AccessLog>,
+    limiter: Arc<Limiter>,
+    passwords: PasswordChecker,
+}
 
 /// What the requests of one worker share. It lives on the worker's thread.
 pub struct Proxy {
@@ -54,7 +74,10 @@ pub struct Proxy {
     https_port: Option<u16>,
     /// Upgraded connections, which outlive their request.
     tunnels: TaskTracker,
-    access_log: Arc<AccessLog>,
+    common: Arc<Common>,
+    /// For mirrored requests, which outlive the original.
+    this: Weak<Self>,
+    mirrored: Arc<Semaphore>,
 }
 
 /// What is found out about a request on its way.
@@ -62,6 +85,7 @@ struct Asked<'t> {
     table: &'t RouteTable,
     route: Option<&'t Route>,
     line: Option<Box<Line>>,
+    slot: Option<Arc<Slot>>,
 }
 
 impl Proxy {
@@ -70,12 +94,20 @@ impl Proxy {
         limits: Limits,
         https_port: Option<u16>,
         tunnels: TaskTracker,
-        access_log: Arc<AccessLog>,
-    ) -> Self {
+        common: Arc<Common>,
+    ) -> Rc<Self> {
         let (version, table) = routes.load();
         let current = RefCell::new((version, Rc::new(table)));
         let pool = Pool::new(&limits);
-        Self { routes, current, limits, pool, https_port, tunnels, access_log }
+        let mirrored = Arc::new(Semaphore::new(attempts::MAX_MIRRORED));
+        Rc::new_cyclic(|this| {
+            let this = this.clone();
+            Self { routes, current, limits, pool, https_port, tunnels, common, this, mirrored }
+        })
+    }
+
+    pub fn now(&self) -> Moment {
+        self.routes.now()
     }
 
     /// Always an answer: what fails is told to the client.
@@ -86,7 +118,7 @@ impl Proxy {
         request: Request<Incoming>,
     ) -> Response<ResponseBody> {
         let (begin, table) = (Instant::now(), self.table());
-        let mut asked = Asked { table: &table, route: None, line: None };
+        let mut asked = Asked { table: &table, route: None, line: None, slot: None };
         if let Some(refusal) = shared.refusal() {
             let line = |form| Box::new(Line::unread(form, client.ip));
             asked.line = table.settings.access_log.map(line);
@@ -116,7 +148,7 @@ impl Proxy {
         begin: Instant,
         asked: Asked<'_>,
     ) -> Response<ResponseBody> {
-        let Asked { table, route, line } = asked;
+        let Asked { table, route, line, slot } = asked;
         let is_logged = route.is_none_or(|route| !route.policy.unlogged);
         let exchange = Exchange {
             begin,
@@ -124,7 +156,8 @@ impl Proxy {
             status: response.status(),
             sent_bytes: 0,
             upstream: None,
-            line: line.filter(|_| is_logged).map(|line| (line, self.access_log.clone())),
+            line: line.filter(|_| is_logged).map(|line| (line, self.common.access_log.clone())),
+            _slot: slot,
         };
         response.map(|body| body.of(exchange))
     }
@@ -132,7 +165,7 @@ impl Proxy {
     async fn answer(
         &self,
         client: &Client,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         asked: &mut Asked<'_>,
     ) -> Response<ResponseBody> {
         let host = host_of(&request);
@@ -155,27 +188,70 @@ impl Proxy {
         if request.headers().len() > MAX_HEADERS {
             return answer::refused(too_many(MAX_HEADERS));
         }
-        let Some(route) = asked.table.find(name, path) else {
-            return answer::no_rule(name, path);
-        };
-        let route = route.of(request.headers());
-        asked.route = Some(route);
-        let length = request.body().size_hint().lower();
-        let stopped = stopped(self.https_port, client, name, route, request.uri(), length);
-        let cors = route.policy.cors.as_ref();
-        let cors = cors.and_then(|cors| Some((cors, cors.allowed(request.headers().get(ORIGIN))?)));
-        let mut response = match stopped {
-            Some(answer) => answer,
-            None if cors.is_some() && request.method() == Method::OPTIONS => answer::preflight(),
-            None => match rewrite(route, client, name, &mut request) {
-                Ok(()) => self.pass(client, host, route, request).await,
-                Err(_) => answer::bad_request("the path cannot be rewritten"),
-            },
-        };
-        if let Some((cors, allowed)) = cors {
-            cors.write(allowed, response.headers_mut());
+        let table = asked.table;
+        if let Some(body) = table.challenges.http_response(name, path) {
+            return Response::new(ResponseBody::text(body.to_owned()));
         }
+        let route = match table.lookup(client, name, path, Some(&head_of(&request, name))) {
+            Lookup::Found(route) => route.of(request.headers()),
+            Lookup::Misdirected => return answer::misdirected(),
+            Lookup::NotFound => {
+                return match table.listener(client, name) {
+                    Some(listener) => answer::no_route(name, path, listener),
+                    None => answer::no_rule(name, path),
+                };
+            }
+        };
+        asked.route = Some(route);
+        let (policy, filters) = (&*route.policy, route.policy.filters.as_deref());
+        let variables = Variables { route, client, head: head_of(&request, name) };
+        let cors = policy.cors.as_ref();
+        let cors = cors.and_then(|cors| Some((cors, cors.allowed(request.headers().get(ORIGIN))?)));
+        let cors_edits =
+            filters.and_then(|filters| Some(filters.cors.as_ref()?.edits(&variables.head)));
+        let is_preflight = cors.is_some() && request.method() == Method::OPTIONS
+            || cors_edits.is_some() && is_preflight(&variables.head);
+        let mut allowed = Allowed::default();
+        let length = request.body().size_hint().lower();
+        let mut response =
+            match self.admit(table, &variables, length, is_preflight, &mut allowed).await {
+                Ok(()) => self.pass(client, host, route, &mut allowed, request).await,
+                Err(response) => *response,
+            };
+        asked.slot = allowed.slot;
+        let headers = response.headers_mut();
+        headers.extend(allowed.cookies.into_iter().map(|cookie| (SET_COOKIE, cookie)));
+        if let Some((cors, allowed)) = cors {
+            cors.write(allowed, headers);
+        }
+        let edits = cors_edits.iter().chain(filters.map(|filters| &filters.response_headers));
+        edits.for_each(|edits| edits.apply(headers));
         response
+    }
+
+    /// Fails with the response, if the request is not to be forwarded.
+    async fn admit(
+        &self,
+        table: &RouteTable,
+        variables: &Variables<'_>,
+        body_bytes: u64,
+        is_preflight: bool,
+        allowed: &mut Allowed,
+    ) -> Result<(), Box<Response<ResponseBody>>> {
+        if let Some(response) = stopped(self.https_port, variables, body_bytes) {
+            return Err(response.into());
+        }
+        allowed.identity = access::check_certificate(variables)?;
+        // Browsers send no credentials with a preflight request.
+        if is_preflight {
+            return Err(answer::preflight().into());
+        }
+        let policy = &variables.route.policy;
+        if policy.limits.is_active() || policy.authenticates() {
+            // Boxed: it would double the size of every request's future.
+            Box::pin(self.check_access(table, variables, allowed)).await?;
+        }
+        Ok(())
     }
 
     async fn pass(
@@ -183,31 +259,46 @@ impl Proxy {
         client: &Client,
         host: &HeaderValue,
         route: &Route,
+        allowed: &mut Allowed,
         mut request: Request<Incoming>,
     ) -> Response<ResponseBody> {
+        let (policy, name) = (&*route.policy, host.to_str().unwrap_or_default());
+        let variables = Variables { route, client, head: head_of(&request, name) };
+        let (edits, target) = (headers::edits_of(&variables), route.new_target(&variables));
+        let hash = policy.hash_by.as_ref().map(|key| affinity::id(key.expand(&variables)));
+        let redirects = policy.redirect_from.as_ref().zip(policy.redirect_to.as_ref());
+        let redirects =
+            redirects.map(|(from, to)| (from.expand(&variables), to.expand(&variables)));
+        match target.map(|target| target.parse::<PathAndQuery>()) {
+            Some(Ok(target)) => *request.uri_mut() = target.into(),
+            Some(Err(_)) => return answer::bad_request("the path cannot be rewritten"),
+            None => {}
+        }
         if !hops::count(request.headers_mut()) {
             return answer::loop_detected(&route.target.service);
         }
-        let to = route.target.backing();
-        let found;
-        let balancer = match &to.outside {
-            None => to.balancer.as_ref(),
-            // Boxed: it is rare, as in `connect`.
-            Some(outside) => {
-                found = Box::pin(outside.balancer()).await;
-                found.as_deref()
-            }
-        };
-        match balancer {
-            Ok(balancer) => {
-                let protocol = route.protocol(&to, client);
-                self.forward(client, host.clone(), route, balancer, protocol, request).await
-            }
-            Err(why) => {
-                route.counts.upstream_failed();
-                answer::unavailable(why)
-            }
+        if !allowed.identity.0.is_empty() {
+            access::remove_lookalikes(request.headers_mut(), &allowed.identity);
         }
+        let mut outgoing = self.outgoing(client, host.clone(), policy, &allowed.slot, request);
+        outgoing.hash = hash;
+        edits.apply(outgoing.request.headers_mut());
+        allowed.identity.apply(outgoing.request.headers_mut());
+        let mut response = match policy.filters.as_deref() {
+            Some(filters) => {
+                Box::pin(self.forward_filtered(client, route, filters, outgoing)).await
+            }
+            None => self.forward(client, route, outgoing).await,
+        };
+        if let Some((from, to)) = redirects {
+            headers::replace_redirects(response.headers_mut(), &from, &to);
+        }
+        let always_sets_cookie =
+            policy.external_auth.as_ref().is_some_and(|a| a.always_sets_cookie);
+        if response.status().as_u16() >= 400 && !always_sets_cookie {
+            allowed.cookies.clear();
+        }
+        response
     }
 
     /// The one in use now.
@@ -221,34 +312,25 @@ impl Proxy {
     }
 }
 
-/// Applies `rewrite-target`, and attaches the headers that annotations set.
-fn rewrite(
-    route: &Route,
-    client: &Client,
-    host: &str,
-    request: &mut Request<Incoming>,
-) -> Result<(), http::uri::InvalidUri> {
-    let variables = Variables { route, uri: request.uri(), host, is_secure: client.is_secure() };
-    let overrides = Overrides::of(&variables);
-    if let Some(target) = route.rewrite().map(|rewrite| rewrite.expand(&variables)) {
-        *request.uri_mut() = target.parse::<PathAndQuery>()?.into();
-    }
-    if let Some(overrides) = overrides {
-        request.extensions_mut().insert(overrides);
-    }
-    Ok(())
+fn head_of<'r>(request: &'r Request<Incoming>, host: &'r str) -> RequestHead<'r> {
+    RequestHead { method: request.method(), uri: request.uri(), headers: request.headers(), host }
 }
 
-/// What the conditions of the Ingress answer in the pod's stead. `https_port` is where HTTPS is served, if it is.
+/// What the route's policy answers in the pod's stead. `https_port` is where HTTPS is served, if it is.
 pub fn stopped(
     https_port: Option<u16>,
-    client: &Client,
-    host: &str,
-    route: &Route,
-    uri: &Uri,
+    variables: &Variables<'_>,
     body_bytes: u64,
 ) -> Option<Response<ResponseBody>> {
+    let Variables { route, client, head: RequestHead { host, uri, .. } } = *variables;
     let policy = &route.policy;
+    if let Some(why) = &policy.fault {
+        // gRPC clients report 503 as UNAVAILABLE, which the Gateway API requires for them.
+        return Some(match route.kind {
+            Some(RouteKind::Grpc) => answer::unavailable(why),
+            _ => answer::text(StatusCode::INTERNAL_SERVER_ERROR, why.to_string()),
+        });
+    }
     if let Some(why) = policy.closed {
         return Some(answer::unavailable(why));
     }
@@ -264,13 +346,18 @@ pub fn stopped(
             |url| answer::moved(StatusCode::PERMANENT_REDIRECT, url),
         ));
     }
-    let variables = Variables { route, uri, host, is_secure: client.is_secure() };
+    if let Some(redirect) = policy.filters.as_ref().and_then(|filters| filters.redirect.as_ref()) {
+        return Some(redirect.location(client, host, uri, &route.path).map_or_else(
+            || answer::bad_request("cannot redirect: the request has no Host header"),
+            |url| answer::moved(redirect.status, url),
+        ));
+    }
     let app_root = policy.app_root.as_ref().filter(|_| normal(uri.path()) == "/");
     if let Some(redirect) = app_root.or(policy.redirect.as_ref()) {
-        return Some(answer::moved(redirect.status, redirect.location.expand(&variables)));
+        return Some(answer::moved(redirect.status, redirect.location.expand(variables)));
     }
     if let Some(rewrite) = route.rewrite().filter(|rewrite| rewrite.is_redirect()) {
-        return Some(answer::moved(StatusCode::FOUND, rewrite.expand(&variables)));
+        return Some(answer::moved(StatusCode::FOUND, rewrite.expand(variables)));
     }
     policy.max_body_bytes.filter(|max| body_bytes > *max).map(answer::body_too_large)
 }

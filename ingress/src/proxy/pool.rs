@@ -24,6 +24,7 @@ use tokio_rustls::TlsConnector;
 use super::body::RequestBody;
 use super::io::WriteTimeout;
 use crate::annotations::Protocol;
+use crate::certificates::backend::BackendTls;
 use crate::config::{Limits, MAX_HEADERS};
 use crate::descriptors::within_share;
 use crate::local::Local;
@@ -39,6 +40,8 @@ pub struct Upstream {
     pub protocol: Protocol,
     /// A pod that takes nothing for so long is given up.
     pub send_timeout: Duration,
+    /// The ID of the connection's `BackendTls`.
+    pub tls: Option<u64>,
 }
 
 /// One end of a connection.
@@ -130,18 +133,26 @@ pub struct Pool {
     tls: RefCell<HashMap<Protocol, Arc<ClientConfig>>>,
 }
 
+/// NetworkPolicies on other nodes recognize the ingress by this TTL.
+pub fn mark_as_ingress(socket: &socket2::Socket, to: SocketAddr) -> io::Result<()> {
+    let ttl = skiff_proto::model::INGRESS_TTL.into();
+    match to {
+        SocketAddr::V4(_) => socket.set_ttl_v4(ttl),
+        SocketAddr::V6(_) => socket.set_unicast_hops_v6(ttl),
+    }
+}
+
 pub async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let socket = within_share(socket?)?;
-    // NetworkPolicies on other nodes recognize the ingress by this TTL.
-    let (options, ttl) = (socket2::SockRef::from(&socket), skiff_proto::model::INGRESS_TTL.into());
-    match addr {
-        SocketAddr::V4(_) => options.set_ttl_v4(ttl)?,
-        SocketAddr::V6(_) => options.set_unicast_hops_v6(ttl)?,
-    }
+    mark_as_ingress(&socket2::SockRef::from(&socket), addr)?;
     let stream = socket.connect(addr).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+fn alpn(protocol: Protocol) -> &'static str {
+    if protocol.is_http2() { "h2" } else { "http/1.1" }
 }
 
 /// Whether a connection is open and says nothing: what comes without a request belongs to none.
@@ -251,19 +262,30 @@ impl Pool {
     }
 
     /// Opens a connection to a pod.
-    pub async fn connect(&self, to: Upstream, within: Duration) -> io::Result<Sender> {
-        tokio::time::timeout(within, self.open(to)).await.map_err(|_| {
+    pub async fn connect(
+        &self,
+        to: Upstream,
+        tls: Option<&BackendTls>,
+        within: Duration,
+    ) -> io::Result<Sender> {
+        tokio::time::timeout(within, self.open(to, tls)).await.map_err(|_| {
             io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {within:?}"))
         })?
     }
 
-    async fn open(&self, to: Upstream) -> io::Result<Sender> {
+    async fn open(&self, to: Upstream, tls: Option<&BackendTls>) -> io::Result<Sender> {
         let stream = connect(to.addr).await?;
         if !to.protocol.is_secure() {
             return self.begin(to, stream).await;
         }
-        let tls = TlsConnector::from(self.tls(to.protocol)?);
-        let stream = tls.connect(to.addr.ip().into(), stream).await?;
+        let stream = match tls {
+            Some(tls) => tls.connect(stream, Some(alpn(to.protocol))).await?,
+            None => {
+                TlsConnector::from(self.tls(to.protocol)?)
+                    .connect(to.addr.ip().into(), stream)
+                    .await?
+            }
+        };
         self.begin(to, stream).await
     }
 
@@ -273,8 +295,7 @@ impl Pool {
             return Ok(known.clone());
         }
         let mut config = unverified::client().map_err(io::Error::other)?;
-        let name = if protocol.is_http2() { "h2" } else { "http/1.1" };
-        config.alpn_protocols = vec![name.into()];
+        config.alpn_protocols = vec![alpn(protocol).into()];
         let config = Arc::new(config);
         self.tls.borrow_mut().insert(protocol, config.clone());
         Ok(config)

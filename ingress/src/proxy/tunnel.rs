@@ -12,19 +12,25 @@ use skiff_kit::panics;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 use tokio::time::Instant;
 
-use crate::balancer::InFlight;
+use super::io::Io;
 
-/// Joins both sides once each has switched, until one ends or nothing passes for `limit`.
+/// Joins both sides once each has switched. `guard` is kept until the end.
+pub async fn join(client: OnUpgrade, upstream: OnUpgrade, guard: impl Sized, limit: Duration) {
+    match tokio::try_join!(client, upstream) {
+        Ok((client, upstream)) => {
+            relay(&mut TokioIo::new(client), &mut TokioIo::new(upstream), limit).await
+        }
+        Err(error) => tracing::debug!(%error, "protocol switch failed"),
+    }
+    drop(guard);
+}
+
+/// Copies both ways, until both ends close or nothing passes for `limit`.
 /// Each direction holds 8 KiB at most: a side that reads slowly slows the other down.
-pub async fn join(client: OnUpgrade, upstream: OnUpgrade, in_flight: InFlight, limit: Duration) {
-    let (client, upstream) = match tokio::try_join!(client, upstream) {
-        Ok(both) => both,
-        Err(error) => return tracing::debug!(%error, "protocol switch failed"),
-    };
+pub async fn relay(client: &mut dyn Io, upstream: &mut dyn Io, limit: Duration) {
     let last = Cell::new(Instant::now());
-    let mut client = Noted { inner: TokioIo::new(client), last: &last };
-    let mut upstream = TokioIo::new(upstream);
-    let copied = pin!(copy_bidirectional(&mut client, &mut upstream));
+    let mut client = Noted { inner: client, last: &last };
+    let copied = pin!(copy_bidirectional(&mut client, upstream));
     let copied = panics::caught_in_place(copied);
     tokio::select! {
         ended = copied => match ended {
@@ -35,11 +41,10 @@ pub async fn join(client: OnUpgrade, upstream: OnUpgrade, in_flight: InFlight, l
         },
         () = idle(&last, limit) => tracing::debug!(?limit, "upgraded connection was idle"),
     }
-    drop(in_flight);
 }
 
 /// Returns when nothing has been noted for `limit`.
-async fn idle(last: &Cell<Instant>, limit: Duration) {
+pub async fn idle(last: &Cell<Instant>, limit: Duration) {
     let mut until = last.get() + limit;
     while until > Instant::now() {
         tokio::time::sleep_until(until).await;

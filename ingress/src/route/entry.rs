@@ -1,4 +1,4 @@
-//! Where a path of an Ingress leads, and on which conditions. Pure.
+//! A match of an Ingress or a Gateway API route, with its filters and backends. Pure.
 
 use std::sync::Arc;
 
@@ -6,7 +6,10 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, Uri};
 use skiff_proto::ObjectKey;
 use skiff_proto::model::Ingress;
+use skiff_proto::model::gateway::RouteKind;
 
+use super::conditions::Conditions;
+use super::split::Split;
 use crate::annotations::{Policy, Protocol, ToHttps};
 use crate::canary::Canary;
 use crate::matcher::{canonical, key};
@@ -15,11 +18,14 @@ use crate::pattern::Pattern;
 use crate::proxy::headers::Client;
 use crate::rewrite::Rewrite;
 use crate::target::{Backing, Target};
+use crate::template::Variables;
 
 #[derive(Debug)]
 pub struct Route {
-    /// The Ingress that leads here.
-    pub ingress: Arc<ObjectKey>,
+    /// The object that defines it.
+    pub source: Arc<ObjectKey>,
+    /// `None` for an Ingress.
+    pub kind: Option<RouteKind>,
     pub counts: Arc<Counts>,
     pub target: Arc<Target>,
     pub policy: Arc<Policy>,
@@ -30,13 +36,17 @@ pub struct Route {
     /// Whose groups the rewritten path may use.
     pub pattern: Option<Arc<Pattern>>,
     pub canary: Option<Box<Canary>>,
+    pub conditions: Option<Box<Conditions>>,
+    /// Used instead of `target` and `policy` if the rule has several backends.
+    pub split: Option<Box<Split>>,
 }
 
 impl Route {
     /// The backend of another on the same conditions.
     pub fn same_for(&self, other: &Self) -> Self {
         Self {
-            ingress: other.ingress.clone(),
+            source: other.source.clone(),
+            kind: other.kind,
             counts: other.counts.clone(),
             target: other.target.clone(),
             policy: self.policy.clone(),
@@ -44,14 +54,33 @@ impl Route {
             path: self.path.clone(),
             pattern: self.pattern.clone(),
             canary: None,
+            conditions: None,
+            split: None,
         }
+    }
+
+    pub fn with_policy(&self, policy: Arc<Policy>) -> Self {
+        Self { policy, ..self.same_for(self) }
+    }
+
+    /// The route to the backend for the next request or connection, by weight.
+    pub fn pick(&self) -> &Self {
+        self.split.as_ref().and_then(|split| split.pick()).unwrap_or(self)
+    }
+
+    /// The routes to all backends, with their weights.
+    pub fn backends(&self) -> impl Iterator<Item = (u32, &Self)> {
+        let split = self.split.iter().flat_map(|split| &split.backends);
+        split
+            .map(|(weight, route)| (*weight, route))
+            .chain(self.split.is_none().then_some((1, self)))
     }
 
     /// Itself, or what is tried on some of its requests.
     pub fn of(&self, headers: &HeaderMap) -> &Self {
         match &self.canary {
             Some(canary) if canary.takes(self, headers) => &canary.route,
-            _ => self,
+            _ => self.pick(),
         }
     }
 
@@ -65,6 +94,8 @@ impl Route {
     /// Whether a client's request with such a body only has to be passed on.
     pub fn only_passes(&self, to: &Backing, client: &Client, host: &str, body_bytes: u64) -> bool {
         self.canary.is_none()
+            && self.conditions.is_none()
+            && self.split.is_none()
             && (client.is_secure() || !self.requires_https(host))
             && self.protocol(to, client) == Protocol::Http
             && self.policy.only_passes()
@@ -82,6 +113,13 @@ impl Route {
     /// `host` is the request's, which may be an alias of the rule's.
     pub fn requires_https(&self, host: &str) -> bool {
         self.to_https.as_ref().is_some_and(|hosts| hosts.contains(host))
+    }
+
+    /// The path and query for the backend, if they differ from the client's.
+    pub fn new_target(&self, variables: &Variables<'_>) -> Option<String> {
+        let change = self.policy.filters.as_ref().and_then(|filters| filters.rewrite_path.as_ref());
+        let changed = change.map(|change| change.apply(variables.head.uri, &self.path));
+        changed.or_else(|| Some(self.rewrite()?.expand(variables)))
     }
 
     pub fn rewrite(&self) -> Option<&Rewrite> {

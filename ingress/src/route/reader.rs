@@ -7,7 +7,9 @@ use skiff_proto::ObjectKey;
 use skiff_proto::model::Ingress;
 
 use super::{Claim, Role, Router};
+use crate::acme::CHALLENGE_PATH;
 use crate::annotations::{self, Policy};
+use crate::auth::annotations::AuthReader;
 use crate::matcher::{Path, PathType, key};
 use crate::metrics::Counts;
 use crate::path::normal;
@@ -20,8 +22,6 @@ use crate::told::Told;
 
 /// Per Ingress.
 const MAX_ALIASES: usize = 5000;
-/// ACME's HTTP-01 challenges are never redirected to HTTPS, as in ingress-nginx.
-const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
 /// Of all expressions of one Ingress: a thousand and more of the usual kind.
 const MAX_PATTERNS_BYTES: usize = 16 << 20;
 /// Source ranges of all twins of one Ingress, each of which has its own copy.
@@ -53,7 +53,7 @@ impl<'r> Reader<'r> {
         services: &'r dyn Services,
     ) -> Self {
         let annotations = &ingress.metadata.annotations;
-        let (policy, faults) = Policy::read(&router.plain, annotations);
+        let (policy, mut faults) = Policy::read(&router.plain, annotations);
         let policy = if policy == *router.plain { router.plain.clone() } else { Arc::new(policy) };
         let counts = router.metrics.of(&key);
         let role = if annotations::is_canary(annotations) { Role::Canary } else { Role::Main };
@@ -73,10 +73,34 @@ impl<'r> Reader<'r> {
             patterns_bytes,
             twin_ranges,
         };
+        if reader.role == Role::Main && !reader.policy.auth_annotations.is_empty() {
+            faults.extend(reader.read_auth());
+        }
         if !faults.is_empty() {
             reader.tell("AnnotationsNotServed", faults.join("; "));
         }
         reader
+    }
+
+    /// Adds the authentication to the policy, and returns what is wrong with it.
+    fn read_auth(&mut self) -> Vec<String> {
+        let mut policy = Policy::clone(&self.policy);
+        let reader = AuthReader {
+            route: self.route("/", &Target::unavailable("")),
+            ingress: self.ingress,
+            services: self.services,
+            targets: &mut self.router.targets,
+            annotations: policy.auth_annotations.clone(),
+            problems: Vec::new(),
+        };
+        let mut problems = reader.apply(&mut policy);
+        if policy.passthrough && policy.authenticates() {
+            let message = "ssl-passthrough: the ingress cannot authenticate requests that it does \
+                           not decrypt, so TLS connections are closed";
+            problems.push(message.to_owned());
+        }
+        self.policy = Arc::new(policy);
+        problems
     }
 
     pub(super) fn read(mut self) -> (Vec<(Arc<str>, Claim)>, Vec<Told>) {
@@ -130,15 +154,29 @@ impl<'r> Reader<'r> {
     }
 
     fn route(&self, path: &str, to: &Arc<Target>) -> Route {
+        // As in ingress-nginx, ACME challenges are neither redirected to HTTPS nor authenticated.
+        let is_challenge = path.starts_with(CHALLENGE_PATH);
+        let policy = match is_challenge && self.policy.authenticates() {
+            true => Arc::new(Policy {
+                basic_auth: None,
+                external_auth: None,
+                client_auth: None,
+                ..Policy::clone(&self.policy)
+            }),
+            false => self.policy.clone(),
+        };
         Route {
-            ingress: self.key.clone(),
+            source: self.key.clone(),
+            kind: None,
             counts: self.counts.clone(),
             target: to.clone(),
-            policy: self.policy.clone(),
-            to_https: self.to_https.clone().filter(|_| !path.starts_with(ACME_CHALLENGE_PATH)),
+            policy,
+            to_https: self.to_https.clone().filter(|_| !is_challenge),
             path: path.into(),
             pattern: None,
             canary: None,
+            conditions: None,
+            split: None,
         }
     }
 
@@ -179,8 +217,8 @@ impl<'r> Reader<'r> {
                     self.tell("PathInvalid", message);
                     let closed =
                         Policy::closed("the Ingress has an unsupported regular expression");
-                    route.policy =
-                        Arc::new(Policy { closes_host: self.policy.closes_host, ..closed });
+                    let Policy { closes_host, client_auth, .. } = Policy::clone(&self.policy);
+                    route.policy = Arc::new(Policy { closes_host, client_auth, ..closed });
                     Arc::new(Pattern::literal(prefix, End::Anywhere))
                 }
             };

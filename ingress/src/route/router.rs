@@ -1,6 +1,6 @@
 //! Keeps the route table current, object by object: a change costs what it touches.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use skiff_kit::panics;
@@ -10,8 +10,10 @@ use skiff_proto::model::Ingress;
 
 use super::reader::Reader;
 use super::{Claim, Classes, RouteTable, host};
+use crate::acme::Challenges;
 use crate::annotations::Policy;
 use crate::claims::Claims;
+use crate::gateway::{Changes, Cluster, Context, Gateways};
 use crate::intern::Interner;
 use crate::metrics::Metrics;
 use crate::pattern::{End, Pattern};
@@ -32,6 +34,9 @@ pub struct Router {
     /// Hosts whose claims are others than in `table`.
     touched: HashSet<Arc<str>>,
     table: RouteTable,
+    /// The names of the Secrets with which Ingresses authenticate clients.
+    auth_secrets: HashMap<Arc<ObjectKey>, Vec<ObjectKey>>,
+    pub gateways: Gateways,
     told: (Found<Arc<ObjectKey>>, Found<Arc<str>>),
 }
 
@@ -85,8 +90,13 @@ impl Router {
         let (key, created) =
             (Arc::new(key.clone()), ingress.and_then(|i| i.metadata.creation_timestamp));
         let (mut claims, mut told) = (Vec::new(), Vec::new());
+        self.auth_secrets.remove(&key);
         match ingress {
             Some(ingress) if self.serves(ingress) => {
+                let secrets =
+                    ingress.auth_secrets().map(|name| ObjectKey::new(&*key.namespace, name));
+                let secrets: Vec<_> = secrets.collect();
+                self.auth_secrets.extend((!secrets.is_empty()).then(|| (key.clone(), secrets)));
                 let read = panics::catch(|| {
                     panics::drill("ingress", &key);
                     Reader::new(self, key.clone(), ingress, services).read()
@@ -110,14 +120,47 @@ impl Router {
         self.claims.host(&key).unwrap_or_else(|| key.into())
     }
 
+    pub fn set_challenges(&mut self, challenges: Arc<Challenges>) {
+        self.table.challenges = challenges;
+    }
+
+    /// Pairs of an Ingress and a Secret with which it authenticates clients.
+    pub fn auth_secrets(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
+        let all = self.auth_secrets.iter();
+        all.flat_map(|(ingress, secrets)| secrets.iter().map(move |secret| (&**ingress, secret)))
+    }
+
+    /// Applies changes to the objects of the Gateway API. Call it after `set_ingress`.
+    pub fn update_gateways(&mut self, mut changes: Changes, cluster: &dyn Cluster) {
+        changes.ingress_hosts = self.settle_hosts();
+        let mut context = Context {
+            cluster,
+            targets: &mut self.targets,
+            metrics: &self.metrics,
+            ingresses: &self.table.matcher,
+        };
+        self.gateways.update(changes, &mut context, &mut self.table.ports);
+    }
+
     /// As all that was set has it.
     pub fn table(&mut self) -> RouteTable {
+        self.settle_hosts();
+        self.table.clone()
+    }
+
+    /// Updates the hosts whose claims have changed, and returns those that were added or removed.
+    fn settle_hosts(&mut self) -> Vec<Arc<str>> {
+        let mut added_or_removed = Vec::new();
         for key in std::mem::take(&mut self.touched) {
-            let (paths, told) = host::settle(&key, self.claims.of(&key));
+            let (paths, tls, told) = host::settle(&key, self.claims.of(&key));
+            if paths.is_some() != self.table.matcher.has(&key) {
+                added_or_removed.push(key.clone());
+            }
             self.table.matcher.set(&key, paths);
+            self.table.tls_hosts.set(&key, tls);
             self.told.1.set(&key, told);
         }
-        self.table.clone()
+        added_or_removed
     }
 
     /// What is wrong with the Ingresses.

@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use skiff_client::testing::random::Random;
+use skiff_ingress::proxy::headers::Client;
+use skiff_ingress::route::conditions::RequestHead;
 use skiff_ingress::settings::Settings;
 use skiff_ingress::template::Variables;
 
@@ -200,13 +202,21 @@ fn check_seeds(batch: u64) {
                 && let Some(rewrite) = route.rewrite()
                 && let Ok(uri) = path.parse()
             {
-                rewrite.expand(&Variables { route, uri: &uri, host: &host, is_secure: false });
+                let (client, headers) =
+                    (Client::new([192, 0, 2, 1].into(), 80, false), Default::default());
+                let head = RequestHead {
+                    method: &Default::default(),
+                    uri: &uri,
+                    headers: &headers,
+                    host: &host,
+                };
+                rewrite.expand(&Variables { route, client: &client, head });
             }
         }
         let ticks = cpu_ticks() - begin;
         assert!(ticks < MAX_CPU_TICKS, "seed {seed} took {ticks} CPU ticks");
         assert_eq!(skiff_kit::panics::count(), 0, "seed {seed}");
-        let good = table.find("good.example", "/x").map(|route| route.ingress.to_string());
+        let good = table.find("good.example", "/x").map(|route| route.source.to_string());
         assert_eq!(good.as_deref(), Some("good/web"), "seed {seed}");
     }
 }

@@ -107,7 +107,7 @@ fn described(table: &RouteTable) -> String {
                 Ok(balancer) => balancer.endpoints().iter().map(|e| e.addr.to_string()).collect(),
                 Err(why) => why.clone(),
             };
-            let (of, policy, https) = (&route.ingress, &route.policy, &route.to_https);
+            let (of, policy, https) = (&route.source, &route.policy, &route.to_https);
             writeln!(text, "{host}{path}: {of} {to} {https:?} {policy:?}")
                 .expect("a text takes it");
             let Some(canary) = &route.canary else { break };

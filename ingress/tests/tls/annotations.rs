@@ -241,8 +241,8 @@ async fn unsupported_restrictions_close_the_ingress() {
         ("alb.ingress.kubernetes.io/scheme", "internal"),
     ];
     let reported = [
-        ("limit-rps", "1"),
-        ("limit-whitelist", "10.0.0.0/8"),
+        ("limit-rate", "1"),
+        ("auth-cache-key", "$remote_addr"),
         ("enable-modsecurity", "false"),
         ("no-such-annotation", "x"),
         ("proxy-http-version", "1.0"),

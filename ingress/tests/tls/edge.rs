@@ -44,11 +44,16 @@ impl Edge {
     }
 
     pub async fn with(limits: Limits) -> Self {
+        Self::on(FakeApi::new(), ([127, 0, 0, 1], 0).into(), limits).await
+    }
+
+    /// Listens on free ports of `address`.
+    pub async fn on(api: Arc<FakeApi>, address: SocketAddr, limits: Limits) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let public = Ca::load_or_create(dir.path(), "public").expect("an authority");
         let cluster = Ca::load_or_create(dir.path(), "cluster").expect("an authority");
         let cluster_ca_pem = cluster.cert_pem.clone();
-        let any = || vec!["127.0.0.1:0".parse().expect("an address")];
+        let any = || vec![address];
         let cluster = watch::channel(Arc::new(cluster)).1;
         let reserved = Reserved::new("cluster.local", &["kubernetes.default".into()]);
         let own =
@@ -68,7 +73,7 @@ impl Edge {
             limits,
             ..Config::default()
         };
-        let (api, shutdown) = (FakeApi::new(), CancellationToken::new());
+        let shutdown = CancellationToken::new();
         let server = Server::bind(&config).expect("free ports");
         let (http, https) = (server.local_addrs()[0], server.tls_addrs()[0]);
         let (sender, ready) = tokio::sync::oneshot::channel();

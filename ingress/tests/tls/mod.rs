@@ -2,12 +2,14 @@
 //! their users call them; `strangers` has more of them.
 
 mod annotations;
+mod authentication;
 mod checklist;
 mod conformance;
-mod edge;
+pub mod edge;
 mod http2;
 mod nginx;
 mod strangers;
+mod traffic;
 
 use std::process::Command;
 use std::time::Duration;

@@ -33,9 +33,10 @@ use self::response::Begun;
 use super::body::ResponseBody;
 use super::headers::{Client, HOP_BY_HOP};
 use super::{Proxy, answer};
+use crate::acme::CHALLENGE_PATH;
 use crate::balancer::Balancer;
 use crate::edge::framing::{Framing, Step};
-use crate::route::Route;
+use crate::route::{Lookup, Route};
 use crate::target::Backing;
 
 /// Read at a time, by each worker.
@@ -169,7 +170,10 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Way<'_, I> {
         let (host, path) = (text(passed.host.clone()), text(passed.path.clone()));
         let found = panics::catch(|| {
             panics::drill("ingress", path);
-            table.find(host, path)
+            match table.lookup(client, host, path, None) {
+                Lookup::Found(route) if !path.starts_with(CHALLENGE_PATH) => Some(route),
+                _ => None,
+            }
         });
         let mut tally = Tally::default();
         let route = match found {

@@ -1,0 +1,308 @@
+//! Passwords, external authentication and client certificates.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http_body_util::Full;
+use hyper::Response;
+use serde_json::{Value, json};
+use skiff_kit::pki::{Ca, Identity, Request};
+use skiff_proto::resource;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::edge::*;
+use crate::fixture::*;
+
+// Made by libxcrypt and OpenSSL. The password is "pw", except for `APR1_LONG`.
+const BCRYPT: &str = "$2y$05$abcdefghijklmnopqrstuuHIrMEWpUCQe2YqFR3sXwQ75u4od..9q";
+const APR1: &str = "$apr1$Ab3.xYz9$tHk9CifwHeGhOq5Dqp/PE1";
+const APR1_LONG: &str = "$apr1$Ab3.xYz9$KSGz7DuziXQw.6vPnseuK/";
+const SHA1: &str = "{SHA}GpHWL3ymc5liWkNopqtdSjuqYHM=";
+
+pub fn annotations(pairs: &[(&str, &str)]) -> Value {
+    let full = |(name, value): &(&str, &str)| {
+        (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))
+    };
+    Value::Object(pairs.iter().map(full).collect())
+}
+
+/// Creates an Ingress and its Service, and waits until an Ingress that is created later is served.
+pub async fn serve(
+    edge: &Edge,
+    name: &str,
+    at: (&str, &str),
+    pods: &[&Upstream],
+    pairs: &[(&str, &str)],
+) {
+    let addrs: Vec<_> = pods.iter().map(|pod| pod.addr).collect();
+    edge.service(name, "", &addrs);
+    let ready = format!("{name}.ready.test");
+    edge.ingress(name, &[&ready], "/", json!([]), json!({}));
+    until(name, async || edge.get(false, &ready, "/", "").await.status == 200).await;
+    edge.ingress(name, &[at.0], at.1, json!([]), annotations(pairs));
+    until(name, async || edge.get(false, &ready, "/", "").await.status == 404).await;
+}
+
+fn secret(edge: &Edge, name: &str, data: &[(&str, &str)]) {
+    let data = data.iter().map(|(key, value)| ((*key).to_owned(), json!(STANDARD.encode(value))));
+    edge.api.put(
+        &resource::SECRETS,
+        json!({"apiVersion": "v1", "kind": "Secret", "type": "Opaque",
+            "metadata": {"namespace": "default", "name": name}, "data": Value::Object(data.collect())}),
+    );
+}
+
+async fn has_event(edge: &Edge, text: &str) {
+    until(text, async || edge.events().iter().any(|event| event.contains(text))).await;
+}
+
+async fn log_in(edge: &Edge, host: &str, credentials: &str) -> Answer {
+    let header = format!("Authorization: Basic {}\r\n", STANDARD.encode(credentials));
+    edge.get(false, host, "/", &header).await
+}
+
+#[tokio::test]
+async fn basic_authentication_follows_its_secret() {
+    let (edge, pod) = (Edge::start().await, Upstream::echo().await);
+    let basic = [("auth-type", "basic"), ("auth-secret", "users"), ("auth-realm", "a \"b\"")];
+    serve(&edge, "web", ("web.test", "/"), &[&pod], &basic).await;
+    assert_eq!(log_in(&edge, "web.test", "ann:pw").await.status, 503);
+    has_event(&edge, "Secret default/users does not exist").await;
+
+    let costly = BCRYPT.replace("$05$", "$31$");
+    let file = format!(
+        "# staff\nann:{BCRYPT}\nbob:{APR1}:x\ncy:{SHA1}\r\ndi:{APR1_LONG}\nplain:pw\nslow:{costly}\n"
+    );
+    secret(&edge, "users", &[("auth", &file)]);
+    until("the Secret", async || edge.get(false, "web.test", "/", "").await.status == 401).await;
+    let challenge = edge.get(false, "web.test", "/", "").await.head;
+    assert!(challenge.contains(r#"www-authenticate: basic realm="a \"b\"""#), "{challenge}");
+    for credentials in ["ann:pw", "bob:pw", "cy:pw", "di:correct horse battery staple", "ann:pw"] {
+        let answer = log_in(&edge, "web.test", credentials).await;
+        assert_eq!(answer.status, 200, "{credentials}");
+        assert!(!answer.body.contains("authorization"), "the pod got the password");
+    }
+    for credentials in
+        ["ann:pW", "ann:", "bob:", "bob:pw ", "cy:p", "eve:pw", "plain:pw", "slow:pw", "ann"]
+    {
+        assert_eq!(log_in(&edge, "web.test", credentials).await.status, 401, "{credentials}");
+    }
+    has_event(&edge, "apr1 or SHA-1 hash: 2").await;
+
+    secret(&edge, "users", &[("auth", &format!("bob:{APR1}"))]);
+    until("ann's removal", async || log_in(&edge, "web.test", "ann:pw").await.status == 401).await;
+    edge.api.remove(&resource::SECRETS, "default", "users");
+    until("closing", async || log_in(&edge, "web.test", "bob:pw").await.status == 503).await;
+
+    secret(&edge, "map", &[("ann", BCRYPT)]);
+    let map =
+        [("auth-type", "basic"), ("auth-secret", "default/map"), ("auth-secret-type", "auth-map")];
+    serve(&edge, "map", ("map.test", "/"), &[&pod], &map).await;
+    until("the map", async || log_in(&edge, "map.test", "ann:pw").await.status == 200).await;
+    edge.stop().await;
+}
+
+#[tokio::test]
+async fn invalid_authentication_settings_close_the_ingress() {
+    let (edge, pod) = (Edge::start().await, Upstream::saying("ok").await);
+    secret(&edge, "users", &[("auth", &format!("ann:{SHA1}"))]);
+    let cases: [(&[(&str, &str)], &str); 8] = [
+        (&[("auth-secret", "users")], "auth-type: is required"),
+        (&[("auth-type", "digest"), ("auth-secret", "users")], "only basic is supported"),
+        (
+            &[("auth-type", "basic"), ("auth-secret", "other/users")],
+            "must be in the Ingress's namespace",
+        ),
+        (&[("auth-url", "")], "auth-url: is required"),
+        (&[("auth-url", "http://$http_x_target/")], "with a fixed host or $host"),
+        (
+            &[("auth-url", "http://a/"), ("auth-response-headers", "Content-Length")],
+            "is not a header that",
+        ),
+        (&[("auth-url", "http://a/"), ("auth-snippet", "x")], "auth-snippet: is not supported"),
+        (&[("auth-tls-secret", "users")], "it has no ca.crt"),
+    ];
+    for (number, (pairs, event)) in cases.into_iter().enumerate() {
+        let (name, host) = (format!("case{number}"), format!("case{number}.test"));
+        serve(&edge, &name, (&host, "/"), &[&pod], pairs).await;
+        has_event(&edge, event).await;
+        assert_eq!(log_in(&edge, &host, "ann:pw").await.status, 503, "{pairs:?}");
+    }
+    edge.stop().await;
+}
+
+/// Responds with the status in the request's cookie, and records the last request.
+async fn authentication_service() -> (Upstream, Arc<Mutex<String>>) {
+    let last = Arc::new(Mutex::new(String::new()));
+    let recorded = last.clone();
+    let service = Upstream::start(move |request| {
+        let text = format!("{} {} {:?}", request.method(), request.uri(), request.headers());
+        *recorded.lock().expect("not poisoned") = text;
+        let cookie = request.headers().get("cookie").and_then(|value| value.to_str().ok());
+        let status: u16 = cookie.and_then(|cookie| cookie.parse().ok()).unwrap_or(200);
+        let response = Response::builder().status(status).header("x-user", "ann");
+        let response =
+            response.header("set-cookie", "session=new").header("www-authenticate", "Bearer");
+        std::future::ready(response.body(Full::from("private")).expect("a response"))
+    });
+    (service.await, last)
+}
+
+#[tokio::test]
+async fn an_authentication_service_decides_each_request() {
+    let (edge, pod) = (Edge::start().await, Upstream::echo().await);
+    let (service, last) = authentication_service().await;
+    serve(&edge, "login", ("login.test", "/"), &[&service], &[]).await;
+    let url = ("auth-url", "http://login.default.svc.cluster.local/verify?host=$host");
+    let headers = ("auth-response-headers", "X-User, X-Groups");
+    serve(&edge, "web", ("web.test", "/"), &[&pod], &[url, headers]).await;
+
+    let request = "POST /a?b=c HTTP/1.1\r\nHost: web.test\r\nConnection: close, x-user\r\n\
+        X-User: root\r\nX_User: root\r\nX-Groups: root\r\nX-Original-URL: root\r\nContent-Length: 2\r\n\r\nhi";
+    let answer = ask(edge.http, request).await;
+    assert!(
+        answer.body.starts_with("POST /a?b=c") && answer.body.contains("x-user: ann"),
+        "{answer:?}"
+    );
+    assert_eq!(answer.body.matches("root").count(), 1, "only X-Original-URL is the client's");
+    assert!(answer.head.contains("set-cookie: session=new"), "{answer:?}");
+    let seen = last.lock().expect("not poisoned").clone();
+    assert!(
+        seen.starts_with("GET /verify?host=web.test ") && !seen.contains("content-length"),
+        "{seen}"
+    );
+    for header in [
+        r#""host": "login.default.svc.cluster.local""#,
+        r#""x-original-url": "http://web.test/a?b=c""#,
+        r#""x-original-method": "POST""#,
+        r#""x-forwarded-for": "127.0.0.1""#,
+    ] {
+        assert!(seen.contains(header), "{header} in {seen}");
+    }
+    for (from_service, expected) in [(204, 200), (401, 401), (403, 403), (302, 500), (404, 500)] {
+        let answer = edge.get(false, "web.test", "/", &format!("Cookie: {from_service}\r\n")).await;
+        assert_eq!(answer.status, expected, "{from_service}");
+        assert_eq!(answer.head.contains("www-authenticate: bearer"), expected == 401);
+        assert!(!answer.body.contains("private"));
+    }
+
+    let unreachable = format!("http://{}/", refusing().await);
+    serve(&edge, "down", ("down.test", "/"), &[&pod], &[("auth-url", &unreachable)]).await;
+    assert_eq!(edge.get(false, "down.test", "/", "").await.status, 500);
+    edge.stop().await;
+}
+
+#[tokio::test]
+async fn a_service_on_the_same_host_authenticates_and_signs_in() {
+    let (edge, pod) = (Edge::start().await, Upstream::saying("ok").await);
+    let (service, _) = authentication_service().await;
+    let url = ("auth-url", "https://$host/oauth2/auth");
+    let sign_in = ("auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri");
+    serve(&edge, "web", ("web.test", "/"), &[&pod], &[url, sign_in]).await;
+    let alone = edge.get(false, "web.test", "/", "").await;
+    assert_eq!(alone.status, 500, "the application must not approve its own requests");
+    serve(&edge, "proxy", ("web.test", "/oauth2"), &[&service], &[]).await;
+    assert_eq!(said(&edge.get(false, "web.test", "/", "").await), (200, "ok"));
+
+    let direct = format!("http://{}/", service.addr);
+    let portal =
+        [("auth-url", &*direct), ("auth-signin", "https://login.test/?rm=$request_method")];
+    serve(&edge, "portal", ("portal.test", "/"), &[&pod], &portal).await;
+    for (host, location) in [
+        ("web.test", "https://web.test/oauth2/start?rd=%2fa%3fb%3d1%26c"),
+        ("portal.test", "https://login.test/?rm=get&rd=http://portal.test%2fa%3fb%3d1%26c"),
+    ] {
+        let answer = edge.get(false, host, "/a?b=1&c", "Cookie: 401\r\n").await;
+        assert_eq!(answer.status, 302);
+        assert!(answer.head.contains(&format!("location: {location}\r")), "{answer:?}");
+    }
+    edge.stop().await;
+}
+
+/// Connects to the server name `name`, and requests `host` and `path`.
+async fn get_as(
+    edge: &Edge,
+    client: Option<&Identity>,
+    name: &str,
+    (host, path): (&str, &str),
+) -> Answer {
+    let config = skiff_kit::tls::client_config(&edge.cluster_ca_pem, client).expect("a client");
+    let stream = TcpStream::connect(edge.https).await.expect("connects");
+    let name = name.to_owned().try_into().expect("a name");
+    let mut stream =
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("speaks TLS");
+    let forged = "ssl-client-verify: SUCCESS\r\nssl-client-subject-dn: CN=root";
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{forged}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.expect("writes");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.expect("reads");
+    parse(&text)
+}
+
+#[tokio::test]
+async fn client_certificates_are_verified_for_the_requested_host() {
+    let (edge, pod) = (Edge::start().await, Upstream::echo().await);
+    let other_ca = Ca::load_or_create(edge.dir.path(), "other").expect("a CA");
+    let issue = |ca: &Ca, name: &str| {
+        let request = Request {
+            common_name: name.into(),
+            organization: Some("a, b".into()),
+            ..Request::default()
+        };
+        ca.issue(&request, Duration::from_secs(3600)).expect("issues")
+    };
+    let (ann, bob, eve) =
+        (issue(&edge.public, "ann"), issue(&edge.public, "bob"), issue(&other_ca, "ann"));
+    secret(&edge, "ca", &[("ca.crt", &edge.public.cert_pem)]);
+    secret(&edge, "other", &[("ca.crt", &other_ca.cert_pem)]);
+    let ca = ("auth-tls-secret", "default/ca");
+    for (name, pairs) in [
+        ("open", &[][..]),
+        ("on", &[ca, ("auth-tls-pass-certificate-to-upstream", "true")]),
+        ("optional", &[ca, ("auth-tls-verify-client", "optional")]),
+        ("any", &[ca, ("auth-tls-verify-client", "optional_no_ca")]),
+        ("ann", &[ca, ("auth-tls-match-cn", "CN=ann(,|$)")]),
+        ("page", &[ca, ("auth-tls-error-page", "https://help.test/")]),
+        ("other", &[("auth-tls-secret", "other")]),
+    ] {
+        let host = format!("{name}.test");
+        serve(&edge, name, (&host, "/"), &[&pod], pairs).await;
+        until(name, async || edge.get(false, &host, "/", "").await.status != 503).await;
+    }
+    serve(&edge, "sibling", ("on.test", "/more"), &[&pod], &[]).await;
+    serve(&edge, "solver", ("on.test", "/.well-known/acme-challenge/x"), &[&pod], &[]).await;
+
+    for (client, name, target, status, text) in [
+        (
+            Some(&ann),
+            "on.test",
+            ("on.test", "/"),
+            200,
+            "ssl-client-cert: -----BEGIN%20CERTIFICATE-----%0A",
+        ),
+        (Some(&ann), "on.test", ("on.test", "/more"), 200, "O=a\\, b"),
+        (None, "on.test", ("on.test", "/"), 400, "required"),
+        (None, "on.test", ("on.test", "/more"), 400, "required"),
+        (Some(&eve), "on.test", ("on.test", "/"), 400, "rejected"),
+        (None, "optional.test", ("optional.test", "/"), 200, "ssl-client-verify: NONE"),
+        (Some(&eve), "optional.test", ("optional.test", "/"), 400, "rejected"),
+        (Some(&eve), "any.test", ("any.test", "/"), 200, "ssl-client-verify: FAILED:"),
+        (Some(&ann), "ann.test", ("ann.test", "/"), 200, "ssl-client-verify: SUCCESS"),
+        (Some(&bob), "ann.test", ("ann.test", "/"), 403, "not allowed"),
+        (None, "page.test", ("page.test", "/"), 302, "https://help.test/"),
+        (Some(&ann), "open.test", ("on.test", "/"), 421, "connection"),
+        (Some(&eve), "other.test", ("on.test", "/"), 400, "rejected"),
+    ] {
+        let answer = get_as(&edge, client, name, target).await;
+        let is_expected = answer.status == status && answer.body.contains(text);
+        assert!(is_expected && !answer.body.contains("CN=root"), "{name} {target:?}: {answer:?}");
+    }
+    assert_eq!(edge.get(false, "on.test", "/", "").await.status, 400, "over plain HTTP");
+    assert_eq!(edge.get(false, "on.test", "/.well-known/acme-challenge/x", "").await.status, 200);
+    edge.stop().await;
+}
