@@ -95,6 +95,11 @@ const WAYS: &[(&str, &str)] = &[
     ),
     ("http://NODE:30080/", "An external client reaches Service web in pod web."),
     ("http://NODE:8081/", "An external client reaches Pod mapped."),
+    // A Gateway, through its Service.
+    (
+        "http://edge-skiff:8090/ --from pod/other",
+        "Pod other reaches http://edge-skiff:8090/ in pod web.",
+    ),
     (
         "http://NODE:7777/",
         "!Nothing listens on port 7777 of node node-1: neither the ingress nor a Service uses it.",
@@ -171,9 +176,87 @@ const MORE_WAYS: &[(&str, &str)] = &[
          client address 203.0.113.1; set it with --from ADDRESS).",
     ),
     ("http://NODE/few --from 192.0.2.5", "Client 192.0.2.5 reaches http://NODE/few in pod web."),
+    (
+        "http://NODE/private",
+        "An external client reaches http://NODE/private in pod web; the request needs a password.",
+    ),
+    // A Gateway on the node's address.
+    (
+        "http://shop.gw.test/",
+        "If shop.gw.test points to node node-1, an external client reaches http://shop.gw.test/ in pod web.",
+    ),
+    (
+        "http://NODE:8090/split",
+        "An external client reaches http://NODE:8090/split in pod web; an invalid backend gets 75% of the requests, \
+         and on that path HTTPRoute shop responds directly: 500 Internal Server Error, because HTTPRoute \
+         default/shop is invalid: Service default/gone does not exist.",
+    ),
+    (
+        "http://NODE:8090/gone",
+        "!HTTPRoute shop responds directly: 500 Internal Server Error, because HTTPRoute default/shop is invalid: \
+         Service default/gone does not exist.",
+    ),
+    (
+        "http://NODE:8090/other",
+        "!No route of Gateway default/edge matches NODE/other: the response is 404.",
+    ),
+    (
+        "https://db.gw.test/",
+        "If db.gw.test points to node node-1, an external client reaches https://db.gw.test/ in pod web; TLS is \
+         passed through, so the pod must terminate it.",
+    ),
 ];
 
+/// The cluster in the iptables mode has this address pool.
+const POOL: &str = "198.19.78.1-198.19.78.2";
+const POOL_WAYS: &[(&str, &str)] = &[
+    ("http://198.19.78.1:8090/", "An external client reaches http://198.19.78.1:8090/ in pod web."),
+    (
+        "http://shop.gw.test/",
+        "If shop.gw.test points to 198.19.78.1, an external client reaches http://shop.gw.test/ in pod web.",
+    ),
+    (
+        "http://198.19.78.1/",
+        "!No Gateway listener on port 80 matches 198.19.78.1: the response is 404.",
+    ),
+];
+
+const GATEWAY: &str = "
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: edge}
+spec:
+  gatewayClassName: skiff
+  listeners:
+  - {name: shared, protocol: HTTP, port: 80, hostname: '*.gw.test'}
+  - {name: own, protocol: HTTP, port: 8090}
+  - {name: tls, protocol: TLS, port: 443, hostname: db.gw.test, tls: {mode: Passthrough}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: shop}
+spec:
+  parentRefs: [{name: edge}]
+  rules:
+  - {matches: [{path: {type: Exact, value: /}}], backendRefs: [{name: web, port: 80}]}
+  - {matches: [{path: {value: /gone}}], backendRefs: [{name: gone, port: 80}]}
+  - {matches: [{path: {value: /split}}], backendRefs: [{name: gone, port: 80, weight: 3}, {name: web, port: 80}]}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: TLSRoute
+metadata: {name: db}
+spec:
+  parentRefs: [{name: edge}]
+  hostnames: [db.gw.test]
+  rules: [{backendRefs: [{name: web, port: 80}]}]
+";
+
 const OBJECTS: &str = "
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: users}
+stringData: {auth: 'ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g='}
 ---
 apiVersion: v1
 kind: Service
@@ -297,6 +380,11 @@ fn ingresses() -> String {
         ingress("all", &[("canary", "true"), ("canary-weight", "100")], &[("/all", "wrong", 80)]),
         ingress("some", &[("canary", "true"), ("canary-weight", "30")], &[("/some", "wrong", 80)]),
         ingress("tls", &[("backend-protocol", "HTTPS")], &[("/tls", "web", 80)]),
+        ingress(
+            "private",
+            &[("auth-type", "basic"), ("auth-secret", "users")],
+            &[("/private", "web", 80)],
+        ),
         ingress("few", &[("allowlist-source-range", "192.0.2.0/24")], &[("/few", "web", 80)]),
     ]
     .concat()
@@ -316,7 +404,18 @@ fn traced(cluster: &Cluster, way: &str) -> String {
 #[test]
 fn every_way_ends_in_one_true_sentence() {
     for mode in ["nftables", "iptables", "userspace"] {
-        let cluster = Cluster::start_with("trace", &["--proxy-mode", mode]);
+        let (pool, more): (&[&str], _) = match mode {
+            "nftables" => (&[], MORE_WAYS),
+            "iptables" => (&["--load-balancer-pool", POOL], POOL_WAYS),
+            _ => (&[], &[][..]),
+        };
+        let cluster = Cluster::start_with("trace", &[&["--proxy-mode", mode][..], pool].concat());
+        cluster.apply(GATEWAY);
+        if !pool.is_empty() {
+            // Before another Service takes the address.
+            let address = "{.status.addresses[0].value}";
+            cluster.wait_field(&["gateway", "edge"], address, "198.19.78.1", SOON);
+        }
         cluster.import_images();
         let mapped = "ports: [{containerPort: 8080, hostPort: 8081}],";
         cluster.apply(&(pod("web", "") + &pod("other", "") + &pod("mapped", mapped) + OBJECTS));
@@ -326,7 +425,6 @@ fn every_way_ends_in_one_true_sentence() {
         }
         eventually("the kernel and the ingress know all", SOON, || {
             let mut differing = String::new();
-            let more = if mode == "nftables" { MORE_WAYS } else { &[] };
             for (way, expected) in WAYS.iter().chain(more) {
                 let found = traced(&cluster, way);
                 if found != *expected {

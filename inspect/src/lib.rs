@@ -8,6 +8,7 @@ pub mod describe;
 pub mod drain;
 pub mod errors;
 pub mod fields;
+pub mod gateway;
 pub mod goyaml;
 pub mod list;
 pub mod objects;

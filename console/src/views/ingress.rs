@@ -22,6 +22,7 @@ const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(30);
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_NODES: usize = 100;
 const REQUESTS: &str = "nginx_ingress_controller_requests";
+const ROUTE_REQUESTS: &str = "skiff_gateway_requests_total";
 const EXPIRY: &str = "nginx_ingress_controller_ssl_expire_time_seconds";
 
 /// The metrics of each node that responds. Fails only if the user may not read them.
@@ -71,7 +72,7 @@ struct Rates {
     errors: f64,
 }
 
-/// By `namespace/name` of the Ingress. A node counts only if it is in both scrapes.
+/// By `Kind/namespace/name` of the Ingress or route. A node counts only if it is in both scrapes.
 fn rates(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
@@ -79,14 +80,18 @@ fn rates(
 ) -> BTreeMap<String, Rates> {
     let mut rates: BTreeMap<String, Rates> = BTreeMap::new();
     for (before, after) in after.iter().filter_map(|(node, page)| Some((before.get(node)?, page))) {
-        let before: BTreeMap<_, _> = samples(before, REQUESTS).collect();
-        for (labels, count) in samples(after, REQUESTS) {
+        let requests = |page| samples(page, REQUESTS).chain(samples(page, ROUTE_REQUESTS));
+        let before: BTreeMap<_, _> = requests(before).collect();
+        for (labels, count) in requests(after) {
             // A counter that fell was reset by a restart.
             let added =
                 count.checked_sub(before.get(&labels).copied().unwrap_or(0)).unwrap_or(count);
             let label = |name| labels.get(name).copied().unwrap_or_default();
-            let sum =
-                rates.entry(format!("{}/{}", label("namespace"), label("ingress"))).or_default();
+            let (kind, name) = match label("kind") {
+                "" => ("Ingress", label("ingress")),
+                kind => (kind, label("route")),
+            };
+            let sum = rates.entry(format!("{kind}/{}/{name}", label("namespace"))).or_default();
             let rate = added as f64 / elapsed.as_secs_f64();
             sum.requests += rate;
             sum.errors += if label("status") == "5xx" { rate } else { 0.0 };
@@ -173,7 +178,19 @@ mod tests {
         let expected = Rates { requests: 8.0, errors: 1.0 };
         assert_eq!(
             rates(&before, &after, Duration::from_secs(2)),
-            [("shop/web".to_owned(), expected)].into()
+            [("Ingress/shop/web".to_owned(), expected)].into()
         );
+    }
+
+    #[test]
+    fn a_route_is_counted_apart_from_an_ingress_of_the_same_name() {
+        let page = format!(
+            "{REQUESTS}{{namespace=\"shop\",ingress=\"web\",status=\"2xx\"}} 1\n\
+             {ROUTE_REQUESTS}{{namespace=\"shop\",kind=\"HTTPRoute\",route=\"web\",status=\"5xx\"}} 2\n"
+        );
+        let [before, after] = [String::new(), page].map(|page| [("n1".to_owned(), page)].into());
+        let rates = rates(&before, &after, Duration::from_secs(1));
+        assert_eq!(rates["Ingress/shop/web"], Rates { requests: 1.0, errors: 0.0 });
+        assert_eq!(rates["HTTPRoute/shop/web"], Rates { requests: 2.0, errors: 2.0 });
     }
 }

@@ -1,4 +1,4 @@
-//! The map: Ingresses, Services and workloads, with their pods placed on nodes. Pure.
+//! The map: Ingresses and routes, Services and workloads, with their pods placed on nodes. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,11 @@ use serde_json::Value;
 use skiff_inspect::fields::{
     Reference, backends, controller, is_ready, items, name, namespace, number, selects, text,
 };
+use skiff_inspect::gateway::{self, route_resources};
 use skiff_inspect::why::{self, Facts, PodState};
 use skiff_proto::resource::*;
+
+use super::route;
 
 /// Further nodes share one column.
 const MAX_NODE_COLUMNS: usize = 8;
@@ -34,6 +37,7 @@ struct Column {
 /// Objects that route to each other. Each layer links to the next one by index.
 #[derive(Default, Serialize)]
 struct App {
+    /// Ingresses and routes.
     ingresses: Vec<Card>,
     services: Vec<Card>,
     workloads: Vec<Card>,
@@ -44,6 +48,8 @@ struct App {
 struct Card {
     object: Reference,
     detail: String,
+    /// The names of a route's Gateways.
+    gateways: String,
     problem: String,
     in_progress: bool,
     /// A destination for the trace view.
@@ -71,7 +77,8 @@ struct Workload<'a> {
 pub fn build(facts: Facts<'_>) -> Map {
     let columns = columns(facts);
     let mut namespaces: BTreeSet<&str> = BTreeSet::new();
-    for resource in [PODS, SERVICES, INGRESSES, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS] {
+    let resources = [PODS, SERVICES, INGRESSES, DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS];
+    for resource in resources.into_iter().chain(route_resources()) {
         namespaces.extend(facts.objects.list(&resource, "").map(namespace));
     }
     let apps_of = |here: &&str| {
@@ -179,15 +186,26 @@ fn namespace_graph(facts: Facts<'_>, here: &str, columns: &[Column]) -> App {
             candidates.iter().filter(|(_, pod)| selects(service, pod)).map(|(at, _)| *at).collect();
         Card { links: links.into_iter().collect(), ..service_card(facts, service) }
     };
+    let position = |wanted: &str| services.binary_search_by(|one| name(one).cmp(wanted)).ok();
     let ingress = |ingress: &Value| {
-        let position = |backend: &Value| {
-            services.binary_search_by_key(&text(backend, &["name"]), |service| name(service)).ok()
-        };
-        let links: BTreeSet<usize> = backends(ingress).filter_map(position).collect();
+        let names = backends(ingress).map(|backend| text(backend, &["name"]));
+        let links: BTreeSet<usize> = names.filter_map(position).collect();
         Card { links: links.into_iter().collect(), ..ingress_card(facts, ingress) }
     };
+    let route = |route: &Value| {
+        let local = gateway::backends(route).into_iter().filter(|key| key.namespace == here);
+        Card {
+            detail: route::detail(route),
+            gateways: route::gateways(route),
+            trace: route::url(facts.objects, route).unwrap_or_default(),
+            links: local.filter_map(|key| position(&key.name)).collect(),
+            ..card(facts, route)
+        }
+    };
+    let routes = route_resources().into_iter().flat_map(|all| facts.objects.list(&all, here));
+    let ingresses = facts.objects.list(&INGRESSES, here).map(ingress);
     App {
-        ingresses: facts.objects.list(&INGRESSES, here).map(ingress).collect(),
+        ingresses: ingresses.chain(routes.map(route)).collect(),
         services: services.iter().map(service).collect(),
         workloads: workloads
             .iter()

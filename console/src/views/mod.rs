@@ -7,6 +7,7 @@ mod logs;
 mod map;
 mod object;
 mod overview;
+mod route;
 mod shell;
 mod trace;
 mod usage;
@@ -16,6 +17,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use skiff_client::upgraded::{self, Wire};
 use skiff_client::websocket::Speaker;
+use skiff_inspect::gateway::route_resources;
 use skiff_inspect::objects::Source;
 use skiff_inspect::why::Facts;
 use skiff_proto::{Status, resource};
@@ -124,6 +126,14 @@ async fn send_summary<T: Serialize>(
         namespaced.iter().map(|all| Source::new(all, namespace)).collect();
     sources.extend(
         [NODES, NAMESPACES, STORAGE_CLASSES, PERSISTENT_VOLUMES].map(|all| Source::new(&all, "")),
+    );
+    // Another Kubernetes may not serve the Gateway API.
+    let kinds = cluster.kinds();
+    let optional = route_resources().into_iter().chain([GATEWAYS, GATEWAY_CLASSES]);
+    let served = optional.filter_map(|all| kinds.iter().find(|info| info.resource == all));
+    sources.extend(
+        served
+            .map(|info| Source::new(&info.resource, if info.namespaced { namespace } else { "" })),
     );
     let mut live = Live::new(&cluster.api, &sources);
     loop {

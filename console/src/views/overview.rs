@@ -9,6 +9,7 @@ use skiff_inspect::fields::{
     Reference, controller, has_ended, is_ready, is_terminating, last_seen, name, namespace, number,
     text,
 };
+use skiff_inspect::gateway::{is_route_kind, route_resources};
 use skiff_inspect::why::{self, Facts, Finding, PodState};
 use skiff_proto::resource::*;
 
@@ -89,6 +90,7 @@ fn problems(facts: Facts<'_>) -> Vec<Finding> {
         PODS,
         PERSISTENT_VOLUME_CLAIMS,
         PERSISTENT_VOLUMES,
+        GATEWAYS,
         SERVICES,
         INGRESSES,
     ];
@@ -96,7 +98,8 @@ fn problems(facts: Facts<'_>) -> Vec<Finding> {
         let owner = controller(object).map_or("", |owner| text(owner, &["apiVersion"]));
         matches!(owner, "apps/v1" | "batch/v1") && !is_terminating(object)
     };
-    let objects = resources.iter().flat_map(|resource| facts.objects.list(resource, ""));
+    let resources = resources.into_iter().chain(route_resources());
+    let objects = resources.flat_map(|resource| facts.objects.list(&resource, ""));
     let findings = objects.filter(|object| !is_covered(object)).filter_map(|object| {
         // Pods come and go in every rollout.
         why::explain(facts, object)
@@ -104,12 +107,16 @@ fn problems(facts: Facts<'_>) -> Vec<Finding> {
     });
     let (mut problems, mut shown) = (Vec::new(), BTreeSet::new());
     for finding in findings {
-        // A Service or an Ingress that only suffers from a listed problem adds nothing.
+        // A Service, an Ingress or a route that only suffers from a listed problem adds nothing.
         let chain = finding.flatten();
         let roots: Vec<_> = chain.iter().filter(|link| link.causes.is_empty()).collect();
-        let is_derived =
-            !finding.causes.is_empty() && matches!(&*finding.object.kind, "Service" | "Ingress");
+        let kind = &*finding.object.kind;
+        let is_derived = !finding.causes.is_empty()
+            && (matches!(kind, "Service" | "Ingress") || is_route_kind(kind));
+        // Routes are listed by themselves, and not under their Gateway.
+        let has_route = finding.causes.iter().any(|cause| is_route_kind(&cause.object.kind));
         if shown.contains(&finding.object)
+            || (kind == "Gateway" && has_route)
             || (is_derived && roots.iter().all(|root| shown.contains(&root.object)))
         {
             continue;

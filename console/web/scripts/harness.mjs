@@ -66,6 +66,18 @@ export const ingress = (name, host, path = "/") =>
     },
   });
 
+/** @type {(name: string, listener?: object) => object} */
+export const gateway = (name, listener = {}) =>
+  manifest("gateway.networking.k8s.io/v1", "Gateway", name, {
+    spec: { gatewayClassName: "skiff", listeners: [{ name: "main", protocol: "HTTP", port: 80, ...listener }] },
+  });
+
+/** @type {(name: string, host: string, parent: string) => object} */
+export const httpRoute = (name, host, parent) =>
+  manifest("gateway.networking.k8s.io/v1", "HTTPRoute", name, {
+    spec: { parentRefs: [{ name: parent }], hostnames: [host], rules: [{ backendRefs: [{ name, port: 80 }] }] },
+  });
+
 /** @type {(script: string) => object} */
 export const shell = (script) => ({ command: ["sh", "-c", script] });
 

@@ -5,6 +5,8 @@ import { tmpdir } from "node:os";
 import {
   apply,
   deployment,
+  gateway,
+  httpRoute,
   ingress,
   manifest,
   pod,
@@ -75,6 +77,20 @@ suite("views", {
       assert.match(await page.locator(".card", { hasText: "down.test" }).innerText(), /100% 5xx/);
     });
     skiff("delete", "service/down", "ingress/down");
+  },
+
+  async "the map shows a route with its Gateway and its rate, and traces it"({ page }) {
+    apply(gateway("edge"), httpRoute("web", "routed.test", "edge"));
+    await eventually(async () => {
+      await request("routed.test");
+      const card = page.locator(".app", { hasText: "web.test" }).locator('[data-kind="HTTPRoute"]');
+      assert.match(await card.innerText(), /[1-9][\d.]* req\/s\nweb on edge\nrouted\.test/);
+    });
+    await click(page, "Trace HTTPRoute web", "link");
+    await sees(page.locator(".outcome.ready"), "reaches http://routed.test/");
+    await sees(page.locator(".hop", { hasText: "Gateway route" }), "HTTPRoute web");
+    skiff("delete", "httproute/web", "gateway/edge");
+    await click(page, "Map", "link");
   },
 
   async "the map folds alike pods, and shows a lost node"({ page }) {

@@ -5,6 +5,8 @@ import { spawnSync } from "node:child_process";
 import {
   apply,
   deployment,
+  gateway,
+  httpRoute,
   ingress,
   manifest,
   pod,
@@ -59,6 +61,10 @@ apply(
     ports: [{ port: 6443, targetPort: 8080 }],
   }),
   ingress("nowhere", "nowhere.test"),
+  gateway("edge"),
+  gateway("keyless", { protocol: "HTTPS", port: 8443, tls: { certificateRefs: [{ name: "absent" }] } }),
+  httpRoute("nowhere", "lost.test", "edge"),
+  httpRoute("unready", "unready.test", "edge"),
   manifest("batch/v1", "Job", "failing", {
     spec: { backoffLimit: 0, template: { spec: pod("job", shell("exit 2"), { restartPolicy: "Never" }).spec } },
   }),
@@ -107,6 +113,8 @@ const CASES = {
   "default Service foreign": ["has no external address", "a.test/other", "Install the controller"],
   "default Service occupied": ["has no external address", "6443", "Use another port"],
   "default Ingress nowhere": ["routes to the Service nowhere, which does not exist", "Create the Service"],
+  "default Gateway keyless": ["has a listener, main, that is not served", "default/absent", "Create the TLS Secret"],
+  "default HTTPRoute nowhere": ["has an invalid reference", "default/nowhere does not exist", "Create the Service"],
   "- Namespace leaving": [
     "cannot be deleted until it is empty",
     "because ConfigMap held",
@@ -152,6 +160,11 @@ const steps = Object.entries(CASES).map(([object, parts]) => [
 
 suite("why", {
   ...Object.fromEntries(steps),
+
+  async "a Gateway leads through its route to the pods"() {
+    const parts = ["because HTTPRoute unready", "because Service unready", "because Pod unready"];
+    await eventually(() => assertInOrder(why("gateway/edge").stdout, parts));
+  },
 
   async "a healthy object has no problem, and a fix clears one"({ page }) {
     assert.deepEqual((({ stdout, status }) => [stdout, status])(why("deployment", "healthy")), [

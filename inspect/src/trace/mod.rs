@@ -4,18 +4,22 @@
 //! target   what is asked for            (pure)
 //! world    objects, and what nodes say
 //! host, url, service                    the ways there are
+//! routing, gateway, backends            a URL's hops in and behind the ingress
 //! endpoints, ingress, packet, container what decides at a stage (pure)
 //! live, follow                          a real packet; again when something changes
 //! story -> text, svg, JSON              (pure)
 //! ```
 
+mod backends;
 mod container;
 mod endpoints;
 mod follow;
+mod gateway;
 mod host;
 mod ingress;
 mod live;
 mod packet;
+mod routing;
 mod service;
 mod story;
 pub mod svg;
@@ -63,8 +67,7 @@ impl Request {
 
     /// Watches the objects that the path depends on.
     pub fn changes(&self, api: &Arc<dyn Api>) -> Changes {
-        let is_https = matches!(&self.way.1, To::Url(url) if url.is_https);
-        Changes::watch(api, &target::namespaces(&self.way, &self.namespace), is_https)
+        Changes::watch(api, &target::namespaces(&self.way, &self.namespace), &self.way.1)
     }
 
     pub async fn trace(&self, api: &Arc<dyn Api>) -> anyhow::Result<Story> {
@@ -83,6 +86,9 @@ impl Request {
             }
             To::Pod { name, port } => service::to_pod(&world, name, *port, None, from).await?,
         };
+        if let To::Url(url) = to {
+            url::continue_at_gateway(&world, url, &mut story).await;
+        }
         if self.live {
             live::send(&world, &mut story).await;
         }

@@ -7,6 +7,7 @@ use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, Pod, Service, TraceOutc
 use skiff_proto::resource;
 
 use super::endpoints::{Endpoint, hop, missing, why_none};
+use super::gateway;
 use super::packet::{Leg, Origin, alike, depart, is_seen, rules, socket, stages};
 use super::story::{Hop, Story, count, inside, some_of};
 use super::target::{From, Named};
@@ -43,6 +44,7 @@ pub async fn to_service(
     let mut origin = origin;
     let mut story =
         Story { from: origin.told.clone(), to: format!("Service {name}"), ..Story::default() };
+    story.gateway = gateway::owner(&backend.service.metadata);
     let is_pending = at.is_none() && origin.node.is_empty() && is_pending(&backend.service);
     let front = at.map_or_else(|| front(world, &backend, &origin), Ok);
     story.push(of_service(&backend, front.as_ref().ok()));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use skiff_proto::ObjectKey;
 use skiff_proto::model::{NodeTraceSpec, TraceOutcome, TracedProbe};
 
 /// One stage of the way, with what decides there.
@@ -65,6 +66,9 @@ pub struct Story {
     /// What is taken for granted: `shop.example leads to node n1`.
     #[serde(skip)]
     pub condition: Option<String>,
+    /// The Gateway to which the traced Service belongs.
+    #[serde(skip)]
+    pub gateway: Option<ObjectKey>,
     pub reached: bool,
     /// One sentence: where the way ends, and why there.
     pub conclusion: String,

@@ -173,7 +173,10 @@ fn node_stops(hops: &[Hop], width: usize) -> Vec<Stop> {
             "name" | "pods" | "pod" | "container" | "probe" => {}
             "service" | "endpoints" | "certificate" if hop.passes => deciding.push(hop),
             _ => {
-                let takes = matches!(hop.stage, "rules" | "ingress" | "endpoints" | "service");
+                let takes = matches!(
+                    hop.stage,
+                    "rules" | "ingress" | "gateway-route" | "endpoints" | "service"
+                );
                 if !takes && !deciding.is_empty() {
                     stops.push(choice(std::mem::take(&mut deciding), width));
                 }

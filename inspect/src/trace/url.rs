@@ -1,24 +1,22 @@
-//! The way of a URL: name, listener, certificate, rule of an Ingress, and then straight to the pods of its Service. What
+//! The way of a URL: name, listener, certificate, Ingress rule or route, and then straight to the pods of its Service. What
 //! decides up to there the node's own ingress says, as it serves now.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use skiff_client::ListOptions;
-use skiff_proto::model::{
-    Ingress, IngressClass, NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedIngress,
-};
+use skiff_proto::model::{Ingress, IngressClass, NodeTraceSpec, NodeTraceStatus, TraceOutcome};
 use skiff_proto::resource;
 use tokio::time::timeout;
 
-use super::endpoints::Endpoint;
+use super::backends::{backend, connected};
+use super::gateway;
 use super::host::{Transport, to_address, to_owner};
 use super::ingress::{Found, find};
-use super::packet::{Leg, Origin, depart};
-use super::service::{behind, direct, finish, of_service, protocol};
-use super::story::{Attempt, Hop, Story, inside};
+use super::packet::{Origin, depart};
+use super::routing::{self, Expected};
+use super::story::{Attempt, Hop, Story};
 use super::target::{From, Url};
-use super::world::{Backend, World};
+use super::world::World;
 
 /// How long a name may take to resolve.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,9 +25,6 @@ const RESERVED_DOMAINS: [&str; 3] = ["test", "example", "invalid"];
 const RESERVED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(50);
 
 type Addresses = Result<Vec<String>, String>;
-
-/// A Service with the ways to its pods from one node.
-type Behind = (Backend, Result<Vec<Leg>, String>);
 
 /// `known` is what the name means to the sender; none: what it means here.
 pub async fn trace(
@@ -64,6 +59,14 @@ pub async fn trace(
         tokio::join!(addresses, legs, enter(world, &likely, url, &client));
     let addresses = addresses?;
     if let Some(story) = past_ingress(world, url, &addresses, &from).await? {
+        return Ok(story);
+    }
+    let is_at_node = addresses.iter().flatten().any(|at| world.node_at(at).is_some());
+    let mut rules = ingresses.iter().flat_map(|ingress| &ingress.spec.rules);
+    if !is_at_node
+        && !rules.any(|rule| rule.host == url.host)
+        && let Some(story) = to_likely_gateway(world, url, &addresses, &from).await?
+    {
         return Ok(story);
     }
     let node = led_to(world, url, &addresses, &likely, &mut story);
@@ -103,22 +106,11 @@ pub async fn trace(
         return Ok(story);
     }
     story.pass(&node, &outcome);
-    let says = format!("the ingress listens on port {}", url.port);
-    story.push(Hop::new("listener", format!("Node {node}"), says));
-    let found = found.filter(|found| key(found.ingress) == ingress.ingress);
-    if shake_hands(&ingresses, url, &ingress, &mut story)
-        && taken(url, &ingress, found.as_ref(), others, &mut story)
-    {
-        let wanted = (ingress.service.clone(), ingress.port.clone());
-        let known = legs.filter(|_| expected.as_ref() == Some(&wanted));
-        from_ingress(world, &node, &ingress, known, &mut story).await;
-    }
-    if story.reached && ingress.certificate == "node" && url.host.parse::<IpAddr>().is_err() {
-        story.conclusion += &format!(
-            "; the certificate is not valid for {}, so clients that verify it reject it",
-            url.host
-        );
-    }
+    let wanted = (ingress.service.clone(), ingress.port.clone());
+    let behind = legs.filter(|_| expected.as_ref() == Some(&wanted));
+    story.push(listener(&node, url.port));
+    let expected = Expected { ingresses: &ingresses, found, others, behind };
+    routing::trace(world, url, &node, &ingress, expected, &mut story).await;
     if ingress.checks_client {
         story.conclusion += &client.assumption();
     }
@@ -136,10 +128,69 @@ async fn past_ingress(
     let first = addresses.iter().flatten().next();
     let Some(address) = first.filter(|at| world.node_at(at).is_none()) else { return Ok(None) };
     let (port, from) = (Some(url.port), Some(from.clone()));
-    match world.range_of(address).await {
-        Some(_) => to_address(world, address, port, Transport::Tcp, from).await.map(Some),
-        None => to_owner(world, address, port, Transport::Tcp, from).await,
+    let mut story = match world.range_of(address).await {
+        Some(_) => Some(to_address(world, address, port, Transport::Tcp, from).await?),
+        None => to_owner(world, address, port, Transport::Tcp, from).await?,
+    };
+    if let Some(story) = story.as_mut().filter(|to| to.gateway.is_some() && *address != url.host) {
+        story.hops.insert(0, Hop::new("name", &url.host, address));
     }
+    Ok(story)
+}
+
+/// For a name that does not point to the cluster: the path to the Service of a Gateway that names it.
+async fn to_likely_gateway(
+    world: &World,
+    url: &Url,
+    addresses: &Addresses,
+    from: &From,
+) -> anyhow::Result<Option<Story>> {
+    let Some(address) = gateway::own_address(world, url).await else { return Ok(None) };
+    let story = to_owner(world, &address, Some(url.port), Transport::Tcp, Some(from.clone()));
+    let Some(mut story) = story.await?.filter(|to| to.gateway.is_some()) else { return Ok(None) };
+    let says = match addresses {
+        Ok(all) => format!("{}, which is not an address of this cluster", all.join(", ")),
+        Err(why) => format!("does not resolve on this host ({why}); assuming {address}"),
+    };
+    story.hops.insert(0, Hop::new("name", &url.host, says).passing(false));
+    story.condition = Some(format!("{} points to {address}", url.host));
+    Ok(Some(story))
+}
+
+/// Continues a trace that ends at the Service of a Gateway, whose endpoints are the nodes' ingresses.
+pub async fn continue_at_gateway(world: &World, url: &Url, story: &mut Story) {
+    let (Some(gateway), Some(attempt)) = (&story.gateway, &mut story.attempt) else { return };
+    let hint = format!("see `why gateway/{} -n {}`", gateway.name, gateway.namespace);
+    attempt.ends_at_ingress = true;
+    let (node, source) = (attempt.node.clone(), attempt.spec.source.clone());
+    let client = Origin { node, source, ..Origin::default() };
+    let end = story.ends.iter().find(|end| end.reached);
+    let end = end.and_then(|end| Some((end.node.clone(), end.address.rsplit(':').next()?)));
+    let Some((node, Ok(port))) = end.map(|(node, port)| (node, port.parse::<u16>())) else {
+        story.conclusion += &format!("; {hint}");
+        return;
+    };
+    let unreached = std::mem::take(&mut story.ends).into_iter().find(|end| !end.reached);
+    story.to = url.to_string();
+    story.push(listener(&node, port));
+    let entry = enter(world, &node, &Url { port, ..url.clone() }, &client).await;
+    match entry.map(|entry| entry.ingress) {
+        Ok(Some(live)) => {
+            routing::trace(world, url, &node, &live, Expected::default(), story).await
+        }
+        Ok(None) => {
+            let (protocol, port) = (if url.is_https { "HTTPS" } else { "HTTP" }, url.port);
+            story.fail(format!("The Gateway does not serve {protocol} on port {port}: {hint}"));
+        }
+        Err(why) => story.fail(format!("Cannot query the ingress on node {node}: {why}")),
+    }
+    if let Some(end) = unreached.filter(|_| story.reached) {
+        story.conclusion += &format!("; connections through node {} fail: {}", end.node, end.why);
+    }
+}
+
+fn listener(node: &str, port: u16) -> Hop {
+    Hop::new("listener", format!("Node {node}"), format!("the ingress listens on port {port}"))
 }
 
 /// The rest of the way to a port of a node that the ingress does not have.
@@ -174,137 +225,6 @@ async fn leave(world: &World, client: &Origin, to: (&str, u16), story: &mut Stor
     }
 }
 
-/// The stage of the certificate; false: the way ends there.
-fn shake_hands(ingresses: &[Ingress], url: &Url, live: &TracedIngress, story: &mut Story) -> bool {
-    if url.is_https {
-        story.push(certificate(ingresses, &url.host, live));
-    }
-    let fault = &live.certificate_fault;
-    if !fault.is_empty() {
-        story.fail(format!("The certificate for {} {fault}: clients reject it", url.host));
-    }
-    fault.is_empty()
-}
-
-/// The way from the ingress of a node to the pods, and to those of a canary that gets a share of the requests.
-async fn from_ingress(
-    world: &World,
-    node: &str,
-    live: &TracedIngress,
-    known: Option<Behind>,
-    story: &mut Story,
-) {
-    let before = std::mem::take(&mut story.firewalls);
-    let (percent, canary) = (live.canary_percent, name_of(&live.canary));
-    let ingress = if percent == 100 { canary } else { name_of(&live.ingress) };
-    to_backend(world, node, ingress, (&live.service, &live.port), known, story).await;
-    if story.reached && !live.protocol.is_empty() {
-        story.conclusion += &format!(", if the pod accepts {} from the ingress", live.protocol);
-    }
-    if percent == 100 {
-        story.conclusion += &format!("; the canary {canary} gets all requests");
-    } else if percent > 0 {
-        let mut other =
-            Story { from: story.from.clone(), to: story.to.clone(), ..Story::default() };
-        let backend = (&*live.canary_service, &*live.canary_port);
-        to_backend(world, node, canary, backend, None, &mut other).await;
-        story.conclusion += &format!(
-            "; the canary {canary} gets {percent}% of the requests, and on that path {}",
-            inside(&other.conclusion)
-        );
-        story.reached |= other.reached;
-        story.firewalls.append(&mut other.firewalls);
-    }
-    story.firewalls_behind = std::mem::replace(&mut story.firewalls, before);
-}
-
-/// `known` is the Service with its ways, if they have been asked for already.
-async fn to_backend(
-    world: &World,
-    node: &str,
-    ingress: &str,
-    (service, port): (&str, &str),
-    known: Option<Behind>,
-    story: &mut Story,
-) {
-    let (backend, legs) = match known {
-        Some(known) => known,
-        None => match backend(world, service, port).await {
-            Ok(backend) => {
-                let legs = connected(world, &backend, node).await;
-                (backend, legs)
-            }
-            Err(why) => return story.fail(format!("Ingress {ingress} routes to {why}")),
-        },
-    };
-    let backend = backend.near(world, node);
-    story.push(of_service(&backend, None::<&String>));
-    let (name, spec) = (&backend.service.metadata.name, &backend.service.spec);
-    if spec.type_ == "ExternalName" {
-        let other = &spec.external_name;
-        return story.fail(format!(
-            "Ingress {ingress} routes to Service {name}, an ExternalName for {other}, which cannot be traced further"
-        ));
-    }
-    let protocol = protocol(&backend);
-    if protocol != "TCP" {
-        return story.fail(format!(
-            "Ingress {ingress} routes to port {port} of Service {name}, which uses {protocol}: the response is 503"
-        ));
-    }
-    if !behind(&backend, story) {
-        return;
-    }
-    match legs {
-        Ok(legs) => finish(story, &legs, protocol),
-        Err(why) => story.fail(format!("Cannot trace the path behind the ingress: {why}")),
-    }
-}
-
-/// `shop/web`
-fn key(ingress: &Ingress) -> String {
-    format!("{}/{}", ingress.metadata.namespace, ingress.metadata.name)
-}
-
-fn name_of(key: &str) -> &str {
-    key.rsplit('/').next().unwrap_or_default()
-}
-
-/// The stage of the Ingress; false: the way ends there.
-fn taken(
-    url: &Url,
-    live: &TracedIngress,
-    found: Option<&Found<'_>>,
-    others: Vec<String>,
-    story: &mut Story,
-) -> bool {
-    let asked = format!("{}{}", url.host, url.path);
-    if live.ingress.is_empty() {
-        story.push(
-            Hop::new("ingress", "Ingresses", format!("no rule matches {asked}")).with(others),
-        );
-        story.fail(format!("No Ingress rule matches {asked}: the response is 404"));
-        return false;
-    }
-    let name = name_of(&live.ingress);
-    let says = found.map_or_else(|| format!("matches {asked}"), |found| found.rule.clone());
-    let canary = Some(&live.canary).filter(|other| !other.is_empty());
-    let share = match live.canary_percent {
-        0 => "only requests with its header or cookie".to_owned(),
-        percent => format!("{percent}% of the requests"),
-    };
-    // What is no rule to this program is none of the others either.
-    let others = others.into_iter().filter(|_| found.is_some());
-    let hop = Hop::new("ingress", format!("Ingress {name}"), says)
-        .with(canary.map(|other| format!("the canary {other} gets {share}")))
-        .with(others.map(|other| format!("skipped {other}")));
-    story.push(hop);
-    if !live.answer.is_empty() {
-        story.fail(format!("Ingress {name} responds directly: {}", live.answer));
-    }
-    live.answer.is_empty()
-}
-
 /// Service and port behind a rule.
 fn backend_of(found: &Found<'_>) -> Option<(String, String)> {
     let service = found.backend.service.as_ref()?;
@@ -313,33 +233,6 @@ fn backend_of(found: &Found<'_>) -> Option<(String, String)> {
         false => service.port.name.clone(),
     };
     Some((format!("{}/{}", found.ingress.metadata.namespace, service.name), port))
-}
-
-/// By `shop/web` and a port, or what is there instead.
-async fn backend(world: &World, service: &str, port: &str) -> Result<Backend, String> {
-    let Some((namespace, name)) = service.split_once('/') else {
-        return Err("a backend that is not a Service".to_owned());
-    };
-    if let Ok(backend) = world.backend(namespace, name, port).await {
-        return Ok(backend);
-    }
-    Err(match world.is_missing(resource::SERVICES, namespace, name).await {
-        true => format!("Service {name}, which does not exist"),
-        false => format!("port {port} of Service {name}, which has no such port"),
-    })
-}
-
-/// The ways from a node's ingress to the pods. It connects to them by itself: no rule of a Service is asked.
-async fn connected(world: &World, backend: &Backend, node: &str) -> Result<Vec<Leg>, String> {
-    let origin = Origin { node: node.to_owned(), is_ingress: true, ..Origin::default() };
-    // A Service of two families has each pod twice; the ingress takes the preferred one.
-    let prefers_ipv6 = backend.service.spec.ip_families.first().is_some_and(|one| one == "IPv6");
-    let is_preferred = |endpoint: &Endpoint| endpoint.address.contains(':') == prefers_ipv6;
-    let mut endpoints = backend.taking_near(world, node);
-    if endpoints.iter().any(is_preferred) {
-        endpoints.retain(is_preferred);
-    }
-    direct(world, &origin, endpoints, protocol(backend), &backend.pods).await
 }
 
 fn lookup_timeout(host: &str) -> Duration {
@@ -432,51 +325,9 @@ fn nobody(node: &str, port: u16, outcome: &TraceOutcome) -> String {
     }
 }
 
-/// Which one is shown, and why it is not a Secret's.
-fn certificate(ingresses: &[Ingress], host: &str, live: &TracedIngress) -> Hop {
-    let covers = |known: &String| match known.strip_prefix("*.") {
-        Some(rest) => host.split_once('.').is_some_and(|(_, of)| of == rest),
-        None => known == host,
-    };
-    let named = ingresses.iter().find_map(|ingress| {
-        let tls = ingress.spec.tls.iter().find(|tls| tls.hosts.iter().any(covers))?;
-        let secret = Some(&tls.secret_name).filter(|secret| !secret.is_empty())?;
-        Some(format!("Secret {}/{secret}", ingress.metadata.namespace))
-    });
-    let hop = match (&*live.certificate, &named) {
-        ("Secret", secret) => {
-            let comma = if live.certificate_fault.is_empty() { "" } else { ", " };
-            let says = format!("for {host}{comma}{}", live.certificate_fault);
-            return Hop::new("certificate", secret.as_deref().unwrap_or("TLS Secret"), says);
-        }
-        ("cluster", _) => Hop::new(
-            "certificate",
-            "Default certificate",
-            format!("issued for {host} by the cluster CA"),
-        ),
-        _ => Hop::new("certificate", "Node certificate", format!("not valid for {host}")),
-    };
-    hop.with(named.map(|secret| {
-        format!("{secret} is referenced but not used: see the Events for the reason")
-    }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_certificate_out_of_its_time_ends_the_way() {
-        let url = Url { is_https: true, host: "a.test".into(), port: 443, path: "/".into() };
-        let (certificate, certificate_fault) = ("Secret".into(), "expired at noon".into());
-        let live = TracedIngress { certificate, certificate_fault, ..TracedIngress::default() };
-        let mut story = Story::default();
-        assert!(!shake_hands(&[], &url, &live, &mut story) && !story.hops[0].passes);
-        assert_eq!(
-            story.conclusion,
-            "The certificate for a.test expired at noon: clients reject it"
-        );
-    }
 
     #[test]
     fn a_real_name_has_time_to_resolve() {

@@ -7,6 +7,7 @@ mod claim;
 mod container;
 mod deletion;
 mod finding;
+mod gateway;
 mod gather;
 mod node;
 mod pod;
@@ -21,8 +22,10 @@ mod workload;
 use std::time::SystemTime;
 
 use serde_json::Value;
+use skiff_proto::model::gateway::GROUP;
 
 use crate::fields::{is_terminating, text};
+use crate::gateway::is_route_kind;
 use crate::objects::Objects;
 pub use finding::{ContainerLog, Finding};
 pub use gather::{LogTails, gather};
@@ -40,7 +43,9 @@ pub struct Facts<'a> {
 type Check = fn(Facts<'_>, &Value) -> Option<Finding>;
 
 fn check_for(object: &Value) -> Option<Check> {
-    Some(match (text(object, &["apiVersion"]), text(object, &["kind"])) {
+    let (version, kind) = (text(object, &["apiVersion"]), text(object, &["kind"]));
+    let is_gateway_api = version.split('/').next() == Some(GROUP);
+    Some(match (version, kind) {
         ("v1", "Pod") => pod::explain,
         ("v1", "Node") => node::explain,
         ("v1", "PersistentVolumeClaim") => claim::explain,
@@ -49,6 +54,8 @@ fn check_for(object: &Value) -> Option<Check> {
         ("apps/v1", "Deployment" | "StatefulSet" | "DaemonSet" | "ReplicaSet") => workload::explain,
         ("batch/v1", "Job") => workload::explain_job,
         ("batch/v1", "CronJob") => workload::explain_cron_job,
+        (_, "Gateway") if is_gateway_api => gateway::explain,
+        _ if is_gateway_api && is_route_kind(kind) => gateway::explain_route,
         _ => return None,
     })
 }

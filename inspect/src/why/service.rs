@@ -33,7 +33,7 @@ pub fn explain(facts: Facts<'_>, service: &Value) -> Option<Finding> {
     })
 }
 
-fn without_endpoints(facts: Facts<'_>, service: &Value) -> Option<Finding> {
+pub fn without_endpoints(facts: Facts<'_>, service: &Value) -> Option<Finding> {
     let (spec, here) = (&service["spec"], namespace(service));
     // Another program serves such a Service, as each node's DNS server does for kube-dns.
     let has_own_proxy =

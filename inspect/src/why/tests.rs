@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use skiff_proto::resource::{
-    DEPLOYMENTS, ENDPOINT_SLICES, EVENTS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, STORAGE_CLASSES,
+    DEPLOYMENTS, ENDPOINT_SLICES, EVENTS, GATEWAY_CLASSES, GATEWAYS, HTTP_ROUTES, NODES,
+    PERSISTENT_VOLUME_CLAIMS, PODS, SERVICES, STORAGE_CLASSES,
 };
 use skiff_proto::{Object, Resource, Timestamp};
 
@@ -14,12 +15,17 @@ use super::*;
 const START: &str = "2026-01-01T12:00:00Z";
 
 fn object(kind: &str, name: &str, mut fields: Value) -> Value {
-    fields["apiVersion"] = if kind == "Deployment" { "apps/v1" } else { "v1" }.into();
+    fields["apiVersion"] = match kind {
+        "Deployment" => "apps/v1",
+        "Gateway" | "GatewayClass" | "HTTPRoute" => "gateway.networking.k8s.io/v1",
+        _ => "v1",
+    }
+    .into();
     fields["kind"] = kind.into();
     for (key, value) in [("name", name), ("uid", name), ("creationTimestamp", START)] {
         fields["metadata"][key] = value.into();
     }
-    if !matches!(kind, "Node" | "StorageClass") {
+    if !matches!(kind, "Node" | "StorageClass" | "GatewayClass") {
         fields["metadata"]["namespace"] = "shop".into();
     }
     fields
@@ -178,4 +184,78 @@ fn a_kill_is_blamed_on_memory_as_far_as_the_status_proves_it() {
     check(&killed("OOMKilled"), &[], 5, "!web runs out of memory in its container app");
     let unproven = "!web has a container, app, that is killed, possibly for using too much memory";
     check(&killed("Error"), &[], 5, unproven);
+}
+
+/// Each condition is written as `Type=Status/Reason`.
+fn conditions(all: &str) -> Value {
+    let condition = |one: &str| {
+        let fields: Vec<_> = one.split(['=', '/']).collect();
+        json!({"type": fields[0], "status": fields[1], "reason": fields.get(2), "message": one})
+    };
+    all.split_whitespace().map(condition).collect()
+}
+
+const SERVED: &str = "Accepted=True Programmed=True Conflicted=False";
+
+fn gateway(own: &str, of_https: &str) -> Value {
+    let spec = json!({"gatewayClassName": "c", "listeners": [{"name": "http"}, {"name": "https"}]});
+    let listeners = [("http", SERVED), ("https", of_https)]
+        .map(|(name, all)| json!({"name": name, "conditions": conditions(all)}));
+    let status = json!({"conditions": conditions(own), "listeners": listeners});
+    object("Gateway", "edge", json!({"spec": spec, "status": status}))
+}
+
+fn route(listener: &str, all: &str) -> Value {
+    let parent = json!({"name": "edge", "sectionName": listener});
+    let backends = json!([{"name": "web"}, {"name": "idle", "weight": 0}]);
+    let spec = json!({"parentRefs": [parent], "rules": [{"backendRefs": backends}]});
+    let status = json!({"parents": [{"parentRef": parent, "conditions": conditions(all)}]});
+    let status = if all.is_empty() { json!({}) } else { status };
+    object("HTTPRoute", "shop", json!({"spec": spec, "status": status}))
+}
+
+#[test]
+fn a_gateway_is_explained_by_its_class_its_address_or_a_listener() {
+    let class = |name| [(GATEWAY_CLASSES, object("GatewayClass", name, json!({})))];
+    let new = gateway("Accepted=Unknown/Pending", "");
+    check(&new, &class("c"), 5, "edge waits for its controller");
+    check(&new, &class("c"), 60, "!edge waits for its controller");
+    check(&new, &class("d"), 5, "!edge has the GatewayClass c, which does not exist");
+    let spec = json!({"type": "LoadBalancer"});
+    check(
+        &gateway("Accepted=True Programmed=False/AddressNotAssigned", "Programmed=False/Pending"),
+        &[(SERVICES, object("Service", "edge-skiff", json!({"spec": spec})))],
+        60,
+        "!edge has no address > !edge-skiff has no external address",
+    );
+    let broken = gateway(SERVED, "Programmed=False/Invalid ResolvedRefs=False/RefNotPermitted");
+    let finding = explain(Facts { objects: &Objects::default(), now: SystemTime::now() }, &broken);
+    let finding = finding.expect("a finding");
+    assert_eq!(finding.summary, "has a listener, https, that is not served");
+    assert!(finding.fix.starts_with("Create a ReferenceGrant"), "{finding:?}");
+}
+
+#[test]
+fn a_route_is_explained_by_its_conditions_its_gateway_or_its_backends() {
+    let rejected = route("http", "Accepted=False/NotAllowedByListeners");
+    check(&rejected, &[], 5, "!shop is not accepted by the Gateway edge");
+    let partial = route("http", "Accepted=True PartiallyInvalid=True");
+    check(&partial, &[], 5, "!shop has an invalid rule");
+    check(&route("http", ""), &[], 5, "shop is not served by the Gateway edge");
+    check(&route("http", ""), &[], 60, "!shop is not served by the Gateway edge");
+
+    let service = |name| (SERVICES, object("Service", name, json!({})));
+    let edge = gateway(SERVED, "Programmed=False/Invalid");
+    let mut others = vec![(GATEWAYS, edge), service("web"), service("idle")];
+    check(
+        &route("https", SERVED),
+        &others,
+        5,
+        "!shop is not served by the Gateway edge > !edge has a listener, https, that is not served",
+    );
+    let chain = "!shop routes to a Service that cannot respond > !web has no ready endpoints";
+    check(&route("http", SERVED), &others, 5, chain);
+    others[0] = (HTTP_ROUTES, route("http", SERVED));
+    let chain = format!("!edge has a route with a problem > {chain}");
+    check(&gateway(SERVED, SERVED), &others, 5, &chain);
 }

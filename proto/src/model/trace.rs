@@ -113,15 +113,15 @@ model! {
         /// The Gateway that has the request's port and host, as `namespace/name`, and its listener.
         gateway: String,
         listener: String,
-        /// All backends of a rule that has several. `service` and `port` are the one with the most weight.
+        /// All backends of a rule that has several. `service` and `port` are the valid one with the most weight.
         backends: Vec<TracedBackend>,
         /// What a client must present before its request is forwarded, such as `a password`.
         credentials: Vec<String>,
         /// The ingress forwards the connection without terminating TLS.
         passthrough: bool,
     }
-    /// `service` is empty for an invalid backend.
-    TracedBackend { service: String, port: String, weight: u32 }
+    /// `service` is empty for an invalid backend. `answer` is as in `TracedIngress`.
+    TracedBackend { service: String, port: String, weight: u32, answer: String }
     TracedPod {
         /// The node's end of the pod's link.
         link: String,

@@ -18,7 +18,13 @@ const VIEWS: [name: string, path: string, icon: IconName][] = [
 
 const SECTIONS: Record<string, string[]> = {
   Workloads: ["pods", "deployments.apps", "statefulsets.apps", "daemonsets.apps", "jobs.batch", "cronjobs.batch"],
-  Network: ["services", "ingresses.networking.k8s.io", "networkpolicies.networking.k8s.io"],
+  Network: [
+    "services",
+    "ingresses.networking.k8s.io",
+    "gateways.gateway.networking.k8s.io",
+    "httproutes.gateway.networking.k8s.io",
+    "networkpolicies.networking.k8s.io",
+  ],
   Data: ["configmaps", "secrets", "persistentvolumeclaims"],
   Cluster: ["nodes", "namespaces", "events"],
 };

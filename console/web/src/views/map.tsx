@@ -1,4 +1,4 @@
-// The map: Ingress, Service and workload from left to right, then the pods on each node.
+// The map: Ingress or route, Service and workload from left to right, then the pods on each node.
 
 import type { ComponentChildren, JSX } from "preact";
 import { useView } from "../api";
@@ -14,6 +14,7 @@ type PodGroup = { column: number; state: PodState; outdated: boolean; count: num
 type Card = {
   object: Reference;
   detail: string;
+  gateways: string;
   problem: string;
   inProgress: boolean;
   trace: string;
@@ -26,6 +27,7 @@ type Traffic = Record<string, { requests: number; errors: number }>;
 
 /** The height of a card with its margin, as in map.css. Lines are drawn without measuring the page. */
 const ROW_PIXELS = 84;
+const KINDS_WITH_REQUESTS = ["Ingress", "HTTPRoute", "GRPCRoute"];
 
 function cards({ ingresses, services, workloads }: App): Card[] {
   return [...ingresses, ...services, ...workloads];
@@ -42,7 +44,7 @@ function columnName({ nodes, name }: Column, isOnly: boolean): string {
 }
 
 function CardView({ card, children }: { card: Card; children?: ComponentChildren }): JSX.Element {
-  const { object, detail, problem, trace } = card;
+  const { object, detail, gateways, problem, trace } = card;
   return (
     <div class={`card ${health(card)}`} data-kind={object.kind}>
       <ObjectLink to={object} class="stop">
@@ -50,7 +52,10 @@ function CardView({ card, children }: { card: Card; children?: ComponentChildren
           {object.kind}
           {children}
         </span>
-        <strong title={object.name}>{object.name}</strong>
+        <strong title={gateways ? `${object.name} on Gateway ${gateways}` : object.name}>
+          {object.name}
+          {gateways && <span class="gateways"> on {gateways}</span>}
+        </strong>
         <span class="detail" title={`${detail}\n${problem}`}>
           {(object.kind === "Ingress" && card.links.length > 0 ? "" : problem) || detail}
         </span>
@@ -114,8 +119,10 @@ function Pods({ group, owner }: { group: PodGroup; owner: Reference }): JSX.Elem
 
 function AppView({ app, columns, traffic }: { app: App; columns: Column[]; traffic?: Traffic }): JSX.Element {
   const { ingresses, services, workloads } = app;
-  const rates = ({ object }: Card): Traffic[string] | undefined =>
-    traffic && (traffic[`${object.namespace}/${object.name}`] ?? { requests: 0, errors: 0 });
+  const rates = ({ object: { kind, namespace, name } }: Card): Traffic[string] | undefined =>
+    traffic && KINDS_WITH_REQUESTS.includes(kind)
+      ? (traffic[`${kind}/${namespace}/${name}`] ?? { requests: 0, errors: 0 })
+      : undefined;
   const rate = (card: Card): ComponentChildren => {
     const { requests, errors } = rates(card) ?? {};
     if (requests === undefined) return null;
@@ -130,7 +137,7 @@ function AppView({ app, columns, traffic }: { app: App; columns: Column[]; traff
     <div class="app" style={{ containIntrinsicHeight: `auto ${rows * ROW_PIXELS}px` }}>
       <div>
         {ingresses.map((card) => (
-          <CardView key={card.object.name} card={card}>
+          <CardView key={`${card.object.kind} ${card.object.name}`} card={card}>
             {rate(card)}
           </CardView>
         ))}
@@ -189,7 +196,7 @@ function Graph({ map: { columns, apps } }: { map: ClusterMap }): JSX.Element {
   const shown = apps.filter((app) =>
     matches(
       cards(app)
-        .map(({ object, detail }) => `${object.namespace} ${object.name} ${detail}`)
+        .map(({ object, detail, gateways }) => `${object.namespace} ${object.name} ${detail} ${gateways}`)
         .join(" "),
     ),
   );
@@ -206,7 +213,7 @@ function Graph({ map: { columns, apps } }: { map: ClusterMap }): JSX.Element {
   return (
     <div class="map panel" style={{ "--nodes": columns.length }}>
       <div class="map-head">
-        <div>Ingress</div>
+        <div>Ingress or route</div>
         <div />
         <div>Service</div>
         <div />

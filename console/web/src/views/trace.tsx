@@ -23,8 +23,11 @@ const STAGES: Record<string, [name: string, purpose: string]> = {
     "One node announces the Service's external address on the network, and receives its traffic.",
   ],
   listener: ["Listener", "A program on the node accepts the connection on this port."],
+  gateway: ["Gateway", "A listener of a Gateway accepts requests by their port, protocol and host name."],
   certificate: ["TLS", "The ingress picks a certificate by the host name that the client asks for."],
   ingress: ["Ingress rule", "The ingress matches the host and path against the Ingress rules to choose a Service."],
+  "gateway-route": ["Gateway route", "The routes on the listener match the request, and choose a Service by weight."],
+  authentication: ["Authentication", "The ingress checks the client's credentials before it forwards the request."],
   service: ["Service", "A Service gives a changing set of pods one stable name and address."],
   endpoints: ["EndpointSlice", "EndpointSlices list the addresses of the Service's pods, and which of them are ready."],
   rules: [
