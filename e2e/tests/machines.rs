@@ -4,6 +4,7 @@
 //! lab of five hosts, `parts` every part as its own process, `vagrant` the lab of virtual machines and what is a
 //! service, `witness` two servers and a third vote, `rejoin` a machine whose Node was deleted while it was off.
 
+mod acme;
 mod address;
 mod authority;
 mod encryption;
@@ -175,7 +176,7 @@ fn with_pod_on_agent() -> Machines {
 fn traffic_continues_while_either_machine_restarts() {
     let mut machines = with_pod_on_agent();
     a_node_port_is_on_each_node(&machines);
-    an_agent_shows_certificates_while_it_has_the_label(&machines);
+    an_agent_serves_https_unless_it_is_opted_out(&machines);
     an_agent_comes_back(&mut machines);
     certificates_are_exchanged(&machines);
     traffic_goes_on_without_the_server(&mut machines);
@@ -301,32 +302,40 @@ fn a_node_port_is_on_each_node(machines: &Machines) {
     }
 }
 
-fn an_agent_shows_certificates_while_it_has_the_label(machines: &Machines) {
+fn an_agent_serves_https_unless_it_is_opted_out(machines: &Machines) {
     const LABEL: &str = "node-restriction.kubernetes.io/ingress-tls";
     let cluster = &machines.server;
     let [cert, key] = ["far.crt", "far.key"].map(|name| cluster.path(name).display().to_string());
     let make =
         format!("req -x509 -newkey rsa:2048 -nodes -subj /CN=far.test -out {cert} -keyout {key}");
     assert!(cluster.host.run("openssl", &make.split(' ').collect::<Vec<_>>()).status.success());
-    cluster.skiff(&["create", "secret", "tls", "far", "--cert", &cert, "--key", &key]);
-    cluster.skiff(&["create", "ingress", "far", "--rule", "far.test/*=far:80,tls=far"]);
-    let agent = format!("far.test:443:{}", machines.agents[0].host.address);
-    let curl = ["-sS", "-m", "5", "--cacert", &cert, "--resolve", &agent, "https://far.test/name"];
-    let as_node = ["get", "secret", "far", "--as=system:node:node-2", "--as-group=system:nodes"];
-    let expect = |trusted: bool| {
-        eventually(&format!("the agent to be trusted: {trusted}"), SOON, || {
-            let done = cluster.host.run("curl", &curl);
+    let curl = |host: &str, ca: &str, trusted: bool| {
+        let agent = format!("{host}:443:{}", machines.agents[0].host.address);
+        let url = format!("https://{host}/name");
+        let args = ["-sS", "-m", "5", "--cacert", ca, "--resolve", &agent, &url];
+        eventually(&format!("the agent to be trusted for {host}: {trusted}"), SOON, || {
+            let done = cluster.host.run("curl", &args);
             // 60: curl does not trust the certificate.
             let is = if trusted { done.stdout == b"far" } else { done.status.code() == Some(60) };
             if is { Ok(()) } else { Err(format!("{done:?}")) }
         });
+    };
+    // Until the Secret exists, the agent gets a certificate from the cluster CA.
+    cluster.skiff(&["create", "ingress", "far", "--rule", "far.test/*=far:80,tls=far"]);
+    curl("far.test", &cluster.path("data/tls/cluster-ca.crt").display().to_string(), true);
+    cluster.skiff(&["create", "secret", "tls", "far", "--cert", &cert, "--key", &key]);
+    let as_node = ["get", "secret", "far", "--as=system:node:node-2", "--as-group=system:nodes"];
+    let expect = |trusted: bool| {
+        curl("far.test", &cert, trusted);
         assert_eq!(cluster.try_skiff(&as_node).status.success(), trusted);
     };
-    expect(false);
-    cluster.skiff(&["label", "node", "node-2", &format!("{LABEL}=true")]);
     expect(true);
-    cluster.skiff(&["label", "node", "node-2", &format!("{LABEL}-")]);
+    let log = machines.agents[0].log();
+    assert!(!log.contains("cannot list resource \"secrets\""), "{log}");
+    cluster.skiff(&["label", "node", "node-2", &format!("{LABEL}=false")]);
     expect(false);
+    cluster.skiff(&["label", "node", "node-2", &format!("{LABEL}-")]);
+    expect(true);
 }
 
 fn an_agent_comes_back(machines: &mut Machines) {

@@ -17,6 +17,7 @@ pub mod placement;
 pub mod policy_rules;
 pub mod quantity;
 pub mod quota;
+pub mod reserved_names;
 pub mod resolv_conf;
 pub mod resource;
 pub mod schedule;

@@ -65,6 +65,11 @@ impl Object {
         T::from_json(&self.json.bytes())
     }
 
+    /// True if the JSON contains `text`. It is much cheaper than parsing, to rule objects out.
+    pub fn contains_text(&self, text: &str) -> bool {
+        std::str::from_utf8(&self.json.bytes()).is_ok_and(|json| json.contains(text))
+    }
+
     pub fn key(&self) -> ObjectKey {
         ObjectKey::new(&self.index.metadata.namespace, &self.index.metadata.name)
     }

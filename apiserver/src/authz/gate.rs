@@ -11,8 +11,9 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use skiff_proto::Status;
 
+use super::node::ingress::IngressRead;
 use super::rbac::Rbac;
-use super::{Authorizers, Decision, Request, forbidden};
+use super::{Authorizers, Decision, Reason, Request, forbidden};
 use crate::authn::authenticators::{Authenticators, Credentials};
 use crate::authn::impersonation::Impersonation;
 use crate::authn::{self, User};
@@ -107,7 +108,21 @@ impl Gate {
             return Ok(decision);
         }
         self.storage.hub().fresh().await?;
-        Ok(self.authorizers.decide(user, request))
+        let decision = self.authorizers.decide(user, request);
+        if let Decision::NoOpinion(_) = decision
+            && let Some(read) = IngressRead::of(&self.storage, user, request)
+            // Boxed to keep the future of every other request small.
+            && Box::pin(read.is_allowed()).await?
+        {
+            return Ok(Decision::Allow(Reason::Fixed("the node's ingress uses this object")));
+        }
+        Ok(decision)
+    }
+
+    /// The filter for the results of an authorized read, if only the node's ingress justifies it.
+    pub fn ingress_filter(&self, user: &User, request: &Request<'_>) -> Option<IngressRead> {
+        let read = IngressRead::of(&self.storage, user, request)?;
+        (!self.authorizers.decide(user, request).allows()).then_some(read)
     }
 }
 

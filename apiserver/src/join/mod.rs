@@ -1,6 +1,7 @@
 //! How a machine becomes a node or a server: `skiff.join.v1.Join`. A bootstrap token (or, later, the node's own
 //! certificate) is turned into certificates for keys that never left the machine. `token` and `plan` decide.
 
+mod ingress;
 mod plan;
 pub mod revoked;
 mod token;
@@ -22,9 +23,9 @@ pub use skiff_proto::grpc::join::change_authorities_request::Step;
 use skiff_proto::grpc::join::join_server::{Join, JoinServer};
 use skiff_proto::grpc::join::{
     ChangeAuthoritiesRequest, ChangeAuthoritiesResponse, CheckWritesRequest, CheckWritesResponse,
-    ClusterRequest, ClusterResponse, NodeRequest, NodeResponse, RevokeRequest, RevokeResponse,
-    Server, ServerRequest, ServerResponse, ServersRequest, ServersResponse, TrustedRequest,
-    TrustedResponse,
+    ClusterRequest, ClusterResponse, IngressCertificateRequest, IngressCertificateResponse,
+    NodeRequest, NodeResponse, RevokeRequest, RevokeResponse, Server, ServerRequest,
+    ServerResponse, ServersRequest, ServersResponse, TrustedRequest, TrustedResponse,
 };
 use skiff_proto::model::{AUTHORITY_KEY, MACHINE_KEY, Node, Secret};
 use skiff_proto::status::reason;
@@ -187,6 +188,14 @@ impl Join for JoinHandler {
     ) -> Result<Response<NodeResponse>, tonic::Status> {
         let client = Client::of(&request)?;
         Ok(self.take_in(client, request.into_inner()).await.map(Response::new)?)
+    }
+
+    async fn ingress_certificate(
+        &self,
+        request: Request<IngressCertificateRequest>,
+    ) -> Result<Response<IngressCertificateResponse>, tonic::Status> {
+        let user = Client::of(&request)?.map(|client| client.user);
+        Ok(self.sign_for_ingress(user.as_deref(), request.get_ref()).await.map(Response::new)?)
     }
 
     async fn server(

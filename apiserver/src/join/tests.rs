@@ -177,3 +177,52 @@ async fn a_token_for_agents_makes_no_server() {
     let refused = handler.take_in_server(None, asked).await.expect_err("for agents");
     assert!(refused.message.contains("--role server"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_node_gets_certificates_only_for_hosts_of_served_ingresses() {
+    use skiff_proto::model::{INGRESS_CONTROLLER, INGRESS_TLS_LABEL};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let (api, handler) = handler(dir.path()).await;
+    api.put(&resource::NODES, json!({"metadata": {"name": "n1"}}));
+    let opted_out = json!({"name": "n2.example", "labels": {INGRESS_TLS_LABEL: "false"}});
+    api.put(&resource::NODES, json!({"metadata": opted_out}));
+    let class = json!({"metadata": {"name": "skiff"}, "spec": {"controller": INGRESS_CONTROLLER}});
+    api.put(&resource::INGRESS_CLASSES, class);
+    let served = ["shop.example", "*.shop.example", "*.example", "n2.example", "web.shop.svc"];
+    for (class, hosts) in [("skiff", &served[..]), ("traefik", &["foreign.example"])] {
+        let rules: Vec<_> = hosts.iter().map(|host| json!({"host": host})).collect();
+        let spec = json!({"ingressClassName": class, "rules": rules});
+        let metadata = json!({"name": class, "namespace": "default"});
+        api.put(&resource::INGRESSES, json!({"metadata": metadata, "spec": spec}));
+    }
+    let csr = request(dir.path(), "").client;
+    let sign = async |user: Option<&str>, host: &str| {
+        let user = user.map(|name| User::new(name, &["system:nodes"]));
+        let request = IngressCertificateRequest { host: host.into(), csr: csr.clone() };
+        handler.sign_for_ingress(user.as_ref(), &request).await
+    };
+    let n1 = Some("system:node:n1");
+    for host in ["shop.example", "*.shop.example"] {
+        let pem = sign(n1, host).await.expect("signed").cert_pem;
+        let der = CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
+        let leaf = skiff_kit::pki::Leaf::read(&der).expect("a certificate");
+        assert_eq!((leaf.dns_names, leaf.ips), (vec![host.to_owned()], Vec::new()));
+        let subject = peer(&der).expect("a subject");
+        assert!(subject.common_name == "skiff-ingress" && subject.organizations.is_empty());
+    }
+    assert_eq!(sign(None, "shop.example").await.expect_err("anonymous").code, 401);
+    for (user, host, message) in [
+        (Some("jane"), "shop.example", "only nodes"),
+        (Some("system:node:gone"), "shop.example", "does not exist"),
+        (Some("system:node:n2.example"), "shop.example", "is opted out"),
+        (n1, "foreign.example", "is not a host"),
+        (n1, "hop.example", "is not a host"),
+        (n1, "n2.example", "is reserved"),
+        (n1, "*.example", "is reserved"),
+        (n1, "web.shop.svc", "is reserved"),
+    ] {
+        let status = sign(user, host).await.expect_err(host);
+        assert!(status.code == 403 && status.message.contains(message), "{host}: {status}");
+    }
+}

@@ -22,6 +22,7 @@ use super::options::{check_apply, check_list, check_watch, check_write};
 use super::request::WriteRequest;
 use super::{Registry, apply, discovery};
 use crate::authn::User;
+use crate::authz::node::ingress::IngressRead;
 use crate::authz::{Attributes, Request};
 use crate::context::RequestContext;
 use crate::meta;
@@ -60,16 +61,31 @@ impl Caller {
         target: &Target,
         fields: &FieldSelector,
     ) -> Result<()> {
+        self.authorize_attributes(self.attributes(verb, target, fields)).await
+    }
+
+    /// See `Gate::ingress_filter`.
+    fn filter(&self, verb: &str, target: &Target, fields: &FieldSelector) -> Option<IngressRead> {
+        self.user.node()?;
+        let request = Request::Resource(self.attributes(verb, target, fields));
+        self.registry.gate.ingress_filter(&self.user, &request)
+    }
+
+    fn attributes<'a>(
+        &self,
+        verb: &'a str,
+        target: &'a Target,
+        fields: &'a FieldSelector,
+    ) -> Attributes<'a> {
         let named = fields.terms.iter().find(|t| t.path == "metadata.name" && !t.negated);
-        let attributes = Attributes {
+        Attributes {
             subresource: &target.subresource,
             namespace: self.namespace_of_permission(target),
             // A collection of one is authorized as that object.
             name: named.filter(|_| target.name.is_empty()).map_or(&*target.name, |t| &*t.value),
             fields: &fields.terms,
             ..Attributes::of(verb, &target.resource)
-        };
-        self.authorize_attributes(attributes).await
+        }
     }
 
     /// Authorizes a request for an aggregated API, whose scope this server does not know.
@@ -259,7 +275,11 @@ impl Api for Caller {
             "scale" if served => return self.registry.get_scale(object).await,
             _ => return Err(Status::not_served()),
         }
-        Ok(self.registry.storage.read(object).await?.object.clone())
+        let object = self.registry.storage.read(object).await?.object.clone();
+        if let Some(filter) = self.filter("get", target, &FieldSelector::default()) {
+            filter.filter_object(&object).await?;
+        }
+        Ok(object)
     }
 
     async fn list(&self, target: &Target, options: &ListOptions) -> Result<List> {
@@ -277,12 +297,17 @@ impl Api for Caller {
         }
         let kind = self.authorize_collection("list", target, &options.fields).await?;
         check_list(options)?;
-        if target.name.is_empty() {
-            return self.registry.storage.list(&kind, scope(&kind, target), options).await;
+        let list = if target.name.is_empty() {
+            self.registry.storage.list(&kind, scope(&kind, target), options).await?
+        } else {
+            let fields = with_name(&options.fields, &target.name);
+            let options = ListOptions { fields, ..options.clone() };
+            self.registry.storage.list(&kind, scope(&kind, target), &options).await?
+        };
+        match self.filter("list", target, &options.fields) {
+            Some(filter) => filter.filter_list(list).await,
+            None => Ok(list),
         }
-        let fields = with_name(&options.fields, &target.name);
-        let options = ListOptions { fields, ..options.clone() };
-        self.registry.storage.list(&kind, scope(&kind, target), &options).await
     }
 
     async fn watch(&self, target: &Target, options: &WatchOptions) -> Result<WatchStream> {
@@ -290,7 +315,10 @@ impl Api for Caller {
         check_watch(options)?;
         let fields = with_name(&options.fields, &target.name);
         let options = WatchOptions { fields, ..options.clone() };
-        let events = self.registry.storage.watch(&kind, scope(&kind, target), &options).await?;
+        let mut events = self.registry.storage.watch(&kind, scope(&kind, target), &options).await?;
+        if let Some(filter) = self.filter("watch", target, &options.fields) {
+            events = filter.filter_watch(events);
+        }
         Ok(match options.timeout {
             Some(timeout) => events.take_until(tokio::time::sleep(timeout)).boxed(),
             None => events,

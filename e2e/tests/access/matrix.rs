@@ -79,6 +79,7 @@ fn set_up(lab: &mut Lab) -> (BTreeMap<&'static str, Credentials>, Members) {
     let seat = start_witness(lab);
     start_scheduler(lab);
     lab.server.apply(IMPERSONATOR);
+    lab.server.skiff(&["create", "ingress", "shop", "--rule", "shop.test/*=shop:80"]);
 
     let witness_key = std::fs::read_to_string(lab.server.path("keys/witness.key")).expect("a key");
     let witness = |file: &str| {

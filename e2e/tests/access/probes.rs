@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::lab::{Credentials, Lab, TIMEOUT};
 
 /// The number of operations in [`Probe::run`].
-pub const COUNT: usize = 43;
+pub const COUNT: usize = 44;
 pub const WITNESS_HOST: usize = 1;
 const NEW_NODE_HOST: usize = 2;
 const NEW_MEMBER_HOST: usize = 3;
@@ -98,6 +98,13 @@ impl Probe<'_> {
                     other => ("node-2", other, WITNESS_HOST),
                 };
                 self.join_node(lab.node_request(name, &lab.key(key), host))
+            }
+            ("Join", "get a certificate for an Ingress's host") => {
+                let csr = lab.key("ingress").ask(&Request::default()).expect("a CSR").into();
+                let request = join::IngressCertificateRequest { host: "shop.test".into(), csr };
+                self.call(&api, async |channel| {
+                    JoinClient::new(channel).ingress_certificate(who.request(request)).await
+                })
             }
             ("Join", "add a witness") => grpc(self.add_member()),
             ("Join", "add a server and get the CA keys") => match self.add_member() {

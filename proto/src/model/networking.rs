@@ -1,5 +1,7 @@
 //! Ingress, IngressClass and NetworkPolicy.
 
+use std::collections::BTreeSet;
+
 use super::LoadBalancerIngress;
 use crate::int_or_string::IntOrString;
 use crate::meta::ObjectMeta;
@@ -11,16 +13,55 @@ pub const INGRESS_CONTROLLER: &str = "skiff.dev/ingress";
 /// The class that it makes at its first start.
 pub const INGRESS_CLASS: &str = "skiff";
 
-/// With the value `true` a node may read the Secrets that Ingresses name for TLS. No node can give
-/// itself a label with this prefix.
+/// Any value other than `true` keeps the certificates and Secrets of the ingress from a node. A node
+/// cannot set or remove a label with this prefix.
 pub const INGRESS_TLS_LABEL: &str = "node-restriction.kubernetes.io/ingress-tls";
 
-/// Whether a Node has [`INGRESS_TLS_LABEL`].
+/// True unless [`INGRESS_TLS_LABEL`] opts the Node out.
 pub fn ends_ingress_tls(node: &Object) -> bool {
-    node.labels().get(INGRESS_TLS_LABEL).is_some_and(|value| value == "true")
+    node.labels().get(INGRESS_TLS_LABEL).is_none_or(|value| value == "true")
+}
+
+/// Decides from all IngressClasses which Ingresses skiff serves.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServedClasses {
+    names: BTreeSet<String>,
+    has_default: bool,
+}
+
+impl FromIterator<IngressClass> for ServedClasses {
+    fn from_iter<I: IntoIterator<Item = IngressClass>>(all: I) -> Self {
+        const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+        let mut served = Self::default();
+        for class in all.into_iter().filter(|class| class.spec.controller == INGRESS_CONTROLLER) {
+            served.has_default |=
+                class.metadata.annotations.get(DEFAULT).is_some_and(|value| value == "true");
+            served.names.insert(class.metadata.name);
+        }
+        served
+    }
+}
+
+impl ServedClasses {
+    pub fn serves(&self, ingress: &Ingress) -> bool {
+        // The annotation is older than `ingressClassName`, and still widely used.
+        let annotation = ingress.metadata.annotations.get("kubernetes.io/ingress.class");
+        match (&ingress.spec.ingress_class_name, annotation) {
+            (Some(name), _) => self.names.contains(name),
+            (None, Some(name)) => name == INGRESS_CLASS || self.names.contains(name),
+            (None, None) => self.has_default,
+        }
+    }
 }
 
 impl Ingress {
+    /// The hosts in `spec.rules` and `spec.tls`.
+    pub fn hosts(&self) -> impl Iterator<Item = &str> {
+        let tls = self.spec.tls.iter().flat_map(|tls| &tls.hosts);
+        let hosts = self.spec.rules.iter().map(|rule| &rule.host).chain(tls);
+        hosts.map(String::as_str).filter(|host| !host.is_empty())
+    }
+
     /// The names of the Secrets in `spec.tls`, which are in the namespace of the Ingress.
     pub fn tls_secrets(&self) -> impl Iterator<Item = &str> {
         self.spec.tls.iter().map(|tls| tls.secret_name.as_str()).filter(|name| !name.is_empty())

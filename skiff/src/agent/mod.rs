@@ -3,6 +3,7 @@
 //! the kernel and in containerd goes on while that one is away.
 
 mod args;
+mod ingress;
 pub mod join;
 mod kept;
 mod membership;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use skiff_client::GrpcApi;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::channel;
+use skiff_ingress::Remote;
 use skiff_kit::graph::Graph;
 use skiff_kit::tls::{Live, Trust};
 use tokio::sync::mpsc;
@@ -64,11 +66,13 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     let channel = channel(dialer.clone());
     let (links, calls) = mpsc::channel(WAITING_CALLS);
     let callers = tunnels::Servers { given: args.servers(), learned: dialer.learned(), tls };
+    let signer = ingress::signer(channel.clone());
     let node = NodeIdentity {
         trust: trust.clone(),
         authority: None,
         serving: serving.clone(),
         reads_secrets: false,
+        ingress_certificates: Some(Remote::new(signer, trust.clone(), serving.clone())),
         key: Some(member.key_hash()?),
     };
     let (api, data_dir) = (GrpcApi::on(channel.clone()), config.data_dir.clone());

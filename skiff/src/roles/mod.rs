@@ -34,6 +34,9 @@ use crate::server::{NodeIdentity, Shared, Wiring, parts, run_graph, tell_panics}
 /// A kubeconfig whose certificate nears its end is read so often, until it has another.
 const LOOK: Duration = Duration::from_secs(60);
 
+/// The default health ports of the standalone components, as `plan` assigns them.
+pub const HEALTH_PORTS: [u16; 6] = [8181, 10248, 10256, 10257, 10259, 10260];
+
 /// What a role comes to.
 struct Plan {
     /// Of the graph; the first names the role.
@@ -145,6 +148,7 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
         authority: None,
         serving: shown.clone(),
         reads_secrets: part == "ingress",
+        ingress_certificates: None,
         key: None,
     };
     let uses_node_ip = matches!(part, "kubelet" | "proxy");
@@ -251,6 +255,7 @@ mod tests {
         ] {
             let plan = parsed(line).expect("a plan");
             assert_eq!((plan.parts, plan.health.port()), (parts, port), "{line}");
+            assert!(HEALTH_PORTS.contains(&port), "{line}");
             assert!(parts.iter().all(|part| plan.config.enabled(part)), "{line}");
             assert!(!plan.config.enabled("apiserver") && plan.config.ingress_status.is_empty());
         }

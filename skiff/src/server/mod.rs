@@ -157,6 +157,8 @@ pub struct NodeIdentity {
     pub serving: Arc<Live>,
     /// Whether it may read all Secrets, as an ingress must that shows their certificates.
     pub reads_secrets: bool,
+    /// On an agent, the certificates that its ingress requests from the servers.
+    pub ingress_certificates: Option<Arc<skiff_ingress::Remote>>,
     /// Tells it from other machines that would take its name.
     pub key: Option<String>,
 }
@@ -243,6 +245,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
             authority: Some(shown.authority()),
             serving: shown.kubelet.clone(),
             reads_secrets: true,
+            ingress_certificates: None,
             key: None,
         }),
         shared: Arc::new(shared),

@@ -214,6 +214,9 @@ fn add_controllers(graph: &mut Graph, wiring: Wiring) {
             load_balancer: config.enabled("loadbalancer"),
             load_balancer_pool: config.load_balancer_pool.clone(),
             listening: sockets_of_nodes(&config),
+            ingress_http_port: config.ingress.first().map_or(80, SocketAddr::port),
+            ingress_https_port: config.ingress_tls.first().map_or(443, SocketAddr::port),
+            acme: config.acme.clone(),
             node_name: config.node_name.clone(),
             in_process_node: (config.enabled("apiserver") && config.enabled("kubelet"))
                 .then(|| config.node_name.clone()),
@@ -314,6 +317,7 @@ fn add_ingress(graph: &mut Graph, wiring: Wiring) {
         let settings = skiff_ingress::Config {
             listen: config.ingress.clone(),
             tls: Some(ingress_tls(&config, &node)?),
+            reserved_ports: reserved_ports(&config, &node),
             health: config.ingress_health,
             node_addresses: config.ingress_status.clone(),
             leading: shared.leadership.of_server(),
@@ -326,12 +330,31 @@ fn add_ingress(graph: &mut Graph, wiring: Wiring) {
     });
 }
 
-/// A node that joined has no authority and may not read the Secrets of others: its ingress shows
-/// the node's own certificate, until the Node gets the label for those of Ingresses.
+/// The ports of this process and of other skiff nodes, which a Gateway's listener must not take.
+fn reserved_ports(config: &ServerConfig, node: &NodeIdentity) -> Vec<u16> {
+    let sockets = [config.api, config.store_client, config.store_peer, config.kubelet];
+    let sockets = sockets.into_iter().chain(config.ingress_health);
+    let mut ports: BTreeSet<u16> = sockets.map(|socket| socket.port()).collect();
+    ports.insert(skiff_proto::model::TUNNEL_PORT);
+    if config.serves_dns && config.cluster_dns.iter().any(|address| address.is_unspecified()) {
+        ports.insert(DNS_PORT);
+    }
+    let is_standalone = !config.enabled("apiserver") && node.reads_secrets;
+    if is_standalone {
+        ports.extend(crate::roles::HEALTH_PORTS);
+    }
+    ports.difference(&ingress_ports(config)).copied().collect()
+}
+
+/// For hosts without a Secret, a server issues certificates, an agent requests them from a server,
+/// and a standalone ingress presents its own.
 fn ingress_tls(config: &ServerConfig, node: &NodeIdentity) -> anyhow::Result<skiff_ingress::Tls> {
     let listen = config.ingress_tls.clone();
     if !config.enabled("apiserver") {
-        let own = skiff_ingress::Own::Fixed(node.serving.clone());
+        let own = match &node.ingress_certificates {
+            Some(remote) => skiff_ingress::Own::Remote(remote.clone()),
+            None => skiff_ingress::Own::Fixed(node.serving.clone()),
+        };
         return Ok(skiff_ingress::Tls { listen, own, secrets: node.reads_secrets });
     }
     let ca = node.authority.clone().context("the server has no CA")?;

@@ -4,13 +4,12 @@
 //! ```text
 //! node ─▶ pod web/a ─▶ secrets, config maps, claims and the service account that it names
 //!                                              claim ─▶ volume ─▶ secrets of its CSI driver
-//! node with the label for TLS ─▶ every Ingress ─▶ secrets of its certificates
 //! ```
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 
-use skiff_proto::model::{Ingress, Pod, Referenced, references};
+use skiff_proto::model::{Pod, Referenced, references};
 
 type Links = Box<[(Referenced, Box<str>)]>;
 
@@ -22,10 +21,6 @@ pub struct Graph {
     nodes: HashMap<Box<str>, BTreeMap<Box<str>, Links>>,
     /// By the name of the volume; only those that need secrets.
     volumes: HashMap<Box<str>, VolumeSecrets>,
-    /// Nodes that an administrator lets show the certificates of Ingresses.
-    tls_nodes: HashSet<Box<str>>,
-    /// By the path of the Ingress; only those that name secrets.
-    ingresses: BTreeMap<Box<str>, Links>,
 }
 
 /// The secrets that a volume is mounted with, by their paths.
@@ -67,43 +62,15 @@ impl Graph {
         }
     }
 
-    pub fn clear_tls_nodes(&mut self) {
-        self.tls_nodes.clear();
-    }
-
-    pub fn set_tls_node(&mut self, node: &str, ends_tls: bool) {
-        if ends_tls {
-            self.tls_nodes.insert(node.into());
-        } else {
-            self.tls_nodes.remove(node);
-        }
-    }
-
-    pub fn clear_ingresses(&mut self) {
-        self.ingresses.clear();
-    }
-
-    /// `None`: the Ingress is gone.
-    pub fn set_ingress(&mut self, path: &str, ingress: Option<&Ingress>) {
-        let secrets = ingress.into_iter().flat_map(Ingress::tls_secrets);
-        let links: Links = secrets.map(|name| (Referenced::Secret, name.into())).collect();
-        if links.is_empty() {
-            self.ingresses.remove(path);
-        } else {
-            self.ingresses.insert(path.into(), links);
-        }
-    }
-
     pub fn has_pod(&self, node: &str, path: &str) -> bool {
         self.nodes.get(node).is_some_and(|pods| pods.contains_key(path))
     }
 
-    /// Whether a pod of the node names the object, or an Ingress whose TLS the node ends.
+    /// Whether a pod of the node names the object.
     pub fn links(&self, node: &str, of: Referenced, namespace: &str, name: &str) -> bool {
-        let ingresses = self.tls_nodes.contains(node).then_some(&self.ingresses);
         let prefix = format!("{namespace}/");
         let from = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-        self.nodes.get(node).into_iter().chain(ingresses).any(|objects| {
+        self.nodes.get(node).is_some_and(|objects| {
             let near =
                 objects.range::<str, _>(from).take_while(|(path, _)| path.starts_with(&prefix));
             near.flat_map(|(_, links)| links).any(|(kind, named)| *kind == of && **named == *name)
@@ -146,21 +113,6 @@ mod tests {
         assert!(secret(&graph, "n1", "web") && !graph.has_pod("n1", "web/a"));
         graph.unbind("n1", "web/b");
         assert!(!secret(&graph, "n1", "web") && graph.nodes.is_empty());
-    }
-
-    #[test]
-    fn only_a_node_that_ends_tls_reads_certificates() {
-        let ingress = json!({"spec": {"tls": [{"secretName": "shop"}]}});
-        let mut graph = Graph::default();
-        graph.set_ingress("web/a", Some(&serde_json::from_value(ingress).expect("an Ingress")));
-        graph.set_tls_node("edge", true);
-        assert!(graph.links("edge", Referenced::Secret, "web", "shop"));
-        assert!(!graph.links("n1", Referenced::Secret, "web", "shop"));
-        assert!(!graph.links("edge", Referenced::Secret, "web", "other"));
-        assert!(!graph.links("edge", Referenced::Secret, "other", "shop"));
-        assert!(!graph.links("edge", Referenced::ConfigMap, "web", "shop"));
-        graph.set_ingress("web/a", None);
-        assert!(!graph.links("edge", Referenced::Secret, "web", "shop"));
     }
 
     #[test]

@@ -3,15 +3,14 @@
 //! the admission plugin `node_restriction` holds.
 
 pub mod graph;
+pub mod ingress;
 
 use std::sync::{Arc, LazyLock, RwLock, RwLockWriteGuard};
 
 use skiff_kinds::KindRef;
 use skiff_proto::Resource;
-use skiff_proto::model::{
-    Ingress, PersistentVolume, PolicyRule, Referenced, SecretReference, ends_ingress_tls,
-};
-use skiff_proto::resource::{INGRESSES, NODES, PERSISTENT_VOLUMES, PODS};
+use skiff_proto::model::{PersistentVolume, PolicyRule, Referenced, SecretReference};
+use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
 
 use super::rbac::{bootstrap, rules};
 use super::{Attributes, Authorizer, Decision, Reason, Request};
@@ -200,7 +199,7 @@ fn own_csi_node(node: &str, asked: &Attributes<'_>) -> Verdict {
 
 impl Observer for NodeAuthorizer {
     fn resources(&self) -> &'static [Resource] {
-        const OBSERVED: &[Resource] = &[PODS, PERSISTENT_VOLUMES, NODES, INGRESSES];
+        const OBSERVED: &[Resource] = &[PODS, PERSISTENT_VOLUMES];
         OBSERVED
     }
 
@@ -209,13 +208,6 @@ impl Observer for NodeAuthorizer {
         if *resource == PODS {
             graph.clear();
             objects.for_each(|pod| bind(&mut graph, pod));
-        } else if *resource == NODES {
-            graph.clear_tls_nodes();
-            objects
-                .for_each(|node| graph.set_tls_node(node.name(), ends_ingress_tls(&node.object)));
-        } else if *resource == INGRESSES {
-            graph.clear_ingresses();
-            objects.for_each(|entry| graph.set_ingress(&entry.path(), ingress(entry).as_ref()));
         } else {
             graph.clear_volumes();
             objects.for_each(|volume| graph.set_volume(volume.name(), secrets(volume)));
@@ -226,12 +218,6 @@ impl Observer for NodeAuthorizer {
         let Some(entry) = new.or(old) else { return };
         if *resource == PODS {
             self.pod_changed(old, new);
-        } else if *resource == NODES {
-            let ends_tls = new.is_some_and(|node| ends_ingress_tls(&node.object));
-            self.write().set_tls_node(entry.name(), ends_tls);
-        } else if *resource == INGRESSES {
-            let ingress = new.and_then(ingress);
-            self.write().set_ingress(&entry.path(), ingress.as_ref());
         } else {
             let secrets = new.and_then(secrets);
             if secrets.is_some() || old.is_some_and(names_secrets) {
@@ -267,10 +253,6 @@ fn bind(graph: &mut Graph, entry: &Entry) {
         Ok(pod) => graph.bind(node, &entry.path(), &pod),
         Err(why) => tracing::error!("node authorizer: ignoring pod {}: {why}", entry.path()),
     }
-}
-
-fn ingress(entry: &Entry) -> Option<Ingress> {
-    entry.object.parse().ok()
 }
 
 /// Nearly all volumes need none: they are not read any further.

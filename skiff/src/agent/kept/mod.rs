@@ -25,7 +25,7 @@ use cipher::Cipher;
 use shelf::{Shelf, list, object};
 
 /// By which pods run here and are reached.
-const FOLLOWED: [Resource; 10] = [
+const FOLLOWED: [Resource; 19] = [
     resource::PODS,
     resource::SERVICES,
     resource::ENDPOINT_SLICES,
@@ -36,6 +36,15 @@ const FOLLOWED: [Resource; 10] = [
     resource::NETWORK_POLICIES,
     resource::INGRESSES,
     resource::INGRESS_CLASSES,
+    resource::GATEWAY_CLASSES,
+    resource::GATEWAYS,
+    resource::HTTP_ROUTES,
+    resource::GRPC_ROUTES,
+    resource::TLS_ROUTES,
+    resource::TCP_ROUTES,
+    resource::UDP_ROUTES,
+    resource::REFERENCE_GRANTS,
+    resource::BACKEND_TLS_POLICIES,
 ];
 const ASKED_FOR: [Resource; 4] = [
     resource::NODES,

@@ -1,7 +1,7 @@
 //! What the roles and bindings of every cluster say. Names and rules are upstream's, but for
 //! those that begin with `system:skiff:`.
 
-use skiff_proto::model::{PolicyRule, Role};
+use skiff_proto::model::{PolicyRule, Role, acme, gateway};
 
 use super::{gathers, metadata};
 
@@ -105,6 +105,7 @@ const AUTHORIZATION: &[&str] = &["authorization.k8s.io"];
 const CERTIFICATES: &[&str] = &["certificates.k8s.io"];
 const COORDINATION: &[&str] = &["coordination.k8s.io"];
 const DISCOVERY: &[&str] = &["discovery.k8s.io"];
+const GATEWAY: &[&str] = &[gateway::GROUP];
 const METRICS: &[&str] = &["metrics.k8s.io"];
 const EVENTS: &[&str] = &["", "events.k8s.io"];
 const NETWORKING: &[&str] = &["networking.k8s.io"];
@@ -115,6 +116,21 @@ const STORAGE: &[&str] = &["storage.k8s.io"];
 const TELL: Rule = on(EVENTS, &["events"], &["create", "patch", "update"]);
 const REVIEW_TOKENS: Rule = on(AUTHENTICATION, &["tokenreviews"], CREATE);
 const REVIEW_ACCESS: Rule = on(AUTHORIZATION, &["subjectaccessreviews"], CREATE);
+const READ_GATEWAY_API: Rule = on(
+    GATEWAY,
+    &[
+        "gatewayclasses",
+        "gateways",
+        "httproutes",
+        "grpcroutes",
+        "tlsroutes",
+        "tcproutes",
+        "udproutes",
+        "referencegrants",
+        "backendtlspolicies",
+    ],
+    READ,
+);
 
 pub static ROLES: &[RoleTable] = &[
     role("cluster-admin", &[on(ALL, ALL, ALL), Rule { verbs: ALL, ..read_urls(ALL) }]),
@@ -287,13 +303,16 @@ pub static ROLES: &[RoleTable] = &[
         "system:skiff:announcer",
         &[named(&["skiff-load-balancer"], on(CORE, &["configmaps"], READ))],
     ),
-    // On a node without control plane: it tells no addresses and reads no certificates.
+    // An agent's ingress writes no status. `authz::node::ingress` decides which Secrets it reads.
     role(
         "system:skiff:node-ingress",
         &[
             on(NETWORKING, &["ingresses", "ingressclasses"], FOLLOW),
             on(NETWORKING, &["ingressclasses"], CREATE),
             named(&["skiff-ingress"], on(CORE, &["configmaps"], FOLLOW)),
+            named(&[acme::CHALLENGES_NAME], on(CORE, &["configmaps"], FOLLOW)),
+            on(CORE, &["namespaces"], READ),
+            READ_GATEWAY_API,
         ],
     ),
     // A node may read its own pods anyway; a server's DNS has a name of its own.
@@ -402,6 +421,11 @@ const INGRESS: &[Rule] = &[
     on(NETWORKING, &["ingresses", "ingressclasses"], READ),
     on(NETWORKING, &["ingressclasses"], CREATE),
     on(NETWORKING, &["ingresses/status"], CHANGE),
+    READ_GATEWAY_API,
+    on(GATEWAY, &["gatewayclasses"], CREATE),
+    on(GATEWAY, &["gatewayclasses/status", "gateways/status", "backendtlspolicies/status"], CHANGE),
+    on(GATEWAY, &["httproutes/status", "grpcroutes/status", "tlsroutes/status"], CHANGE),
+    on(GATEWAY, &["tcproutes/status", "udproutes/status"], CHANGE),
     on(COORDINATION, &["leases"], &["get", "list", "watch", "create", "update"]),
 ];
 
