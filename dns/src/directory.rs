@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use skiff_proto::ObjectKey;
 
+use crate::rewrite::{self, Rewrites, WILDCARD};
 use crate::wire::Name;
 use crate::zone::{Node, What, Zone};
 
@@ -17,33 +18,36 @@ pub struct Directory {
     /// Whether the zone has seen everything once. Before, nothing may be said to be missing.
     pub synced: bool,
     pub hosts: Hosts,
+    pub rewrites: Rewrites,
     pub pods: Pods,
 }
 
 impl Directory {
     pub fn new(zone: Zone) -> Self {
-        Self { zone, synced: false, hosts: Hosts::new(), pods: Pods::default() }
+        let (hosts, rewrites) = (Hosts::new(), Rewrites::new());
+        Self { zone, synced: false, hosts, rewrites, pods: Pods::default() }
     }
 
     pub fn find<'a>(&'a self, name: &'a Name) -> Node<'a> {
         match self.zone.find(name) {
-            Node::Foreign => match self.host(name) {
-                Some(addresses) => {
-                    Node::Found { apex: 0, what: What::Addresses(addresses.clone()) }
-                }
-                None => Node::Foreign,
-            },
+            Node::Foreign => self.configured(name).unwrap_or(Node::Foreign),
             node => node,
         }
     }
 
-    /// The entry for this name, or else the closest wildcard above it.
-    fn host(&self, name: &Name) -> Option<&Vec<IpAddr>> {
-        if self.hosts.is_empty() {
+    /// The host or rewrite for this name, or else the closest wildcard above it.
+    fn configured(&self, name: &Name) -> Option<Node<'static>> {
+        if self.hosts.is_empty() && self.rewrites.is_empty() {
             return None;
         }
-        let wildcard = |label| self.hosts.get(Name::joined(b"\x01*", name.tail(label))?.as_bytes());
-        self.hosts.get(name.as_bytes()).or_else(|| (1..name.labels()).find_map(wildcard))
+        let entry = |key: &[u8], matched: usize| match self.hosts.get(key) {
+            Some(found) => Some(Node::Found { apex: 0, what: What::Addresses(found.clone()) }),
+            None => {
+                Some(Node::Alias(rewrite::apply(self.rewrites.get(key)?, name, matched)?.into()))
+            }
+        };
+        let wildcard = |label| entry(&[WILDCARD, name.tail(label)].concat(), label);
+        entry(name.as_bytes(), 0).or_else(|| (1..name.labels()).find_map(wildcard))
     }
 
     /// The names that a pod's resolver would ask for next, when the one it asks for is missing.

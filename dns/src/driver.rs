@@ -1,6 +1,6 @@
 //! Follows the objects that have names, and the configuration.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -191,19 +191,21 @@ struct Settled {
 
 impl Follow for Settled {
     fn set(&self, _: &ObjectKey, object: Option<&Object>) -> Result<(), serde_json::Error> {
-        let data = match object {
-            Some(object) => object.parse::<ConfigMap>()?.data,
-            None => BTreeMap::new(),
-        };
+        let config_map = object.map(|object| object.parse::<ConfigMap>()).transpose()?;
+        let ConfigMap { data, binary_data, .. } = config_map.unwrap_or_default();
         match Settings::read(&data) {
             Ok(settings) => {
-                let ignored = settings.ineffective_entries(&self.resolver.directory().zone);
+                let mut ignored = settings.install(&mut self.resolver.change());
+                ignored
+                    .extend(binary_data.keys().map(|key| format!("binaryData: {key} is not read")));
                 if let Some(object) = object.filter(|_| !ignored.is_empty()) {
-                    self.recorder.warning(&reference(object), "EntriesIgnored", ignored.join("; "));
+                    let entries = ignored.join("; ");
+                    tracing::warn!(
+                        "ignoring entries of ConfigMap {NAMESPACE}/{CONFIG_MAP}: {entries}"
+                    );
+                    self.recorder.warning(&reference(object), "EntriesIgnored", entries);
                 }
-                let Settings { upstreams, domains, hosts, .. } = settings;
-                self.resolver.forwarder().configure(upstreams, domains);
-                self.resolver.change().hosts = hosts;
+                self.resolver.forwarder().configure(settings.upstreams, settings.domains);
                 // What others said before is not what these would say.
                 self.resolver.cache().clear();
             }

@@ -27,6 +27,7 @@ pub mod forward;
 pub mod host;
 pub mod metrics;
 pub mod resolver;
+pub mod rewrite;
 mod run;
 pub mod server;
 pub mod settings;

@@ -25,7 +25,7 @@ use crate::zone::records::{NameAt, TTL};
 use crate::zone::{Node, What, Zone};
 
 /// Names that lead from one to the next; more are a circle.
-const MAX_ALIASES: usize = 8;
+pub(crate) const MAX_ALIASES: usize = 8;
 /// What may be fetched for one question: A and AAAA for 32 search domains, and an alias.
 const MAX_FETCHES: usize = 72;
 /// Owners in another's chain of names that are looked for before one is written in full.
@@ -168,7 +168,7 @@ impl Resolver {
             let name_at = NameAt { name: &name, at };
             let next = match directory.find(&name) {
                 Node::Foreign => return self.foreign(query, &name, at, fetches, to),
-                Node::Alias(target) => Name::read(target, 0).map(|(name, _)| name),
+                Node::Alias(target) => Name::read(&target, 0).map(|(name, _)| name),
                 Node::Found { apex, what } => {
                     to.authoritative();
                     directory.zone.write(&what, name_at, apex, query.kind, asked.turn as usize, to);

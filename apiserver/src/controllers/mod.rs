@@ -1,6 +1,7 @@
 //! The reconcilers that run inside the API server.
 
 mod bootstrap;
+mod coredns_custom;
 mod crds;
 mod flow_control;
 mod own_groups;
@@ -20,6 +21,9 @@ pub async fn start(registry: &Arc<Registry>) {
     bootstrap::start(registry).await;
     own_groups::start(registry);
     let (api, config) = (registry.as_user(User::server()), &registry.config);
+    if !config.cluster_dns.is_empty() {
+        coredns_custom::start(api.clone(), config.shutdown.clone());
+    }
     flow_control::start(api.clone(), config.shutdown.clone());
     service_cidrs::start(config.service_cidr, api, config.shutdown.clone());
 }

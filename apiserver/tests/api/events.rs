@@ -2,11 +2,12 @@
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use skiff_apiserver::Config;
 use skiff_client::{ListOptions, Target, WatchOptions};
-use skiff_proto::resource::EVENTS;
+use skiff_proto::resource::{CONFIG_MAPS, EVENTS};
 use skiff_proto::{FieldSelector, Resource};
 
-use crate::support::{Server, next, one, value};
+use crate::support::{Server, config_map, next, one, value};
 
 fn event(name: &str, about: &str, reason: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": name},
@@ -167,4 +168,20 @@ async fn the_newer_group_selects_them_by_its_own_names() {
     let newer = Resource::new("events.k8s.io", "v1", "events");
     let options = ListOptions { fields, ..Default::default() };
     assert_eq!(server.names(&newer, "default", &options).await, ["b"]);
+}
+
+#[tokio::test]
+async fn a_coredns_custom_config_map_is_reported() {
+    let cluster_dns = vec![[10, 43, 0, 10].into()];
+    let server = Server::with(Config { cluster_dns, ..Config::default() }).await;
+    let events = Target::all(&EVENTS, "kube-system");
+    let mut events = server.api.watch(&events, &WatchOptions::default()).await.unwrap();
+    for name in ["coredns", "coredns-custom"] {
+        server.create(&CONFIG_MAPS, "kube-system", config_map(name, "a")).await.unwrap();
+    }
+    assert!(next(&mut events).await.starts_with("ADDED coredns-custom."));
+    let listed = server.api.list(&Target::all(&EVENTS, ""), &Default::default()).await.unwrap();
+    let [event] = &listed.items[..] else { panic!("{:?}", listed.items) };
+    assert_eq!(value(event)["reason"], "ConfigMapIgnored");
+    assert!(value(event)["message"].as_str().unwrap().ends_with("kube-system/skiff-dns"));
 }

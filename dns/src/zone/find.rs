@@ -1,5 +1,6 @@
 //! What a name is: NXDOMAIN against an empty answer is decided here.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use super::objects::{Addresses, Protocol, Service, Slice};
@@ -10,7 +11,7 @@ pub enum Node<'a> {
     /// Not of this cluster.
     Foreign,
     /// Another name stands for it.
-    Alias(&'a [u8]),
+    Alias(Cow<'a, [u8]>),
     /// Neither it nor anything below it is there. `apex` is the label at which its zone begins.
     Missing {
         apex: usize,
@@ -57,7 +58,7 @@ impl Zone {
     pub fn find<'a>(&'a self, name: &'a Name) -> Node<'a> {
         if let Some(apex) = name.below(&self.domain) {
             return match self.in_cluster(name, apex) {
-                Some(Found::Alias(to)) => Node::Alias(to),
+                Some(Found::Alias(to)) => Node::Alias(to.into()),
                 Some(Found::What(what)) => Node::Found { apex, what },
                 None => Node::Missing { apex },
             };

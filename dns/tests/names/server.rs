@@ -294,6 +294,30 @@ async fn hosts_may_be_wildcards_and_entries_without_effect_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rewrites_answer_with_a_cname_and_the_address_of_its_target() {
+    let rewrites = "shop.test web.default.svc.cluster.local\n*.apps.test shop.test\n\
+                    *.k8s.test *.svc.cluster.local\n*.lan.test *.new.lan.test\n\
+                    a.test b.test\nb.test a.test";
+    let hosts = "192.0.2.1 db.apps.test *.new.lan.test";
+    let server = Server::start(json!({"rewrites": rewrites, "hosts": hosts})).await;
+    let web = "web.default.svc.cluster.local.";
+    let shop = format!("shop.test. CNAME {web}\n{web} A 10.43.0.1");
+    for (name, expected) in [
+        ("shop.test", shop.clone()),
+        ("x.y.apps.test", format!("x.y.apps.test. CNAME shop.test.\n{shop}")),
+        ("db.apps.test", "db.apps.test. A 192.0.2.1".to_owned()),
+        ("web.default.k8s.test", format!("web.default.k8s.test. CNAME {web}\n{web} A 10.43.0.1")),
+        ("x.lan.test", "x.lan.test. CNAME x.new.lan.test.\nx.new.lan.test. A 192.0.2.1".to_owned()),
+    ] {
+        assert_eq!(server.ask(&format!("{name} A")).await, format!("NOERROR\n{expected}"));
+    }
+    assert_eq!(server.ask("a.test A").await, "SERVFAIL");
+    configure(&server.api, json!({"hosts": "192.0.2.2 *.apps.test"}));
+    server.until("x.apps.test A", "NOERROR\nx.apps.test. A 192.0.2.2").await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_answers_are_given_while_upstreams_are_away() {
     let upstream = Upstream::start().await;
     upstream.ttl.store(1, std::sync::atomic::Ordering::Relaxed);

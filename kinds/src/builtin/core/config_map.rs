@@ -36,7 +36,7 @@ fn spec_warnings(config_map: &Value, _is_new: bool) -> Vec<String> {
     let is_for_dns = ["coredns", "coredns-custom", "kube-dns"].contains(&text(metadata, "name"));
     if is_for_dns && text(metadata, "namespace") == "kube-system" {
         warnings.push(
-            "skiff's built-in DNS server does not read this ConfigMap; unless you run your own DNS server, set hosts, stubDomains or upstreamNameservers in kube-system/skiff-dns"
+            "skiff's built-in DNS server does not read this ConfigMap; unless you run your own DNS server, set hosts, rewrites, stubDomains or upstreamNameservers in kube-system/skiff-dns"
                 .to_owned(),
         );
     }
