@@ -31,18 +31,19 @@ fn they_go_with_their_owner_and_with_their_namespace() {
     with_their_namespace(&cluster);
 }
 
-/// A ConfigMap owns a widget, which owns another.
+/// A ConfigMap owns a route, which has no CRD. The route owns a widget, which owns another.
 fn with_their_owner(cluster: &Cluster) {
     cluster.skiff(&["create", "configmap", "owner"]);
-    let owned = |name: &str, owner: &str| {
+    let owned_by = |name: &str, owner: &str| {
         let owner = cluster.skiff(&["get", owner, "-o", "json"]);
         let owner: Value = serde_json::from_str(&owner).expect("JSON");
         let reference = json!({"apiVersion": owner["apiVersion"], "kind": owner["kind"],
             "name": owner["metadata"]["name"], "uid": owner["metadata"]["uid"]});
-        widget(cluster, json!({"name": name, "ownerReferences": [reference]}));
+        json!({"name": name, "ownerReferences": [reference]})
     };
-    owned("child", "configmap/owner");
-    owned("grandchild", "widget/child");
+    route(cluster, owned_by("route", "configmap/owner"));
+    widget(cluster, owned_by("child", "httproute/route"));
+    widget(cluster, owned_by("grandchild", "widget/child"));
     widget(cluster, json!({"name": "free"}));
     assert_eq!(widgets(cluster), "child free grandchild");
     cluster.skiff(&["delete", "configmap", "owner"]);
@@ -54,6 +55,7 @@ fn with_their_namespace(cluster: &Cluster) {
     cluster.skiff(&["create", "namespace", "shop"]);
     widget(cluster, json!({"name": "plain", "namespace": "shop"}));
     widget(cluster, json!({"name": "held", "namespace": "shop", "finalizers": ["example.com/a"]}));
+    route(cluster, json!({"name": "plain", "namespace": "shop"}));
     cluster.skiff(&["delete", "namespace", "shop", "--wait=false"]);
     wait_for_widgets(cluster, "free held");
     let remaining = r#"{.status.conditions[?(@.type=="NamespaceContentRemaining")].message}"#;
@@ -63,6 +65,13 @@ fn with_their_namespace(cluster: &Cluster) {
     cluster.skiff(&["patch", "widget", "held", "-n", "shop", "--type", "merge", "-p", release]);
     cluster.skiff(&["wait", "--for=delete", "namespace/shop", "--timeout=120s"]);
     assert_eq!(widgets(cluster), "free");
+    assert_eq!(cluster.skiff(&["get", "httproutes", "-A", "-o", "name"]), "");
+}
+
+fn route(cluster: &Cluster, metadata: Value) {
+    let route = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute",
+        "metadata": metadata, "spec": {}});
+    cluster.apply(&route.to_string());
 }
 
 fn widget(cluster: &Cluster, metadata: Value) {

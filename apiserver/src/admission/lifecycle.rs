@@ -44,6 +44,9 @@ impl Lifecycle {
     /// remove all its objects: none is made behind them.
     pub async fn crd_guard(&self, kind: &KindRef) -> Result<Option<Guard>, Status> {
         let KindRef::Custom(custom) = kind else { return Ok(None) };
+        if custom.definition().built_in.is_some() {
+            return Ok(None);
+        }
         let name = &custom.definition().name;
         let entry = self.storage.lookup(&CUSTOM_RESOURCE_DEFINITIONS, "", name).await?;
         let entry = entry.ok_or_else(Status::not_served)?;

@@ -105,6 +105,8 @@ fn wanted(catalog: &Catalog) -> BTreeMap<String, Value> {
     };
     catalog.kinds().for_each(|kind| match &kind {
         KindRef::Builtin(kind) => add(&kind.resource, "onstart"),
+        // During an upgrade, a server that lacks these kinds would keep deleting their APIServices.
+        KindRef::Custom(kind) if kind.definition().built_in.is_some() => {}
         KindRef::Custom(kind) => add(&kind.resource, "true"),
     });
     REVIEWS.iter().for_each(|review| add(&review.resource, "onstart"));

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use skiff_client::ResourceInfo;
+use skiff_proto::model::gateway::RouteKind;
+use skiff_proto::resource::{BACKEND_TLS_POLICIES, GATEWAY_CLASSES, GATEWAYS, REFERENCE_GRANTS};
 use skiff_proto::{Object, Resource};
 
 #[derive(Debug, Default)]
@@ -119,8 +121,9 @@ fn same(a: &Resource, b: &Resource) -> bool {
 /// What the CustomResourceDefinitions say is served, to tell whether discovery has caught up.
 #[derive(Debug, Default)]
 pub struct Definitions {
-    /// By name, `widgets.example.com`: whether objects of its kind are served.
-    known: BTreeMap<String, bool>,
+    /// The served versions by name, such as `widgets.example.com`. There are none until the CRD is
+    /// established.
+    known: BTreeMap<String, Vec<String>>,
     /// Those that went, until discovery does not name them any more.
     gone: BTreeSet<String>,
     with_conversion_webhook: BTreeSet<String>,
@@ -133,10 +136,11 @@ impl Definitions {
         let established = conditions.is_some_and(|conditions| {
             conditions.iter().any(|c| c["type"] == "Established" && c["status"] == "True")
         });
-        let versions = value["spec"]["versions"].as_array();
-        let served = versions.is_some_and(|v| v.iter().any(|version| version["served"] == true));
+        let versions = value["spec"]["versions"].as_array().into_iter().flatten();
+        let served = versions.filter(|version| established && version["served"] == true);
+        let served = served.filter_map(|version| version["name"].as_str()).map(str::to_owned);
         self.gone.remove(definition.name());
-        self.known.insert(definition.name().to_owned(), established && served);
+        self.known.insert(definition.name().to_owned(), served.collect());
         if value["spec"]["conversion"]["strategy"] == "Webhook" {
             self.with_conversion_webhook.insert(definition.name().to_owned());
         } else {
@@ -150,19 +154,32 @@ impl Definitions {
 
     pub fn remove(&mut self, name: &str) {
         self.with_conversion_webhook.remove(name);
-        if self.known.remove(name).is_some() {
+        if let Some(resource) = built_in(name) {
+            self.known.insert(name.to_owned(), vec![resource.version.into_owned()]);
+        } else if self.known.remove(name).is_some() {
             self.gone.insert(name.to_owned());
         }
     }
 
     /// Whether all that should be served is, and nothing that is gone.
     pub fn agree_with(&mut self, served: &[ResourceInfo]) -> bool {
-        let names: BTreeSet<String> =
-            served.iter().map(|info| info.resource.group_resource()).collect();
-        self.gone.retain(|name| names.contains(name));
-        let there = self.known.iter().all(|(name, served)| !served || names.contains(name));
-        there && self.gone.is_empty()
+        let followed = preferred(served).into_iter().map(|info| &info.resource);
+        let followed: BTreeMap<String, &str> =
+            followed.map(|resource| (resource.group_resource(), &*resource.version)).collect();
+        self.gone.retain(|name| followed.contains_key(name));
+        let is_current = |(name, versions): (&String, &Vec<String>)| {
+            let is_followed = |version: &String| followed.get(name) == Some(&version.as_str());
+            versions.is_empty() || versions.iter().any(is_followed)
+        };
+        self.known.iter().all(is_current) && self.gone.is_empty()
     }
+}
+
+/// The Gateway API's resource of this name, which is also served without its CRD.
+fn built_in(name: &str) -> Option<Resource> {
+    let others = [GATEWAY_CLASSES, GATEWAYS, REFERENCE_GRANTS, BACKEND_TLS_POLICIES];
+    let mut all = RouteKind::ALL.map(RouteKind::resource).into_iter().chain(others);
+    all.find(|resource| resource.group_resource() == name)
 }
 
 #[cfg(test)]
@@ -224,5 +241,23 @@ mod tests {
         definitions.remove("wheels.a.b");
         assert!(!definitions.agree_with(&served));
         assert!(definitions.agree_with(&[]));
+    }
+
+    #[test]
+    fn discovery_must_catch_up_when_a_crd_replaces_a_built_in_kind_and_when_it_is_deleted() {
+        let name = REFERENCE_GRANTS.group_resource();
+        let crd = json!({
+            "metadata": {"name": name},
+            "spec": {"versions": [{"name": "v1beta1", "served": true}]},
+            "status": {"conditions": [{"type": "Established", "status": "True"}]},
+        });
+        let built_in =
+            ["v1", "v1beta1"].map(|v| info("gateway.networking.k8s.io", v, "referencegrants"));
+        let replaced = &built_in[1..];
+        let mut definitions = Definitions::default();
+        definitions.put(&Object::from_json(crd.to_string().into()).expect("an object"));
+        assert!(!definitions.agree_with(&built_in) && definitions.agree_with(replaced));
+        definitions.remove(&name);
+        assert!(definitions.agree_with(&built_in) && !definitions.agree_with(replaced));
     }
 }

@@ -225,7 +225,7 @@ pub fn apply(
     {
         // Removal leaves a null where a map or list became empty. Validation must see only the
         // nulls that the configuration itself contains.
-        prune_nulls(&mut object, &kind.version().type_);
+        prune_nulls(&mut object, kind.version().type_());
         merge::merge(schema, &mut object, config);
     }
     if writer.manager == last_applied::MANAGER {

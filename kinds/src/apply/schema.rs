@@ -70,7 +70,7 @@ impl<'s> Schema<'s> {
     pub fn of(kind: &'s KindRef) -> Self {
         match kind {
             KindRef::Builtin(kind) => Self::Struct(kind.fields),
-            KindRef::Custom(kind) => Self::custom(&kind.version().type_, true, false),
+            KindRef::Custom(kind) => Self::custom(kind.version().type_(), true, false),
         }
     }
 

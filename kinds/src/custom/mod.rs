@@ -10,6 +10,7 @@ pub mod definition;
 mod errors;
 mod field_path;
 pub mod formats;
+pub mod gateway;
 mod json;
 mod kind;
 pub mod lists;

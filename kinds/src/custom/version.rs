@@ -10,6 +10,7 @@ use skiff_proto::{FieldValidation, Status};
 use super::cel::Validator;
 use super::columns::{Cell, Column, columns};
 use super::errors::{Errors, error};
+use super::gateway::LazyType;
 use super::metadata::{Document, cannot_be_handled, judge, read_document};
 use super::scale::Scale;
 use super::schema::Type;
@@ -42,12 +43,18 @@ pub struct Version {
     pub storage: bool,
     /// The warning to give with every answer.
     pub deprecation: Option<Box<str>>,
-    pub type_: Arc<Type>,
+    schema: Schema,
     pub has_status: bool,
     pub scale: Option<Scale>,
     pub columns: Box<[Column]>,
     pub selectable: Box<[Selectable]>,
     rules: OnceLock<Option<Box<Validator>>>,
+}
+
+#[derive(Debug)]
+pub(super) enum Schema {
+    Built(Arc<Type>),
+    Lazy(Arc<LazyType>),
 }
 
 /// A field that objects may be selected by: `spec.color`.
@@ -58,7 +65,7 @@ pub struct Selectable {
 }
 
 impl Version {
-    pub(super) fn new(names: Arc<Names>, version: &Value, type_: Arc<Type>) -> Self {
+    pub(super) fn new(names: Arc<Names>, version: &Value, schema: Schema) -> Self {
         let status = version.get("subresources").and_then(|resources| resources.get("status"));
         let selectable = list(version, "selectableFields").iter().filter_map(|field| {
             let path = text(field, "jsonPath");
@@ -71,12 +78,19 @@ impl Version {
             served: flag(version, "served"),
             storage: flag(version, "storage"),
             deprecation: None,
-            type_,
+            schema,
             has_status: status.is_some(),
             scale: Scale::of_version(version),
             columns: columns(version),
             selectable: selectable.collect(),
             rules: OnceLock::new(),
+        }
+    }
+
+    pub fn type_(&self) -> &Arc<Type> {
+        match &self.schema {
+            Schema::Built(type_) => type_,
+            Schema::Lazy(type_) => type_.get(),
         }
     }
 
@@ -114,9 +128,9 @@ impl Version {
             Identity { group: &self.names.group, version: &self.name, kind: &self.names.kind };
         let Document { resource, rest, mut warnings } = read_document(identity, bytes, validation)?;
         let mut object = Value::Object(rest);
-        let mut unknown = prune::prune(&mut object, &self.type_);
-        prune_nulls(&mut object, &self.type_);
-        metadata::coerce_embedded(&mut object, &self.type_, &mut unknown).map_err(|error| {
+        let mut unknown = prune::prune(&mut object, self.type_());
+        prune_nulls(&mut object, self.type_());
+        metadata::coerce_embedded(&mut object, self.type_(), &mut unknown).map_err(|error| {
             cannot_be_handled(identity, &format!("{}: {}", error.field, error.message))
         })?;
         if let (Value::Object(object), Value::Object(resource)) = (&mut object, resource) {
@@ -128,32 +142,32 @@ impl Version {
 
     /// Fills in the schema's defaults.
     pub fn apply_defaults(&self, object: &mut Value) -> Result<(), Status> {
-        defaults::apply(object, &self.type_)
+        defaults::apply(object, self.type_())
     }
 
     /// An object as this version shows it, whenever and in whatever version it was stored: the
     /// schema may have changed since. Conversion is that of strategy `None`.
     pub fn present(&self, stored: &mut Value) {
         put(stored, "apiVersion", Some(Value::from(self.api_version())));
-        prune::prune(stored, &self.type_);
-        defaults::prune_nulls(stored, &self.type_);
-        metadata::repair_embedded(stored, &self.type_);
+        prune::prune(stored, self.type_());
+        defaults::prune_nulls(stored, self.type_());
+        metadata::repair_embedded(stored, self.type_());
         // With defaults that are too large an object is shown with some: it can still be deleted.
-        let _ = defaults::apply(stored, &self.type_);
+        let _ = defaults::apply(stored, self.type_());
     }
 
     /// An object of another version as one of this, as it is written to the store: what this
     /// version does not know goes.
     pub fn convert(&self, object: &mut Value) {
         put(object, "apiVersion", Some(Value::from(self.api_version())));
-        prune::prune(object, &self.type_);
+        prune::prune(object, self.type_());
     }
 
     /// A client that creates an object cannot set its status, if that has a subresource of its own:
     /// it begins with its default, as every read from the store would show it.
     pub fn prepare_for_create(&self, object: &mut Value) {
         if self.has_status {
-            put(object, "status", defaults::of_field(&self.type_, "status"));
+            put(object, "status", defaults::of_field(self.type_(), "status"));
         }
     }
 
@@ -166,7 +180,7 @@ impl Version {
     /// Of an update of the status, everything but the status stays as it was.
     pub fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
         // Applying `status: null` to an object without a status changes nothing.
-        let nullable = self.type_.field("status").is_none_or(|status| status.nullable);
+        let nullable = self.type_().field("status").is_none_or(|status| status.nullable);
         let keeps_null = nullable || old.get("status").is_some();
         let status = new.get("status").filter(|status| keeps_null || !status.is_null()).cloned();
         let of_metadata =
@@ -200,13 +214,13 @@ impl Version {
             return errors.into_vec();
         }
         errors.extend(metadata::validate_object(object, self.names.namespaced));
-        errors.extend(validate::validate(object, &self.type_, ""));
+        errors.extend(validate::validate(object, self.type_(), ""));
         if let Some(scale) = &self.scale {
             scale.validate_spec(&mut errors, object);
             scale.validate_status(&mut errors, object);
         }
-        errors.extend(metadata::validate_embedded(object, &self.type_, false));
-        errors.extend(lists::validate(object, &self.type_));
+        errors.extend(metadata::validate_embedded(object, self.type_(), false));
+        errors.extend(lists::validate(object, self.type_()));
         self.validate_rules(&mut errors, object, None);
         errors.into_vec()
     }
@@ -220,12 +234,12 @@ impl Version {
         }
         errors.extend(metadata::validate_object(new, self.names.namespaced));
         errors.extend(validate_meta_update(new, old));
-        errors.extend(validate::validate_update(new, old, &self.type_, ""));
+        errors.extend(validate::validate_update(new, old, self.type_(), ""));
         if let Some(scale) = &self.scale {
             scale.validate_spec(&mut errors, new);
             scale.validate_status(&mut errors, new);
         }
-        errors.extend(metadata::validate_embedded(new, &self.type_, false));
+        errors.extend(metadata::validate_embedded(new, self.type_(), false));
         self.validate_lists_update(&mut errors, new, old);
         self.validate_rules(&mut errors, new, Some(old));
         errors.into_vec()
@@ -238,7 +252,7 @@ impl Version {
             return errors.into_vec();
         }
         errors.extend(validate_meta_update(new, old));
-        if let (Some(status), Some(type_)) = (new.get("status"), self.type_.field("status")) {
+        if let (Some(status), Some(type_)) = (new.get("status"), self.type_().field("status")) {
             errors.extend(match old.get("status") {
                 Some(old) => validate::validate_update(status, old, type_, "status"),
                 None => validate::validate(status, type_, "status"),
@@ -253,7 +267,7 @@ impl Version {
     }
 
     fn rules(&self) -> Option<&Validator> {
-        self.rules.get_or_init(|| Validator::new(&self.type_).map(Box::new)).as_deref()
+        self.rules.get_or_init(|| Validator::new(self.type_()).map(Box::new)).as_deref()
     }
 
     /// Rules rely on the types and size limits of the schema, so they run only if those hold.
@@ -274,8 +288,8 @@ impl Version {
     }
 
     fn validate_lists_update(&self, errors: &mut Errors, new: &Value, old: &Value) {
-        let found = lists::validate(new, &self.type_);
-        if !found.is_empty() && lists::validate(old, &self.type_).is_empty() {
+        let found = lists::validate(new, self.type_());
+        if !found.is_empty() && lists::validate(old, self.type_()).is_empty() {
             errors.extend(found);
         }
     }

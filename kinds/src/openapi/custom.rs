@@ -17,7 +17,9 @@ pub fn add(schemas: &mut Schemas, kind: &CustomKind, definitions: &[Value]) -> N
     let definition = definitions.iter().find(|known| text(&known["metadata"], "name") == name);
     let versions = definition.map_or(&[][..], |known| list(&known["spec"], "versions"));
     let version = versions.iter().find(|known| text(known, "name") == &*resource.version);
-    let version = version.unwrap_or(&Value::Null);
+    let built_in = kind.definition().built_in;
+    let built_in = built_in.map(|kind| json!({"schema": {"openAPIV3Schema": kind.schema()}}));
+    let version = built_in.as_ref().or(version).unwrap_or(&Value::Null);
     let package = custom_package(&resource.group, &resource.version);
     let one = format!("{package}.{}", names.kind);
     schemas.reference(&one, |schemas| {

@@ -151,7 +151,7 @@ fn custom_resources_have_their_schema_as_written() {
     });
     let catalog = Catalog::default().with(&Arc::new(Definition::load(&definition)), 1);
     let custom: Vec<KindRef> =
-        catalog.kinds().filter(|kind| matches!(kind, KindRef::Custom(_))).collect();
+        catalog.kinds().filter(|kind| kind.resource().group == "example.com").collect();
     let spec = |form| {
         let document = document(form, &custom, std::slice::from_ref(&definition), "v1.36.0");
         let widget = schemas(form, &document)["com.example.v1.Widget"].clone();

@@ -58,8 +58,9 @@ impl Cleanup {
         self.tell("InstanceDeletionInProgress", "CustomResource deletion is in progress").await?;
         let catalog = self.registry.storage.catalog();
         let served = catalog.get(&self.of.group, &self.of.plural);
-        // One that was never established has no objects.
-        if let Some(stored) = served.and_then(|served| served.storage.clone()) {
+        // A CRD that was never established has no objects, and has replaced no built-in definition.
+        let stored = served.and_then(|served| served.storage.clone());
+        if let Some(stored) = stored.filter(|kind| kind.definition().built_in.is_none()) {
             while !self.remove_all(&KindRef::Custom(stored.clone())).await? {}
         }
         self.finish().await

@@ -83,7 +83,8 @@ async fn hashes(core: &Arc<Core>) -> Result<BTreeMap<String, String>, Status> {
             BUILTIN.get_or_init(|| made).clone()
         }
     };
-    let program = hash(format!("{hashes:?}").as_bytes());
+    // The release stands for the Gateway API's schemas, which are not parsed just for a hash.
+    let program = hash(format!("{hashes:?} {}", core.config().version.version).as_bytes());
     let mut custom: BTreeMap<String, String> = BTreeMap::new();
     for kind in catalog.kinds() {
         if let KindRef::Custom(kind) = kind {
@@ -102,7 +103,7 @@ async fn hashes(core: &Arc<Core>) -> Result<BTreeMap<String, String>, Status> {
 fn builtin_hashes(version: &str) -> BTreeMap<String, String> {
     let catalog = Catalog::default();
     let places: std::collections::BTreeSet<String> =
-        catalog.kinds().map(|kind| place(kind.resource())).collect();
+        skiff_kinds::kinds().iter().map(|kind| place(&kind.resource)).collect();
     let hashed = |place: String| {
         let document = document(Form::V3, &kinds_of(&catalog, &place), &[], version);
         let hash = hash(document.to_string().as_bytes());
@@ -166,7 +167,9 @@ fn lock() -> std::sync::MutexGuard<'static, Vec<(String, Bytes)>> {
 async fn definitions(core: &Arc<Core>, kinds: &[KindRef]) -> Result<Vec<Value>, Status> {
     let names: Vec<String> = kinds
         .iter()
-        .filter(|kind| matches!(kind, KindRef::Custom(_)))
+        .filter(
+            |kind| matches!(kind, KindRef::Custom(kind) if kind.definition().built_in.is_none()),
+        )
         .map(|kind| kind.resource().group_resource())
         .collect();
     if names.is_empty() {

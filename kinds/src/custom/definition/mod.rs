@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 
 use super::build::Interner;
 use super::conversion::ConversionWebhook;
-use super::version::{Names, Version};
+use super::gateway::GatewayKind;
+use super::version::{Names, Schema, Version};
 use crate::FieldError;
 use crate::validation::{flag, list, text};
 
@@ -42,6 +43,8 @@ pub struct Definition {
     pub established: bool,
     /// `None` if the conversion strategy is `None`.
     pub conversion_webhook: Option<Box<ConversionWebhook>>,
+    /// Set if the definition is part of skiff and has no stored CRD.
+    pub built_in: Option<&'static GatewayKind>,
 }
 
 impl Definition {
@@ -58,6 +61,10 @@ impl Definition {
 
     /// The same, its types shared with those that `interner` knows.
     pub fn load_sharing(object: &Value, interner: &mut Interner) -> Self {
+        Self::load_with(object, &mut |schema| Schema::Built(interner.build(schema)))
+    }
+
+    pub(super) fn load_with(object: &Value, build: &mut dyn FnMut(&Value) -> Schema) -> Self {
         let spec = &object["spec"];
         let accepted = &object["status"]["acceptedNames"];
         let wanted = &spec["names"];
@@ -77,18 +84,19 @@ impl Definition {
             namespaced: text(spec, "scope") == "Namespaced",
         });
         let versions = list(spec, "versions");
-        let build = |version: &Value| {
-            let type_ = interner.build(&version["schema"]["openAPIV3Schema"]);
-            let mut built = Version::new(names.clone(), version, type_);
+        let load = |version: &Value| {
+            let schema = build(&version["schema"]["openAPIV3Schema"]);
+            let mut built = Version::new(names.clone(), version, schema);
             built.deprecation = deprecation(&names, version, versions).map(String::into);
             built
         };
         Self {
             name: text(&object["metadata"], "name").into(),
-            versions: versions.iter().map(build).collect(),
+            versions: versions.iter().map(load).collect(),
             names,
             established: rules::is_established(object),
             conversion_webhook: ConversionWebhook::of(&spec["conversion"]).map(Box::new),
+            built_in: None,
         }
     }
 

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::structural::children;
 use crate::custom::formats::Format;
+use crate::custom::gateway::replacement_warnings;
 use crate::custom::schema::{MAX_DEPTH, Shape};
 use crate::validation::{list, text};
 
@@ -24,6 +25,7 @@ fn of(object: &Value) -> Vec<String> {
     let mut warnings = found.formats;
     found.sets.sort_unstable();
     warnings.extend(found.sets);
+    warnings.extend(replacement_warnings(object));
     warnings
 }
 

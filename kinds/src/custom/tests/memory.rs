@@ -13,7 +13,7 @@ const MAX_BYTES: usize = 10 * 1024 * 1024 / 500;
 fn a_definition_of_the_usual_size_is_small() {
     for text in [CERTIFICATE, MONITOR, ROUTE] {
         let (object, definition) = definition(text);
-        let bytes = heap_bytes(definition.versions.iter().map(|version| &version.type_));
+        let bytes = heap_bytes(definition.versions.iter().map(|version| version.type_()));
         assert!(bytes < MAX_BYTES, "{}: {bytes} bytes", object["metadata"]["name"]);
     }
 }
@@ -36,7 +36,7 @@ fn equal_parts_cost_once() {
     let schema = large();
     let text = schema.to_string().len();
     let definition = defined(&widgets(schema));
-    let bytes = heap_bytes([&definition.versions[0].type_]);
+    let bytes = heap_bytes([definition.versions[0].type_()]);
     assert!(text > 1_000_000, "{text} bytes of schema");
     assert!(bytes < MAX_BYTES, "{bytes} bytes of types");
 }

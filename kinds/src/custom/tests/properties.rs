@@ -157,7 +157,7 @@ fn accepted_schemas_complete_and_check_consistently() {
     for seed in 0..8_000 {
         let random = &mut Random(seed);
         let Some(definition) = accepted(random) else { continue };
-        let type_ = &definition.versions[0].type_;
+        let type_ = definition.versions[0].type_();
         for _ in 0..5 {
             let mut object = value(random, 4);
             if !object.is_object() {

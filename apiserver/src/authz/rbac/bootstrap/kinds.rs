@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skiff_kinds::DefaultRoles::{self, Admin, Edit, ViewReads, ViewReadsEditWrites};
+use skiff_kinds::custom::gateway;
+use skiff_proto::model::gateway::GROUP;
 use skiff_proto::model::{PolicyRule, Role};
 
 use super::tables::{READ, WRITE};
@@ -22,12 +24,17 @@ pub fn add_rules(role: &mut Role) {
 /// One rule a group, for the kinds that name one of `roles`.
 fn rules(roles: &[DefaultRoles], subresources: &[&str], verbs: &[&str]) -> Vec<PolicyRule> {
     let mut groups: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for kind in skiff_kinds::kinds().iter().filter(|kind| roles.contains(&kind.default_roles)) {
-        let plural = &kind.resource.plural;
-        let resources = groups.entry(&kind.resource.group).or_default();
+    let mut add = |group, plural: &str, served: &[&str]| {
+        let resources = groups.entry(group).or_default();
         resources.insert(plural.to_string());
-        let served = kind.subresources.iter().filter(|served| subresources.contains(served));
+        let served = served.iter().filter(|served| subresources.contains(served));
         resources.extend(served.map(|subresource| format!("{plural}/{subresource}")));
+    };
+    for kind in skiff_kinds::kinds().iter().filter(|kind| roles.contains(&kind.default_roles)) {
+        add(&*kind.resource.group, &kind.resource.plural, kind.subresources);
+    }
+    for kind in gateway::KINDS.iter().filter(|kind| roles.contains(&kind.default_roles)) {
+        add(GROUP, kind.plural, if kind.has_status { &["status"] } else { &[] });
     }
     let rule = |(group, resources): (&str, BTreeSet<String>)| PolicyRule {
         verbs: verbs.iter().map(|verb| (*verb).to_owned()).collect(),

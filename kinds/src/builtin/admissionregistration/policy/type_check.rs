@@ -81,7 +81,7 @@ fn matched_kinds(spec: &Value, catalog: &Catalog) -> impl Iterator<Item = (Strin
 fn of_kind(kind: &KindRef) -> Type {
     match kind {
         KindRef::Builtin(kind) => of_table(kind.fields),
-        KindRef::Custom(custom) => of_schema(kind.name(), &custom.version().type_, true),
+        KindRef::Custom(custom) => of_schema(kind.name(), custom.version().type_(), true),
     }
 }
 
