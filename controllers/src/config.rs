@@ -7,6 +7,7 @@ use skiff_kit::cidr::{Cidr, Ranges};
 
 use tokio::sync::watch;
 
+use crate::acme;
 use crate::loadbalancer::Pool;
 use crate::nodeipam::Divided;
 
@@ -39,6 +40,11 @@ pub struct Config {
     pub listening: Vec<(String, SocketAddr)>,
     /// The node that the controllers run on. Empty: none.
     pub node_name: String,
+    /// The nodes' ports for Gateway listeners on ports 80 and 443, if there is no pool.
+    pub ingress_http_port: u16,
+    pub ingress_https_port: u16,
+    /// `None` disables automatic certificates.
+    pub acme: Option<acme::Settings>,
 }
 
 impl Default for Config {
@@ -57,6 +63,9 @@ impl Default for Config {
             load_balancer_pool: Pool::default(),
             listening: Vec::new(),
             node_name: String::new(),
+            ingress_http_port: 80,
+            ingress_https_port: 443,
+            acme: None,
         }
     }
 }

@@ -3,6 +3,7 @@
 //! actions) and `driver` carries out. They share one cache a resource, and they meet each
 //! other only through the API.
 
+mod acme;
 mod adoption;
 mod apiservice;
 mod attachdetach;
@@ -21,6 +22,7 @@ mod endpoints;
 mod endpointslice;
 mod endpointslicemirroring;
 mod ephemeralvolume;
+mod gateway;
 mod gc;
 mod graph;
 mod horizontalpodautoscaler;
@@ -48,6 +50,7 @@ mod verticalpodautoscaler;
 mod worker;
 mod write;
 
+pub use acme::{Challenge as AcmeChallenge, ExternalAccount, Settings as Acme};
 pub use clusterautoscaler::{
     Exec, Group as NodeGroup, Provider, Settings as Autoscaling, Simulator, Trial, run as autoscale,
 };

@@ -8,6 +8,7 @@ use skiff_client::Api;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::acme;
 use crate::apiservice::ApiServiceController;
 use crate::attachdetach::AttachDetachController;
 use crate::certificates::CertificateController;
@@ -22,6 +23,7 @@ use crate::endpoints::EndpointsController;
 use crate::endpointslice::EndpointSliceController;
 use crate::endpointslicemirroring::EndpointSliceMirroringController;
 use crate::ephemeralvolume::EphemeralVolumeController;
+use crate::gateway::GatewayController;
 use crate::gc::GarbageCollector;
 use crate::graph::discover;
 use crate::horizontalpodautoscaler::AutoscalerController;
@@ -139,6 +141,8 @@ fn controllers(context: &Context) -> Vec<Arc<dyn Controller>> {
         CertificateController::new(context),
         ApiServiceController::new(context),
         TokenController::new(context),
+        GatewayController::new(context),
+        acme::controller(context),
     ];
     controllers.extend(PoolController::with_reach(context));
     controllers.extend(ServiceAccountController::with_root_ca(context));

@@ -1,6 +1,8 @@
 //! The controllers against an API server in memory.
 
+mod acme;
 mod controllers;
+mod gateways;
 mod job_histories;
 mod outage;
 mod scale;

@@ -9,15 +9,18 @@ use std::sync::Arc;
 
 use skiff_client::Api;
 use skiff_client::cache::{Builder, Entry};
+use skiff_proto::model::acme::CHALLENGES_NAMESPACE;
+use skiff_proto::model::gateway::{Gateway, GatewayClass};
 use skiff_proto::model::{
-    ApiService, ConfigMap, CsiDriver, CsiNode, HorizontalPodAutoscaler, Lease, Namespace, Node,
-    PersistentVolume, PersistentVolumeClaim, PodDisruptionBudget, ResourceQuota,
+    ApiService, ConfigMap, CsiDriver, CsiNode, HorizontalPodAutoscaler, IngressClass, Lease,
+    Namespace, Node, PersistentVolume, PersistentVolumeClaim, PodDisruptionBudget, ResourceQuota,
     SERVICE_NAME_LABEL, SIMULATED, Secret, Service, ServiceAccount, StorageClass,
     VerticalPodAutoscaler, VolumeAttachment,
 };
-use skiff_proto::{FieldSelector, Model, Object, ObjectKey, resource};
+use skiff_proto::{FieldSelector, Model, Object, ObjectKey, Selector, resource};
 use tokio_util::sync::CancellationToken;
 
+use crate::acme;
 use crate::csi;
 use crate::endpointslicemirroring::wants_mirror;
 use crate::job::{self, JobView};
@@ -108,6 +111,32 @@ caches! {
     root_cas: ConfigMap = Store::new(&resource::CONFIG_MAPS, typed, no_terms).only(root_ca);
     /// The one that says which node answers for which address of the load balancer's pool.
     announcers: ConfigMap = Store::new(&resource::CONFIG_MAPS, typed, no_terms).only(announcers);
+    gateways: Gateway = Store::new(&resource::GATEWAYS, typed, no_terms).on_demand();
+    gateway_classes: GatewayClass =
+        Store::new(&resource::GATEWAY_CLASSES, typed, no_terms).on_demand();
+    ingresses: acme::Source = Store::new(&resource::INGRESSES, ingress, acme::terms).on_demand();
+    ingress_classes: IngressClass =
+        Store::new(&resource::INGRESS_CLASSES, typed, no_terms).on_demand();
+    /// The Secrets with certificates from the ACME controller.
+    acme_secrets: Unread =
+        Store::new(&resource::SECRETS, unread, no_terms).only(of_acme).on_demand();
+    /// The ConfigMap with that controller's backoff records.
+    acme_backoff: Unread =
+        Store::new(&resource::CONFIG_MAPS, unread, no_terms).only(acme_backoff).on_demand();
+}
+
+fn ingress(object: &Arc<Object>) -> Result<acme::Source, serde_json::Error> {
+    Ok(acme::Source::of_ingress(&object.parse()?))
+}
+
+fn of_acme(secrets: Builder<Unread>) -> Builder<Unread> {
+    let (key, value) = acme::MANAGED_BY;
+    secrets.labels(Selector::from_labels(&[(key.into(), value.into())].into())).without_content()
+}
+
+fn acme_backoff(config_maps: Builder<Unread>) -> Builder<Unread> {
+    let named = FieldSelector::equal("metadata.name", acme::BACKOFF_NAME);
+    config_maps.namespace(CHALLENGES_NAMESPACE).fields(named).without_content()
 }
 
 fn of_nodes(leases: Builder<Lease>) -> Builder<Lease> {

@@ -25,6 +25,9 @@ pub struct Store<T> {
     cache: OnceLock<Arc<Cache<T>>>,
     /// The highest resourceVersion handed to listeners.
     seen_revision: AtomicU64,
+    is_on_demand: bool,
+    /// What the first `demand` starts the watch with.
+    deferred: Mutex<Option<(Arc<dyn Api>, CancellationToken)>>,
 }
 
 impl<T: Send + Sync + 'static> Store<T> {
@@ -43,12 +46,29 @@ impl<T: Send + Sync + 'static> Store<T> {
             handlers: Mutex::default(),
             cache: OnceLock::new(),
             seen_revision: AtomicU64::new(0),
+            is_on_demand: false,
+            deferred: Mutex::default(),
         }
     }
 
     /// Keeps only a part of the resource.
     pub fn only(self, selection: fn(Builder<T>) -> Builder<T>) -> Self {
         Self { selection, ..self }
+    }
+
+    /// The watch starts with the first `demand`, and the controllers' start does not wait for it.
+    /// Its handlers must not hold the caches, which would then never be freed.
+    pub fn on_demand(self) -> Self {
+        Self { is_on_demand: true, ..self }
+    }
+
+    /// Starts the watch of an `on_demand` store. Returns true once it has listed all objects.
+    pub fn demand(self: &Arc<Self>) -> bool {
+        let mut deferred = self.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((api, shutdown)) = deferred.take() {
+            self.watch(&api, &shutdown);
+        }
+        self.cache.get().is_some_and(|cache| cache.is_synced())
     }
 
     /// Called on every change after the index has it; one that panics keeps no other from being
@@ -71,6 +91,14 @@ impl<T: Send + Sync + 'static> Store<T> {
     }
 
     pub fn start(self: &Arc<Self>, api: &Arc<dyn Api>, shutdown: &CancellationToken) {
+        if !self.is_on_demand {
+            return self.watch(api, shutdown);
+        }
+        let mut deferred = self.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        *deferred = Some((api.clone(), shutdown.clone()));
+    }
+
+    fn watch(self: &Arc<Self>, api: &Arc<dyn Api>, shutdown: &CancellationToken) {
         let handlers =
             std::mem::take(&mut *self.handlers.lock().unwrap_or_else(PoisonError::into_inner));
         let store = self.clone();

@@ -5,4 +5,4 @@ pub mod members;
 mod plan;
 
 pub use driver::{EndpointSliceController, wake};
-pub use plan::{MANAGED_BY_LABEL, ports_json, same_ports};
+pub use plan::{Content, MANAGED_BY_LABEL, ports_json, same_ports};

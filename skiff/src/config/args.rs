@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::acme::AcmeArgs;
 use super::audit::AuditArgs;
 use super::encryption::EncryptionArgs;
 use super::groups::{
@@ -82,6 +83,8 @@ pub struct ServerArgs {
     #[command(flatten)]
     pub edge: EdgeArgs,
     #[command(flatten)]
+    pub acme: AcmeArgs,
+    #[command(flatten)]
     pub groups: GroupArgs,
     /// Comma-separated components not to run: `controllers`, `scheduler`, `kubelet`, `proxy`,
     /// `network-policy`, `ingress`, `dns`, `loadbalancer`. If no process runs the controllers, new
@@ -94,7 +97,7 @@ pub struct ServerArgs {
 }
 over!(ServerArgs: config server join force_new_cluster machine folders towards listen api oidc audit encryption
     store_listen_port store_peer_port store_engine snapshots datastore pod_range shares backend services
-    load_balancer_pool pods rules edge groups disable disable_agent);
+    load_balancer_pool pods rules edge acme groups disable disable_agent);
 
 impl ServerArgs {
     /// Fills in the flags that are not set from the file that `--config` names.

@@ -1,5 +1,6 @@
 //! What a server is told: flags over the configuration file over defaults, checked as a whole.
 
+pub mod acme;
 mod addresses;
 mod args;
 pub mod audit;
@@ -89,6 +90,7 @@ pub struct ServerConfig {
     /// Namespaces besides `kube-system` in which NetworkPolicies match the ingress as a pod.
     pub ingress_policy_namespaces: Vec<String>,
     pub load_balancer_pool: skiff_controllers::Pool,
+    pub acme: Option<skiff_controllers::Acme>,
     /// What Ingress objects say about where they are reached; nothing: another node says it.
     pub ingress_status: Vec<IpAddr>,
     pub tls_san: Vec<String>,
@@ -232,6 +234,7 @@ impl ServerConfig {
                 faults.add("load-balancer-pool", range, &format!("overlaps --{flag} {cidr}"));
             }
         }
+        let cluster_domain = services.cluster_domain.unwrap_or_else(|| "cluster.local".into());
         let config = Self {
             run_dir: folders.run_dir.unwrap_or_else(|| "/run/skiff".into()),
             log_dir: folders.log_dir.unwrap_or_else(|| "/var/log/pods".into()),
@@ -258,7 +261,8 @@ impl ServerConfig {
             ingress_tls: addresses::of_each_family(bind, edge.ingress_https_port.unwrap_or(443)),
             ingress_status: [Some(node_ip), other_node_ip].into_iter().flatten().collect(),
             tls_san: api.tls_san,
-            cluster_domain: services.cluster_domain.unwrap_or_else(|| "cluster.local".into()),
+            acme: acme::checked(args.acme, &cluster_domain, &mut faults),
+            cluster_domain,
             cluster_dns,
             serves_dns,
             serves_ingress,

@@ -8,6 +8,7 @@ use skiff_client::election;
 use skiff_proto::go_duration::GoDuration;
 
 use crate::config::ServerArgs;
+use crate::config::acme::AcmeArgs;
 use crate::config::audit::AuditArgs;
 use crate::config::encryption::EncryptionArgs;
 use crate::config::groups::{
@@ -144,6 +145,17 @@ pub struct Controllers {
     pub shares: ShareArgs,
     #[command(flatten)]
     pub groups: GroupArgs,
+    #[command(flatten)]
+    pub acme: AcmeArgs,
+    /// DNS domain of the cluster, for which no certificates are requested [default: cluster.local]
+    #[arg(long, value_name = "DOMAIN", help_heading = "Automatic certificates")]
+    pub cluster_domain: Option<String>,
+    /// HTTP port of the nodes' ingresses, for Gateway listeners on port 80 [default: 80]
+    #[arg(long, value_name = "PORT", help_heading = "Ingress")]
+    pub ingress_http_port: Option<u16>,
+    /// HTTPS port of the nodes' ingresses, for Gateway listeners on port 443 [default: 443]
+    #[arg(long, value_name = "PORT", help_heading = "Ingress")]
+    pub ingress_https_port: Option<u16>,
     /// Components not to run: loadbalancer
     #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
@@ -155,6 +167,13 @@ impl Controllers {
             pod_range: self.pod_range,
             shares: self.shares,
             groups: self.groups,
+            acme: self.acme,
+            services: ServiceArgs { cluster_domain: self.cluster_domain, ..ServiceArgs::default() },
+            edge: EdgeArgs {
+                ingress_http_port: self.ingress_http_port,
+                ingress_https_port: self.ingress_https_port,
+                ..EdgeArgs::default()
+            },
             disable: self.disable,
             ..ServerArgs::default()
         }

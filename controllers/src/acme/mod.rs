@@ -1,0 +1,38 @@
+//! Gets certificates for Ingresses and Gateways from an ACME CA (RFC 8555), and stores them in
+//! Secrets. The ingress of every node answers the challenges, which it reads from a ConfigMap.
+
+mod account;
+mod backoff;
+mod certificate;
+mod driver;
+mod error;
+mod issuer;
+mod order;
+mod plan;
+#[cfg(test)]
+mod plan_tests;
+mod settings;
+mod source;
+mod sources;
+mod state;
+mod transport;
+mod unconfigured;
+
+use std::sync::Arc;
+
+pub use certificate::MANAGED_BY;
+pub use settings::{Challenge, ExternalAccount, Settings};
+pub use source::{Source, terms};
+pub use state::BACKOFF_NAME;
+
+use crate::context::Context;
+use crate::worker::Controller;
+
+const COMPONENT: &str = "acme-controller";
+
+pub fn controller(context: &Context) -> Arc<dyn Controller> {
+    match &context.config.acme {
+        Some(settings) => driver::AcmeController::new(context, settings.clone()),
+        None => unconfigured::Reporter::new(context),
+    }
+}

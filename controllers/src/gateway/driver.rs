@@ -1,0 +1,182 @@
+//! Writes the Services and EndpointSlices of Gateways.
+
+use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use skiff_client::cache::Entry;
+use skiff_client::event::{Recorder, reference};
+use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_proto::model::Node;
+use skiff_proto::model::gateway::{CONTROLLER, Gateway};
+use skiff_proto::{Object, ObjectKey, resource};
+
+use super::plan::{self, Action, Observed};
+use crate::caches::store::Written;
+use crate::caches::{Caches, read, service_of, term};
+use crate::config::Config;
+use crate::context::Context;
+use crate::worker::{Activation, Reconcile};
+use crate::write::{Chain, Failure, Result, Writer};
+
+/// The only key, because target ports are allocated across all Gateways.
+const ALL: &str = "all gateways";
+/// The end of every name that `gateway::service_name` returns.
+const SERVICE_SUFFIX: &str = "-skiff";
+
+pub struct GatewayController {
+    writer: Writer,
+    caches: Arc<Caches>,
+    queue: Arc<Queue<&'static str>>,
+    recorder: Recorder,
+    config: Config,
+    written_services: Written,
+    written_slices: Written,
+    /// The warnings of the last reconcile, by the Gateway's UID. They are not repeated.
+    reported: Mutex<HashSet<(String, String)>>,
+}
+
+impl GatewayController {
+    pub fn new(context: &Context) -> Arc<Self> {
+        let (caches, queue) = (&context.caches, Queue::new());
+        let wake = || {
+            let queue = queue.clone();
+            move |is_relevant: bool| {
+                if is_relevant {
+                    queue.add(ALL);
+                }
+            }
+        };
+        let wake_if = wake();
+        caches.gateways.subscribe(move |change| {
+            let desired = |gateway: &Entry<Gateway>| {
+                (gateway.object.uid().to_owned(), gateway.value.spec.clone())
+            };
+            wake_if(change.old.map(desired) != change.new.map(desired));
+        });
+        let wake_if = wake();
+        caches.gateway_classes.subscribe(move |_| wake_if(true));
+        let wake_if = wake();
+        caches.services.subscribe(move |change| wake_if(change.key.name.ends_with(SERVICE_SUFFIX)));
+        let wake_if = wake();
+        caches.endpoint_slices.subscribe(move |change| {
+            let slices = change.old.into_iter().chain(change.new);
+            let mut services = slices.filter_map(|slice| service_of(&slice.object));
+            wake_if(services.any(|service| service.name.ends_with(SERVICE_SUFFIX)));
+        });
+        let wake_if = wake();
+        caches.nodes.subscribe(move |change| {
+            let endpoints = |node: &Entry<Node>| {
+                ["IPv4", "IPv6"].map(|family| plan::endpoint(&node.value, family))
+            };
+            wake_if(change.old.map(endpoints) != change.new.map(endpoints));
+        });
+        // The first reconcile starts the watch of Gateways.
+        queue.add(ALL);
+        Arc::new(Self {
+            writer: context.writer.clone(),
+            caches: caches.clone(),
+            queue,
+            recorder: context.recorder("gateway-controller"),
+            config: context.config.clone(),
+            written_services: Written::default(),
+            written_slices: Written::default(),
+            reported: Mutex::default(),
+        })
+    }
+
+    fn plan(&self, gateways: Vec<Entry<Gateway>>) -> Vec<(Arc<Object>, Action)> {
+        let caches = &self.caches;
+        let classes = caches.gateway_classes.list().into_iter();
+        let classes = classes.filter(|class| class.value.spec.controller_name == CONTROLLER);
+        let slices = |service: &ObjectKey| {
+            let term = term::service(&service.namespace, &service.name);
+            caches.endpoint_slices.by(&term).iter().filter_map(read).collect()
+        };
+        let observed = Observed {
+            gateways,
+            classes: classes.map(|class| class.object.name().to_owned()).collect(),
+            services: caches.services.list(),
+            nodes: caches.nodes.list(),
+            slices: &slices,
+        };
+        plan::plan(observed, &self.config)
+    }
+
+    /// Returns the warning that an action carries.
+    async fn execute(
+        &self,
+        namespace: &str,
+        action: Action,
+    ) -> Result<Option<(&'static str, String)>> {
+        let (written, resource) = match action {
+            Action::Create(resource, value) => {
+                (self.writer.create(&resource, namespace, &value).await?, resource)
+            }
+            Action::Update(resource, object, value) => {
+                (self.writer.update(&resource, &object, |old| *old = value).await?, resource)
+            }
+            Action::Delete(resource, object) => {
+                let target = Target::of(&resource, &object);
+                self.writer.delete(&target, object.uid(), DeleteOptions::default()).await?;
+                return Ok(None);
+            }
+            Action::Warn(reason, message) => return Ok(Some((reason, message))),
+        };
+        let record = match resource == resource::SERVICES {
+            true => &self.written_services,
+            false => &self.written_slices,
+        };
+        record.remember(&ObjectKey::new("", ALL), &written);
+        Ok(None)
+    }
+}
+
+impl Reconcile for GatewayController {
+    type Key = &'static str;
+    const MAX_WORKERS: usize = 1;
+
+    fn name(&self) -> &'static str {
+        "gateway"
+    }
+
+    fn queue(&self) -> &Arc<Queue<&'static str>> {
+        &self.queue
+    }
+
+    async fn reconcile(&self, _: &&'static str) -> Result<Activation> {
+        let (caches, key) = (&self.caches, ObjectKey::new("", ALL));
+        // An incomplete list is harmless, because only listed Gateways are acted on.
+        caches.gateways.demand();
+        let gateways = caches.gateways.list();
+        if gateways.is_empty() {
+            return Ok(Activation::default());
+        }
+        if !caches.gateway_classes.demand()
+            || self.written_services.is_behind(&key, &caches.services)
+            || self.written_slices.is_behind(&key, &caches.endpoint_slices)
+        {
+            return Err(Failure::Waiting("the caches to catch up".into()));
+        }
+        let actions = self.plan(gateways);
+        let activation = Activation::of(actions.len());
+        let (mut warnings, mut failed) = (Vec::new(), None);
+        for (gateway, action) in actions {
+            let warning = self.execute(gateway.namespace(), action).await.unwrap_or_else(|error| {
+                let message = (!error.is_race()).then(|| Chain(&error).to_string());
+                failed = Some(error);
+                message.map(|message| ("SyncFailed", message))
+            });
+            warnings.extend(warning.map(|warning| (gateway, warning)));
+        }
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::take(&mut *reported);
+        for (gateway, (reason, message)) in warnings {
+            let warning = (gateway.uid().to_owned(), message);
+            if !before.contains(&warning) {
+                self.recorder.warning(&reference(&gateway), reason, &warning.1);
+            }
+            reported.insert(warning);
+        }
+        failed.map_or(Ok(activation), Err)
+    }
+}
