@@ -66,7 +66,7 @@ pub fn run(
         let opening = spawn_blocking(move || backend::open(mode, scheduler, settings, policies));
         let changes = Arc::new(Pending::default());
         let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
-        let services = match follow(api, &config.node_name, &changes, &shutdown).await {
+        let services = match follow(api, &config, &changes, &shutdown).await {
             Some(services) => services,
             None => return Ok(()),
         };
@@ -188,15 +188,15 @@ impl Pending {
 /// Starts the caches and waits until they have seen everything; none when shut down before.
 async fn follow(
     api: Arc<dyn Api>,
-    node: &str,
+    config: &Config,
     changes: &Arc<Pending>,
     shutdown: &CancellationToken,
 ) -> Option<Arc<Cache<ServiceInfo>>> {
-    let (noted, own_name) = (changes.clone(), node.to_owned());
+    let (noted, own_name) = (changes.clone(), config.node_name.clone());
     let node = Cache::projected(api.clone(), &resource::NODES, |object| {
         Ok(NodeInfo::read(&object.parse::<Node>()?))
     })
-    .fields(FieldSelector::equal("metadata.name", node))
+    .fields(FieldSelector::equal("metadata.name", &config.node_name))
     .on_change(move |change| {
         let [old, new] = [change.old, change.new]
             .map(|entry| entry.map(|entry| (*entry.value).clone()).unwrap_or_default());
@@ -206,13 +206,18 @@ async fn follow(
         }
     })
     .start(shutdown);
-    let noted = changes.clone();
+    let (noted, policies) = (changes.clone(), config.policies.clone());
     let services = Cache::projected(api.clone(), &resource::SERVICES, |object| {
         Ok(ServiceInfo::read(&object.parse::<Service>()?))
     })
     .without_objects()
     .on_change(move |change| {
         let (old, new) = (change.old.map(|e| e.value.clone()), change.new.map(|e| e.value.clone()));
+        let [had, has] =
+            [&old, &new].map(|info| info.as_ref().map_or(&[][..], |i| &i.gateway_ports));
+        if let Some(policies) = policies.as_ref().filter(|_| had != has) {
+            policies.set_gateway_ports(change.key, has);
+        }
         let changed = noted.tracker().service(change.key, old, new);
         noted.wake_if(changed);
     })

@@ -9,8 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_kit::address::is_special;
 use skiff_proto::endpoints::{Location, Readiness};
+use skiff_proto::model::gateway::service_name;
 use skiff_proto::model::{EndpointHints, EndpointSlice, Node, SERVICE_NAME_LABEL, Service};
-use skiff_proto::{ObjectKey, ObjectReference};
+use skiff_proto::{IntOrString, ObjectKey, ObjectReference};
 
 /// Whoever this names serves the Service, as the cluster DNS does its own.
 const OTHER_PROXY_LABEL: &str = "service.kubernetes.io/service-proxy-name";
@@ -107,6 +108,8 @@ pub struct ServiceInfo {
     /// Where load balancers ask whether this node has endpoints; zero: nowhere.
     pub health_check_port: u16,
     pub ports: Vec<PortInfo>,
+    /// If it belongs to one of skiff's Gateways, the ports on which the ingress listens for it.
+    pub gateway_ports: Box<[(Protocol, u16)]>,
 }
 
 impl ServiceInfo {
@@ -141,6 +144,7 @@ impl ServiceInfo {
             external: Policy::read(&spec.external_traffic_policy),
             health_check_port: if has_health_check { spec.health_check_node_port } else { 0 },
             ports: read_ports(service, on_nodes),
+            gateway_ports: gateway_ports(service),
         }
     }
 
@@ -183,6 +187,21 @@ fn read_ports(service: &Service, on_nodes: bool) -> Vec<PortInfo> {
         })
     };
     exactly(service.spec.ports.iter().filter_map(read))
+}
+
+fn gateway_ports(service: &Service) -> Box<[(Protocol, u16)]> {
+    let metadata = &service.metadata;
+    let owner = metadata.controller().filter(|owner| owner.kind == "Gateway");
+    if owner.is_none_or(|owner| service_name(&owner.name) != metadata.name) {
+        return Box::default();
+    }
+    let read = |port: &skiff_proto::model::ServicePort| match port.target_port {
+        Some(IntOrString::Int(target)) => {
+            Some((Protocol::read(&port.protocol)?, target.try_into().ok()?))
+        }
+        _ => None,
+    };
+    service.spec.ports.iter().filter_map(read).collect()
 }
 
 fn affinity(service: &Service) -> Option<u32> {

@@ -17,7 +17,7 @@ use crate::policies::services::services_lead_to_pods_under_policies;
 use crate::rerun;
 use crate::ways::{
     TARGET, apply, connections_are_counted, every_way_over_ipv6, every_way_to_a_service,
-    no_request_is_lost_while_endpoints_change,
+    no_request_is_lost_while_endpoints_change, the_node_can_be_an_endpoint,
 };
 
 type Part = (&'static str, fn(Mode));
@@ -46,6 +46,7 @@ fn services_are_reachable() {
     with_ipvs(&[
         ("IPv4", every_way_to_a_service),
         ("IPv6", every_way_over_ipv6),
+        ("the node as an endpoint", the_node_can_be_an_endpoint),
         ("connection counters", connections_are_counted),
     ]);
 }

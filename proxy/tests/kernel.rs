@@ -23,6 +23,7 @@ use crate::plan::{planned, service, slice, web};
 use crate::ways::{
     StopOnDrop, TARGET, apply, connections_are_counted, every_way_over_ipv6,
     every_way_to_a_service, no_request_is_lost_while_endpoints_change, services,
+    the_node_can_be_an_endpoint,
 };
 
 /// The Service of the plan, with the lab's pods behind it.
@@ -48,6 +49,7 @@ in_mode!(
     [
         every_way_to_a_service,
         every_way_over_ipv6,
+        the_node_can_be_an_endpoint,
         connections_are_counted,
         no_request_is_lost_while_endpoints_change,
         balancing_follows_the_endpoints,
@@ -62,6 +64,7 @@ with_rules!(
     they_agree_over_ipv6,
     every_way_to_a_service,
     every_way_over_ipv6,
+    the_node_can_be_an_endpoint,
     connections_are_counted,
     no_request_is_lost_while_endpoints_change,
     balancing_follows_the_endpoints,

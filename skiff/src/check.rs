@@ -65,15 +65,20 @@ fn listening_ports(config: &ServerConfig) -> Vec<(u16, &'static str)> {
 
 /// The ports that other hosts connect to.
 fn external_ports(config: &ServerConfig) -> Vec<Port> {
-    let tcp = |number, purpose| Port { number, protocol: "tcp", purpose };
+    let tcp = |number, purpose| Port { number, last: None, protocol: "tcp", purpose };
     let mut ports = vec![
         tcp(config.api.port(), "API, on servers"),
         tcp(config.store_peer.port(), "store, between servers"),
         tcp(config.kubelet.port(), "kubelet, between servers"),
-        Port { number: 8472, protocol: "udp", purpose: "pod network" },
+        Port { number: 8472, last: None, protocol: "udp", purpose: "pod network" },
     ];
     let ingress = config.ingress.first().into_iter().chain(config.ingress_tls.first());
     ports.extend(ingress.map(|address| tcp(address.port(), "ingress")));
+    if !config.load_balancer_pool.is_empty() {
+        let (first, last) = skiff_proto::model::gateway::TARGET_PORTS.into_inner();
+        let range = Port { last: Some(last), ..tcp(first, "Gateways") };
+        ports.extend([range, Port { protocol: "udp", ..range }]);
+    }
     ports
 }
 

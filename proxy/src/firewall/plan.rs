@@ -39,9 +39,18 @@ pub struct Uplink {
 #[derive(Debug, Clone, Copy)]
 pub struct Port {
     pub number: u16,
+    /// The end of a range that begins at `number`. Only its first port is evaluated.
+    pub last: Option<u16>,
     /// `tcp` or `udp`.
     pub protocol: &'static str,
     pub purpose: &'static str,
+}
+
+impl Port {
+    fn numbers(&self, separator: char) -> String {
+        let last = self.last.map(|last| format!("{separator}{last}"));
+        format!("{}{}", self.number, last.unwrap_or_default())
+    }
 }
 
 /// Traffic that one firewall does not let through.
@@ -170,7 +179,7 @@ pub fn pod_traffic(firewall: &Firewall, node: &Node) -> Option<Finding> {
 pub fn closed_ports(firewall: &Firewall, node: &Node, ports: &[Port]) -> Option<Finding> {
     let uplink = node.uplink.as_ref()?;
     let flows = ports.iter().map(|port| Flow {
-        name: format!("{}/{} ({})", port.number, port.protocol, port.purpose),
+        name: format!("{}/{} ({})", port.numbers('-'), port.protocol, port.purpose),
         allow: Allow::Port(uplink.network, *port),
         from: (&uplink.interface, uplink.network),
         via: None,
@@ -229,10 +238,13 @@ impl Tool {
     }
 
     fn command(&self, allow: Allow, chain: &BaseChain) -> String {
+        let separator = if matches!(self, Self::Ufw | Self::Iptables { .. }) { ':' } else { '-' };
         let (network, inbound, port) = match allow {
             Allow::From(network) => (network, false, None),
             Allow::To(network) => (network, true, None),
-            Allow::Port(network, port) => (network, false, Some((port.protocol, port.number))),
+            Allow::Port(network, port) => {
+                (network, false, Some((port.protocol, port.numbers(separator))))
+            }
         };
         let name = &chain.name;
         match self {
@@ -332,11 +344,22 @@ mod tests {
     }
 
     #[test]
+    fn a_port_range_is_written_as_the_tool_expects() {
+        let range = Port { number: 61000, last: Some(65535), protocol: "tcp", purpose: "Gateways" };
+        for (tool, expected) in [(Tool::Ufw, "61000:65535 "), (Tool::Firewalld, "=61000-65535 ")] {
+            let firewall = Firewall { tool, rules: iptables::parse(":INPUT DROP [0:0]") };
+            let found = closed_ports(&firewall, &node(), &[range]).unwrap();
+            assert_eq!(found.traffic, ["61000-65535/tcp (Gateways)"]);
+            assert!(found.commands[0].contains(expected), "{found:?}");
+        }
+    }
+
+    #[test]
     fn each_tool_gets_its_own_commands() {
         let commands = |tool| {
             let rules = iptables::parse(":INPUT DROP [0:0]\n:FORWARD DROP [0:0]");
             let firewall = Firewall { tool, rules };
-            let vxlan = Port { number: 8472, protocol: "udp", purpose: "pod network" };
+            let vxlan = Port { number: 8472, last: None, protocol: "udp", purpose: "pod network" };
             let mut commands = pod_traffic(&firewall, &node()).unwrap().commands;
             commands.extend(closed_ports(&firewall, &node(), &[vxlan]).unwrap().commands);
             commands

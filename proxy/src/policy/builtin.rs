@@ -117,12 +117,19 @@ impl Cluster {
     /// The built-in component that listens at an address, on any node.
     pub fn builtin_at(&self, at: SocketAddr, protocol: Protocol) -> Option<Builtin> {
         let is_dns = at.port() == DNS_PORT && self.builtins.dns_addresses.contains(&at.ip());
-        let is_ingress = || self.ingress_nodes.values().any(|node| node.listeners.contains(&at));
-        match protocol {
-            Protocol::Tcp | Protocol::Udp if is_dns => Some(Builtin::Dns),
-            Protocol::Tcp if is_ingress() => Some(Builtin::Ingress),
-            _ => None,
+        let is_gateway = self.all_gateway_ports().any(|port| port == (protocol, at.port()));
+        let is_ingress = |listener: &SocketAddr| {
+            listener.ip() == at.ip() && (is_gateway || (protocol, at) == (Protocol::Tcp, *listener))
+        };
+        if is_dns && protocol != Protocol::Sctp {
+            return Some(Builtin::Dns);
         }
+        let mut listeners = self.ingress_nodes.values().flat_map(|node| &node.listeners);
+        listeners.any(is_ingress).then_some(Builtin::Ingress)
+    }
+
+    pub fn all_gateway_ports(&self) -> impl Iterator<Item = (Protocol, u16)> {
+        self.gateway_ports.values().flatten().copied()
     }
 
     pub fn is_ingress_source(&self, address: IpAddr) -> bool {

@@ -8,6 +8,7 @@ use skiff_proto::selector::Labels;
 
 use super::builtin::{Builtins, IngressNode};
 use super::model::{Peer, Pod, Policy};
+use crate::model::Protocol;
 
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
@@ -16,8 +17,10 @@ pub struct Cluster {
     pub policies: BTreeMap<ObjectKey, Policy>,
     pub builtins: Builtins,
     pub ingress_nodes: BTreeMap<String, IngressNode>,
-    /// Where the userspace proxy listens by TCP. It checks policies itself, also on a port that the ingress has.
-    pub relayed: BTreeSet<SocketAddr>,
+    /// Where the userspace proxy listens. It checks policies itself, also on a port that the ingress has.
+    pub relayed: BTreeSet<(Protocol, SocketAddr)>,
+    /// The ports on which every ingress listens for Gateways, by Service. The proxy reports them.
+    pub gateway_ports: BTreeMap<ObjectKey, Box<[(Protocol, u16)]>>,
     /// Which pod has an address.
     owners: HashMap<IpAddr, ObjectKey>,
     /// Pods that this node has just given an address, which the API need not know yet.
@@ -34,8 +37,8 @@ pub struct Arrived {
 impl Cluster {
     /// Forgets all API objects and keeps what this node knows about itself.
     pub fn clear(&mut self) {
-        let Cluster { builtins, relayed, .. } = std::mem::take(self);
-        *self = Cluster { builtins, relayed, ..Cluster::default() };
+        let Cluster { builtins, relayed, gateway_ports, .. } = std::mem::take(self);
+        *self = Cluster { builtins, relayed, gateway_ports, ..Cluster::default() };
     }
 
     /// Takes in what the API says of a pod. Returns the pods that are not as they were.

@@ -143,8 +143,8 @@ impl<'a> Index<'a> {
         let listener = |set, address, protocol, port| {
             Element::Listener(set, Front { address, protocol, port })
         };
-        let tcp = |set, at: &SocketAddr| {
-            family.holds(at.ip()).then(|| listener(set, Some(at.ip()), Protocol::Tcp, at.port()))
+        let socket = |set, (protocol, at): (Protocol, SocketAddr)| {
+            family.holds(at.ip()).then(|| listener(set, Some(at.ip()), protocol, at.port()))
         };
         let mut elements = Vec::new();
         for address in own.dns_addresses.iter().filter(|address| family.holds(**address)) {
@@ -155,12 +155,23 @@ impl<'a> Index<'a> {
                 }
             }
         }
-        let ports = own.ingress_ports.iter();
-        elements.extend(ports.map(|port| listener(INGRESS_PORTS, None, Protocol::Tcp, *port)));
-        let relayed = cluster.relayed.iter().filter(|at| own.ingress_ports.contains(&at.port()));
-        elements.extend(relayed.filter_map(|at| tcp(RELAYED_IPS, at)));
+        let mut ports: Vec<_> =
+            own.ingress_ports.iter().map(|port| (Protocol::Tcp, *port)).collect();
+        if !ports.is_empty() {
+            ports.extend(cluster.all_gateway_ports());
+        }
+        let relayed = cluster.relayed.iter().copied();
+        let relayed = relayed.filter(|(protocol, at)| ports.contains(&(*protocol, at.port())));
+        elements.extend(relayed.filter_map(|relayed| socket(RELAYED_IPS, relayed)));
+        for (protocol, port) in ports {
+            elements.push(listener(INGRESS_PORTS, None, protocol, port));
+        }
         for node in cluster.ingress_nodes.values() {
-            elements.extend(node.listeners.iter().filter_map(|at| tcp(INGRESS_IPS, at)));
+            for at in &node.listeners {
+                let ports = cluster.all_gateway_ports().chain([(Protocol::Tcp, at.port())]);
+                let sockets = ports.map(|(protocol, port)| (protocol, (at.ip(), port).into()));
+                elements.extend(sockets.filter_map(|listening| socket(INGRESS_IPS, listening)));
+            }
             let sources = node.sources.iter().copied().filter(|address| family.holds(*address));
             elements.extend(sources.map(Element::IngressSource));
         }

@@ -14,6 +14,7 @@ use super::builtin;
 use super::cluster::Arrived;
 use super::follow::Shared;
 use super::verdict::{Connection, decide};
+use crate::model::Protocol;
 
 /// Pods that start at once on one node; the rest waits to be heard.
 const WAITING_PODS: usize = 256;
@@ -53,14 +54,25 @@ impl Gate {
         state.is_known && (none || decide(&state.cluster, connection).allows())
     }
 
-    /// Reports where the userspace proxy listens by TCP, so that the rules do not mistake it for the ingress.
-    pub fn set_relayed(&self, listeners: BTreeSet<SocketAddr>) {
+    /// Reports where the userspace proxy listens, so that the rules do not mistake it for the ingress.
+    pub fn set_relayed(&self, listeners: BTreeSet<(Protocol, SocketAddr)>) {
         let mut state = self.shared.state();
         if state.cluster.relayed != listeners {
             state.cluster.relayed = listeners;
             state.pods_changed.insert(builtin::key());
             self.shared.wake.notify_one();
         }
+    }
+
+    /// Reports the ports on which the ingresses listen for a Gateway's Service.
+    pub fn set_gateway_ports(&self, service: &ObjectKey, ports: &[(Protocol, u16)]) {
+        let mut state = self.shared.state();
+        match ports {
+            [] => state.cluster.gateway_ports.remove(service),
+            _ => state.cluster.gateway_ports.insert(service.clone(), ports.into()),
+        };
+        state.pods_changed.insert(builtin::key());
+        self.shared.wake.notify_one();
     }
 
     /// Returns once the rules hold for a pod that has these addresses from now on.

@@ -141,8 +141,7 @@ impl Backend for Userspace {
             }
         }
         if let Some(policies) = &self.limits.policies {
-            let tcp = self.listeners.keys().filter(|(protocol, _)| *protocol == Protocol::Tcp);
-            policies.set_relayed(tcp.map(|(_, at)| *at).collect());
+            policies.set_relayed(self.listeners.keys().copied().collect());
         }
         for address in gone {
             addresses.remove(address)?;

@@ -18,11 +18,13 @@ use crate::lab::{Lab, Space, eventually, in_ipv6};
 use crate::plan::{service, slice};
 
 /// The Service shares its port with the ingress. In the `ipvs` and `userspace` modes its address is local, too.
-const TARGETS: [(&str, &str, u16); 6] = [
+const TARGETS: [(&str, &str, u16); 7] = [
     ("dns", "10.43.0.53", 53),
     ("ingress", "192.0.2.1", 80),
     ("ingress", "10.42.0.1", 80),
     ("ingress", "10.43.0.53", 80),
+    // The port of a Gateway.
+    ("ingress", "192.0.2.1", 61000),
     ("service", "10.43.0.10", 80),
     ("kubelet", "192.0.2.1", 10250),
 ];
@@ -64,11 +66,17 @@ fn check(mode: Mode, family: fn(&str) -> String) {
     lab.node.run(&format!("ip addr add {dns} dev lo"));
     lab.node.serve("dns", 53);
     lab.node.serve("kubelet", 10250);
+    lab.node.serve("gateway", 61000);
     serve_ingress(&lab.node);
     let mut objects = one_and_two();
     let ports = json!([{"name": "http", "port": 80}]);
     objects.push(service("web", json!({"clusterIP": "10.43.0.10", "ports": ports})));
     objects.push(slice("web", ("http", "TCP", 8080), &["10.42.0.5@n1"]));
+    let ports = json!([{"port": 80, "targetPort": 61000}]);
+    let mut gateway = service("edge-skiff", json!({"clusterIP": "10.43.0.11", "ports": ports}));
+    let owner = json!({"kind": "Gateway", "name": "edge", "uid": "1", "controller": true});
+    gateway["metadata"]["ownerReferences"] = json!([owner]);
+    objects.push(gateway);
     for object in objects {
         put(&api, &[serde_json::from_str(&family(&object.to_string())).unwrap()]);
     }

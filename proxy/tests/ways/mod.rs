@@ -370,3 +370,33 @@ pub fn apply(api: &FakeApi, objects: &[Value]) {
         api.put(&resource, object.clone());
     }
 }
+
+/// The endpoint of a Gateway's Service is the node's own address.
+pub fn the_node_can_be_an_endpoint(mode: Mode) {
+    let (lab, api) = (Lab::dual(), FakeApi::new());
+    lab.node.serve("node", 61000);
+    let _proxy = lab.start(&api, mode);
+    let families: [fn(&str) -> String; 2] = [str::to_owned, in_ipv6];
+    for (name, family) in ["ipv4", "ipv6"].into_iter().zip(families) {
+        let spec = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local",
+            "clusterIP": "10.43.0.10", "ports": [{"name": "tcp", "port": 80}]});
+        let mut service = service(name, spec);
+        service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "198.51.100.7"}]}});
+        let objects = [service, slice(name, ("tcp", "TCP", 61000), &["192.0.2.1@n1"])];
+        apply(&api, &objects.map(|o| serde_json::from_str(&family(&o.to_string())).unwrap()));
+        let ask = |who, address| {
+            let to = SocketAddr::new(family(address).parse().unwrap(), 80);
+            space(&lab, who).ask(&to.to_string()).unwrap_or_default()
+        };
+        for who in ["one", "node", "client"] {
+            for address in ["10.43.0.10", "198.51.100.7"] {
+                eventually(&format!("{mode}, {name}: {who} reaches {address}"), || {
+                    ask(who, address).starts_with("node ")
+                });
+            }
+        }
+        if mode != Mode::Userspace {
+            assert_eq!(ask("client", "198.51.100.7"), family("node 192.0.2.2"), "{mode}");
+        }
+    }
+}
