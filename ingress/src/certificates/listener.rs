@@ -10,11 +10,12 @@ use super::table::{Certificate, covers};
 pub struct ListenerCertificates(pub Vec<Certificate<Key>>);
 
 impl ListenerCertificates {
-    /// The first usable certificate that is valid for `name`, or else the first usable one.
+    /// The first usable certificate for `name` itself, or else with a wildcard for it, or else any.
     pub fn choose(&self, name: &str, is_usable: impl Fn(&Key) -> bool) -> Option<&Key> {
         let usable = || self.0.iter().filter(|certificate| is_usable(&certificate.key));
-        let named = usable().find(|found| found.names.iter().any(|own| covers(own, name)));
-        named.or_else(|| usable().next()).map(|certificate| &certificate.key)
+        let exact = usable().find(|found| found.names.iter().any(|own| own == name));
+        let covering = || usable().find(|found| found.names.iter().any(|own| covers(own, name)));
+        exact.or_else(covering).or_else(|| usable().next()).map(|certificate| &certificate.key)
     }
 }
 

@@ -113,9 +113,16 @@ impl BackendPolicy {
     }
 
     /// `gateways` are those whose routes use one of the targets.
-    pub fn status(&self, gateways: BTreeSet<&ObjectKey>) -> Status {
+    pub fn status(&self, gateways: BTreeSet<&ObjectKey>, cluster: &dyn Cluster) -> Status {
+        let mut named_ports = self.targets.iter().filter(|(_, port)| !port.is_empty());
+        let missing = named_ports.find_map(|(service, port)| {
+            let exists = cluster.service(service)?.spec.ports.iter().any(|of| of.name == *port);
+            let message = format!("Service {service} has no port named {port}");
+            (!exists).then(|| problem("TargetNotFound", message))
+        });
+        let rejected = self.conflict.as_ref().or(self.verifier.as_ref().err()).or(missing.as_ref());
         let conditions = vec![
-            Condition::unless("Accepted", self.conflict.as_ref().or(self.verifier.as_ref().err())),
+            Condition::unless("Accepted", rejected),
             Condition::unless("ResolvedRefs", self.unresolved.as_ref()),
         ];
         let ancestors = gateways.into_iter().take(MAX_ANCESTORS).map(|gateway| {

@@ -1,6 +1,7 @@
 //! Reads a Gateway: which of its listeners are valid, and on which sockets they are served. Pure.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use skiff_proto::int_or_string::IntOrString;
@@ -111,7 +112,8 @@ impl GatewayReader<'_> {
                 let assigned = service.status.load_balancer.ingress.iter().map(|at| at.ip.clone());
                 let assigned: Vec<_> = assigned.filter(|ip| !ip.is_empty()).collect();
                 if !assigned.is_empty() {
-                    return (assigned, None);
+                    let unused = unused_address(gateway, &assigned);
+                    return (assigned, unused);
                 }
                 let reason = if is_static { "AddressNotUsable" } else { "AddressNotAssigned" };
                 (reason, format!("Its Service {name} has no address; see the Service's Events"))
@@ -281,6 +283,17 @@ impl GatewayReader<'_> {
 /// An option with a domain prefix is for that domain's implementation.
 pub fn is_own_option(name: &str) -> bool {
     !name.contains('/') || name.starts_with("skiff.dev/")
+}
+
+/// Reports an address in `spec.addresses` that the Gateway did not get.
+fn unused_address(gateway: &api::Gateway, assigned: &[String]) -> Option<Problem> {
+    let parse = |text: &str| text.parse::<IpAddr>().ok();
+    let mut requested = gateway.spec.addresses.iter().map(|address| &*address.value);
+    let unused = requested
+        .find(|value| !value.is_empty() && assigned.iter().all(|ip| parse(ip) != parse(value)))?;
+    let message =
+        format!("The address {unused} is not used; see the Events of the Gateway and its Service");
+    Some(problem("AddressNotUsable", message))
 }
 
 fn rejection(gateway: &api::Gateway, class: &api::GatewayClass) -> Option<Problem> {

@@ -113,7 +113,7 @@ impl Gateways {
         let touched = self.touched.keys().map(|(gateway, _)| gateway.clone()).collect();
         self.settle(ports);
         self.publish_gateways(touched);
-        self.publish_policies();
+        self.publish_policies(context.cluster);
         let again = changes.statuses.into_iter();
         self.statuses
             .extend(again.filter_map(|id| Some((id.clone(), self.published.get(&id)?.clone()))));
@@ -329,13 +329,13 @@ impl Gateways {
         }
     }
 
-    fn publish_policies(&mut self) {
+    fn publish_policies(&mut self, cluster: &dyn Cluster) {
         for index in 0..self.policies.all.len() {
             let policy = &self.policies.all[index];
             let users = policy.targets.iter().filter_map(|(service, _)| self.users.get(service));
             let routes = users.flatten().filter_map(|id| self.routes.get(id));
             let gateways = routes.flat_map(|route| &route.listeners).map(|(gateway, _)| &**gateway);
-            let (key, status) = (policy.key.clone(), policy.status(gateways.collect()));
+            let (key, status) = (policy.key.clone(), policy.status(gateways.collect(), cluster));
             self.publish((resource::BACKEND_TLS_POLICIES, key), status);
         }
     }

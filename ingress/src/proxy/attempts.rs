@@ -83,7 +83,12 @@ impl Proxy {
             drop(response);
             tokio::time::sleep(retry.backoff).await;
         }
-        attempt(copy()).await
+        let mut response = attempt(copy()).await;
+        // The Gateway API's conformance tests expect 503 after the last connection error.
+        if !response.body().is_upstream() && response.status() == StatusCode::BAD_GATEWAY {
+            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+        }
+        response
     }
 }
 
