@@ -5,6 +5,7 @@ mod drills;
 mod driver;
 mod edge;
 mod fixture;
+mod gateway;
 mod http;
 #[path = "../../kit/tests/support/rerun.rs"]
 mod rerun;
