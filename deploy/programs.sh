@@ -2,7 +2,7 @@
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
 #   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [prometheus] [qemu] [apparmor] [containerd-1.7] [containerd-2]
-#               [mmdebstrap] [vagrant-libvirt] [mirror] [python-linters]
+#               [traefik] [mmdebstrap] [vagrant-libvirt] [mirror] [python-linters]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -129,6 +129,7 @@ for name in "$@"; do
         helm) from_conda_forge kubernetes-helm=4.2.0 4.0 helm version --short ;;
         kubectl) from_conda_forge kubernetes-client=1.34.3 1.32 kubectl version --client ;;
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
+        traefik) from_conda_forge traefik=3.7.1 3.7 traefik version ;;
         etcd) from_debian trixie etcd-server etcd-3.5 usr/bin/etcd ;;
         apparmor) from_debian bookworm apparmor apparmor sbin/apparmor_parser ;;
         containerd-1.7) from_debian trixie containerd containerd-1.7 usr/bin/containerd ;;
@@ -140,6 +141,6 @@ for name in "$@"; do
         vagrant-libvirt) vagrant_libvirt ;;
         mirror) mirror ;;
         python-linters) python_linters ;;
-        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror, python-linters" ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, traefik, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror, python-linters" ;;
     esac
 done

@@ -19,6 +19,7 @@ mod endpoints;
 mod etcdctl;
 mod eviction;
 mod examples;
+mod gateway;
 mod helm;
 mod images;
 mod install;
