@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use skiff_proto::ObjectKey;
 pub use skiff_proto::model::{INGRESS_CLASS as CLASS_NAME, INGRESS_CONTROLLER as CONTROLLER};
-use skiff_proto::model::{Ingress, IngressClass};
+use skiff_proto::model::{Ingress, IngressClass, ServedClasses};
 
 use crate::told::Told;
 
@@ -14,43 +14,27 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Classes {
-    ours: BTreeSet<String>,
-    others: BTreeSet<String>,
-    /// Whether one of ours is for Ingresses that name none.
-    is_default: bool,
+    served: ServedClasses,
+    /// Of all controllers.
+    names: BTreeSet<String>,
 }
 
 impl Classes {
     pub fn new<'c>(all: impl IntoIterator<Item = &'c IngressClass>) -> Self {
-        let mut classes = Self::default();
-        for class in all {
-            let name = class.metadata.name.clone();
-            if class.spec.controller == CONTROLLER {
-                let default = class.metadata.annotations.get(DEFAULT_CLASS_ANNOTATION);
-                classes.is_default |= default.is_some_and(|value| value == "true");
-                classes.ours.insert(name);
-            } else {
-                classes.others.insert(name);
-            }
-        }
-        classes
+        let all: Vec<IngressClass> = all.into_iter().cloned().collect();
+        let names = all.iter().map(|class| class.metadata.name.clone()).collect();
+        Self { served: all.into_iter().collect(), names }
     }
 
     pub fn serves(&self, ingress: &Ingress) -> bool {
-        let annotation = ingress.metadata.annotations.get(CLASS_ANNOTATION);
-        match (&ingress.spec.ingress_class_name, annotation) {
-            (Some(name), _) => self.ours.contains(name),
-            (None, Some(name)) => name == CLASS_NAME || self.ours.contains(name),
-            (None, None) => self.is_default,
-        }
+        self.served.serves(ingress)
     }
 
     /// That an Ingress is not served, since its class is not there.
     pub(super) fn missing(&self, ingress: &Ingress) -> Option<Told> {
-        let is_there = |name: &String| self.ours.contains(name) || self.others.contains(name);
         let annotation = ingress.metadata.annotations.get(CLASS_ANNOTATION);
         let name = ingress.spec.ingress_class_name.as_ref().or(annotation);
-        let name = name.filter(|name| !is_there(name))?;
+        let name = name.filter(|name| !self.names.contains(*name))?;
         // Ours is made at the first start, a moment later.
         if name == CLASS_NAME {
             return None;
