@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -21,8 +21,8 @@ use crate::certificates::table::Keyring;
 use crate::certificates::{Certificates, Key, Own};
 use crate::config::Config;
 use crate::error::IngressError;
+use crate::gateway::NodePorts;
 use crate::gateway::writer::StatusWriter;
-use crate::gateway::{Changes, NodePorts};
 use crate::health;
 use crate::metrics::Metrics;
 use crate::objects::{Changed, Objects};
@@ -40,8 +40,9 @@ const RETRY: Duration = Duration::from_secs(5);
 /// A timer does not run while a machine is suspended, and a clock may be set: so often the
 /// certificates' times are looked at again.
 const CLOCK_LOOK: Duration = Duration::from_secs(6 * 3600);
-/// The start waits so long for the Gateway API, which an older API server does not serve.
-const GATEWAY_SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// For the watches that may never sync: an older API server does not serve the Gateway API, and a
+/// node may not be allowed to read an object.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Before a port that another program has is asked for again.
 const PORT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -97,11 +98,12 @@ pub fn run_on(
                 nodes.synced().await;
             }
             let gateways = async {
+                objects.node_synced().await;
                 objects.gateway.synced().await;
                 objects.gateway.start_if_used();
                 objects.gateway.synced().await;
             };
-            let _ = tokio::time::timeout(GATEWAY_SYNC_TIMEOUT, gateways).await;
+            let _ = tokio::time::timeout(SYNC_TIMEOUT, gateways).await;
             objects.news.note(|changed| changed.gateway.all = true);
         };
         if shutdown.run_until_cancelled(synced).await.is_none() {
@@ -120,6 +122,7 @@ pub fn run_on(
             router,
             sockets: server.gateway_sockets(),
             unbound: BTreeSet::new(),
+            held_until: None,
             gateway_statuses: StatusWriter::new(),
             keyring: Keyring::default(),
             routes: Arc::default(),
@@ -134,7 +137,9 @@ pub fn run_on(
             config,
         };
         let routes = follower.routes.clone();
-        follower.turn();
+        while follower.turn() && follower.held_until.is_some() {
+            tokio::time::sleep(SETTLE).await;
+        }
         follower.config.inspector.attach(&server, &routes, &metrics);
         tracing::info!(addrs = ?server.local_addrs(), tls = ?server.tls_addrs(), "ingress started");
         // The server's end ends the rest, whether it was asked to or failed.
@@ -179,6 +184,8 @@ struct Follower {
     sockets: GatewaySockets,
     /// The sockets of Gateways that could not be opened.
     unbound: BTreeSet<Socket>,
+    /// The old table stays in use while new watches by name sync, at most until then.
+    held_until: Option<Instant>,
     teller: Option<Teller>,
     config: Config,
 }
@@ -189,7 +196,8 @@ impl Follower {
             let (news, next) = (self.objects.news.clone(), self.keyring.next());
             let next = next.map(|next| next.duration_since(SystemTime::now()).unwrap_or_default());
             let rebind = (!self.unbound.is_empty()).then_some(RETRY);
-            if let Some(wait) = next.into_iter().chain(rebind).min() {
+            let held = self.held_until.map(|_| SETTLE);
+            if let Some(wait) = next.into_iter().chain(rebind).chain(held).min() {
                 // Either way it is time to look.
                 let _ = tokio::time::timeout(wait.min(CLOCK_LOOK), news.came.notified()).await;
             } else {
@@ -202,9 +210,12 @@ impl Follower {
 
     /// Looks at what has changed. False: it failed, and all is to be looked at again.
     fn turn(&mut self) -> bool {
+        // Checked first, so that the changes include all that those watches have found.
+        let is_synced =
+            self.objects.secrets.are_named_synced() && self.objects.gateway.config_maps.is_synced();
         let changed = self.objects.news.take();
         // Routes that stood still for good would be worse than some that are late.
-        let Err(panicked) = panics::catch(|| self.look(changed)) else { return true };
+        let Err(panicked) = panics::catch(|| self.look(changed, is_synced)) else { return true };
         panicked.tell("ingress", "the route table");
         // What was changed so far may not fit together.
         let node = self.router.gateways.node.clone();
@@ -219,7 +230,7 @@ impl Follower {
         false
     }
 
-    fn look(&mut self, mut changed: Changed) {
+    fn look(&mut self, mut changed: Changed, is_synced: bool) {
         let (router, objects, now) = (&mut self.router, &self.objects, SystemTime::now());
         if changed.rest {
             let all =
@@ -246,7 +257,7 @@ impl Follower {
         changed.gateway.secrets = changed.secrets;
         router.gateways.retain_relevant(&mut changed.gateway);
         let is_idle = changed.ingresses.is_empty() && changed.gateway.is_empty() && !changed.rest;
-        if is_idle && self.unbound.is_empty() {
+        if is_idle && self.unbound.is_empty() && self.held_until.is_none() {
             return;
         }
         for key in &changed.ingresses {
@@ -261,24 +272,32 @@ impl Follower {
                 self.statuses.add(key.clone());
             }
         }
-        self.update_gateways(changed.gateway);
+        if changed.gateway.all {
+            self.objects.gateway.start_if_used();
+        }
+        if self.objects.gateway.is_synced() {
+            self.router.update_gateways(changed.gateway, &self.objects);
+        }
+        let config_maps = self.router.gateways.config_maps().iter().collect();
+        let has_started =
+            self.objects.gateway.config_maps.follow(config_maps) | self.follow_secrets();
+        let until = self.held_until.take().or(has_started.then(|| Instant::now() + SYNC_TIMEOUT));
+        self.held_until =
+            until.filter(|until| (has_started || !is_synced) && Instant::now() < *until);
+        if self.held_until.is_some() {
+            return;
+        }
+        self.publish_routes();
         if let Some(certificates) = &self.certificates {
             let (table, hosts) = self.keyring.table();
             certificates.replace(table, hosts.iter().map(|(host, _)| &**host));
             hosts.iter().for_each(|(host, end)| self.metrics.set_certificate_end(host, *end));
         }
-        self.follow_secrets();
         self.tell();
     }
 
-    /// Also replaces the table in use.
-    fn update_gateways(&mut self, changes: Changes) {
-        if changes.all {
-            self.objects.gateway.start_if_used();
-        }
-        if self.objects.gateway.is_synced() {
-            self.router.update_gateways(changes, &self.objects);
-        }
+    /// Replaces the table in use, opens its ports, and queues the statuses.
+    fn publish_routes(&mut self) {
         let table = self.router.table();
         let wanted = table.ports.keys().copied().collect();
         self.routes.replace(table);
@@ -288,13 +307,10 @@ impl Follower {
             tracing::warn!(%error, "cannot listen on {socket} for a Gateway, retrying");
         }
         self.unbound = failures.keys().copied().collect();
-        let (gateways, objects) = (&mut self.router.gateways, &mut self.objects.gateway);
+        let (gateways, objects) = (&mut self.router.gateways, &self.objects.gateway);
         gateways.set_bind_failures(failures);
-        objects.config_maps.follow(gateways.config_maps().iter().collect());
-        // Until a ConfigMap's watch has synced, the ConfigMap only seems to be missing.
-        let writes = *self.config.leading.borrow()
-            && self.teller.is_some()
-            && objects.config_maps.is_synced();
+        // As for Ingresses, an ingress without addresses leaves the statuses to another one.
+        let writes = *self.config.leading.borrow() && !self.config.node_addresses.is_empty();
         for (id, status) in gateways.take_statuses().into_iter().filter(|_| writes) {
             if let Some(object) = objects.object(&id.0, &id.1) {
                 self.gateway_statuses.add(id, status, object);
@@ -302,16 +318,18 @@ impl Follower {
         }
     }
 
-    fn follow_secrets(&mut self) {
-        if self.certificates.is_some() && !self.objects.secrets.reads_all() {
-            let wanted = self.objects.node_ends_tls().then(|| {
-                let mut wanted = self.keyring.secrets();
-                wanted.extend(self.router.auth_secrets().map(|(_, secret)| secret));
-                wanted.extend(self.router.gateways.secrets());
-                wanted
-            });
-            self.objects.secrets.follow(wanted.unwrap_or_default());
+    /// Returns true if it started a watch.
+    fn follow_secrets(&mut self) -> bool {
+        if self.certificates.is_none() || self.objects.secrets.reads_all() {
+            return false;
         }
+        let wanted = self.objects.node_ends_tls().then(|| {
+            let mut wanted = self.keyring.secrets();
+            wanted.extend(self.router.auth_secrets().map(|(_, secret)| secret));
+            wanted.extend(self.router.gateways.secrets());
+            wanted
+        });
+        self.objects.secrets.follow(wanted.unwrap_or_default())
     }
 
     fn tell(&mut self) {

@@ -2,7 +2,7 @@
 //! `nodelay` and `limit_conn` apply them. The time is a parameter.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -75,7 +75,7 @@ pub struct Limiter {
 struct State {
     buckets: Vec<[Bucket; WAYS]>,
     /// Requests in progress. The limit on connections bounds the size.
-    active: HashMap<u64, u32>,
+    active: HashMap<u64, usize>,
 }
 
 /// Counts a request in progress until it is dropped.
@@ -120,12 +120,19 @@ impl Limiter {
         if limits.connections == 0 {
             return Ok(None);
         }
-        let active = state.active.entry(key(0)).or_default();
-        if *active >= limits.connections {
+        drop(state);
+        self.hold((ingress, client), limits.connections as usize).map(Some)
+    }
+
+    /// Takes one of at most `limit` slots for a key.
+    pub fn hold(self: &Arc<Self>, key: impl Hash, limit: usize) -> Result<Arc<Slot>, Exceeded> {
+        let (key, mut state) = (self.hasher.hash_one(key), self.state());
+        let active = state.active.entry(key).or_default();
+        if *active >= limit {
             return Err(Exceeded::Connections);
         }
         *active += 1;
-        Ok(Some(Arc::new(Slot(self.clone(), key(0)))))
+        Ok(Arc::new(Slot(self.clone(), key)))
     }
 }
 

@@ -141,15 +141,28 @@ impl<T> Matcher<T> {
 
     /// `host` as the request names it, port and all; `path` without the query, however it is written.
     pub fn find(&self, host: &str, path: &str) -> Option<&T> {
-        let (host, path) = (canonical(host), normal(path));
-        let tiers = ingress_keys(&host).map(|key| {
-            let paths = self.hosts.get(key?)?;
-            paths.alias_of.as_ref().map_or(Some(paths), |host| self.hosts.get(host))
-        });
+        let path = normal(path);
+        let tiers = self.tiers(host);
         let tiers = || tiers.iter().flatten();
         tiers()
             .find_map(|paths| paths.find(&path, &|_| true))
             .or_else(|| tiers().find_map(|paths| paths.fallback.as_ref()))
+    }
+
+    /// Looks up `other` among the paths of the one host that serves `path`.
+    pub fn find_beside(&self, host: &str, path: &str, other: &str) -> Option<&T> {
+        let (path, tiers) = (normal(path), self.tiers(host));
+        let tiers = || tiers.into_iter().flatten();
+        let own = tiers().find(|paths| paths.find(&path, &|_| true).is_some());
+        let own = own.or_else(|| tiers().find(|paths| paths.fallback.is_some()))?;
+        own.find(&normal(other), &|_| true)
+    }
+
+    fn tiers(&self, host: &str) -> [Option<&Arc<Paths<T>>>; 3] {
+        ingress_keys(&canonical(host)).map(|key| {
+            let paths = self.hosts.get(key?)?;
+            paths.alias_of.as_ref().map_or(Some(paths), |host| self.hosts.get(host))
+        })
     }
 }
 

@@ -39,11 +39,12 @@ impl<T: Send + Sync + 'static> Named<T> {
         self.watches.values().all(|(cache, _)| cache.is_synced())
     }
 
-    /// Watches these objects, and stops all other watches.
-    pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) {
+    /// Watches these objects, and stops all other watches. Returns true if it started one.
+    pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) -> bool {
         for (key, _) in self.watches.extract_if(|key, _| !wanted.contains(key)) {
             (self.changed)(&key);
         }
+        let kept = self.watches.len();
         for key in wanted {
             if self.watches.contains_key(key) {
                 continue;
@@ -51,7 +52,7 @@ impl<T: Send + Sync + 'static> Named<T> {
             if self.watches.len() == MAX_WATCHES {
                 let kind = self.kind;
                 tracing::warn!(%key, "the ingress watches at most {MAX_WATCHES} {kind} by name");
-                return;
+                break;
             }
             let (stop, changed) = (self.shutdown.child_token(), self.changed.clone());
             let cache = (self.builder)()
@@ -67,5 +68,6 @@ impl<T: Send + Sync + 'static> Named<T> {
             }));
             self.watches.insert(key.clone(), (cache, stop.drop_guard()));
         }
+        self.watches.len() > kept
     }
 }

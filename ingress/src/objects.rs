@@ -175,6 +175,12 @@ impl Objects {
         );
     }
 
+    pub async fn node_synced(&self) {
+        if let Some(node) = &self.node {
+            node.synced().await;
+        }
+    }
+
     pub fn classes(&self) -> Classes {
         let all = self.classes.list();
         Classes::new(all.iter().map(|entry| &*entry.value))

@@ -72,6 +72,11 @@ impl RouteTable {
         self.matcher.find(host, path)
     }
 
+    /// The rule for `other` that has the same host as the rule for `path`, and is no default backend.
+    pub fn find_beside(&self, host: &str, path: &str, other: &str) -> Option<&Arc<Route>> {
+        self.matcher.find_beside(host, path, other)
+    }
+
     /// The route for a request. Without `head`, a route with conditions is returned unchecked.
     pub fn lookup(
         &self,
@@ -80,19 +85,19 @@ impl RouteTable {
         path: &str,
         head: Option<&RequestHead<'_>>,
     ) -> Lookup<'_> {
-        let mut serves_ingresses = client.bound.serves_ingresses;
-        if let Some(listener) = self.listener(client, host) {
-            let of_connection = client.tls.as_ref().map(|tls| self.listener(client, &tls.name));
-            if of_connection.is_some_and(|other| !other.is_some_and(|o| Arc::ptr_eq(o, listener))) {
-                return Lookup::Misdirected;
+        let route = match self.listener(client, host) {
+            Some(listener) => {
+                let of_connection = client.tls.as_ref().map(|tls| self.listener(client, &tls.name));
+                let is_other = |of: Option<_>| !of.is_some_and(|of| Arc::ptr_eq(of, listener));
+                // The listener may have been closed since the handshake.
+                let is_closed = listener.protocol.is_tls() && listener.certificates.is_none();
+                if of_connection.is_some_and(|of| is_other(of) || is_closed) {
+                    return Lookup::Misdirected;
+                }
+                listener.find(host, path, head)
             }
-            if let Some(route) = listener.find(host, path, head) {
-                return Lookup::Found(route);
-            }
-            // A listener for all hosts leaves those without a route to Ingress rules without a host.
-            serves_ingresses &= listener.hostname.is_empty() && !listener.has_routes_for(host);
-        }
-        let route = serves_ingresses.then(|| self.find(host, path)).flatten();
+            None => client.bound.serves_ingresses.then(|| self.find(host, path)).flatten(),
+        };
         route.map_or(Lookup::NotFound, Lookup::Found)
     }
 
@@ -109,7 +114,11 @@ impl RouteTable {
         let has =
             |key: Option<&str>| key.is_some_and(|key| !key.is_empty() && self.matcher.has(key));
         let names_host = *listener.hostname == *host || listener.routes.has(&host);
-        (!has(exact) && (names_host || !has(wildcard))).then_some(listener)
+        // A listener for all hosts leaves those without a route to Ingress rules without a host.
+        let is_left = || {
+            listener.hostname.is_empty() && self.matcher.has("") && !listener.has_routes_for(&host)
+        };
+        (!has(exact) && (names_host || !has(wildcard)) && !is_left()).then_some(listener)
     }
 
     /// The special handshake for a TLS server name that no Gateway listener has.

@@ -58,8 +58,12 @@ impl Secrets {
         found.map(|entry| entry.value).or_else(|| self.named.get(key))
     }
 
-    /// Watches these Secrets by name, and forgets all others.
-    pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) {
-        self.named.follow(wanted);
+    /// Watches these Secrets by name, and forgets all others. Returns true if it started a watch.
+    pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) -> bool {
+        self.named.follow(wanted)
+    }
+
+    pub fn are_named_synced(&self) -> bool {
+        self.named.is_synced()
     }
 }

@@ -14,9 +14,9 @@ use crate::auth::basic::BasicAuthError;
 use crate::auth::client::Rejection;
 use crate::auth::external::ExternalAuth;
 use crate::limits::{Exceeded, Slot};
+use crate::route::RouteTable;
 use crate::route::conditions::RequestHead;
 use crate::route::filters::{HeaderEdit, HeaderEdits};
-use crate::route::{Lookup, RouteTable};
 use crate::template::Variables;
 
 type Rejected = Box<Response<ResponseBody>>;
@@ -79,12 +79,15 @@ impl Proxy {
                 BasicAuthError::Unauthorized => unauthorized([&auth.challenge].into_iter()),
                 BasicAuthError::Overloaded => answer::unavailable("too many password checks"),
             })?;
-            allowed.identity.0.push(HeaderEdit::Remove(AUTHORIZATION));
         }
-        match &policy.external_auth {
-            Some(auth) => self.check_externally(table, auth, variables, allowed).await,
-            None => Ok(()),
+        if let Some(auth) = &policy.external_auth {
+            self.check_externally(table, auth, variables, allowed).await?;
         }
+        if policy.basic_auth.is_some() {
+            // First, because the authentication service may have supplied another one.
+            allowed.identity.0.insert(0, HeaderEdit::Remove(AUTHORIZATION));
+        }
+        Ok(())
     }
 
     async fn check_externally(
@@ -98,7 +101,8 @@ impl Proxy {
             let message = format!("the authentication service failed: {why}");
             answer::text(StatusCode::INTERNAL_SERVER_ERROR, message)
         };
-        let response = self.ask_service(table, auth, variables).await.map_err(failed)?;
+        let response =
+            self.ask_service(table, auth, variables, &allowed.identity).await.map_err(failed)?;
         let (status, headers) = (response.status(), response.headers());
         allowed.cookies.extend(headers.get_all(SET_COOKIE).iter().cloned());
         if status.is_success() {
@@ -120,6 +124,7 @@ impl Proxy {
         table: &RouteTable,
         auth: &ExternalAuth,
         variables: &Variables<'_>,
+        identity: &HeaderEdits,
     ) -> Result<Response<ResponseBody>, &'static str> {
         let Variables { client, head, .. } = *variables;
         let invalid = "auth-url expands to an invalid URL";
@@ -133,13 +138,10 @@ impl Proxy {
                 route
             }
             None => {
+                let route = table.find_beside(head.host, head.uri.path(), uri.path());
+                let route = route.ok_or("no rule of this host has the path of auth-url")?;
                 let head = RequestHead { method: &auth.method, uri: &uri, ..head };
-                let Lookup::Found(route) = table.lookup(client, head.host, uri.path(), Some(&head))
-                else {
-                    return Err("no rule of this host has the path of auth-url");
-                };
-                let variables = Variables { route: route.pick(), client, head };
-                let route = variables.route;
+                let variables = Variables { route, client, head };
                 // Otherwise the protected application itself could approve the request.
                 let policy = &route.policy;
                 if policy.external_auth.is_some() || policy.basic_auth.is_some() {
@@ -160,7 +162,9 @@ impl Proxy {
         if !hops::count(request.headers_mut()) {
             return Err("the request is in a loop");
         }
+        remove_lookalikes(request.headers_mut(), identity);
         headers::to_upstream(request.headers_mut(), client, host, None);
+        identity.apply(request.headers_mut());
         edits.apply(request.headers_mut());
         Ok(self.forward(client, route, Outgoing::new(request)).await)
     }

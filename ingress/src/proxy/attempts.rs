@@ -77,7 +77,8 @@ impl Proxy {
                 true => retry.codes.contains(&response.status().as_u16()),
                 false => response.status().is_server_error(),
             };
-            if !has_failed {
+            // Retries in a loop would multiply with each hop.
+            if !has_failed || response.status() == StatusCode::LOOP_DETECTED {
                 return response;
             }
             drop(response);

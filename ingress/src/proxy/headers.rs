@@ -147,9 +147,11 @@ pub fn to_upstream(
     headers.insert(HOST, host);
 }
 
-/// True for a header that describes a message's connection or length. No filter may change it.
+/// True for a header that describes a message's connection, length or hop count. No filter may change it.
 pub fn is_framing(name: &HeaderName) -> bool {
-    HOP_BY_HOP.contains(name) || [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING].contains(name)
+    name == super::hops::NAME
+        || HOP_BY_HOP.contains(name)
+        || [CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING].contains(name)
 }
 
 /// The route's changes to the request headers. They are computed before the path is rewritten, and

@@ -22,3 +22,10 @@ pub fn count(headers: &mut HeaderMap) -> bool {
     headers.insert(HOPS, HeaderValue::from(before.saturating_add(1)));
     before < MAX_HOPS
 }
+
+/// Starts the count if a filter has removed `X-Real-IP`.
+pub fn keep_marked(headers: &mut HeaderMap) {
+    if !headers.contains_key(REAL_IP) {
+        headers.entry(HOPS).or_insert(HeaderValue::from(1));
+    }
+}

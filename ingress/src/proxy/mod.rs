@@ -284,6 +284,7 @@ impl Proxy {
         outgoing.hash = hash;
         edits.apply(outgoing.request.headers_mut());
         allowed.identity.apply(outgoing.request.headers_mut());
+        hops::keep_marked(outgoing.request.headers_mut());
         let mut response = match policy.filters.as_deref() {
             Some(filters) => {
                 Box::pin(self.forward_filtered(client, route, filters, outgoing)).await

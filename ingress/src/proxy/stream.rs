@@ -10,6 +10,7 @@ use super::headers::Client;
 use super::io::Io;
 use super::tunnel::relay;
 use crate::balancer::InFlight;
+use crate::descriptors;
 use crate::route::Route;
 
 impl Proxy {
@@ -23,10 +24,14 @@ impl Proxy {
     ) {
         let (route, ip) = (route.pick(), client.ip);
         let policy = &route.policy;
-        if policy.closed.is_some() || policy.authenticates() || !policy.admits(ip) {
+        let is_closed = policy.closed.is_some() || policy.fault.is_some();
+        if is_closed || policy.authenticates() || !policy.admits(ip) {
             return;
         }
         let limiter = &self.common.limiter;
+        // A route that points back to this node would otherwise take all of its connections.
+        let share = self.limits.max_connections.min(descriptors::max_clients()).div_ceil(2);
+        let Ok(_share) = limiter.hold((&route.source, route.kind), share) else { return };
         let admit = || limiter.admit(&policy.limits, &route.source, ip, self.routes.now());
         let Ok(_slot) = policy.limits.is_active().then(admit).transpose() else { return };
         match self.open_stream(route, early).await {

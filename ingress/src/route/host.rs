@@ -44,10 +44,6 @@ pub(super) fn settle<'c>(
     let has_patterns = mains.iter().any(|claim| matches!(claim.path, Path::Regex(..)));
     let closed = HostWide::find(key, &mains, |policy| policy.closes_host);
     let client_auth = HostWide::find(key, &mains, |policy| policy.client_auth.is_some());
-    let tls = passthrough(key, &mains, &mut told).map(HostTls::Passthrough).or_else(|| {
-        let auth = client_auth.as_ref()?.route.policy.client_auth.as_ref()?;
-        Some(HostTls::ClientAuth(auth.0.clone()))
-    });
     let routes = mains.iter().enumerate().map(|(index, claim)| {
         let canary = match claim.role {
             Role::Main if !canaries.is_empty() => canaries.remove(text(&claim.path)),
@@ -86,6 +82,10 @@ pub(super) fn settle<'c>(
         }
     });
     let routes: Vec<_> = routes.collect();
+    let tls = passthrough(key, &routes, &mut told).map(HostTls::Passthrough).or_else(|| {
+        let auth = client_auth.as_ref()?.route.policy.client_auth.as_ref()?;
+        Some(HostTls::ClientAuth(auth.0.clone()))
+    });
     let is_routed = !routes.is_empty();
     let paths = Paths::new(routes, |path, route, first| told.push(taken(key, path, route, first)));
     told.extend(canaries.into_values().map(|canary| {
@@ -96,9 +96,13 @@ pub(super) fn settle<'c>(
 }
 
 /// The route for the host's TLS connections, if its oldest Ingress has `ssl-passthrough`.
-fn passthrough(key: &str, claims: &[&Claim], told: &mut Vec<Told>) -> Option<Arc<Route>> {
-    let oldest = &claims.first()?.route.source;
-    let mut asking = claims.iter().map(|claim| &claim.route).filter(|r| r.policy.passthrough);
+fn passthrough(
+    key: &str,
+    routes: &[(Path, Arc<Route>)],
+    told: &mut Vec<Told>,
+) -> Option<Arc<Route>> {
+    let oldest = &routes.first()?.1.source;
+    let mut asking = routes.iter().map(|(_, route)| route).filter(|r| r.policy.passthrough);
     let usable = |route: &&Arc<Route>| route.source == *oldest && &*route.path == "/";
     let found = asking.clone().find(usable).filter(|_| !key.is_empty());
     // A default backend also claims all other hosts.

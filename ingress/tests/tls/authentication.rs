@@ -205,6 +205,10 @@ async fn a_service_on_the_same_host_authenticates_and_signs_in() {
     serve(&edge, "web", ("web.test", "/"), &[&pod], &[url, sign_in]).await;
     let alone = edge.get(false, "web.test", "/", "").await;
     assert_eq!(alone.status, 500, "the application must not approve its own requests");
+    serve(&edge, "admin", ("admin.test", "/admin"), &[&pod], &[url]).await;
+    serve(&edge, "wildcard", ("*.test", "/oauth2"), &[&service], &[]).await;
+    let other_host = edge.get(false, "admin.test", "/admin", "").await;
+    assert_eq!(other_host.status, 500, "a rule for another host must not approve them");
     serve(&edge, "proxy", ("web.test", "/oauth2"), &[&service], &[]).await;
     assert_eq!(said(&edge.get(false, "web.test", "/", "").await), (200, "ok"));
 
@@ -302,6 +306,12 @@ async fn client_certificates_are_verified_for_the_requested_host() {
         let is_expected = answer.status == status && answer.body.contains(text);
         assert!(is_expected && !answer.body.contains("CN=root"), "{name} {target:?}: {answer:?}");
     }
+    let (service, last) = authentication_service().await;
+    let url = format!("http://{}/", service.addr);
+    serve(&edge, "both", ("both.test", "/"), &[&pod], &[ca, ("auth-url", &url)]).await;
+    assert_eq!(get_as(&edge, Some(&bob), "both.test", ("both.test", "/")).await.status, 200);
+    let seen = last.lock().expect("not poisoned").clone();
+    assert!(seen.contains("CN=bob") && !seen.contains("CN=root"), "{seen}");
     assert_eq!(edge.get(false, "on.test", "/", "").await.status, 400, "over plain HTTP");
     assert_eq!(edge.get(false, "on.test", "/.well-known/acme-challenge/x", "").await.status, 200);
     edge.stop().await;
