@@ -16,6 +16,8 @@ from .programs import program
 TLS = "data/tls"
 URL = "https://127.0.0.1:6443"
 PODS = "/api/v1/namespaces/default/pods"
+# The status in h2load's log of a request whose stream was reset.
+RESET = -1
 Object = dict[str, Any]
 
 
@@ -107,7 +109,7 @@ def start_load(token: str, path: str, body: Object | None, *flags: str) -> "subp
 
 def finish_load(process: "subprocess.Popen[str]", allowed: tuple[int, ...] = (200, 201)) -> Responses:
     summary = process.communicate(timeout=1800)[0]
-    require(process.returncode == 0 and " 0 errored, 0 timeout" in summary, f"requests failed:\n{summary[-1500:]}")
+    require(process.returncode == 0 and (RESET in allowed or " 0 errored, 0 timeout" in summary), f"requests failed:\n{summary[-1500:]}")
     rows = [[int(cell) for cell in row.split()] for row in Path("requests.tsv").read_text().splitlines()]
     statuses = Counter(status for _, status, _ in rows)
     require(rows and set(statuses) <= set(allowed), f"requests failed; responses by status: {dict(statuses)}")

@@ -5,7 +5,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from .api import PODS, Api, finish_load, load, manifest, serves, start_load
+from .api import PODS, RESET, Api, finish_load, load, manifest, serves, start_load
 from .cluster import issue, service, simulate, start_control_plane, workload
 from .host import Figures, cpu_seconds, mebibytes, millis, restart, started, wait_for
 from .rest import CLIENTS, CONTAINER, POD, Size
@@ -130,10 +130,11 @@ def overload(side: str, size: Size) -> Figures:
             node.call("PATCH", f"{LEASES}/probe", {"spec": {"renewTime": time.strftime("%Y-%m-%dT%H:%M:%S.000000Z", time.gmtime())}})
             renewals.append(millis(begin))
             time.sleep(1)
-        responses = finish_load(flood, allowed=(200, 201, 429))
+        responses = finish_load(flood, allowed=(200, 201, 429, RESET))
         yield f"Load offered, in multiples of the capacity for {name}", responses.sent / seconds / capacity
         yield f"Rejected with 429, % of {name}", 100 * responses.statuses[429] / len(responses.millis)
-        yield f"Served, % of the capacity for {name}", 100 * (len(responses.millis) - responses.statuses[429]) / seconds / capacity
+        yield f"Reset without a response, number of {name}", responses.statuses[RESET]
+        yield f"Served, % of the capacity for {name}", 100 * (responses.statuses[200] + responses.statuses[201]) / seconds / capacity
         yield f"Peak memory under too many {name}, MiB", mebibytes(pid, "VmHWM")
         yield f"Slowest lease renewal under too many {name}, ms", max(renewals)
     yield "Nodes that were marked not ready under overload", nodes - len(ready & readiness())
