@@ -49,11 +49,25 @@ const frameTime = (pixels) =>
     return times.sort((one, other) => one - other)[Math.floor(times.length * 0.95)] ?? Number.NaN;
   }, pixels);
 
+/**
+ * The time from starting a command until the page shows its effect. The page has finished loading by then.
+ * @type {(selector: string, text: string, command: string[]) => Promise<number>}
+ */
+const untilShown = async (selector, text, command) => {
+  await page.waitForTimeout(2000);
+  const [shown, started] = [painted(selector, text), Date.now()];
+  await promisify(execFile)(SKIFF, command);
+  return (await shown).now - started;
+};
+
 if (process.argv[2] === "small") {
   const files = readdirSync(DIST).filter((name) => name.endsWith(".gz") && !name.startsWith("terminal"));
   figures["Page without the terminal, gzipped, kB"] =
     files.reduce((sum, name) => sum + statSync(new URL(name, DIST)).size, 0) / 1000;
   figures["Overview of one node, ms"] = await load("/", ".tile");
+  await load("/objects/configmaps", "td");
+  const create = ["create", "configmap", "new-one"];
+  figures["From starting skiff create until a table shows it, ms"] = await untilShown("td", "new-one", create);
   apply(pod("flood", shell("while true; do seq 5000; sleep 0.09; done")));
   skiff("wait", "pod/flood", "--for=condition=Ready");
   await load("/objects/pods/default/flood?tab=logs", ".line");
@@ -62,10 +76,8 @@ if (process.argv[2] === "small") {
 } else {
   figures["Overview of 100 nodes and 5,000 pods, ms"] = await load("/", ".tile");
   figures["Map of them, ms"] = await load("/map", ".app .pod");
-  // This includes the start of the client, and its request.
-  const [changed, started] = [painted(".card", "of 101 ready"), Date.now()];
-  await promisify(execFile)(SKIFF, ["-n", "load-0", "scale", "deployment/web-0", "--replicas=101"]);
-  figures["From starting skiff scale until the map shows it, ms"] = (await changed).now - started;
+  const scale = ["-n", "load-0", "scale", "deployment/web-0", "--replicas=101"];
+  figures["From starting skiff scale until the map shows it, ms"] = await untilShown(".card", "of 101 ready", scale);
   figures["Table of the pods, ms"] = await load("/objects/pods", "td");
   figures["Frame time while it scrolls, p95, ms"] = await frameTime(100);
 }
