@@ -180,7 +180,7 @@ answers() {
 # REPLICAS [FIELDS] [unready]: a StatefulSet `row`; unready, its pods wait for a file.
 row() {
     local probe=
-    [ -z "${3:-}" ] || probe=', readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1}'
+    [ -z "${3:-}" ] || probe=', readinessProbe: {exec: {command: [test, -e, /tmp/ready]}, periodSeconds: 1, timeoutSeconds: 30}'
     apply <<EOF
 apiVersion: apps/v1
 kind: StatefulSet

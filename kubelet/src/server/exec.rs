@@ -119,8 +119,11 @@ impl Service {
         let uid = self.ctx.static_pods.runtime_uid(&start.uid);
         let state = self.ctx.runtime.pod_state(&uid).await;
         let (_, containers) = state.map_err(internal)?;
-        let running =
-            containers.into_iter().find(|c| c.name == start.container && c.phase == Phase::Running);
+        // containerd reports an unknown state if a busy shim takes more than two seconds to respond.
+        let may_run = |phase: &Phase| matches!(phase, Phase::Running | Phase::Unknown);
+        let named =
+            containers.into_iter().filter(|c| c.name == start.container && may_run(&c.phase));
+        let running = named.min_by_key(|c| c.phase != Phase::Running);
         running.ok_or_else(|| bad(format!("container not found ({:?})", start.container)))
     }
 
