@@ -219,13 +219,12 @@ fn keys_reach_servers_that_run_join_restart_or_were_cut_off() {
     let rotated = std::thread::scope(|scope| {
         scope.spawn(|| {
             for n in (0..10_000).take_while(|_| !done.load(Ordering::Relaxed)) {
-                third.skiff(&[
-                    "label",
-                    "secret",
-                    &format!("s-{}", n % 40),
-                    "--overwrite",
-                    &format!("n={n}"),
-                ]);
+                let (name, label) = (format!("s-{}", n % 40), format!("n={n}"));
+                let labeled = third.try_skiff(&["label", "secret", &name, "--overwrite", &label]);
+                // A rotation purges the log. A server that lags then gets a snapshot, and cannot learn the result of its write.
+                let is_unknown =
+                    String::from_utf8_lossy(&labeled.stderr).contains("the write may still happen");
+                assert!(labeled.status.success() || is_unknown, "{labeled:?}");
             }
         });
         let rotated = local(&second, &["secrets-encrypt", "rotate-keys"]);
