@@ -8,7 +8,7 @@ use skiff_client::{ListOptions, Target, scan};
 use skiff_proto::model::SERVICE_NAME_LABEL;
 use skiff_proto::resource::{ENDPOINT_SLICES, EVENTS, PODS};
 use skiff_proto::static_pod::MIRROR;
-use skiff_proto::{FieldSelector, Model, Object, ObjectKey, Resource};
+use skiff_proto::{FieldSelector, Object, ObjectKey, Resource};
 
 use crate::fields::{LAST_APPLIED, items, last_seen, name, namespace, text, uid};
 
@@ -176,12 +176,12 @@ pub fn parse_without_managed_fields(object: &Object) -> Value {
     let json = object.json.bytes();
     let managed = scan::members_of(&json, "metadata").find(|member| member.key == b"managedFields");
     let parsed = match managed {
-        Some(member) => Value::from_json(
+        Some(member) => serde_json::from_slice(
             &[&json[..member.value.start], b"null", &json[member.value.end..]].concat(),
         ),
-        None => Value::from_json(&json),
+        None => serde_json::from_slice(&json),
     };
-    let mut value = parsed.unwrap_or_default();
+    let mut value: Value = parsed.unwrap_or_default();
     if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
     }

@@ -99,6 +99,10 @@ pub fn nested<T>(out: &mut Vec<u8>, number: u64, write: impl FnOnce(&mut Vec<u8>
     out.push(0);
     let written = write(out);
     let end = out.len();
+    if let Ok(length @ ..0x80) = u8::try_from(end - begin - 1) {
+        out[begin] = length;
+        return written;
+    }
     put_varint(out, (end - begin - 1) as u64);
     out.swap_remove(begin);
     let more = out.len() - end;

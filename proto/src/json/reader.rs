@@ -57,6 +57,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The error at the present place.
+    #[cold]
     fn broken(&self, context: &str) -> Syntax {
         match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {
             None => "unexpected end of JSON input".to_owned(),
@@ -106,6 +107,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Whether a key begins here, or the object ends.
+    #[inline]
     fn before_key(&mut self, first: bool) -> Result<bool, Syntax> {
         self.skip_space();
         if self.byte() == Some(b'}') {
@@ -126,6 +128,7 @@ impl<'a> Reader<'a> {
         Ok(true)
     }
 
+    #[inline]
     fn colon(&mut self) -> Result<(), Syntax> {
         self.skip_space();
         if self.byte() != Some(b':') {
@@ -172,6 +175,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline(never)]
     fn escaped_string(&mut self, start: usize) -> Result<String, Syntax> {
         let mut out = self.text[start..self.at].to_owned();
         loop {
@@ -319,6 +323,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     fn skip_string(&mut self) -> Result<(), Syntax> {
         self.at += 1;
         loop {

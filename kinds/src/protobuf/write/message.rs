@@ -8,13 +8,13 @@ use crate::protobuf::EXTRA;
 
 /// A message whose fields are found by their names in JSON.
 pub struct Message {
-    /// In the order of their names.
     fields: Vec<MessageField>,
+    /// The `fingerprint` of each field, in ascending order.
+    fingerprints: Vec<u32>,
 }
 
 pub struct MessageField {
     name: &'static str,
-    start: u128,
     pub number: u64,
     /// The number of the message around it that JSON does not have; 0: none.
     pub inside: u64,
@@ -47,34 +47,37 @@ impl Message {
         }
         let numbered = table.fields.iter().filter(|field| field.number > 0);
         let mut fields: Vec<MessageField> = numbered.map(MessageField::new).collect();
-        // Which is the order of their starts, too.
-        fields.sort_unstable_by_key(|field| field.name);
-        let message: &'static Self = Box::leak(Box::new(Self { fields }));
+        fields.sort_unstable_by_key(|field| fingerprint(field.name));
+        let fingerprints = fields.iter().map(|field| fingerprint(field.name)).collect();
+        let message: &'static Self = Box::leak(Box::new(Self { fields, fingerprints }));
         messages.push((table, message));
         message
     }
 
     pub fn find(&self, name: &str) -> Option<&MessageField> {
-        let start = start(name);
-        let first = self.fields.partition_point(|field| field.start < start);
-        let mut alike = self.fields[first..].iter().take_while(|field| field.start == start);
-        alike.find(|field| field.name == name)
+        let wanted = fingerprint(name);
+        let first = self.fingerprints.partition_point(|known| *known < wanted);
+        let alike = self.fingerprints[first..].iter().take_while(|known| **known == wanted);
+        alike.zip(&self.fields[first..]).map(|(_, field)| field).find(|field| field.name == name)
     }
 }
 
-/// The first bytes of a name as a number: most names are found by comparing nothing else.
-fn start(name: &str) -> u128 {
-    let mut bytes = [0; size_of::<u128>()];
-    let length = name.len().min(bytes.len());
-    bytes[..length].copy_from_slice(&name.as_bytes()[..length]);
-    u128::from_be_bytes(bytes)
+/// Tells almost all names of a message apart.
+fn fingerprint(name: &str) -> u32 {
+    let name = name.as_bytes();
+    let byte = |index: usize| name.get(index).copied().unwrap_or(0);
+    u32::from_le_bytes([
+        name.len() as u8,
+        byte(0),
+        byte(name.len() / 2),
+        byte(name.len().wrapping_sub(1)),
+    ])
 }
 
 impl MessageField {
     fn new(field: &'static Field) -> Self {
         Self {
             name: field.name,
-            start: start(field.name),
             number: field.number.into(),
             inside: field.inside.into(),
             field,
