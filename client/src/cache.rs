@@ -76,6 +76,7 @@ pub struct Builder<T> {
     handlers: Vec<Handler<T>>,
     kept: Kept,
     settled: fn(&T) -> bool,
+    is_optional: bool,
 }
 
 /// What a cache keeps of an object beside its projection.
@@ -117,6 +118,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
             handlers: Vec::new(),
             kept: Kept::Whole,
             settled: |_| false,
+            is_optional: false,
         }
     }
 
@@ -243,6 +245,12 @@ impl<T: Send + Sync + 'static> Builder<T> {
         self
     }
 
+    /// Makes the cache empty, and synced, while the server does not serve its resource.
+    pub fn optional(mut self) -> Self {
+        self.is_optional = true;
+        self
+    }
+
     pub fn start(self, shutdown: &CancellationToken) -> Arc<Cache<T>> {
         let cache = Arc::new(Cache {
             entries: RwLock::default(),
@@ -250,7 +258,8 @@ impl<T: Send + Sync + 'static> Builder<T> {
             synced: watch::Sender::new(false),
         });
         let resource = self.target.resource.clone();
-        let watcher = Watcher::new(self.api, self.target, self.selection);
+        let watcher =
+            Watcher::new(self.api, self.target, self.selection).optional(self.is_optional);
         let follower = Follower {
             cache: cache.clone(),
             resource,
@@ -271,7 +280,9 @@ async fn is_true(mut told: watch::Receiver<bool>) {
 
 /// What follows a collection, whatever it keeps of the objects.
 trait Follow: Send + Sync {
-    fn relist(&self, objects: Vec<Arc<Object>>);
+    /// Removes the objects that are not in the list.
+    fn retain(&self, listed: &[Arc<Object>]);
+    fn set_synced(&self);
     fn upsert(&self, object: Arc<Object>);
     fn remove(&self, key: &ObjectKey);
 }
@@ -281,13 +292,26 @@ fn follow(mut watcher: Watcher, follower: Box<dyn Follow>, shutdown: Cancellatio
     skiff_kit::spawn(async move {
         while let Some(step) = shutdown.run_until_cancelled(watcher.next()).await {
             match step {
-                Step::Listed(objects) => follower.relist(objects),
+                Step::Listed(objects) => relist(&*follower, objects).await,
                 Step::Event(WatchEvent::Added(o) | WatchEvent::Modified(o)) => follower.upsert(o),
                 Step::Event(WatchEvent::Deleted(o)) => follower.remove(&o.key()),
                 Step::Event(WatchEvent::Bookmark { .. }) => {}
             }
         }
     });
+}
+
+/// A large list takes seconds, during which other tasks must still run.
+async fn relist(follower: &dyn Follow, objects: Vec<Arc<Object>>) {
+    const OBJECTS_PER_TURN: usize = 64;
+    follower.retain(&objects);
+    for (count, object) in (1..).zip(objects) {
+        follower.upsert(object);
+        if count % OBJECTS_PER_TURN == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    follower.set_synced();
 }
 
 fn keys(objects: &[Arc<Object>]) -> HashSet<(&str, &str)> {
@@ -310,8 +334,8 @@ struct Follower<T> {
 }
 
 impl<T: Send + Sync + 'static> Follow for Follower<T> {
-    fn relist(&self, objects: Vec<Arc<Object>>) {
-        let listed = keys(&objects);
+    fn retain(&self, listed: &[Arc<Object>]) {
+        let listed = keys(listed);
         let gone: Vec<Arc<ObjectKey>> = self
             .cache
             .read()
@@ -322,9 +346,9 @@ impl<T: Send + Sync + 'static> Follow for Follower<T> {
         for key in gone {
             self.change(&key, None);
         }
-        for object in objects {
-            self.upsert(object);
-        }
+    }
+
+    fn set_synced(&self) {
         self.cache.synced.send_replace(true);
     }
 

@@ -28,13 +28,22 @@ pub struct Watcher {
     resource_version: Option<String>,
     stream: Option<WatchStream>,
     backoff: Backoff,
+    is_optional: bool,
+    /// An empty list was returned because the resource is not served.
+    is_missing: bool,
 }
 
 impl Watcher {
     /// Of `selection` the label and field selectors are used.
     pub fn new(api: Arc<dyn Api>, target: Target, selection: ListOptions) -> Self {
         let backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));
-        Self { api, target, selection, resource_version: None, stream: None, backoff }
+        let (resource_version, stream, is_optional, is_missing) = Default::default();
+        Self { api, target, selection, resource_version, stream, backoff, is_optional, is_missing }
+    }
+
+    /// If `is_optional`, the collection is empty while the server does not serve its resource.
+    pub(crate) fn optional(self, is_optional: bool) -> Self {
+        Self { is_optional, ..self }
     }
 
     /// Cancel-safe between steps.
@@ -44,9 +53,17 @@ impl Watcher {
             match panics::caught(self.step()).await {
                 Ok(Ok(Some(step))) => {
                     self.backoff.reset();
+                    self.is_missing = false;
                     return step;
                 }
                 Ok(Ok(None)) => self.stream = None,
+                Ok(Err(status))
+                    if self.is_optional && !self.is_missing && status.is_not_found() =>
+                {
+                    self.list_again();
+                    self.is_missing = true;
+                    return Step::Listed(Vec::new());
+                }
                 Ok(Err(status)) => self.fail(status).await,
                 Err(panicked) => {
                     panicked.tell("watch", &self.target.resource);

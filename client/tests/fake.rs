@@ -13,9 +13,47 @@ use skiff_client::{Api, Cache, ListOptions, Target, WatchOptions};
 use skiff_proto::{Object, ObjectReference, resource};
 use tokio_util::sync::CancellationToken;
 
+fn account(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ServiceAccount",
+            "metadata": {"name": name, "namespace": "default"}})
+}
+
 #[tokio::test]
 async fn it_passes_the_suite_of_the_real_server() {
     suite::run(FakeApi::new()).await;
+}
+
+#[tokio::test]
+async fn other_tasks_run_while_a_cache_reads_a_large_list() {
+    let api = FakeApi::new();
+    (0..500).for_each(|n| drop(api.put(&resource::SERVICE_ACCOUNTS, account(&format!("a{n}")))));
+    let cache = Cache::projected(api, &resource::SERVICE_ACCOUNTS, |_| Ok(()))
+        .start(&CancellationToken::new());
+    while cache.is_empty() {
+        tokio::task::yield_now().await;
+    }
+    assert!(cache.len() < 500 && !cache.is_synced());
+    cache.synced().await;
+    assert_eq!(cache.len(), 500);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_optional_cache_is_empty_while_its_resource_is_not_served() {
+    let (api, accounts) = (FakeApi::new(), &resource::SERVICE_ACCOUNTS);
+    let missing = || skiff_proto::Status::not_found(accounts, "");
+    api.put(accounts, account("a"));
+    api.fail("list", accounts, 3, missing());
+    api.fail("watch", accounts, 1, missing());
+    let (sender, mut changes) = tokio::sync::mpsc::unbounded_channel();
+    let cache = Cache::projected(api.clone(), accounts, |_| Ok(()))
+        .optional()
+        .on_change(move |change| sender.send(change.new.is_some()).expect("the test listens"))
+        .start(&CancellationToken::new());
+    cache.synced().await;
+    assert!(cache.is_empty());
+    for exists in [true, false, true] {
+        assert_eq!(changes.recv().await, Some(exists));
+    }
 }
 
 #[tokio::test]
@@ -143,11 +181,6 @@ mod panics_are_survived {
     use skiff_kit::panics;
 
     use super::*;
-
-    fn account(name: &str) -> Value {
-        json!({"apiVersion": "v1", "kind": "ServiceAccount",
-            "metadata": {"name": name, "namespace": "default"}})
-    }
 
     fn name(object: &Arc<Object>) -> Result<String, serde_json::Error> {
         assert_ne!(object.labels().get("broken").map(String::as_str), Some("yes"), "cannot read");
