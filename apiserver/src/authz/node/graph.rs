@@ -11,7 +11,11 @@ use std::ops::Bound;
 
 use skiff_proto::model::{Pod, Referenced, references};
 
-type Links = Box<[(Referenced, Box<str>)]>;
+pub type Links = Box<[(Referenced, Box<str>)]>;
+
+pub fn links_of(pod: &Pod) -> Links {
+    references(pod).into_iter().map(|(of, name)| (of, name.into())).collect()
+}
 
 /// A node has a hundred pods or so, each of which names a handful: looking through those of one
 /// namespace is quicker than keeping an index the other way round.
@@ -32,8 +36,7 @@ pub struct VolumeSecrets {
 }
 
 impl Graph {
-    pub fn bind(&mut self, node: &str, path: &str, pod: &Pod) {
-        let links = references(pod).into_iter().map(|(of, name)| (of, name.into())).collect();
+    pub fn bind(&mut self, node: &str, path: &str, links: Links) {
         self.nodes.entry(node.into()).or_default().insert(path.into(), links);
     }
 
@@ -100,8 +103,8 @@ mod tests {
             "volumes": [{"name": "v", "secret": {"secretName": "s"}}]}}))
         .expect("a pod");
         let mut graph = Graph::default();
-        graph.bind("n1", "web/a", &pod);
-        graph.bind("n1", "web/b", &pod);
+        graph.bind("n1", "web/a", links_of(&pod));
+        graph.bind("n1", "web/b", links_of(&pod));
         let secret =
             |graph: &Graph, node, namespace| graph.links(node, Referenced::Secret, namespace, "s");
         assert!(secret(&graph, "n1", "web"));
@@ -121,7 +124,7 @@ mod tests {
             {"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}))
         .expect("a pod");
         let mut graph = Graph::default();
-        graph.bind("n1", "web/a", &pod);
+        graph.bind("n1", "web/a", links_of(&pod));
         let secrets = || VolumeSecrets {
             claim: ("web".into(), "data".into()),
             secrets: ["kube-system/disks".into()].into(),

@@ -17,7 +17,7 @@ use super::{Attributes, Authorizer, Decision, Reason, Request};
 use crate::authn::User;
 use crate::storage::cache::{Entry, Observer};
 use crate::storage::key;
-use graph::{Graph, VolumeSecrets};
+use graph::{Graph, Links, VolumeSecrets, links_of};
 
 /// Where the heartbeats of nodes are.
 pub const LEASES: &str = "kube-node-lease";
@@ -207,7 +207,10 @@ impl Observer for NodeAuthorizer {
         let mut graph = self.write();
         if *resource == PODS {
             graph.clear();
-            objects.for_each(|pod| bind(&mut graph, pod));
+            let pods: Vec<_> = objects.collect();
+            for (pod, links) in pods.iter().zip(read_all_links(&pods)) {
+                bind(&mut graph, pod, links);
+            }
         } else {
             graph.clear_volumes();
             objects.for_each(|volume| graph.set_volume(volume.name(), secrets(volume)));
@@ -239,20 +242,39 @@ impl NodeAuthorizer {
             graph.unbind(node_of(old), &old.path());
         }
         if let Some(new) = new {
-            bind(&mut graph, new);
+            bind(&mut graph, new, read_links(new));
         }
     }
 }
 
-fn bind(graph: &mut Graph, entry: &Entry) {
-    let node = node_of(entry);
-    if node.is_empty() {
-        return;
+fn bind(graph: &mut Graph, pod: &Entry, links: Option<Links>) {
+    if let Some(links) = links {
+        graph.bind(node_of(pod), &pod.path(), links);
     }
-    match entry.object.parse() {
-        Ok(pod) => graph.bind(node, &entry.path(), &pod),
-        Err(why) => tracing::error!("node authorizer: ignoring pod {}: {why}", entry.path()),
-    }
+}
+
+/// `None` for a pod without a node.
+fn read_links(pod: &Entry) -> Option<Links> {
+    let log = |why: &_| tracing::error!("node authorizer: ignoring pod {}: {why}", pod.path());
+    let parsed = (!node_of(pod).is_empty()).then(|| pod.object.parse())?;
+    Some(links_of(&parsed.inspect_err(log).ok()?))
+}
+
+/// Uses all CPUs for many pods, because the API server does not start until they are read.
+fn read_all_links(pods: &[&Arc<Entry>]) -> Vec<Option<Links>> {
+    const MIN_PODS_PER_THREAD: usize = 2000;
+    let read = |part: &[&Arc<Entry>]| part.iter().map(|pod| read_links(pod)).collect::<Vec<_>>();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut parts = pods.chunks(pods.len().div_ceil(threads).max(MIN_PODS_PER_THREAD));
+    let first = parts.next().unwrap_or_default();
+    std::thread::scope(|scope| {
+        let others: Vec<_> = parts.map(|part| scope.spawn(move || read(part))).collect();
+        let mut all = read(first);
+        for other in others {
+            all.extend(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        }
+        all
+    })
 }
 
 /// Nearly all volumes need none: they are not read any further.
@@ -299,7 +321,7 @@ mod tests {
         let node = NodeAuthorizer::default();
         let pod = json!({"spec": {"serviceAccountName": "bot", "volumes":
             [{"name": "v", "secret": {"secretName": "s"}}]}});
-        node.write().bind("n1", "web/a", &serde_json::from_value(pod).expect("a pod"));
+        node.write().bind("n1", "web/a", links_of(&serde_json::from_value(pod).expect("a pod")));
         node
     }
 
