@@ -3,6 +3,7 @@
 //! The records are kept by host, as the CA's limits are, so recreating an object does not reset
 //! them. Let's Encrypt allows five failed validations per host and hour, and these delays make four.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
@@ -18,6 +19,8 @@ const DELAY_AFTER_SUCCESS: Duration = Duration::from_secs(60);
 /// A record is dropped when no retry has followed for this long.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
 const MAX_ERROR_CHARS: usize = 400;
+/// Half of what a ConfigMap can hold.
+const MAX_DATA_BYTES: usize = 512 << 10;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -49,9 +52,19 @@ impl Records {
         Self(data.iter().filter_map(read).collect())
     }
 
+    /// If not all records fit, those with the most failures are dropped, so new orders still back off.
     pub fn data(&self) -> BTreeMap<String, String> {
-        let json = |record| serde_json::json!(record).to_string();
-        self.0.iter().map(|(host, record)| (host.clone(), json(record))).collect()
+        let mut records: Vec<_> = self.0.iter().collect();
+        records.sort_by_key(|(_, record)| (record.failures, Reverse(record.retry_at)));
+        let mut bytes = 0;
+        let entries = records
+            .into_iter()
+            .map(|(host, record)| (host.clone(), serde_json::json!(record).to_string()));
+        let fits = |(host, json): &(String, String)| {
+            bytes += host.len() + json.len();
+            bytes <= MAX_DATA_BYTES
+        };
+        entries.take_while(fits).collect()
     }
 
     /// The record that delays an order for these hosts the longest.

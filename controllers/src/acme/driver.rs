@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::COMPONENT;
 use super::issuer::Issuer;
-use super::plan::{Observed, Step, plan};
+use super::plan::{MAX_HOSTS, Observed, Step, plan};
 use super::settings::Settings;
 use super::source::{Class, Source, term};
 use super::sources::{Sources, of_gateway};
@@ -180,6 +180,13 @@ impl AcmeController {
                     ),
                 );
                 POLL_INTERVAL
+            }
+            Step::ReportTooManyHosts => {
+                let message = format!(
+                    "The Secret {name} has more than {MAX_HOSTS} hosts: use several Secrets"
+                );
+                warn("CertificateNotRequested", message);
+                REPORT_INTERVAL
             }
             Step::BackOff(record) if record.error.is_empty() => {
                 until(record.retry_at.system_time()).min(POLL_INTERVAL)

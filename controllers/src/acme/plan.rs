@@ -11,6 +11,9 @@ use super::backoff::{Record, Records};
 use super::certificate::Certificate;
 use super::source::Source;
 
+/// Let's Encrypt's limit for one certificate.
+pub const MAX_HOSTS: usize = 100;
+
 /// Why `source` cannot get a certificate for `host`. `claims` are all sources that have the host.
 pub fn rejection(
     source: &Entry<Source>,
@@ -64,6 +67,7 @@ pub struct Observed<'a> {
 #[derive(Debug, PartialEq)]
 pub enum Step {
     ReportForeign,
+    ReportTooManyHosts,
     FetchRenewalInfo(Certificate),
     WaitUntil(SystemTime),
     BackOff(Record),
@@ -78,7 +82,11 @@ pub fn plan(observed: &Observed<'_>) -> Step {
     let mut replaces = None;
     match stored {
         Stored::Foreign => return Step::ReportForeign,
-        Stored::Ours(current) if current.hosts == *hosts && current.directory == directory => {
+        _ if hosts.len() > MAX_HOSTS => return Step::ReportTooManyHosts,
+        // A host that another namespace has claimed since stays in the certificate until its renewal.
+        Stored::Ours(current)
+            if current.hosts.is_superset(hosts) && current.directory == directory =>
+        {
             let is_fresh =
                 |info: &&RenewalInfo| info.certificate_id == current.id && now < info.refresh_at;
             let Some(info) = renewal_info.filter(is_fresh) else {

@@ -131,7 +131,10 @@ fn a_certificate_is_ordered_when_it_is_missing_different_or_due() {
     let (same, order) = (|| ours(|_| {}), Step::Order { replaces: None });
     assert_eq!(step(Stored::Missing, None, 0), order);
     assert_eq!(step(Stored::Foreign, None, 0), Step::ReportForeign);
-    assert_eq!(step(ours(|old| old.hosts = hosts(&["a.test", "b.test"])), None, 0), order);
+    assert_eq!(step(ours(|old| old.hosts = hosts(&["b.test"])), None, 0), order);
+    let wider = || ours(|old| old.hosts = hosts(&["a.test", "b.test"]));
+    assert_eq!(step(wider(), None, 0), Step::WaitUntil(at(60 * DAY)));
+    assert_eq!(step(wider(), None, 60), order);
     assert_eq!(step(ours(|old| old.directory = "staging".into()), None, 0), order);
     assert_eq!(step(same(), None, 59), Step::WaitUntil(at(60 * DAY)));
     assert_eq!(step(same(), None, 60), order);
@@ -183,4 +186,25 @@ fn a_failure_delays_the_hosts_that_caused_it_for_at_least_retry_after() {
     assert_eq!(waits(failure(&[], Some(1))), [Some(at(300)); 2]);
     assert_eq!(waits(failure(&[], Some(DAY))), [Some(at(DAY)); 2]);
     assert_eq!(waits(failure(&[], Some(u64::MAX))), [Some(at(7 * DAY)); 2]);
+}
+
+#[test]
+fn many_failing_hosts_leave_room_for_a_new_order() {
+    let many: BTreeSet<_> = (0..5000).map(|n| format!("{n}.{}.test", "a".repeat(200))).collect();
+    let (mut records, new) = (Records::default(), hosts(&["new.test"]));
+    let observed = Observed {
+        hosts: &many,
+        stored: &Stored::Missing,
+        renewal_info: None,
+        backoff: &records,
+        directory: "ca",
+        now: at(0),
+    };
+    assert_eq!(plan(&observed), Step::ReportTooManyHosts);
+
+    records.begin(&many, at(0));
+    records.begin(&new, at(1));
+    let data = records.data();
+    assert!(data.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() < 1 << 20);
+    assert!(Records::read(&data, at(1)).blocking(&new, at(1)).is_some());
 }

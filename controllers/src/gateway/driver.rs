@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Queue, Target};
-use skiff_proto::model::Node;
 use skiff_proto::model::gateway::{CONTROLLER, Gateway};
+use skiff_proto::model::{Node, ends_ingress_tls};
 use skiff_proto::{Object, ObjectKey, resource};
 
 use super::plan::{self, Action, Observed};
@@ -66,7 +66,8 @@ impl GatewayController {
         let wake_if = wake();
         caches.nodes.subscribe(move |change| {
             let endpoints = |node: &Entry<Node>| {
-                ["IPv4", "IPv6"].map(|family| plan::endpoint(&node.value, family))
+                let endpoints = ["IPv4", "IPv6"].map(|family| plan::endpoint(&node.value, family));
+                (endpoints, ends_ingress_tls(&node.object))
             };
             wake_if(change.old.map(endpoints) != change.new.map(endpoints));
         });

@@ -9,7 +9,7 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::gateway::{GATEWAY_NAME_LABEL, Gateway, TARGET_PORTS, service_name};
 use skiff_proto::model::{
     Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Node, SERVICE_NAME_LABEL, Service,
-    ServicePort,
+    ServicePort, ends_ingress_tls,
 };
 use skiff_proto::resource::{ENDPOINT_SLICES, SERVICES};
 use skiff_proto::{IntOrString, Object, ObjectKey, ObjectMeta, Resource};
@@ -50,7 +50,7 @@ pub enum Action {
 pub fn plan(mut observed: Observed<'_>, config: &Config) -> Vec<(Arc<Object>, Action)> {
     observed.gateways.sort_by_cached_key(|gateway| gateway.object.key());
     observed.nodes.sort_by_cached_key(|node| node.object.key());
-    let mut allocator = Allocator::new(&observed.services, config);
+    let mut allocator = Allocator::new(&observed, config);
     let services: BTreeMap<_, _> = (observed.services.iter())
         .map(|service| ((service.object.namespace(), service.object.name()), service))
         .collect();
@@ -99,8 +99,8 @@ fn plan_one(
     for (port, protocol) in listener_ports(&gateway.value) {
         let target = match port {
             _ if has_pool => allocator.allocate(service, port, protocol),
-            80 => Some(config.ingress_http_port),
-            443 => Some(config.ingress_https_port),
+            80 if protocol == "TCP" => Some(config.ingress_http_port),
+            443 if protocol == "TCP" => Some(config.ingress_https_port),
             port => Some(port),
         };
         let Some(target) = target else {
@@ -143,7 +143,7 @@ fn plan_one(
     if current.as_ref() != Some(&wanted) {
         actions.push(Action::Update(SERVICES, service.object.clone(), wanted));
     }
-    actions.extend(plan_slices(service, &ports, observed));
+    actions.extend(plan_slices(&gateway.value, service, &ports, observed));
     actions
 }
 
@@ -224,13 +224,25 @@ struct Allocator {
 }
 
 impl Allocator {
-    fn new(services: &[Entry<Service>], config: &Config) -> Self {
+    fn new(observed: &Observed<'_>, config: &Config) -> Self {
+        let services = &observed.services;
         let ports = services.iter().flat_map(|service| &service.value.spec.ports);
         let listening = config.listening.iter().map(|(_, address)| address.port());
         let reserved = ports.map(|port| port.node_port).chain(listening);
         let mut holders: BTreeMap<_, _> = reserved.map(|port| (port, None)).collect();
+        // Any user can write an owner reference, so only the Services that this plan controls count.
+        let gateways = observed
+            .gateways
+            .iter()
+            .filter(|gateway| observed.classes.contains(&gateway.value.spec.gateway_class_name));
+        let own: BTreeMap<_, _> = gateways
+            .map(|Entry { object, .. }| {
+                (object.uid(), ObjectKey::new(object.namespace(), service_name(object.name())))
+            })
+            .collect();
         let is_of_gateway = |service: &&Entry<Service>| {
-            service.value.metadata.controller().is_some_and(|owner| owner.kind == "Gateway")
+            let owner = service.value.metadata.controller();
+            owner.and_then(|owner| own.get(&*owner.uid)) == Some(&service.object.key())
         };
         let mut services: Vec<_> = services.iter().filter(is_of_gateway).collect();
         // If a Service was edited to have another one's port, it is the one that loses it.
@@ -279,6 +291,7 @@ pub fn endpoint(node: &Node, family: &str) -> Option<Endpoint> {
 }
 
 fn plan_slices(
+    gateway: &Gateway,
     service: &Entry<Service>,
     ports: &[ServicePort],
     observed: &Observed<'_>,
@@ -300,11 +313,16 @@ fn plan_slices(
     });
 
     let mut actions = Vec::new();
+    let mut tls = gateway.spec.listeners.iter().filter_map(|listener| listener.tls.as_ref());
+    let needs_secrets = tls.any(|tls| !tls.certificate_refs.is_empty());
     let families = &service.value.spec.ip_families;
     for family in ["IPv4", "IPv6"] {
         let is_served = families.iter().any(|served| served == family)
             || (families.is_empty() && family == "IPv4");
-        let nodes = observed.nodes.iter().filter(|_| is_served);
+        let nodes = observed
+            .nodes
+            .iter()
+            .filter(|node| is_served && (!needs_secrets || ends_ingress_tls(&node.object)));
         let endpoints: Vec<_> = nodes.filter_map(|node| endpoint(&node.value, family)).collect();
         let mut existing = slices.iter().filter(|slice| slice.value.address_type == family);
         for endpoints in endpoints.chunks(MAX_SLICE_ENDPOINTS) {

@@ -1,5 +1,5 @@
 use serde_json::{Value, json};
-use skiff_proto::model::INGRESS_PORTS;
+use skiff_proto::model::{INGRESS_PORTS, INGRESS_TLS_LABEL};
 
 use super::plan::{Action, Observed, plan};
 use crate::config::Config;
@@ -96,12 +96,16 @@ impl Cluster {
 
 #[test]
 fn without_a_pool_the_target_ports_are_those_of_the_nodes() {
-    let listeners = [(80, "HTTP"), (443, "HTTPS"), (443, "TLS"), (53, "TCP"), (53, "UDP")];
+    let listeners =
+        [(80, "HTTP"), (443, "HTTPS"), (443, "TLS"), (443, "UDP"), (53, "TCP"), (53, "UDP")];
     let config = Config { ingress_http_port: 8080, ingress_https_port: 8443, ..Config::default() };
     let gateways = vec![gateway("web", &listeners)];
     let mut cluster = Cluster { config, gateways, ..Cluster::default() };
     assert!(cluster.settle().is_empty());
-    assert_eq!(cluster.ports("web-skiff"), "tcp-53:53 udp-53:53 tcp-80:8080 tcp-443:8443");
+    assert_eq!(
+        cluster.ports("web-skiff"),
+        "tcp-53:53 udp-53:53 tcp-80:8080 tcp-443:8443 udp-443:443"
+    );
     let service = cluster.service("web-skiff");
     assert_eq!(service["spec"]["type"], "ClusterIP");
     assert_eq!(service["metadata"]["ownerReferences"][0]["uid"], "web");
@@ -111,7 +115,11 @@ fn without_a_pool_the_target_ports_are_those_of_the_nodes() {
 fn target_ports_are_unique_and_stable() {
     let mut cluster = Cluster::with_pool(vec![gateway("b", &[(80, "HTTP"), (443, "HTTPS")])]);
     cluster.put(json!({"kind": "Service", "spec": {"ports": [{"port": 1, "nodePort": 61001}]}}));
+    let forged = json!([{"kind": "Gateway", "name": "b", "uid": "b", "controller": true}]);
+    cluster.put(json!({"kind": "Service", "spec": {"ports": [{"port": 1, "targetPort": 61000}]},
+        "metadata": {"name": "b-skiff", "namespace": "other", "ownerReferences": forged}}));
     cluster.settle();
+    cluster.objects.retain(|object| object["metadata"]["namespace"] != "other");
     assert_eq!(cluster.ports("b-skiff"), "tcp-80:61000 tcp-443:61002");
 
     cluster.gateways =
@@ -187,8 +195,14 @@ fn the_endpoints_are_the_nodes_with_an_ingress() {
     assert_eq!(cluster.of_kind("EndpointSlice")[0]["ports"], ports);
 
     cluster.nodes = vec![node("n2", &["10.0.0.2"], "True")];
+    cluster.nodes[0]["metadata"]["labels"] = json!({INGRESS_TLS_LABEL: "false"});
     cluster.settle();
     assert_eq!(endpoints(&cluster), json!([[endpoint("n2", "10.0.0.2", true)]]));
+
+    cluster.gateways[0]["spec"]["listeners"][0]["tls"] =
+        json!({"certificateRefs": [{"name": "a"}]});
+    cluster.settle();
+    assert_eq!(endpoints(&cluster), json!([]), "the node cannot read the certificate");
 }
 
 #[test]
