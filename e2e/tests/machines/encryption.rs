@@ -218,13 +218,19 @@ fn keys_reach_servers_that_run_join_restart_or_were_cut_off() {
     let (old_key, done) = (active_key_file(&first), AtomicBool::new(false));
     let rotated = std::thread::scope(|scope| {
         scope.spawn(|| {
-            for n in (0..10_000).take_while(|_| !done.load(Ordering::Relaxed)) {
+            let mut has_written = false;
+            for n in 0..10_000 {
+                if has_written && done.load(Ordering::Relaxed) {
+                    break;
+                }
                 let (name, label) = (format!("s-{}", n % 40), format!("n={n}"));
                 let labeled = third.try_skiff(&["label", "secret", &name, "--overwrite", &label]);
                 // A rotation purges the log. A server that lags then gets a snapshot, and cannot learn the result of its write.
                 let is_unknown =
                     String::from_utf8_lossy(&labeled.stderr).contains("the write may still happen");
                 assert!(labeled.status.success() || is_unknown, "{labeled:?}");
+                has_written |= labeled.status.success();
+                assert!(has_written || n < 5, "every write timed out");
             }
         });
         let rotated = local(&second, &["secrets-encrypt", "rotate-keys"]);
