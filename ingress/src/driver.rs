@@ -40,8 +40,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// A timer does not run while a machine is suspended, and a clock may be set: so often the
 /// certificates' times are looked at again.
 const CLOCK_LOOK: Duration = Duration::from_secs(6 * 3600);
-/// For the watches that may never sync: an older API server does not serve the Gateway API, and a
-/// node may not be allowed to read an object.
+/// For the watches that may never sync, because a node is not allowed to read an object.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Before a port that another program has is asked for again.

@@ -122,6 +122,12 @@ impl<T> Matcher<T> {
         self.hosts.get(key).is_some()
     }
 
+    /// True if a rule of this host matches every path, so no request falls through to other hosts.
+    pub fn has_all_paths(&self, key: &str) -> bool {
+        // No rule names this path.
+        self.hosts.get(key).is_some_and(|paths| paths.find("/\0", &|_| true).is_some())
+    }
+
     /// The key of the host whose paths this host uses, if it has any.
     pub fn resolve_alias(&self, key: &str) -> Option<&str> {
         let (key, paths) = self.hosts.entry(key)?;

@@ -18,6 +18,7 @@ pub struct Named<T> {
     changed: Arc<dyn Fn(&ObjectKey) + Send + Sync>,
     shutdown: CancellationToken,
     watches: HashMap<ObjectKey, (Arc<Cache<T>>, DropGuard)>,
+    wanted_count: usize,
 }
 
 impl<T: Send + Sync + 'static> Named<T> {
@@ -28,7 +29,7 @@ impl<T: Send + Sync + 'static> Named<T> {
         shutdown: CancellationToken,
     ) -> Self {
         let (builder, changed) = (Box::new(builder), Arc::new(changed));
-        Self { kind, builder, changed, shutdown, watches: HashMap::new() }
+        Self { kind, builder, changed, shutdown, watches: HashMap::new(), wanted_count: 0 }
     }
 
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<T>> {
@@ -41,6 +42,8 @@ impl<T: Send + Sync + 'static> Named<T> {
 
     /// Watches these objects, and stops all other watches. Returns true if it started one.
     pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) -> bool {
+        let (count, kind) = (wanted.len(), self.kind);
+        let wanted = share(wanted, MAX_WATCHES);
         for (key, _) in self.watches.extract_if(|key, _| !wanted.contains(key)) {
             (self.changed)(&key);
         }
@@ -48,11 +51,6 @@ impl<T: Send + Sync + 'static> Named<T> {
         for key in wanted {
             if self.watches.contains_key(key) {
                 continue;
-            }
-            if self.watches.len() == MAX_WATCHES {
-                let kind = self.kind;
-                tracing::warn!(%key, "the ingress watches at most {MAX_WATCHES} {kind} by name");
-                break;
             }
             let (stop, changed) = (self.shutdown.child_token(), self.changed.clone());
             let cache = (self.builder)()
@@ -68,6 +66,37 @@ impl<T: Send + Sync + 'static> Named<T> {
             }));
             self.watches.insert(key.clone(), (cache, stop.drop_guard()));
         }
+        if std::mem::replace(&mut self.wanted_count, count) != count && count > MAX_WATCHES {
+            tracing::warn!(
+                "the ingress refers to {count} {kind}, but only reads {MAX_WATCHES} of them"
+            );
+        }
         self.watches.len() > kept
+    }
+}
+
+/// At most `limit` keys, taken from each namespace in turn, so that one cannot displace the others.
+fn share(keys: HashSet<&ObjectKey>, limit: usize) -> HashSet<&ObjectKey> {
+    if keys.len() <= limit {
+        return keys;
+    }
+    let mut keys: Vec<_> = keys.into_iter().collect();
+    keys.sort();
+    let namespaces = keys.chunk_by(|one, other| one.namespace == other.namespace);
+    let mut turns: Vec<_> = namespaces.flat_map(|keys| keys.iter().enumerate()).collect();
+    turns.sort();
+    turns.into_iter().take(limit).map(|(_, key)| *key).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_with_many_references_leaves_room_for_the_others() {
+        let mut keys: Vec<_> = (0..100).map(|n| ObjectKey::new("many", n.to_string())).collect();
+        keys.extend([ObjectKey::new("shop", "a"), ObjectKey::new("shop", "b")]);
+        let chosen = share(keys.iter().collect(), 5);
+        assert!(chosen.len() == 5 && keys[100..].iter().all(|key| chosen.contains(key)));
     }
 }

@@ -1,6 +1,10 @@
 //! A path that is a regular expression, and what it costs. Pure.
 
+use std::sync::Arc;
+
 use regex::bytes::{Captures, Regex, RegexBuilder};
+
+use crate::intern::Interner;
 
 /// Of a compiled expression. One that needs more is refused; none takes longer than its text.
 pub const MAX_BYTES: usize = 256 << 10;
@@ -34,6 +38,22 @@ pub enum End {
     Element,
     /// At the end, as for the path type `Exact`.
     Path,
+}
+
+/// The compiled expressions in use. Many routes have the same few.
+#[derive(Debug, Default)]
+pub struct Patterns(Interner<(String, End), Pattern>);
+
+impl Patterns {
+    pub fn compile(&mut self, text: &str, end: End) -> Result<Arc<Pattern>, String> {
+        let key = (text.to_owned(), end);
+        if let Some(known) = self.0.get(&key) {
+            return Ok(known);
+        }
+        let pattern = Arc::new(Pattern::new(text, end)?);
+        self.0.put(key, &pattern);
+        Ok(pattern)
+    }
 }
 
 impl Pattern {

@@ -126,10 +126,15 @@ impl RouteTable {
         let name = canonical(name);
         let keys = ingress_keys(&name).into_iter().flatten();
         let keys = keys.filter_map(|key| self.matcher.resolve_alias(key));
-        // Requests fall through to less specific hosts, but whole connections do not.
-        keys.enumerate().find_map(|(tier, key)| {
-            self.tls_hosts.get(key).filter(|tls| tier == 0 || matches!(tls, HostTls::ClientAuth(_)))
-        })
+        for (tier, key) in keys.enumerate() {
+            // Requests fall through to less specific hosts, but whole connections do not.
+            let applies = |tls: &&HostTls| tier == 0 || matches!(tls, HostTls::ClientAuth(_));
+            let found = self.tls_hosts.get(key).filter(applies);
+            if found.is_some() || self.matcher.has_all_paths(key) {
+                return found;
+            }
+        }
+        None
     }
 }
 

@@ -112,8 +112,9 @@ pub const GRPC_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1
 pub const TLS_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "tlsroutes");
 pub const TCP_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "tcproutes");
 pub const UDP_ROUTES: Resource = Resource::new("gateway.networking.k8s.io", "v1", "udproutes");
+/// The official CRD only has `v1` since version 1.5 of the Gateway API.
 pub const REFERENCE_GRANTS: Resource =
-    Resource::new("gateway.networking.k8s.io", "v1", "referencegrants");
+    Resource::new("gateway.networking.k8s.io", "v1beta1", "referencegrants");
 pub const BACKEND_TLS_POLICIES: Resource =
     Resource::new("gateway.networking.k8s.io", "v1", "backendtlspolicies");
 pub const NETWORK_POLICIES: Resource = Resource::new("networking.k8s.io", "v1", "networkpolicies");

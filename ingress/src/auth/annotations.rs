@@ -150,7 +150,7 @@ impl AuthReader<'_> {
         let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
         let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
         let challenge = challenge.map_err(|_| invalid("auth-realm", "has a control character"))?;
-        Ok(BasicAuth { users, challenge })
+        Ok(BasicAuth::new(users, challenge))
     }
 
     fn external(&mut self) -> Result<ExternalAuth, Invalid> {

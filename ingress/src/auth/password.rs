@@ -129,7 +129,8 @@ impl Users {
 
     /// From lines of the form `name:hash` or `name:hash:comment`.
     pub fn from_htpasswd(text: &str) -> Self {
-        let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         Self::new(lines.map(|line| {
             let mut fields = line.split(':');
             (fields.next().unwrap_or_default(), fields.next().unwrap_or_default())

@@ -8,7 +8,7 @@ use skiff_proto::model::gateway::{RouteKind, RouteMatch, ValueMatch};
 
 use crate::matcher::{Path, PathType};
 use crate::path::normal;
-use crate::pattern::{self, End, Pattern};
+use crate::pattern::{self, End, Pattern, Patterns};
 use crate::route::conditions::{Conditions, ValueMatcher};
 
 /// For the compiled regular expressions of one route.
@@ -25,12 +25,13 @@ pub enum MatchError {
 }
 
 /// Reads the matches of one route.
-#[derive(Default)]
-pub struct MatchReader {
-    pattern_bytes: usize,
+pub struct MatchReader<'r> {
+    pub patterns: &'r mut Patterns,
+    /// The size of the route's expressions so far.
+    pub pattern_bytes: &'r mut usize,
 }
 
-impl MatchReader {
+impl MatchReader<'_> {
     pub fn read(
         &mut self,
         kind: RouteKind,
@@ -67,7 +68,7 @@ impl MatchReader {
         Ok(match &*spec.type_ {
             "" | "PathPrefix" => Path::Plain(PathType::Prefix, normal(text).into()),
             "Exact" => Path::Plain(PathType::Exact, normal(text).into()),
-            "RegularExpression" => Path::Regex(text.into(), Arc::new(self.pattern(text)?)),
+            "RegularExpression" => Path::Regex(text.into(), self.pattern(text)?),
             other => return Err(MatchError::Unsupported(other.into(), "match type")),
         })
     }
@@ -95,7 +96,7 @@ impl MatchReader {
                     text.unwrap_or("[^/]+").trim_start_matches('^').trim_end_matches('$').to_owned()
                 };
                 let text = format!("/(?:{})/(?:{})", part(service), part(method));
-                Path::Regex(text.as_str().into(), Arc::new(self.pattern(&text)?))
+                Path::Regex(text.as_str().into(), self.pattern(&text)?)
             }
             (other, ..) => return Err(MatchError::Unsupported(other.into(), "match type")),
         })
@@ -110,12 +111,12 @@ impl MatchReader {
     }
 
     /// It must match the whole text, and is case-sensitive.
-    fn pattern(&mut self, text: &str) -> Result<Pattern, MatchError> {
-        if self.pattern_bytes >= MAX_PATTERN_BYTES {
+    fn pattern(&mut self, text: &str) -> Result<Arc<Pattern>, MatchError> {
+        if *self.pattern_bytes >= MAX_PATTERN_BYTES {
             return Err(MatchError::TooLarge);
         }
-        let pattern = Pattern::new(&format!("(?-i){text}"), End::Path);
-        self.pattern_bytes += pattern.as_ref().map_or(pattern::MAX_BYTES, |pattern| pattern.bytes);
+        let pattern = self.patterns.compile(&format!("(?-i){text}"), End::Path);
+        *self.pattern_bytes += pattern.as_ref().map_or(pattern::MAX_BYTES, |pattern| pattern.bytes);
         pattern.map_err(|why| MatchError::Regex(text.into(), why))
     }
 }

@@ -34,6 +34,7 @@ use skiff_proto::{ObjectKey, Resource};
 pub use self::state::Gateways;
 use crate::matcher::Matcher;
 use crate::metrics::Metrics;
+use crate::pattern::Patterns;
 use crate::route::Route;
 use crate::target::{Services, Targets};
 
@@ -101,6 +102,7 @@ pub struct NodePorts {
 pub struct Context<'c> {
     pub cluster: &'c dyn Cluster,
     pub targets: &'c mut Targets,
+    pub patterns: &'c mut Patterns,
     pub metrics: &'c Metrics,
     pub ingresses: &'c Matcher<Arc<Route>>,
 }

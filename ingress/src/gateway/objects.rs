@@ -1,5 +1,5 @@
 //! Watches the objects of the Gateway API. Until skiff has a Gateway to serve, only classes and
-//! Gateways are watched.
+//! Gateways are watched. A kind has no objects if a CRD has replaced it with other versions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn watch_specs(
             false => changed.gateway.all = true,
         });
     };
-    cache.on_change(note).start(stop)
+    cache.optional().on_change(note).start(stop)
 }
 
 fn parse_all<T: Model>(cache: Option<&Specs>) -> Vec<T> {
@@ -145,7 +145,7 @@ impl GatewayObjects {
                     changed.gateway.routes.extend([RouteId { key: change.key.clone(), kind }])
                 });
             };
-            (kind, unread(kind.resource()).on_change(note).start(stop))
+            (kind, unread(kind.resource()).optional().on_change(note).start(stop))
         });
         let own_news = news.clone();
         let note_labels = move |change: Change<'_, ()>| {

@@ -75,9 +75,9 @@ pub struct RuleReader<'r, 'c> {
 
 impl RuleReader<'_, '_> {
     pub fn read(mut self, rules: &[RouteRule]) -> Translated {
-        let (mut matches, default) = (MatchReader::default(), [RouteRule::default()]);
+        let (mut pattern_bytes, default) = (0, [RouteRule::default()]);
         for (index, rule) in if rules.is_empty() { &default } else { rules }.iter().enumerate() {
-            match self.rule(rule, &mut matches) {
+            match self.rule(rule, &mut pattern_bytes) {
                 Ok(routes) => self.translated.routes.extend(routes),
                 Err(error) => {
                     let name =
@@ -92,7 +92,7 @@ impl RuleReader<'_, '_> {
     fn rule(
         &mut self,
         rule: &RouteRule,
-        reader: &mut MatchReader,
+        pattern_bytes: &mut usize,
     ) -> Result<Vec<(Path, Arc<Route>)>, RuleError> {
         if rule.session_persistence.is_some() {
             return Err(RuleError::SessionPersistence);
@@ -120,6 +120,7 @@ impl RuleReader<'_, '_> {
         }
         let (mut routes, all) = (Vec::new(), [RouteMatch::default()]);
         for spec in if rule.matches.is_empty() { &all } else { &*rule.matches } {
+            let mut reader = MatchReader { patterns: self.context.patterns, pattern_bytes };
             let (path, conditions) = reader.read(self.id.kind, spec)?;
             let text = match &path {
                 Path::Plain(_, text) => text.clone(),

@@ -74,7 +74,11 @@ impl Proxy {
             })?;
         }
         if let Some(auth) = &policy.basic_auth {
-            let checked = self.common.passwords.check(auth, variables.head.headers).await;
+            let checked = self
+                .common
+                .passwords
+                .check(auth, variables.client.ip, variables.head.headers)
+                .await;
             checked.map_err(|error| match error {
                 BasicAuthError::Unauthorized => unauthorized([&auth.challenge].into_iter()),
                 BasicAuthError::Overloaded => answer::unavailable("too many password checks"),

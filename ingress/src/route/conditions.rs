@@ -1,5 +1,7 @@
 //! What a request must have, besides its host and path, to match a route. Pure.
 
+use std::sync::Arc;
+
 use http::header::{HOST, HeaderName};
 use http::{HeaderMap, Method, Uri};
 
@@ -18,7 +20,7 @@ pub struct RequestHead<'r> {
 #[derive(Debug)]
 pub enum ValueMatcher {
     Exact(String),
-    Regex(Pattern),
+    Regex(Arc<Pattern>),
 }
 
 impl ValueMatcher {
@@ -34,7 +36,7 @@ impl ValueMatcher {
 pub struct Conditions {
     pub method: Option<Method>,
     /// For a gRPC method of any service, which ranks below the prefix of a service.
-    pub path: Option<Pattern>,
+    pub path: Option<Arc<Pattern>>,
     pub headers: Vec<(HeaderName, ValueMatcher)>,
     pub query: Vec<(String, ValueMatcher)>,
 }

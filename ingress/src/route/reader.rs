@@ -143,6 +143,11 @@ impl<'r> Reader<'r> {
             }
             None => {}
         }
+        if ingress.spec.rules.is_empty() && policy.client_auth.is_some() {
+            let message =
+                "auth-tls-secret: needs a rule, so the default backend rejects all requests";
+            self.tell("AnnotationsNotServed", message.to_owned());
+        }
         if let Some(to) = &default {
             self.claim("", Path::Rest, self.route("/", to), self.role.clone());
         }
@@ -271,18 +276,11 @@ impl<'r> Reader<'r> {
                 "its regular expressions take more than {most} MiB: the last ones are not served"
             ));
         }
-        let pattern = match self.router.patterns.get(&(path.to_owned(), end)) {
-            Some(known) => known,
-            None => {
-                let pattern = Arc::new(Pattern::new(path, end).map_err(|why| {
-                    // Finding that out has taken its time, too.
-                    self.patterns_bytes += pattern::MAX_BYTES;
-                    format!("path {path:?} is not a valid regular expression: {why}")
-                })?);
-                self.router.patterns.put((path.to_owned(), end), &pattern);
-                pattern
-            }
-        };
+        let pattern = self.router.patterns.compile(path, end).map_err(|why| {
+            // Finding that out has taken its time, too.
+            self.patterns_bytes += pattern::MAX_BYTES;
+            format!("path {path:?} is not a valid regular expression: {why}")
+        })?;
         if self.patterns.insert((path, end)) {
             self.patterns_bytes += pattern.bytes;
         }

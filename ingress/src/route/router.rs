@@ -14,9 +14,8 @@ use crate::acme::Challenges;
 use crate::annotations::Policy;
 use crate::claims::Claims;
 use crate::gateway::{Changes, Cluster, Context, Gateways};
-use crate::intern::Interner;
 use crate::metrics::Metrics;
-use crate::pattern::{End, Pattern};
+use crate::pattern::Patterns;
 use crate::settings::Settings;
 use crate::target::{Services, Targets};
 use crate::told::{Found, Told};
@@ -28,8 +27,7 @@ pub struct Router {
     pub(super) plain: Arc<Policy>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) targets: Targets,
-    /// By text: many Ingresses have the same few, and each takes some ten thousand bytes.
-    pub(super) patterns: Interner<(String, End), Pattern>,
+    pub(super) patterns: Patterns,
     claims: Claims<Claim>,
     /// Hosts whose claims are others than in `table`.
     touched: HashSet<Arc<str>>,
@@ -136,6 +134,7 @@ impl Router {
         let mut context = Context {
             cluster,
             targets: &mut self.targets,
+            patterns: &mut self.patterns,
             metrics: &self.metrics,
             ingresses: &self.table.matcher,
         };

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::Full;
 use hyper::Response;
 use serde_json::{Value, json};
@@ -75,7 +77,7 @@ async fn basic_authentication_follows_its_secret() {
 
     let costly = BCRYPT.replace("$05$", "$31$");
     let file = format!(
-        "# staff\nann:{BCRYPT}\nbob:{APR1}:x\ncy:{SHA1}\r\ndi:{APR1_LONG}\nplain:pw\nslow:{costly}\n"
+        "\u{feff}ann:{BCRYPT}\n# staff\n bob:{APR1}:x\ncy:{SHA1}\r\ndi:{APR1_LONG}\nplain:pw\nslow:{costly}\n"
     );
     secret(&edge, "users", &[("auth", &file)]);
     until("the Secret", async || edge.get(false, "web.test", "/", "").await.status == 401).await;
@@ -103,6 +105,24 @@ async fn basic_authentication_follows_its_secret() {
         [("auth-type", "basic"), ("auth-secret", "default/map"), ("auth-secret-type", "auth-map")];
     serve(&edge, "map", ("map.test", "/"), &[&pod], &map).await;
     until("the map", async || log_in(&edge, "map.test", "ann:pw").await.status == 200).await;
+    edge.stop().await;
+}
+
+#[tokio::test]
+async fn wrong_passwords_for_one_ingress_do_not_block_another() {
+    let (edge, pod) = (Edge::start().await, Upstream::saying("ok").await);
+    for (name, hash) in [("slow", &*BCRYPT.replace("$05$", "$08$")), ("fast", SHA1)] {
+        secret(&edge, name, &[("auth", &format!("ann:{hash}"))]);
+        let (host, basic) =
+            (format!("{name}.test"), [("auth-type", "basic"), ("auth-secret", name)]);
+        serve(&edge, name, (&host, "/"), &[&pod], &basic).await;
+        until(name, async || edge.get(false, &host, "/", "").await.status == 401).await;
+    }
+    let mut guesses: FuturesUnordered<_> =
+        (0..100).map(|_| log_in(&edge, "slow.test", "ann:x")).collect();
+    while guesses.next().await.expect("a guess is rejected").status != 503 {}
+    assert_eq!(log_in(&edge, "fast.test", "ann:pw").await.status, 200);
+    drop(guesses);
     edge.stop().await;
 }
 
@@ -314,5 +334,15 @@ async fn client_certificates_are_verified_for_the_requested_host() {
     assert!(seen.contains("CN=bob") && !seen.contains("CN=root"), "{seen}");
     assert_eq!(edge.get(false, "on.test", "/", "").await.status, 400, "over plain HTTP");
     assert_eq!(edge.get(false, "on.test", "/.well-known/acme-challenge/x", "").await.status, 200);
+
+    serve(&edge, "part", ("part.test", "/part"), &[&pod], &[]).await;
+    edge.ingress("any", &[""], "/", json!([]), annotations(&[ca]));
+    until("the rule without a host", async || {
+        edge.get(false, "x.test", "/", "").await.status == 400
+    })
+    .await;
+    // Only hosts with requests that fall through to that rule are asked for a certificate.
+    assert_eq!(get_as(&edge, Some(&ann), "part.test", ("part.test", "/")).await.status, 200);
+    assert_eq!(get_as(&edge, Some(&ann), "open.test", ("x.test", "/")).await.status, 421);
     edge.stop().await;
 }
