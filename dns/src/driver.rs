@@ -196,8 +196,11 @@ impl Follow for Settled {
         match Settings::read(&data) {
             Ok(settings) => {
                 let mut ignored = settings.install(&mut self.resolver.change());
-                ignored
-                    .extend(binary_data.keys().map(|key| format!("binaryData: {key} is not read")));
+                ignored.extend(
+                    binary_data.keys().map(|key| {
+                        format!("binaryData: {key} is not read, so save it as UTF-8 text")
+                    }),
+                );
                 if let Some(object) = object.filter(|_| !ignored.is_empty()) {
                     let entries = ignored.join("; ");
                     tracing::warn!(

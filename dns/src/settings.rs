@@ -40,6 +40,8 @@ impl Settings {
     pub fn read(data: &BTreeMap<String, String>) -> Result<Self, Vec<String>> {
         let (mut settings, mut faults) = (Self::default(), Vec::new());
         for (key, value) in data {
+            // The value may come from a file, with a byte order mark and any line endings.
+            let value = &value.trim_start_matches('\u{feff}').replace('\r', "\n");
             match key.as_str() {
                 "upstreamNameservers" => match serde_json::from_str::<Vec<String>>(value) {
                     Ok(servers) => settings.upstreams = read_servers(key, &servers, &mut faults),
@@ -223,7 +225,7 @@ mod tests {
         let settings = read(&[
             ("upstreamNameservers", r#"["9.9.9.9"]"#),
             ("stubDomains", r#"{"Corp.Example": ["10.0.0.53:5353", "tcp://10.0.0.54"]}"#),
-            ("hosts", "# comment\n192.0.2.7 db.example db # the old one\n\nfd00::7\tdb\n"),
+            ("hosts", "\u{feff}# comment\r\n192.0.2.7 db.example db # the old one\rfd00::7\tdb\n"),
         ])
         .expect("reads");
         assert_eq!(settings.upstreams.len(), 1);
