@@ -24,7 +24,7 @@ const COMMON: &str = include_str!("common.yaml");
 const ROUTES: &str = include_str!("routes.yaml");
 const POLICIES: &str = include_str!("policies.yaml");
 
-/// Every kind is stored in this version, and skiff's components read it.
+/// Every kind is stored in this version. skiff's components read it, except for ReferenceGrants.
 const STORAGE_VERSION: &str = "v1";
 const WITH_BETA: &[&str] = &[STORAGE_VERSION, "v1beta1"];
 
@@ -196,9 +196,11 @@ pub(super) fn replacement_warnings(crd: &Value) -> Vec<String> {
     let subject = format!("this CRD replaces skiff's built-in {}", kind.kind);
     let versions = list(&crd["spec"], "versions");
     let mut warnings = Vec::new();
-    if !versions.iter().any(|v| text(v, "name") == STORAGE_VERSION && flag(v, "served")) {
+    let grants = skiff_proto::resource::REFERENCE_GRANTS;
+    let read = if kind.plural == grants.plural { &*grants.version } else { STORAGE_VERSION };
+    if !versions.iter().any(|v| text(v, "name") == read && flag(v, "served")) {
         warnings.push(format!(
-            "{subject} and does not serve {STORAGE_VERSION}, which skiff's ingress reads; install a newer release of the Gateway API"
+            "{subject} and does not serve {read}, which skiff's ingress reads; install a newer release of the Gateway API"
         ));
     }
     let mut missing = BTreeSet::new();

@@ -244,4 +244,9 @@ fn a_replacement_with_fewer_fields_or_versions_gets_warnings() {
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("does not serve v1,"), "{warnings:?}");
     assert!(warnings[1].ends_with(": spec.rules[].retry"), "{warnings:?}");
+
+    let kind = GatewayKind::of_crd("referencegrants.gateway.networking.k8s.io").expect("built in");
+    let mut old = self::crd(kind);
+    old["spec"]["versions"].as_array_mut().expect("versions").retain(|v| v["name"] == "v1beta1");
+    assert_eq!(replacement_warnings(&old), [""; 0]);
 }
