@@ -134,7 +134,11 @@ impl Serving {
         let answer = |route: &Route| match stream {
             Some(_) => why_closed(route, client),
             None => stopped(https_port, &Variables { route, client, head }, 0)
-                .map(|response| in_words(route, client, &response)),
+                .map(|response| in_words(route, client, &response))
+                .or_else(|| {
+                    let why = route.policy.external_auth.as_ref()?.why_unavailable()?;
+                    Some(format!("500 Internal Server Error, because of auth-url: {why}"))
+                }),
         };
         trace_route(route, client, &answer, &mut traced);
         traced

@@ -54,6 +54,9 @@ impl Why {
                 crate::program(),
                 target.namespace
             ),
+            (_, None) if kind == "Ingress" && why::has_checks(&object) => {
+                out!("{}", why::render_ingress(&objects, &object))
+            }
             (_, None) if why::has_checks(&object) => outln!("{kind} {name} has no problem."),
             (_, None) => outln!(
                 "{kind} {name} is not being deleted, which is all that is checked for this kind."

@@ -143,7 +143,9 @@ impl AuthReader<'_> {
         let users = users.clone().ok_or_else(empty)?;
         if users.unsupported > 0 {
             let count = users.unsupported;
-            let message = format!("auth-secret: entries of Secret {key} without {hashes}: {count}");
+            let message = format!(
+                "auth-secret: {count} of the users in Secret {key} cannot log in, because they do not have {hashes}"
+            );
             self.problems.push(message);
         }
         let realm = self.get("auth-realm").unwrap_or_default();

@@ -28,6 +28,12 @@ pub struct ExternalAuth {
 }
 
 impl ExternalAuth {
+    /// Why the Service in `auth-url` has no endpoints.
+    pub fn why_unavailable(&self) -> Option<String> {
+        let backing = self.service.as_ref()?.0.target.backing();
+        backing.balancer.as_ref().err().filter(|_| !backing.has_somebody()).cloned()
+    }
+
     /// The changes to the client's headers for the request to the service.
     pub fn request_edits(&self, variables: &Variables<'_>) -> HeaderEdits {
         let mut edits = HeaderEdits(vec![HeaderEdit::Remove(CONTENT_LENGTH)]);

@@ -129,7 +129,7 @@ impl Users {
 
     /// From lines of the form `name:hash` or `name:hash:comment`.
     pub fn from_htpasswd(text: &str) -> Self {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim);
         let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
         Self::new(lines.map(|line| {
             let mut fields = line.split(':');

@@ -105,6 +105,9 @@ impl Proxy {
             let message = format!("the authentication service failed: {why}");
             answer::text(StatusCode::INTERNAL_SERVER_ERROR, message)
         };
+        if let Some(why) = auth.why_unavailable() {
+            return Err(failed(&why).into());
+        }
         let response =
             self.ask_service(table, auth, variables, &allowed.identity).await.map_err(failed)?;
         let (status, headers) = (response.status(), response.headers());
@@ -149,7 +152,9 @@ impl Proxy {
                 // Otherwise the protected application itself could approve the request.
                 let policy = &route.policy;
                 if policy.external_auth.is_some() || policy.basic_auth.is_some() {
-                    return Err("the path of auth-url requires authentication itself");
+                    return Err(
+                        "the path of auth-url needs a rule that does not require authentication",
+                    );
                 }
                 if stopped(None, &variables, 0).is_some() {
                     return Err("the rule for the path of auth-url does not forward requests");

@@ -93,7 +93,7 @@ async fn basic_authentication_follows_its_secret() {
     {
         assert_eq!(log_in(&edge, "web.test", credentials).await.status, 401, "{credentials}");
     }
-    has_event(&edge, "apr1 or SHA-1 hash: 2").await;
+    has_event(&edge, "2 of the users in Secret default/users cannot log in").await;
 
     secret(&edge, "users", &[("auth", &format!("bob:{APR1}"))]);
     until("ann's removal", async || log_in(&edge, "web.test", "ann:pw").await.status == 401).await;
@@ -213,6 +213,17 @@ async fn an_authentication_service_decides_each_request() {
     let unreachable = format!("http://{}/", refusing().await);
     serve(&edge, "down", ("down.test", "/"), &[&pod], &[("auth-url", &unreachable)]).await;
     assert_eq!(edge.get(false, "down.test", "/", "").await.status, 500);
+    edge.stop().await;
+}
+
+#[tokio::test]
+async fn a_missing_authentication_service_is_named() {
+    let (edge, pod) = (Edge::start().await, Upstream::echo().await);
+    let url = ("auth-url", "http://login.default.svc.cluster.local/");
+    serve(&edge, "web", ("web.test", "/"), &[&pod], &[url]).await;
+    let answer = edge.get(false, "web.test", "/", "").await;
+    let is_named = answer.body.contains("Service default/login does not exist");
+    assert!(answer.status == 500 && is_named, "{answer:?}");
     edge.stop().await;
 }
 

@@ -95,8 +95,16 @@ pub fn enter(url: &Url, live: &TracedIngress, gateway: &Value, story: &mut Story
     if live.kind.is_empty() && !live.ingress.is_empty() {
         says += &format!(" has no route for {host}, so Ingresses get the request");
     }
-    let problems = failed_conditions(listener_status(gateway, &live.listener));
-    let mut problems: Vec<_> = problems.map(|one| text(one, &["message"]).to_owned()).collect();
+    let failed = || failed_conditions(listener_status(gateway, &live.listener));
+    if let Some(unbound) = failed().find(|one| one["reason"] == "PortUnavailable") {
+        story.push(Hop::new("gateway", object, format!("{says} cannot open its port")));
+        story.fail(format!(
+            "The Gateway does not listen on port {port}: {}",
+            text(unbound, &["message"])
+        ));
+        return false;
+    }
+    let mut problems: Vec<_> = failed().map(|one| text(one, &["message"]).to_owned()).collect();
     problems.dedup();
     story.push(Hop::new("gateway", object, says).with(problems));
     true
@@ -134,7 +142,9 @@ pub fn unmatched(
             Some(why) => {
                 rejected.push(format!("{name} has a problem: {}", text(why, &["message"])))
             }
-            None if statuses.is_empty() => rejected.push(format!("{name} has no Gateway")),
+            None if statuses.is_empty() => {
+                rejected.push(format!("{name} is not accepted by any Gateway"))
+            }
             None => skipped.push(format!("{name} has no rule for this request on this listener")),
         }
     }
@@ -187,6 +197,20 @@ mod tests {
         assert_eq!(best("x.a.test", 81), None);
         assert_eq!(best("a.test", 80), None);
         assert_eq!(best("c.test", 80), None, "its listener does not match the route's host");
+    }
+
+    #[test]
+    fn a_listener_without_its_port_ends_the_trace() {
+        let unbound = json!({"type": "Accepted", "status": "False", "reason": "PortUnavailable", "message": "in use"});
+        let gateway = json!({"status": {"listeners": [{"name": "dns", "conditions": [unbound]}]}});
+        let live = TracedIngress {
+            gateway: "shop/web".into(),
+            listener: "dns".into(),
+            ..TracedIngress::default()
+        };
+        let mut story = Story::default();
+        assert!(!enter(&url("a.test", 53), &live, &gateway, &mut story));
+        assert_eq!(story.conclusion, "The Gateway does not listen on port 53: in use");
     }
 
     #[test]

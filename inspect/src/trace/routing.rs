@@ -126,6 +126,8 @@ fn rule(url: &Url, live: &TracedIngress, found: Option<Found<'_>>, others: Vec<S
         Some(found) => (found.rule, others),
         None => (format!("matches {}{}", url.host, url.path), Vec::new()),
     };
+    let other_host = format!("does not match host {}", url.host);
+    let others = others.iter().filter(|other| !other.ends_with(&other_host));
     let canary = Some(&live.canary).filter(|other| !other.is_empty());
     let canary_share = match live.canary_percent {
         0 => "only requests with its header or cookie".to_owned(),
@@ -135,7 +137,7 @@ fn rule(url: &Url, live: &TracedIngress, found: Option<Found<'_>>, others: Vec<S
     Hop::new(stage, owner(live), says)
         .with(live.backends.iter().map(|to| format!("{} (weight {})", share(live, to), to.weight)))
         .with(canary.map(|other| format!("the canary {other} gets {canary_share}")))
-        .with(others.iter().map(|other| format!("skipped {other}")))
+        .with(others.map(|other| format!("skipped {other}")))
 }
 
 #[cfg(test)]

@@ -32,9 +32,8 @@ fn fix(condition: &Value) -> &'static str {
         }
         "NoMatchingListenerHostname" => "Make spec.hostnames match the listener's hostname.",
         "InvalidCertificateRef" => "Create the TLS Secret, or correct tls.certificateRefs.",
-        "PortUnavailable" | "HostnameConflict" | "ProtocolConflict" => {
-            "Give the listener a port or a hostname that is not in use."
-        }
+        "PortUnavailable" | "ProtocolConflict" => "Give the listener a port that is not in use.",
+        "HostnameConflict" => "Give the listener a port or a hostname that is not in use.",
         "Pending" => "Check the Events, and that the Gateway's controller is running.",
         _ => "Correct what the condition reports.",
     }
@@ -131,13 +130,23 @@ pub fn explain_route(facts: Facts<'_>, route: &Value) -> Option<Finding> {
     let found = statuses.find_map(|status| status_problem(route, status));
     let found =
         found.or_else(|| parents(route).find_map(|parent| parent_problem(facts, route, parent)));
-    found.or_else(|| {
+    found.or_else(|| shadowed(route)).or_else(|| {
         let keys = backends(route);
         let services =
             keys.iter().filter_map(|key| facts.objects.get(&SERVICES, &key.namespace, &key.name));
         let causes = services.filter_map(|one| service::without_endpoints(facts, one));
         with_causes(Finding::new(route, "routes to a Service that cannot respond"), causes)
     })
+}
+
+/// The specification has no reason for this, so the ingress only reports it in a message.
+fn shadowed(route: &Value) -> Option<Finding> {
+    let statuses = items(&route["status"]["parents"]).iter();
+    let mut messages =
+        statuses.flat_map(|status| items(&status["conditions"])).map(|one| text(one, &["message"]));
+    let message = messages.find(|message| message.contains("an Ingress serves the host"))?;
+    let finding = Finding::new(route, "has the same host as an Ingress").evidence([message]);
+    Some(finding.fix("Remove the host from the Ingress, or delete the Ingress."))
 }
 
 /// `status` is that of one parent.

@@ -30,7 +30,7 @@ use crate::objects::Objects;
 pub use finding::{ContainerLog, Finding};
 pub use gather::{LogTails, gather};
 pub use pod::{PodState, state as pod_state};
-pub use render::render;
+pub use render::{render, render_ingress};
 pub use sources::sources;
 
 /// What an explanation is based on.

@@ -1,11 +1,31 @@
 //! A finding as text for a terminal.
 
+use serde_json::Value;
+
 use super::Finding;
+use crate::fields::{name, text};
+use crate::objects::Objects;
 
 pub fn render(finding: &Finding) -> String {
     let mut out = String::new();
     write_finding(&mut out, finding, 0);
     out
+}
+
+/// For an Ingress without a finding. Its Events are no findings, because they remain after a fix.
+pub fn render_ingress(objects: &Objects, ingress: &Value) -> String {
+    let warnings = objects.events(ingress).into_iter().filter(|event| event["type"] == "Warning");
+    let line = |event| format!("  {}\n", text(event, &["message"]).replace(char::is_control, " "));
+    match &*warnings.map(line).collect::<String>() {
+        "" => format!(
+            "Ingress {} has no problem with its Services, and no recent warnings.\n",
+            name(ingress)
+        ),
+        lines => format!(
+            "Ingress {} has no problem with its Services, but these warnings may still apply:\n{lines}",
+            name(ingress)
+        ),
+    }
 }
 
 fn write_finding(out: &mut String, finding: &Finding, depth: usize) {

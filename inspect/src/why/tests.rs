@@ -215,6 +215,16 @@ fn route(listener: &str, all: &str) -> Value {
 }
 
 #[test]
+fn the_warnings_of_an_ingress_are_shown_without_a_finding() {
+    let (mut objects, (events, mut warning)) =
+        (Objects::default(), event("web", "PathInvalid", "a\x1bb"));
+    warning["type"] = "Warning".into();
+    objects.put(&events, &Object::from_json(warning.to_string().into()).expect("an object"));
+    let text = render_ingress(&objects, &object("Ingress", "web", json!({})));
+    assert!(text.ends_with("may still apply:\n  a b\n"), "{text}");
+}
+
+#[test]
 fn a_gateway_is_explained_by_its_class_its_address_or_a_listener() {
     let class = |name| [(GATEWAY_CLASSES, object("GatewayClass", name, json!({})))];
     let new = gateway("Accepted=Unknown/Pending", "");
@@ -237,6 +247,10 @@ fn a_gateway_is_explained_by_its_class_its_address_or_a_listener() {
 
 #[test]
 fn a_route_is_explained_by_its_conditions_its_gateway_or_its_backends() {
+    let mut shadowed = route("https", "Accepted=True");
+    shadowed["status"]["parents"][0]["conditions"][0]["message"] =
+        "Accepted, but an Ingress serves the host a.test instead".into();
+    check(&shadowed, &[], 5, "!shop has the same host as an Ingress");
     let rejected = route("http", "Accepted=False/NotAllowedByListeners");
     check(&rejected, &[], 5, "!shop is not accepted by the Gateway edge");
     let partial = route("http", "Accepted=True PartiallyInvalid=True");
