@@ -154,8 +154,8 @@ impl Definitions {
 
     pub fn remove(&mut self, name: &str) {
         self.with_conversion_webhook.remove(name);
-        if let Some(resource) = built_in(name) {
-            self.known.insert(name.to_owned(), vec![resource.version.into_owned()]);
+        if is_built_in(name) {
+            self.known.insert(name.to_owned(), vec![GATEWAYS.version.into_owned()]);
         } else if self.known.remove(name).is_some() {
             self.gone.insert(name.to_owned());
         }
@@ -175,11 +175,11 @@ impl Definitions {
     }
 }
 
-/// The Gateway API's resource of this name, which is also served without its CRD.
-fn built_in(name: &str) -> Option<Resource> {
+/// The Gateway API's resources are also served without their CRDs, all in the same preferred version.
+fn is_built_in(name: &str) -> bool {
     let others = [GATEWAY_CLASSES, GATEWAYS, REFERENCE_GRANTS, BACKEND_TLS_POLICIES];
     let mut all = RouteKind::ALL.map(RouteKind::resource).into_iter().chain(others);
-    all.find(|resource| resource.group_resource() == name)
+    all.any(|resource| resource.group_resource() == name)
 }
 
 #[cfg(test)]

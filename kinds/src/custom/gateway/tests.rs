@@ -247,6 +247,6 @@ fn a_replacement_with_fewer_fields_or_versions_gets_warnings() {
 
     let kind = GatewayKind::of_crd("referencegrants.gateway.networking.k8s.io").expect("built in");
     let mut old = self::crd(kind);
-    old["spec"]["versions"].as_array_mut().expect("versions").retain(|v| v["name"] == "v1beta1");
+    old["spec"]["versions"][0]["name"] = json!("v1beta1");
     assert_eq!(replacement_warnings(&old), [""; 0]);
 }
