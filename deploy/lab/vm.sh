@@ -126,7 +126,7 @@ stage_artifact() {
         echo "$name=$file"
     done
     [ -z "${file:-}" ] || return 0
-    file=$(SKIFF_DEB_COMPRESSION=none SKIFF_MAINTAINER='skiff lab <root@localhost>' deploy/package/deb.sh "$skiff" "$state/artifact") || exit
+    file=$(SKIFF_DEB_COMPRESSION=0 SKIFF_MAINTAINER='skiff lab <root@localhost>' deploy/package/deb.sh "$skiff" "$state/artifact") || exit
     echo "SKIFF_PACKAGE=$file"
 }
 

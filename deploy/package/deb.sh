@@ -70,5 +70,15 @@ END
 mkdir -p "$2"
 package=$2/skiff_${version}_$architecture.deb
 # Debian 11 cannot unpack zstd, which is Ubuntu's default.
-dpkg-deb --root-owner-group -Zxz "-z${SKIFF_DEB_COMPRESSION:-6}" --build "$root" "$package" >&2
+if [ "$architecture" = amd64 ] && [ -z "${SKIFF_DEB_COMPRESSION:-}" ]; then
+    # dpkg can read xz's filter for x86 code, which makes the package smaller, but cannot write it.
+    require xz xz-utils
+    dpkg-deb --root-owner-group -Znone --build "$root" "$package" >&2
+    ar x --output "$root" "$package"
+    xz --x86 --lzma2=preset=6,dict=32MiB "$root/control.tar" "$root/data.tar"
+    rm "$package"
+    ar qcD "$package" "$root"/{debian-binary,control.tar.xz,data.tar.xz}
+else
+    dpkg-deb --root-owner-group -Zxz "-z${SKIFF_DEB_COMPRESSION:-6}" --build "$root" "$package" >&2
+fi
 echo "$package"
