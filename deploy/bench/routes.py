@@ -7,7 +7,8 @@ from collections import Counter
 
 from .api import Api, Object, manifest
 from .cluster import pod, roll_out, skiff, start_node, workload
-from .host import ADDRESS, Figures, mebibytes, millis, require, wait_for
+from .host import ADDRESS, Figures, mebibytes, millis, require, start, stop, wait_for
+from .programs import program
 
 GATEWAY_API = "gateway.networking.k8s.io/v1"
 PATHS = {"HTTPRoute": f"/apis/{GATEWAY_API}/namespaces/default/httproutes", "Ingress": "/apis/networking.k8s.io/v1/namespaces/default/ingresses"}
@@ -48,20 +49,25 @@ def measure(kind: str = "HTTPRoute") -> Figures:
         wait_for("the last status", lambda: any(api.get(f"{PATHS[kind]}/{last}").get("status", {}).values()))
         wait_for("the last route", lambda: status(client, last) == 200)
 
-    def settled_memory() -> float:
+    def settled_memory(last: str) -> tuple[float, float]:
+        """That of the server, and that of a standalone ingress, which only runs meanwhile."""
+        ingress = start("ingress", program("skiff"), "ingress", "--ingress-http-port=8080", "--ingress-https-port=8443", "--ingress-health-port=0")
         time.sleep(SETTLE_SECONDS)
         api.connection.close()
         client.close()
-        return mebibytes(server, "RssAnon")
+        require(status(http.client.HTTPConnection(ADDRESS, 8080, timeout=30), last) == 200, "the standalone ingress lacks a route")
+        memory = mebibytes(server, "RssAnon"), mebibytes(ingress.pid, "RssAnon")
+        stop("ingress")
+        return memory
 
     create(range(1))
-    before = settled_memory()
+    before = settled_memory("r0")
     statuses: Counter[int] = Counter()
-    stop = threading.Event()
+    done = threading.Event()
 
     def keep_requesting() -> None:
         connection = http.client.HTTPConnection(ADDRESS, timeout=30)
-        while not stop.wait(0.002):
+        while not done.wait(0.002):
             try:
                 statuses[status(connection, "r0")] += 1
             except (OSError, http.client.HTTPException):
@@ -71,7 +77,7 @@ def measure(kind: str = "HTTPRoute") -> Figures:
     thread = threading.Thread(target=keep_requesting, daemon=True)
     thread.start()
     create(range(1, 3000))
-    stop.set()
+    done.set()
     thread.join()
     yield "Requests while 3,000 routes were created", statuses.total()
     yield "Failed requests among them", statuses.total() - statuses[200]
@@ -83,4 +89,6 @@ def measure(kind: str = "HTTPRoute") -> Figures:
             require(millis(begin) < 10_000, "a new route did not work within 10 s")
         yield "Create request to first response, among 3,000 routes, ms", millis(begin)
     create(range(3000 + SAMPLES, 5000))
-    yield "Memory for 5,000 routes, with the API server and the store, MiB", settled_memory() - before
+    after = settled_memory("r4999")
+    yield "Memory for 5,000 routes, with the API server and the store, MiB", after[0] - before[0]
+    yield "The same in a standalone ingress, MiB", after[1] - before[1]
