@@ -130,8 +130,18 @@ impl GatewayKind {
 
     /// The OpenAPI schema of all versions. The tests ensure that the text parses.
     pub(crate) fn schema(&self) -> Value {
-        let document = crate::tree::from_yaml_1_2(&[COMMON, self.file].concat());
-        document.map(|mut document| document[self.kind].take()).unwrap_or_default()
+        // YAML is slow to parse, so each file's schemas are kept as JSON after their first use.
+        static SCHEMAS: [OnceLock<String>; KINDS.len()] = [const { OnceLock::new() }; KINDS.len()];
+        let all = || KINDS.iter().zip(&SCHEMAS);
+        let own = || all().find(|(kind, _)| kind.kind == self.kind)?.1.get();
+        if own().is_none() {
+            let document =
+                crate::tree::from_yaml_1_2(&[COMMON, self.file].concat()).unwrap_or_default();
+            for (kind, json) in all().filter(|(kind, _)| kind.file == self.file) {
+                json.get_or_init(|| document[kind.kind].to_string());
+            }
+        }
+        own().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
     /// The kind as a CRD without schemas.
