@@ -4,6 +4,7 @@
 
 pub mod graph;
 pub mod ingress;
+mod parallel;
 
 use std::sync::{Arc, LazyLock, RwLock, RwLockWriteGuard};
 
@@ -208,7 +209,9 @@ impl Observer for NodeAuthorizer {
         if *resource == PODS {
             graph.clear();
             let pods: Vec<_> = objects.collect();
-            for (pod, links) in pods.iter().zip(read_all_links(&pods)) {
+            // The API server does not start until all pods are read.
+            let all_links = parallel::map(&pods, |pod| read_links(pod));
+            for (pod, links) in pods.iter().zip(all_links) {
                 bind(&mut graph, pod, links);
             }
         } else {
@@ -258,23 +261,6 @@ fn read_links(pod: &Entry) -> Option<Links> {
     let log = |why: &_| tracing::error!("node authorizer: ignoring pod {}: {why}", pod.path());
     let parsed = (!node_of(pod).is_empty()).then(|| pod.object.parse())?;
     Some(links_of(&parsed.inspect_err(log).ok()?))
-}
-
-/// Uses all CPUs for many pods, because the API server does not start until they are read.
-fn read_all_links(pods: &[&Arc<Entry>]) -> Vec<Option<Links>> {
-    const MIN_PODS_PER_THREAD: usize = 2000;
-    let read = |part: &[&Arc<Entry>]| part.iter().map(|pod| read_links(pod)).collect::<Vec<_>>();
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut parts = pods.chunks(pods.len().div_ceil(threads).max(MIN_PODS_PER_THREAD));
-    let first = parts.next().unwrap_or_default();
-    std::thread::scope(|scope| {
-        let others: Vec<_> = parts.map(|part| scope.spawn(move || read(part))).collect();
-        let mut all = read(first);
-        for other in others {
-            all.extend(other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-        }
-        all
-    })
 }
 
 /// Nearly all volumes need none: they are not read any further.
