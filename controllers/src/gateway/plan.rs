@@ -124,9 +124,12 @@ fn plan_one(
         return actions;
     }
 
-    let addresses = if has_pool { requested_addresses(&gateway.value) } else { Vec::new() };
-    let is_ipv6 = |address: &&str| address.contains(':');
-    if addresses.len() > addresses.iter().map(is_ipv6).collect::<BTreeSet<_>>().len() {
+    let requested = if has_pool { requested_addresses(&gateway.value) } else { Vec::new() };
+    // The pool assigns nothing if any address is outside it, even one that would not be used.
+    let mut families = BTreeSet::new();
+    let (addresses, ignored): (Vec<&str>, Vec<&str>) =
+        requested.into_iter().partition(|address| families.insert(address.contains(':')));
+    if !ignored.is_empty() {
         let message = "Only the first address of each IP family in spec.addresses is used";
         actions.push(Action::Warn("AddressesIgnored", message.into()));
     }

@@ -152,14 +152,15 @@ fn metadata_follows_the_gateway_and_other_keys_are_preserved() {
     let mut web = gateway("web", &[(80, "HTTP")]);
     web["spec"]["infrastructure"] = json!({"labels": {"team": "a"}, "annotations": {"note": "b"}});
     web["spec"]["addresses"] = json!([{"value": "192.0.2.7"}, {"type": "IPAddress"},
-        {"type": "Hostname", "value": "a.test"}, {"type": "IPAddress", "value": "192.0.2.8"}]);
+        {"type": "Hostname", "value": "a.test"}, {"type": "IPAddress", "value": "192.0.2.8"},
+        {"value": "2001:db8::7"}]);
     let mut cluster = Cluster::with_pool(vec![web]);
     assert_eq!(cluster.settle(), ["AddressesIgnored"]);
     let mut service = cluster.service("web-skiff");
     let metadata = &mut service["metadata"];
     assert_eq!(metadata["labels"]["team"], "a");
     assert_eq!(metadata["annotations"]["note"], "b");
-    assert_eq!(metadata["annotations"]["metallb.io/loadBalancerIPs"], "192.0.2.7,192.0.2.8");
+    assert_eq!(metadata["annotations"]["metallb.io/loadBalancerIPs"], "192.0.2.7,2001:db8::7");
 
     metadata["labels"]["other"] = "c".into();
     cluster.put(service);
