@@ -155,6 +155,24 @@ async fn invalid_authentication_settings_close_the_ingress() {
     edge.stop().await;
 }
 
+#[tokio::test]
+async fn client_certificates_without_a_rule_are_reported() {
+    let (edge, pod) = (Edge::start().await, Upstream::saying("ok").await);
+    secret(&edge, "ca", &[("ca.crt", &edge.public.cert_pem)]);
+    edge.service("web", "", &[pod.addr]);
+    let annotations = annotations(&[("auth-tls-secret", "default/ca")]);
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    edge.api.put(
+        &resource::INGRESSES,
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+            "metadata": {"namespace": "default", "name": "web", "annotations": annotations},
+            "spec": {"ingressClassName": "skiff", "defaultBackend": backend}}),
+    );
+    has_event(&edge, "auth-tls-secret: needs a rule").await;
+    assert_ne!(edge.get(false, "any.test", "/", "").await.status, 200);
+    edge.stop().await;
+}
+
 /// Responds with the status in the request's cookie, and records the last request.
 async fn authentication_service() -> (Upstream, Arc<Mutex<String>>) {
     let last = Arc::new(Mutex::new(String::new()));
