@@ -354,7 +354,7 @@ fn conditions(
     let mut accepted = Condition::unless("Accepted", rejected.as_ref());
     if let Some(host) = shadowed.filter(|_| accepted.status) {
         accepted.message =
-            format!("Accepted, but an Ingress serves the host {} instead", of_key(host));
+            format!("Accepted, but {} {} instead", api::SHADOWED_MESSAGE, of_key(host));
     }
     let partial = dropped
         .filter(|_| accepted.status)

@@ -63,6 +63,11 @@ pub fn find<'a>(
     (best.map(|(_, found)| found), others)
 }
 
+/// How the reason ends for skipping a rule of another host.
+pub fn host_mismatch(host: &str) -> String {
+    format!("does not match host {host}")
+}
+
 fn class(ingress: &Ingress) -> Option<&str> {
     let annotation = ingress.metadata.annotations.get(CLASS_ANNOTATION);
     ingress.spec.ingress_class_name.as_ref().or(annotation).map(String::as_str)
@@ -75,9 +80,8 @@ fn rules<'a>(ingress: &'a Ingress, host: &str, path: &str) -> Vec<Judged<'a>> {
     for rule in &ingress.spec.rules {
         let of_host = if rule.host.is_empty() { "*" } else { &rule.host };
         for known in rule.http.iter().flat_map(|http| &http.paths) {
-            let fit = host_fit(&rule.host, host)
-                .ok_or_else(|| format!("does not match host {host}"))
-                .and_then(|tier| {
+            let fit =
+                host_fit(&rule.host, host).ok_or_else(|| host_mismatch(host)).and_then(|tier| {
                     let (exact, length) = path_fit(&known.path_type, &known.path, path)
                         .ok_or_else(|| format!("does not match path {path}"))?;
                     Ok((tier, exact, length))

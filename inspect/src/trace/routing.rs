@@ -6,7 +6,7 @@ use skiff_proto::model::{Ingress, TracedIngress};
 
 use super::backends::{self, Behind, not_forwarded, owner, share};
 use super::gateway;
-use super::ingress::Found;
+use super::ingress::{Found, host_mismatch};
 use super::story::{Hop, Story};
 use super::target::Url;
 use super::world::World;
@@ -126,7 +126,7 @@ fn rule(url: &Url, live: &TracedIngress, found: Option<Found<'_>>, others: Vec<S
         Some(found) => (found.rule, others),
         None => (format!("matches {}{}", url.host, url.path), Vec::new()),
     };
-    let other_host = format!("does not match host {}", url.host);
+    let other_host = host_mismatch(&url.host);
     let others = others.iter().filter(|other| !other.ends_with(&other_host));
     let canary = Some(&live.canary).filter(|other| !other.is_empty());
     let canary_share = match live.canary_percent {

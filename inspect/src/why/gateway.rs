@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use skiff_proto::model::gateway::service_name;
+use skiff_proto::model::gateway::{SHADOWED_MESSAGE, service_name};
 use skiff_proto::resource::{GATEWAY_CLASSES, GATEWAYS, SERVICES};
 
 use super::{Facts, Finding, service};
@@ -144,7 +144,7 @@ fn shadowed(route: &Value) -> Option<Finding> {
     let statuses = items(&route["status"]["parents"]).iter();
     let mut messages =
         statuses.flat_map(|status| items(&status["conditions"])).map(|one| text(one, &["message"]));
-    let message = messages.find(|message| message.contains("an Ingress serves the host"))?;
+    let message = messages.find(|message| message.contains(SHADOWED_MESSAGE))?;
     let finding = Finding::new(route, "has the same host as an Ingress").evidence([message]);
     Some(finding.fix("Remove the host from the Ingress, or delete the Ingress."))
 }
