@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
+use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -116,6 +117,14 @@ pub fn token(header: Value, claims: &Value, sign: impl FnOnce(&[u8]) -> Vec<u8>)
     format!("{message}.{}", encode(sign(message.as_bytes())))
 }
 
+/// ring cannot generate RSA keys, so openssl generates one for each test process.
+static RSA_KEY: LazyLock<PrivatePkcs8KeyDer<'static>> = LazyLock::new(|| {
+    let arguments = ["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048"];
+    let output = Command::new("openssl").args(arguments).output().expect("openssl is installed");
+    assert!(output.status.success(), "openssl: {}", String::from_utf8_lossy(&output.stderr));
+    PrivatePkcs8KeyDer::from_pem_slice(&output.stdout).unwrap()
+});
+
 pub struct Key {
     id: &'static str,
     algorithm: &'static str,
@@ -138,10 +147,7 @@ impl Key {
         let pair = match algorithm {
             "ES256" => ec(&signature::ECDSA_P256_SHA256_FIXED_SIGNING),
             "ES384" => ec(&signature::ECDSA_P384_SHA384_FIXED_SIGNING),
-            _ => {
-                let der = PrivatePkcs8KeyDer::from_pem_slice(include_bytes!("test-key.pem"));
-                Pair::Rsa(RsaKeyPair::from_pkcs8(der.unwrap().secret_pkcs8_der()).unwrap().into())
-            }
+            _ => Pair::Rsa(RsaKeyPair::from_pkcs8(RSA_KEY.secret_pkcs8_der()).unwrap().into()),
         };
         Self { id, algorithm, pair }
     }
