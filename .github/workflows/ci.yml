@@ -12,7 +12,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     # The tests need root on Debian 12. They mount overlays in /tmp, which therefore cannot be an overlay itself.
     container:
       image: debian:12
@@ -22,7 +22,24 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: ./dev test
+      # deploy/programs.sh installs Helm, kubectl and Traefik with micromamba.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: .ci/run
+
+  dependencies:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          environment-name: deny
+          create-args: cargo-deny=0.19.0
+          init-shell: none
+      - name: Check advisories, bans, licenses and sources
+        run: micromamba run --name deny cargo deny --locked check
 
   client:
     strategy:
@@ -77,7 +94,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: [test, client, dist]
+    needs: [test, dependencies, client, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
