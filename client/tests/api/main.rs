@@ -1,0 +1,4 @@
+//! The integration tests of `skiff-client`.
+
+mod fake;
+mod released;
