@@ -17,7 +17,7 @@ net=$(cat "$state/network" 2>/dev/null || echo "${SKIFF_LAB_NETWORK:-198.19.78}"
 net6=fd98:${net//./:}:
 skiff=${SKIFF:?set it to the path of the skiff binary}
 # Of the link to this machine, and the beginning of the hosts' network namespaces.
-lab=${SKIFF_LAB_NAME:-skiff-lab}
+lab=$(cat "$state/name" 2>/dev/null || echo "${SKIFF_LAB_NAME:-skiff-lab}")
 switch=$lab-link
 
 fail() { printf 'lab: %s\n' "$*" >&2; exit 1; }
@@ -50,6 +50,16 @@ pid_of() {
     { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "$state/hosts/$1/data" && echo "$pid"
 }
 
+# Prints the state directory that the link is labelled with. Earlier releases set no label.
+link_owner() { ip -o link show "$lab" 2>/dev/null | sed -n 's/.*\\ *alias //p'; }
+
+# After a reboot the lab's network is gone, and another checkout's lab may have taken its names.
+owns_network() {
+    local owner
+    owner=$(link_owner) || true
+    [ -e "/run/netns/$switch" ] && { [ -z "$owner" ] || [ "$owner" = "${state:0:255}" ]; }
+}
+
 make_link() {
     ip netns add "$switch"
     ip -n "$switch" link add br0 type bridge
@@ -58,7 +68,7 @@ make_link() {
     ip -n "$switch" link set machine master br0 up
     ip addr add "$net.254/24" dev "$lab"
     ip addr add "$net6:254/64" dev "$lab" nodad
-    ip link set "$lab" up
+    ip link set "$lab" alias "${state:0:255}" up
 }
 
 make_host() { # HOST LAST_NUMBER
@@ -118,7 +128,8 @@ processes() {
     local found=() more pid
     # The folder's name is not on grep's own command line.
     for pid in $(grep -laFf <(echo "$state/hosts/$1/") /proc/[0-9]*/cmdline 2>/dev/null | cut -d/ -f3); do
-        [ "$pid" = $$ ] || [ "$pid" = "$BASHPID" ] || found+=("$pid")
+        # An editor or a pager may name the directory too, but it runs outside the host's network.
+        [ "$pid" = $$ ] || [ "$pid" = "$BASHPID" ] || [ ! "/proc/$pid/ns/net" -ef "/run/netns/$lab-$1" ] || found+=("$pid")
     done
     more=("${found[@]}")
     while [ "${#more[@]}" -gt 0 ]; do
@@ -201,7 +212,11 @@ up() {
     [ ! -e "$state" ] || fail "a lab already exists; remove it with: ./dev lab netns down"
     [ -z "$(ip -4 route show root "$net.0/24")" ] ||
         fail "this machine already uses $net.0/24; choose another network with SKIFF_LAB_NETWORK=198.19.79"
+    if ip link show "$lab" >/dev/null 2>&1 || [ -e "/run/netns/$switch" ]; then
+        fail "an interface or network namespace of another lab named $lab exists; choose another name with SKIFF_LAB_NAME"
+    fi
     mkdir -p "$state/hosts"
+    echo "$lab" >"$state/name"
     echo "$net" >"$state/network"
     while [ $# -gt 2 ]; do
         case $3 in
@@ -314,10 +329,11 @@ stop() { # HOST
 
 # Stops what runs on a host and has skiff clean up there.
 clean() { # HOST
-    local dir=$state/hosts/$1
+    local dir=$state/hosts/$1 network=(on "$1")
+    { owns_network && [ -e "/run/netns/$lab-$1" ]; } || network=(unshare --net)
     stop "$1"
     # shellcheck disable=SC2046
-    on "$1" "$skiff" cleanup --data $(folders "$1") --write-kubeconfig "$dir/kubeconfig" >"$dir/cleanup" ||
+    "${network[@]}" "$skiff" cleanup --data $(folders "$1") --write-kubeconfig "$dir/kubeconfig" >"$dir/cleanup" ||
         { grep -v '^removed' "$dir/cleanup" >&2; return 1; }
 }
 
@@ -330,17 +346,20 @@ remove() { # HOST, for good
 
 down() {
     local host failed=0
+    [ -e "$state" ] || return 0
     # Else the autoscaler would have agents again.
     rm -f "$state/nodes"
     for host in $(names); do
         clean "$host" || failed=1
     done
     [ "$failed" = 0 ] || fail "cleanup of a host failed; fix the error above and run this command again"
-    for host in $(names); do
-        ip netns del "$lab-$host"
-    done
-    ip link del "$lab" 2>/dev/null || true
-    ip netns del "$switch" 2>/dev/null || true
+    if owns_network; then
+        for host in $(names); do
+            [ ! -e "/run/netns/$lab-$host" ] || ip netns del "$lab-$host"
+        done
+        ip link del "$lab" 2>/dev/null || true
+        ip netns del "$switch"
+    fi
     rm -rf "$state"
 }
 

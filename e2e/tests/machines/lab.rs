@@ -149,6 +149,12 @@ fn any_machine_of_the_lab_may_die() {
         picture.contains("skiff is running, leader") && picture.contains("demo/web-"),
         "{picture}"
     );
+    // Another checkout must neither use nor remove a lab of the same name.
+    let mut other = Lab::new();
+    other.name.clone_from(&lab.name);
+    let error = other.try_run(&["up", "1", "0"]).expect_err("the name is taken");
+    assert!(error.contains("SKIFF_LAB_NAME"), "{error}");
+    other.run(&["down"]);
     faults::table(&lab);
     lab.is_whole();
     lab.run(&["down"]);
@@ -251,4 +257,19 @@ fn has_event(lab: &Lab, words: &str) {
         let events = lab.client(&["get", "events"])?;
         if events.contains(words) { Ok(()) } else { Err(events) }
     });
+}
+
+mod release_check {
+    use super::*;
+
+    #[test]
+    #[ignore = "builds the last release"]
+    fn a_rolling_upgrade_from_the_last_release_loses_no_request() {
+        let release = crate::released::last_release_binary().display().to_string();
+        let lab = Lab::new();
+        lab.run_with(&[("SKIFF", release)], &["up", "3", "2"]);
+        lab.is_whole();
+        upgrade::every_machine_restarts_with(&lab, &binary(), &[]);
+        lab.is_whole();
+    }
 }
