@@ -9,7 +9,9 @@ netns=$1 disk=$2 name=$3 group=$4
 if [ ! -d "$disk/etc" ]; then
     mkdir -p "$disk"/{var/lib/{dpkg,apt/lists},var/cache/apt,var/log/apt,var/tmp,opt,local,root,{usr,dpkg}/{upper,work}}
     cp -a /etc "$disk/etc"
-    rm -rf "$disk"/etc/systemd/system/* "$disk/etc/skiff" "$disk/etc/fstab"
+    rm -rf "$disk"/etc/systemd/system/* "$disk"/etc/{skiff,modules-load.d/skiff.conf,fstab}
+    # The machine's own skiff package is purged at the first boot.
+    [ ! -e /var/lib/dpkg/info/skiff.list ] || touch "$disk/var/purge-skiff"
     # Without one it would be a first boot, which enables all services that are installed.
     tr -d - </proc/sys/kernel/random/uuid >"$disk/etc/machine-id"
     echo "$name" >"$disk/etc/hostname"
@@ -71,5 +73,10 @@ exec nsenter --net="/run/netns/$netns" -- \
     ln -s /proc/self/fd dev/fd
     pivot_root . old
     exec env -i container=skiff-e2e PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
-        bash -c "umount -l /old; exec /lib/systemd/systemd --unit=multi-user.target"
+        bash -ec "umount -l /old
+            if [ -e /var/purge-skiff ]; then
+                rm -f /var/purge-skiff /var/lib/dpkg/info/skiff.{prerm,postrm}
+                dpkg --purge skiff >/dev/null
+            fi
+            exec /lib/systemd/systemd --unit=multi-user.target"
 ' bash "$disk" "$name"

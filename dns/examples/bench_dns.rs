@@ -33,6 +33,10 @@ fn main() {
         return ask(port as u16, Duration::from_secs_f64(seconds), pace);
     }
     let seconds = number(0).unwrap_or(5.0);
+    // The load must not reach another program.
+    if let Err(error) = UdpSocket::bind(("127.0.0.1", PEER_PORT)) {
+        panic!("the benchmark needs port {PEER_PORT}: {error}");
+    }
     let dir = env::temp_dir().join(format!("skiff-bench-dns-{}", std::process::id()));
     fs::create_dir_all(&dir).expect("a folder");
     let names: Vec<String> = (0..SERVICES).map(name).collect();

@@ -36,7 +36,7 @@ impl Host {
         ip(&format!("-n {name} addr add {}/30 dev {inside}", host.address));
         ip(&format!("-n {name} link set {inside} up"));
         ip(&format!("-n {name} link set lo up"));
-        ip(&format!("-n {name} route add default via {gateway}"));
+        add_dead_end_route(name, &inside, "192.0.0.8");
         host
     }
 
@@ -47,7 +47,7 @@ impl Host {
         let (address, gateway) = (format!("fd98:{network}::2"), format!("fd98:{network}::1"));
         ip(&format!("addr add {gateway}/64 dev {} nodad", self.outside));
         ip(&format!("-n {name} addr add {address}/64 dev {inside} nodad"));
-        ip(&format!("-n {name} route add default via {gateway}"));
+        add_dead_end_route(name, &inside, "fe80::1");
         address
     }
 
@@ -78,7 +78,8 @@ impl Host {
             ]);
         }
         command.arg(program);
-        command.stdin(Stdio::null());
+        // A missing file replaces the configuration of a skiff package on the machine.
+        command.env("SKIFF_CONFIG_FILE", "/nonexistent").stdin(Stdio::null());
         command
     }
 
@@ -130,6 +131,13 @@ impl Drop for Host {
         }
         quiet(&format!("netns del {}", self.name));
     }
+}
+
+/// Adds a default route to a router that does not exist. Through the machine, packets for Services
+/// and cluster DNS would reach a cluster that runs there.
+fn add_dead_end_route(namespace: &str, link: &str, router: &str) {
+    ip(&format!("-n {namespace} neighbor add {router} lladdr 02:00:00:00:00:01 dev {link}"));
+    ip(&format!("-n {namespace} route add default via {router} dev {link} onlink"));
 }
 
 fn ip(args: &str) {

@@ -171,7 +171,9 @@ fn check_accepts_the_ports_of_a_running_server_only() {
 #[test]
 fn a_reader_that_goes_away_ends_a_command_quietly() {
     use std::os::unix::process::ExitStatusExt;
-    let mut command = std::process::Command::new(binary());
+    // The check binds skiff's ports.
+    let host = skiff_e2e::host::Host::new("pipe");
+    let mut command = host.command(binary().to_str().expect("UTF-8"));
     command.arg("check").stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let mut child = command.spawn().expect("starts");
     drop(child.stdout.take());

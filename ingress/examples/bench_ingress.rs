@@ -31,6 +31,11 @@ const HAPROXY: [u16; 2] = [18082, 18482];
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let seconds = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(5);
+    // The load must not reach another program.
+    for port in [&[POD][..], &NGINX, &HAPROXY].concat() {
+        std::net::TcpListener::bind(("127.0.0.1", port))
+            .map_err(|error| format!("the benchmark needs port {port}: {error}"))?;
+    }
     let dir = tempfile::tempdir()?;
     let ca = Ca::load_or_create(dir.path(), "ca")?;
     let names = Request { dns_names: vec!["web.example".into()], ..Request::default() };

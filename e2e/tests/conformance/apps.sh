@@ -186,9 +186,8 @@ has replicaset/web '{.status.readyReplicas}' 1
 budget b "minAvailable: 1"
 has pdb/b '{.status.observedGeneration}' 1
 pod=$(field pods '{.items[0].metadata.name}')
-if evict "$pod" 2>"/tmp/$NS"; then exit 1; fi
-grep -q 429 "/tmp/$NS"
-rm "/tmp/$NS"
+if error=$(evict "$pod" 2>&1); then exit 1; fi
+grep -q 429 <<<"$error"
 k patch pdb b --type merge -p '{"spec":{"minAvailable":0}}' >/dev/null
 has pdb/b '{.status.disruptionsAllowed}' 1
 evict "$pod"

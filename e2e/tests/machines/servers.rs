@@ -179,7 +179,7 @@ fn refused(machines: &Machines, at: usize, token: &str, name: &str, words: &str)
         "--log-dir",
         &path("pods"),
     ]);
-    let done = command.output().expect("starts");
+    let done = command.args(["--write-kubeconfig", &path("kubeconfig")]).output().expect("starts");
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
     assert!(!done.status.success() && said.contains(words), "{said}");
     // The host stays for the server that may join.

@@ -148,6 +148,7 @@ mod as_root {
             |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
         let pod = pod(json!([claim("made"), claim("prepared"), claim("of-the-host")]));
         let mut lookups = lookups();
+        let host_dir = tempfile::tempdir().expect("a directory");
         let volumes = [
             (
                 "made",
@@ -155,14 +156,14 @@ mod as_root {
                                     "volumeAttributes": {"mode": "0751", "owner": "42:43"}}}),
             ),
             ("prepared", json!({"local": {"path": disk}})),
-            ("of-the-host", json!({"hostPath": {"path": "/tmp"}})),
+            ("of-the-host", json!({"hostPath": {"path": host_dir.path()}})),
         ];
         lookups.claims =
             volumes.into_iter().map(|(name, spec)| (name.to_owned(), persistent(spec))).collect();
         let paths = set_up_in(dir.path(), &pod, &lookups).expect("sets up: needs root");
         let expected = [
             ("made".to_owned(), dir.path().join("volumes/pvc-1")),
-            ("of-the-host".to_owned(), "/tmp".into()),
+            ("of-the-host".to_owned(), host_dir.path().to_owned()),
             ("prepared".to_owned(), disk.clone()),
         ];
         assert_eq!(paths, BTreeMap::from(expected));
