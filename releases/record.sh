@@ -25,7 +25,7 @@ eventually() {
 }
 has_flag() { "$skiff" "${@:2}" --help 2>/dev/null | grep -- "$1" >/dev/null; }
 has_pods() { [ "$("$skiff" -n released get pods -o name | wc -l)" -eq 2 ]; }
-archive() { tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$1.tar.gz" -C "$2" "$3"; }
+archive() { tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$1.tar.gz" -C "$2" "${@:3}"; }
 
 record_protos() {
     git -C .. archive "$commit" proto/protos | tar -x -C "$work"
@@ -73,7 +73,6 @@ record_store() { # ENGINE
     if [ "$1" = segments ]; then
         save_snapshot "$data" snapshot.skiff
         if has_flag --passphrase-file snapshot save; then
-            echo released >"$work/passphrase"
             save_snapshot "$data" encrypted.skiff --passphrase-file "$work/passphrase"
         fi
     fi
@@ -82,8 +81,26 @@ record_store() { # ENGINE
     archive "$1" "$data" store
 }
 
+# The key is generated here and protects only these samples. It has its own archive, so that tests can leave it out.
+record_encrypted_secrets() {
+    local data=$work/secrets
+    start_server "$data"
+    "$skiff" secrets-encrypt enable --data-dir "$data"
+    store_objects
+    "$skiff" -n released get "$kinds" -o json >"$out/secrets.json"
+    mkdir -p "$work/keyless"
+    cp -r "$data/encryption" "$work/keyless/"
+    save_snapshot "$data" secrets-snapshot.skiff
+    save_snapshot "$data" secrets-encrypted.skiff --passphrase-file "$work/passphrase"
+    rm -r "$work/keyless/encryption"
+    stop "$server"
+    server=''
+    archive secrets "$data" store
+    archive secrets-keys "$data" encryption
+}
+
 record_agent_cache() {
-    local flags=(--data-dir "$work/agent" --run-dir "$work/agent-run" --log-dir "$work/pods")
+    local flags=(--data-dir "$work/agent" --run-dir "$work/agent-run" --log-dir "$work/pods") cache=(agent/kept)
     start_server "$work/cluster"
     "$skiff" agent --server https://198.18.0.1:6443 --token "$("$skiff" token create)" --node-name agent-1 \
         --node-ip 198.18.0.2 "${flags[@]}" 2>"$work/agent.log" &
@@ -93,7 +110,9 @@ record_agent_cache() {
     stop "$agent"
     agent=''
     sed -i -E 's/"(token|machineID|systemUUID|bootID|kernelVersion)":"[^"]*"/"\1":"redacted"/g' "$work"/agent/agent/kept/*
-    archive agent-cache "$work/agent" agent/kept
+    # An encrypted token cannot be redacted. It is useless without its cluster, whose signing key is deleted on exit.
+    [ ! -d "$work/agent/encryption" ] || cache+=(encryption)
+    archive agent-cache "$work/agent" "${cache[@]}"
     stop "$server"
     server=''
     "$skiff" cleanup --data --write-kubeconfig "$KUBECONFIG" "${flags[@]}"
@@ -106,7 +125,9 @@ ip address add 198.18.0.2/24 dev host0
 ip link set host0 up
 ip link set host1 up
 
+echo released >"$work/passphrase"
 record_protos
 record_store segments
 if has_flag --store-engine server; then record_store sled; fi
+if has_flag --secrets-encryption server; then record_encrypted_secrets; fi
 if has_flag --token agent; then record_agent_cache; fi

@@ -9,14 +9,14 @@ use skiff_e2e::cluster::{Cluster, binary};
 use super::{recorded, run, unpack};
 
 /// Without controllers and a scheduler, nothing changes the stored objects.
-fn start(engine: &str, prepare: impl FnOnce(&Path)) -> Cluster {
+pub fn start(engine: &str, prepare: impl FnOnce(&Path)) -> Cluster {
     let flags = ["--disable-agent", "--disable=controllers,scheduler", "--store-engine", engine];
     Cluster::start_in("released", &flags, |dir| prepare(&dir.join("data")))
 }
 
 /// Creates CAs under the file names and in the encoding that the releases use. Returns the
 /// cluster CA's certificate.
-fn create_throwaway_cas(data: &Path) -> String {
+pub fn create_throwaway_cas(data: &Path) -> String {
     let tls = data.join("tls");
     std::fs::create_dir_all(&tls).unwrap();
     for name in ["cluster-ca", "store-ca"] {
@@ -46,7 +46,7 @@ fn assert_contains(actual: &Value, stored: &Value, path: &str) {
     }
 }
 
-fn assert_complete(cluster: &Cluster, expected: &Path) {
+pub fn assert_complete(cluster: &Cluster, expected: &Path) {
     let stored: Value = serde_json::from_slice(&std::fs::read(expected).unwrap()).unwrap();
     let mut kinds: Vec<_> = stored["items"].as_array().unwrap().iter().map(kind).collect();
     kinds.dedup();
@@ -91,20 +91,22 @@ fn data_directories_of_sled_open() {
     data_directories_open("sled");
 }
 
+pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) {
+    let mut restore = Command::new(binary());
+    restore.args(["snapshot", "restore", "--data-dir"]).arg(data).arg(snapshot);
+    if let Some(passphrase) = passphrase {
+        let file = data.with_file_name("passphrase");
+        std::fs::write(&file, passphrase).unwrap();
+        restore.arg("--passphrase-file").arg(file);
+    }
+    run(&mut restore);
+    let restored = std::fs::read_to_string(data.join("tls/placeholder.txt")).unwrap();
+    assert_eq!(restored, "restored with the snapshot\n");
+}
+
 fn snapshots_restore(name: &str, passphrase: Option<&str>) {
     for snapshot in recorded(name) {
-        let cluster = start("segments", |data| {
-            let mut restore = Command::new(binary());
-            restore.args(["snapshot", "restore", "--data-dir"]).arg(data).arg(&snapshot);
-            if let Some(passphrase) = passphrase {
-                let file = data.with_file_name("passphrase");
-                std::fs::write(&file, passphrase).unwrap();
-                restore.arg("--passphrase-file").arg(file);
-            }
-            run(&mut restore);
-            let restored = std::fs::read_to_string(data.join("tls/placeholder.txt")).unwrap();
-            assert_eq!(restored, "restored with the snapshot\n");
-        });
+        let cluster = start("segments", |data| restore(&snapshot, data, passphrase));
         assert_complete(&cluster, &snapshot.with_file_name("segments.json"));
     }
 }
