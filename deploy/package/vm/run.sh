@@ -38,19 +38,10 @@ unpack() { # NAME ARCHITECTURE PACKAGES
     touch "$cache/$1/complete"
 }
 
-build_previous_release() {
-    [ ! -e "$cache/skiff-$previous" ] || return 0
-    echo "building: release $previous"
-    CARGO_TARGET_DIR=$work/target cargo build --locked --manifest-path "$work/previous/Cargo.toml" -p skiff \
-        --config profile.dev.debug=false --config profile.dev.opt-level=0 --config 'profile.dev.package."*".opt-level=0'
-    strip -o "$cache/skiff-$previous" "$work/target/debug/skiff"
-    rm -r "$work/target"
-}
-
 package_root() { # DEBIAN_RELEASE
     mkdir "$work/previous"
     git archive "$previous" | tar -x -C "$work/previous"
-    build_previous_release
+    releases/build.sh "$previous" >/dev/null
     cp "$artifact" "$work/skiff.deb"
     # The package's dependencies are only downloaded, so that apt installs them in the machine.
     mmdebstrap --variant=apt --include=systemd-sysv,dbus,udev,kmod,procps,sudo,curl --skip=cleanup/apt \

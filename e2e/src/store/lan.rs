@@ -117,6 +117,11 @@ impl Lan {
     /// A member on each host. They talk over the network with mutual TLS; each serves its
     /// clients on its own loopback, so that a client always reaches its member.
     pub fn members(&self, extra: &[&str]) -> Members {
+        self.members_running(&crate::cluster::binary(), extra)
+    }
+
+    /// Like `members`, with another binary than the one under test.
+    pub fn members_running(&self, binary: &std::path::Path, extra: &[&str]) -> Members {
         let dir = tempfile::Builder::new().prefix("skiff-store-").tempdir().expect("a folder");
         let ca = Ca::load_or_create(dir.path(), "peer-ca").expect("a CA");
         let mut list = Vec::new();
@@ -135,6 +140,7 @@ impl Lan {
             let mut member =
                 Member::new(dir.path(), &name, "http://127.0.0.1:2379".into(), peer_url);
             member.namespace = Some(host.clone());
+            member.binary = binary.to_owned();
             let path = |path: std::path::PathBuf| path.display().to_string();
             member.args = vec![
                 "--peer-cert-file".into(),

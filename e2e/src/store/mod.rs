@@ -28,6 +28,8 @@ pub struct Member {
     pub peer_url: String,
     /// The network namespace it runs in, if not this process's own.
     pub namespace: Option<String>,
+    /// The binary that it runs from its next start on.
+    pub binary: std::path::PathBuf,
     args: Vec<String>,
     dir: std::path::PathBuf,
     process: Option<Child>,
@@ -40,6 +42,7 @@ impl Member {
             client_url,
             peer_url,
             namespace: None,
+            binary: binary(),
             args: Vec::new(),
             dir: dir.to_owned(),
             process: None,
@@ -48,10 +51,10 @@ impl Member {
 
     pub fn start(&mut self) {
         let mut command = match &self.namespace {
-            None => Command::new(binary()),
+            None => Command::new(&self.binary),
             Some(namespace) => {
                 let mut command = Command::new("nsenter");
-                command.arg(format!("--net=/run/netns/{namespace}")).arg("--").arg(binary());
+                command.arg(format!("--net=/run/netns/{namespace}")).arg("--").arg(&self.binary);
                 command
             }
         };

@@ -1,6 +1,7 @@
 //! Another version of the program, machine by machine, while the cluster works: no request is lost but those to the
 //! ingress that is being restarted.
 
+use std::path::Path;
 use std::process::Command;
 
 use skiff_e2e::cluster::binary;
@@ -22,9 +23,13 @@ fn next_version() -> String {
 pub fn every_machine_gets_another_version(lab: &Lab) {
     let program = lab.path("skiff-next");
     std::fs::copy(binary(), &program).expect("copies");
-    let env = [("SKIFF", program.display().to_string()), (VERSION, next_version())];
+    every_machine_restarts_with(lab, &program, &[(VERSION, next_version())]);
+}
+
+pub fn every_machine_restarts_with(lab: &Lab, program: &Path, env: &[(&str, String)]) {
+    let env = [env, &[("SKIFF", program.display().to_string())]].concat();
     // A release build stays what it is.
-    let said = Command::new(&program).args(["version", "--client"]).envs(env.clone()).output();
+    let said = Command::new(program).args(["version", "--client"]).envs(env.clone()).output();
     let said = String::from_utf8_lossy(&said.expect("starts").stdout).into_owned();
     let version = said.split("(skiff ").nth(1).and_then(|rest| rest.split(')').next());
     let version = version.unwrap_or_else(|| panic!("no version: {said}"));

@@ -4,6 +4,8 @@
 mod data;
 mod newer;
 mod protos;
+mod release_check;
+mod secrets;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,6 +13,15 @@ use std::time::Duration;
 
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
+
+const LAST_RELEASE: &str = "51bcc70";
+
+/// `$SKIFF_RELEASE_BIN`, or else a build of the last release from the Git history.
+pub fn last_release_binary() -> PathBuf {
+    std::env::var_os("SKIFF_RELEASE_BIN").map(PathBuf::from).unwrap_or_else(|| {
+        run(Command::new(root().join("releases/build.sh")).arg(LAST_RELEASE)).trim_end().into()
+    })
+}
 
 /// The file of this name from every release that has one.
 fn recorded(name: &str) -> Vec<PathBuf> {
