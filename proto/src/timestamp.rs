@@ -38,15 +38,20 @@ impl Timestamp {
     }
 
     pub fn from_unix(seconds: i64) -> Option<Self> {
-        OffsetDateTime::from_unix_timestamp(seconds).ok().map(Self)
+        OffsetDateTime::from_unix_timestamp(seconds).ok().and_then(Self::in_utc)
     }
 
     pub fn parse(text: &str) -> Option<Self> {
         if let Some(at) = whole_seconds(text) {
             return Some(at);
         }
-        let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-        Some(Self(at.to_offset(time::UtcOffset::UTC)))
+        Self::in_utc(OffsetDateTime::parse(text, &Rfc3339).ok()?)
+    }
+
+    /// `None` outside of the years 0 to 9999, which RFC 3339 cannot represent.
+    fn in_utc(at: OffsetDateTime) -> Option<Self> {
+        let at = at.checked_to_offset(time::UtcOffset::UTC)?;
+        (0..=9999).contains(&at.year()).then_some(Self(at))
     }
 
     pub fn unix(&self) -> i64 {
@@ -151,6 +156,18 @@ mod tests {
         let offset = Timestamp::parse("2024-03-01T01:59:59+02:00").expect("parses");
         assert_eq!(offset, whole);
         assert_eq!(Timestamp::parse("yesterday"), None);
+    }
+
+    #[test]
+    fn years_before_0_are_rejected() {
+        assert_eq!(Timestamp::parse("0000-01-01T00:00:00+00:01"), None);
+        assert_eq!(Timestamp::from_unix(-62_167_219_201), None);
+        assert!(Timestamp::from_unix(-62_167_219_200).is_some());
+    }
+
+    #[test]
+    fn years_after_9999_are_rejected() {
+        assert_eq!(Timestamp::parse("9999-12-31T23:59:59-00:01"), None);
     }
 
     #[test]

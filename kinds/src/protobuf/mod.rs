@@ -5,6 +5,8 @@
 //! is left out, as upstream's decoders do.
 
 mod crd;
+#[cfg(test)]
+mod fuzz;
 pub mod wire;
 pub mod write;
 
@@ -219,16 +221,19 @@ fn time(scalar: Scalar, message: &[u8]) -> Option<Value> {
     for part in fields(message)? {
         match part {
             (1, Wire::Number(value)) => seconds = Some(value.cast_signed()),
-            (2, Wire::Number(value)) => nanos = u32::try_from(value).ok()?,
+            (2, Wire::Number(value)) => nanos = value,
             _ => {}
         }
+    }
+    if nanos >= 1_000_000_000 {
+        return None;
     }
     let Some(seconds) = seconds else { return Some(Value::Null) };
     let whole = Timestamp::from_unix(seconds)?;
     if scalar == Scalar::Time {
         return Some(whole.to_string().into());
     }
-    let nanos = std::time::Duration::from_nanos(nanos.into());
+    let nanos = std::time::Duration::from_nanos(nanos);
     Some(Timestamp::micros(whole.system_time().checked_add(nanos)?).to_string().into())
 }
 

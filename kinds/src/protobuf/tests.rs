@@ -186,3 +186,16 @@ fn a_policy_rule_has_two_nested_inlined_messages() {
     assert_eq!(raw, field_of(2, &field_of(2, &field_of(3, &named))));
     assert_eq!(read(&written), Ok(Some(policy)));
 }
+
+#[test]
+fn nanoseconds_cannot_carry_a_time_past_the_year_9999() {
+    let lease = |nanos| {
+        let mut renew_time = Vec::new();
+        wire::put_number(&mut renew_time, 1, 253_402_300_799);
+        wire::put_number(&mut renew_time, 2, nanos);
+        read(&sent("coordination.k8s.io/v1", "Lease", &field(2, field(4, renew_time))))
+    };
+    let last = lease(999_999_999).expect("it is small").expect("it reads");
+    assert_eq!(last["spec"]["renewTime"], "9999-12-31T23:59:59.999999Z");
+    assert_eq!(lease(1_000_000_000), Ok(None));
+}
