@@ -115,6 +115,8 @@ fn refused() -> Vec<(String, u16, &'static str)> {
         (format!("{chunked}fffffffffffffffff\r\n"), 400, "overflow"),
         (format!("{chunked}1;{long}\r\na\r\n0\r\n\r\n"), 400, "extensions over limit"),
         (format!("{chunked}0\r\nX: {long}\r\n\r\n"), 400, "trailers bytes over limit"),
+        (format!("{chunked}0\r\n\n"), 400, "cannot be read: "),
+        (format!("{chunked}0\r\nX: 1\n\r\n"), 400, "cannot be read: "),
         (format!("{chunked}0\r\n: x\r\n\r\n"), 400, "cannot be read: "),
     ]
 }

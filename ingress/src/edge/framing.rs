@@ -1,7 +1,8 @@
 //! Where one request ends and the next head begins. Pure.
 //!
-//! A head's end is found and judged; a body is only followed. A chunked body that is malformed
-//! is not judged here: hyper finds the same fault, and after it nothing more is read.
+//! A head's end is found and judged; a body is only followed. A malformed chunked body passes up to
+//! its first invalid byte. Nothing passes after that, because hyper accepts some of these bodies
+//! and would then read requests that were never checked.
 
 use http::StatusCode;
 
@@ -29,8 +30,10 @@ enum State {
     Chunked(Chunk),
     /// After a request for another protocol, until it is known whether it was granted.
     Undecided,
-    /// Nothing more is looked at: another protocol, or a body that hyper refuses.
+    /// Nothing more is looked at: another protocol.
     Raw,
+    /// After an invalid byte in a chunked body.
+    Malformed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,8 @@ enum Chunk {
     Start,
     /// The size so far.
     Size(u64),
+    /// Whitespace after the size.
+    Space(u64),
     /// What stands behind the digits, and is not looked at.
     Extension(u64),
     SizeLf(u64),
@@ -47,6 +52,8 @@ enum Chunk {
     DataLf,
     /// A line of the trailers, and whether something stands in it.
     Trailer(bool),
+    /// After the CR of that line.
+    TrailerLf(bool),
 }
 
 /// What to do with the bytes at hand.
@@ -71,9 +78,9 @@ impl Framing {
         Self { limits: HeadLimits { max_bytes: 0, max_headers: 0 }, state: State::of(body) }
     }
 
-    /// Whether bytes go on unseen: those of another protocol, or of a body that is malformed.
-    pub fn is_raw(&self) -> bool {
-        self.state == State::Raw
+    /// True after an invalid byte in a chunked body. The connection cannot be read any further.
+    pub fn is_malformed(&self) -> bool {
+        self.state == State::Malformed
     }
 
     /// Between two requests.
@@ -112,7 +119,7 @@ impl Framing {
                 Step::Pass(taken)
             }
             State::Chunked(chunk) => self.chunked(bytes, chunk),
-            State::Undecided => Step::Wait,
+            State::Undecided | State::Malformed => Step::Wait,
             State::Raw => Step::Pass(bytes.len()),
         }
     }
@@ -167,8 +174,8 @@ impl Framing {
                 continue;
             }
             let Some(next) = chunk.after(bytes[at]) else {
-                self.state = State::Raw;
-                return Step::Pass(bytes.len());
+                self.state = State::Malformed;
+                return Step::Pass(at + 1);
             };
             at += 1;
             let Some(next) = next else {
@@ -198,18 +205,21 @@ impl Chunk {
         let digit = || (byte as char).to_digit(16).map(u64::from);
         let next = match (self, byte) {
             (Chunk::Start, _) => Chunk::Size(digit()?),
-            (Chunk::Size(size) | Chunk::Extension(size), b'\r') => Chunk::SizeLf(size),
-            (Chunk::Size(size), b';' | b' ' | b'\t') => Chunk::Extension(size),
+            (Chunk::Size(size) | Chunk::Space(size) | Chunk::Extension(size), b'\r') => {
+                Chunk::SizeLf(size)
+            }
+            (Chunk::Size(size) | Chunk::Space(size), b' ' | b'\t') => Chunk::Space(size),
+            (Chunk::Size(size) | Chunk::Space(size), b';') => Chunk::Extension(size),
             (Chunk::Size(size), _) => Chunk::Size(size.checked_mul(16)?.checked_add(digit()?)?),
-            (Chunk::Extension(_), b'\n') => return None,
+            (Chunk::Extension(_) | Chunk::Trailer(_), b'\n') => return None,
             (Chunk::Extension(size), _) => Chunk::Extension(size),
             (Chunk::SizeLf(0), b'\n') => Chunk::Trailer(false),
             (Chunk::SizeLf(size), b'\n') => Chunk::Data(size),
             (Chunk::DataCr, b'\r') => Chunk::DataLf,
             (Chunk::DataLf, b'\n') => Chunk::Start,
-            (Chunk::Trailer(false), b'\n') => return Some(None),
-            (Chunk::Trailer(true), b'\n') => Chunk::Trailer(false),
-            (Chunk::Trailer(false), b'\r') => Chunk::Trailer(false),
+            (Chunk::TrailerLf(false), b'\n') => return Some(None),
+            (Chunk::TrailerLf(true), b'\n') => Chunk::Trailer(false),
+            (Chunk::Trailer(has_text), b'\r') => Chunk::TrailerLf(has_text),
             (Chunk::Trailer(_), _) => Chunk::Trailer(true),
             _ => return None,
         };
@@ -298,17 +308,17 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_chunk_is_left_to_the_library_with_all_that_follows() {
+    fn nothing_passes_after_the_first_invalid_byte_of_a_chunked_body() {
         let head = "PUT /c HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
-        for bad in ["x\r\n", "\r\n\r\n", "1\r\nabGET / HTTP/1.1\r\n\r\n", "-1\r\n"] {
-            let text = format!("{head}{bad}");
-            assert_eq!(feed(text.as_bytes(), || usize::MAX), (vec![text.clone()], 0));
+        for bad in ["x", "\r", "1\r\nab", "-", "1 2", "0\r\n\n", "0\r\nT: 1\n", "0\r\n\r\r"] {
+            let text = format!("{head}{bad}\r\nGET / HTTP/1.1\r\n\r\n");
+            assert_eq!(feed(text.as_bytes(), || usize::MAX), (vec![format!("{head}{bad}")], 0));
         }
         let endless = format!("{head}{}", "f".repeat(17));
         let mut framing = Framing::new(LIMITS);
         assert_eq!(framing.step(endless.as_bytes()), Step::Pass(head.len()));
         framing.step(&endless.as_bytes()[head.len()..]);
-        assert_eq!(framing.state, State::Raw);
+        assert!(framing.is_malformed());
     }
 
     #[test]

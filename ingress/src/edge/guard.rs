@@ -266,6 +266,10 @@ impl<I: Read + Unpin> Read for Guard<I> {
                 // The answer to the stand-in closes the connection; its end must not come first.
                 return Poll::Pending;
             }
+            if self.framing.is_malformed() {
+                let error = io::Error::new(io::ErrorKind::InvalidData, "invalid chunked encoding");
+                return Poll::Ready(Err(error));
+            }
             self.take_decision(cx);
             if self.advance() {
                 continue;

@@ -8,6 +8,8 @@
 //! The library makes a map of each head and hands messages from task to task, which costs as much as all the rest. Here
 //! a head is text that is copied once, and one task serves the client. What is refused, counted and told is the same.
 
+#[cfg(test)]
+mod fuzz;
 mod request;
 mod response;
 
@@ -396,7 +398,7 @@ fn follow(body: &mut Framing, piece: &[u8]) -> Option<usize> {
     while taken < piece.len() && !body.at_start() {
         let Step::Pass(count) = body.step(&piece[taken..]) else { break };
         taken += count;
-        if body.is_raw() {
+        if body.is_malformed() {
             return None;
         }
     }
