@@ -108,6 +108,8 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Result<Told<'b>, String> {
                 match option {
                     _ if option.eq_ignore_ascii_case("close") => told.closes = true,
                     _ if option.eq_ignore_ascii_case("keep-alive") => {}
+                    // Without it, the client could not find the end of the body.
+                    _ if option.eq_ignore_ascii_case("content-length") => {}
                     _ => told.listed.push(option),
                 }
             }
@@ -124,7 +126,7 @@ fn read_headers<'b>(headers: &[Header<'b>]) -> Result<Told<'b>, String> {
 
 /// Empty if it is none, which none of the headers asked for may be.
 fn text(value: &[u8]) -> &str {
-    std::str::from_utf8(value).unwrap_or_default().trim()
+    std::str::from_utf8(value).unwrap_or_default().trim_ascii()
 }
 
 fn write_head(status: StatusCode, response: &Response<'_, '_>, told: &Told<'_>, to: &mut Vec<u8>) {
@@ -188,6 +190,13 @@ mod tests {
     }
 
     #[test]
+    fn connection_cannot_remove_the_content_length() {
+        let text = "HTTP/1.1 200 OK\r\nConnection: content-length\r\nContent-Length: 2\r\n\r\n";
+        let (_, head) = passed(text, false).expect("is passed on").expect("is whole");
+        assert!(head.contains("Content-Length: 2\r\n"), "{head}");
+    }
+
+    #[test]
     fn where_a_body_ends() {
         let ok = format!("HTTP/1.1 200 OK\r\n{DATE}");
         for (text, is_head, expected) in [
@@ -217,6 +226,7 @@ mod tests {
         for fields in [
             "Content-Length: 2\r\nContent-Length: 3",
             "Content-Length: +2",
+            "Content-Length: \u{a0}2",
             "Content-Length: 2\r\nTransfer-Encoding: chunked",
             "Transfer-Encoding: gzip, chunked",
             "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked",
