@@ -31,6 +31,8 @@ mod error;
 mod escape;
 mod estimate;
 mod eval;
+#[cfg(test)]
+mod fuzz;
 mod library;
 mod parse;
 mod program;

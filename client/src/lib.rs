@@ -10,6 +10,8 @@ pub mod cache;
 pub mod dial;
 pub mod election;
 pub mod event;
+#[cfg(test)]
+mod fuzz;
 pub mod grpc;
 pub mod kubeconfig;
 pub mod queue;

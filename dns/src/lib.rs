@@ -24,6 +24,8 @@ pub mod directory;
 mod driver;
 pub mod error;
 pub mod forward;
+#[cfg(test)]
+mod fuzz;
 pub mod host;
 pub mod metrics;
 pub mod resolver;

@@ -26,6 +26,8 @@ pub mod command;
 pub mod config;
 pub mod engine;
 pub mod etcd;
+#[cfg(test)]
+mod fuzz;
 pub mod kv;
 pub mod mvcc;
 mod ports;

@@ -2,6 +2,8 @@
 //! to a pod or to an endpoint of a service, WebSockets too. What shows who the client is to the
 //! cluster stays here. Redirects and links in HTML are rewritten to lead through the proxy.
 
+#[cfg(test)]
+mod fuzz;
 mod html;
 mod links;
 mod response;

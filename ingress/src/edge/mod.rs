@@ -12,6 +12,8 @@
 //! in words. What passes is still parsed by hyper, whose reading alone decides what goes to a pod.
 
 pub mod framing;
+#[cfg(test)]
+mod fuzz;
 mod guard;
 pub mod head;
 pub mod proxy_protocol;

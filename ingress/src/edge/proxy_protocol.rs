@@ -171,30 +171,4 @@ mod tests {
             );
         }
     }
-
-    /// Whatever comes, reading ends, never goes past what is there, and one more byte never turns
-    /// a refusal into a header.
-    #[test]
-    fn damaged_headers_are_read_or_refused() {
-        let told = [192, 0, 2, 1, 198, 51, 100, 1, 0xdc, 4, 1, 0xbb, 3, 0, 1, 9];
-        let good = [
-            b"PROXY TCP4 192.0.2.1 198.51.100.1 56324 443\r\n".to_vec(),
-            second(0x21, 0x11, &told),
-        ];
-        for seed in 0..20_000_u64 {
-            let mut random = skiff_client::testing::random::Random::new(seed);
-            let whole = random.pick(&good);
-            let bytes = random.damage(whole, b" \r\n0.:\0\xff");
-            let mut refused = false;
-            for length in 0..=bytes.len() {
-                match read(&bytes[..length]) {
-                    Header::Whole(taken, _) => {
-                        assert!(taken <= length && !refused, "seed {seed}: {bytes:?}");
-                    }
-                    Header::Wrong(_) => refused = true,
-                    Header::More => assert!(!refused, "seed {seed}: {bytes:?}"),
-                }
-            }
-        }
-    }
 }

@@ -6,6 +6,8 @@
 
 mod checkpoint;
 mod container;
+#[cfg(test)]
+mod fuzz;
 mod plan;
 mod plugin;
 mod registration;

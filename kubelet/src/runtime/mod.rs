@@ -24,6 +24,8 @@ mod digest_cache;
 mod embedded;
 mod events;
 mod exec;
+#[cfg(test)]
+mod fuzz;
 pub mod handlers;
 mod host;
 mod idmap;

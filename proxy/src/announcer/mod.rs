@@ -11,6 +11,8 @@
 
 mod filter;
 pub mod frame;
+#[cfg(test)]
+mod fuzz;
 mod link;
 pub mod table;
 

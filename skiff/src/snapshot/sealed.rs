@@ -7,6 +7,9 @@
 //! The key comes from passphrase and salt by PBKDF2 (HMAC-SHA256), the seal is ChaCha20-Poly1305. A piece's nonce is its
 //! number and whether it is the last one, so that none can be left out, exchanged or cut off.
 
+#[cfg(test)]
+mod fuzz;
+
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::num::NonZeroU32;

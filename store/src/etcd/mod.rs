@@ -21,6 +21,8 @@ mod cluster;
 mod convert;
 mod error;
 mod fragment;
+#[cfg(test)]
+mod fuzz;
 mod health;
 mod kv;
 mod leader;

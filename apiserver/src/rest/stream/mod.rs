@@ -13,6 +13,8 @@
 mod channels;
 mod command;
 mod forward;
+#[cfg(test)]
+mod fuzz;
 pub mod logs;
 mod protocol;
 mod query;

@@ -2,6 +2,8 @@
 //! must have tar.
 
 mod archive;
+#[cfg(test)]
+mod fuzz;
 
 use std::io::{self, Read, Write};
 use std::path::Path;

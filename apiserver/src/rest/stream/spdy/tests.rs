@@ -1,8 +1,6 @@
 //! Frames as a client with the real zlib makes them, and a session over a pipe.
 
 use bytes::{Bytes, BytesMut};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use skiff_client::upgraded::{self, Wire};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -69,28 +67,6 @@ fn answers_have_no_headers() {
     let mut unpacker = super::headers::Unpacker::default();
     for packed in [&bytes(&first)[12..], &second[12..]] {
         assert_eq!(unpacker.unpack(packed), Ok(Headers::default()));
-    }
-}
-
-/// Damage of all kinds: no panic, no more memory than the bytes that came.
-#[test]
-fn random_bytes_are_an_event_or_a_fault() {
-    let seed = 0x5eed;
-    let mut random = StdRng::seed_from_u64(seed);
-    let whole = [bytes(ERROR_STREAM), bytes(DATA_STREAM), ping(1).to_vec()].concat();
-    for _ in 0..20_000 {
-        let mut sent = whole.clone();
-        for _ in 0..random.random_range(0..6) {
-            let at = random.random_range(0..sent.len());
-            sent[at] = random.random();
-        }
-        sent.truncate(random.random_range(0..=sent.len()));
-        let (mut decoder, mut buffer) = (Decoder::default(), BytesMut::from(&sent[..]));
-        let mut count = 0;
-        while let Ok(Some(_)) = decoder.next(&mut buffer) {
-            count += 1;
-            assert!(count <= sent.len(), "seed {seed:#x}: events without bytes: {sent:?}");
-        }
     }
 }
 

@@ -4,6 +4,8 @@ mod challenge;
 mod config;
 pub(super) mod config_file;
 mod download;
+#[cfg(test)]
+mod fuzz;
 mod http;
 mod retry;
 
