@@ -2,6 +2,8 @@
 //! straight into the content store, small documents are kept, and the sense is made afterwards. What turns
 //! out to be unneeded is collected when the lease ends.
 
+#[cfg(test)]
+mod fuzz;
 mod layout;
 
 use std::cell::Cell;
@@ -128,7 +130,9 @@ fn send_pieces(
     let mut archive = tar::Archive::new(Budgeted { input, left_bytes: &left_bytes });
     for entry in archive.entries()? {
         let mut entry = entry.map_err(ArchiveError::Tar)?;
-        left_bytes.set(entry.size().saturating_add(HEADERS_MAX_BYTES));
+        // The size of a sparse file includes its holes, which are not in the archive.
+        let size = if entry.header().entry_type().is_gnu_sparse() { 0 } else { entry.size() };
+        left_bytes.set(size.saturating_add(HEADERS_MAX_BYTES));
         if !send_entry(&mut entry, sender)? {
             // Nobody listens any more; they know why.
             return Ok(());
@@ -276,4 +280,26 @@ async fn load_documents(
         found.by_digest.insert(digest, bytes);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sparse_file_does_not_raise_the_limit_on_headers() {
+        let mut sparse = tar::Header::new_gnu();
+        sparse.set_entry_type(tar::EntryType::GNUSparse);
+        sparse.set_size(0);
+        let gnu = sparse.as_gnu_mut().expect("a GNU header");
+        gnu.set_real_size(1 << 30);
+        gnu.sparse[0].set_offset(1 << 30);
+        gnu.sparse[0].set_length(0);
+        sparse.set_cksum();
+        let long_name = format!("L - {}|5 -|", "a".repeat(2 * HEADERS_MAX_BYTES as usize));
+        let archive = [sparse.as_bytes().to_vec(), skiff_fuzz::tar(long_name.as_bytes())].concat();
+        let (sender, _pieces) = mpsc::channel(1);
+        let error = send_pieces(Box::new(io::Cursor::new(archive)), &sender).expect_err("rejected");
+        assert!(error.to_string().contains("a header exceeds"), "{error}");
+    }
 }

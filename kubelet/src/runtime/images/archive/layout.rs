@@ -1,6 +1,7 @@
 //! What the files of an image archive mean: pure, from names and documents to what has to be written,
 //! labelled and named.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde::Deserialize;
@@ -198,8 +199,15 @@ fn plan_docker(found: &Found, bytes: &[u8], stem: &str) -> Result<Vec<Step>, Lay
         return Err(LayoutError::Empty("manifest.json"));
     }
     let mut steps = Vec::new();
+    // Any number of images may name the same large configuration, so each is copied only once.
+    let mut configs = HashMap::new();
     for image in &images {
-        let config = docker_config(found, &image.config, &mut steps)?;
+        let config = match configs.entry(found.follow(&image.config)) {
+            Entry::Occupied(known) => Descriptor::clone(known.get()),
+            Entry::Vacant(new) => {
+                new.insert(docker_config(found, &image.config, &mut steps)?).clone()
+            }
+        };
         let layers: Result<Vec<_>, _> =
             image.layers.iter().map(|path| docker_layer(found, path)).collect();
         let document = Document {
@@ -282,6 +290,16 @@ mod tests {
 
     fn blob(digest: &str) -> Blob {
         Blob { digest: digest.into(), size: 1, gzipped: false }
+    }
+
+    #[test]
+    fn a_shared_configuration_is_copied_once() {
+        let mut found = Found::default();
+        let images = [r#"{"Config":"c.json","Layers":[]}"#; 3].join(",");
+        found.documents.insert("c.json".into(), b"{}".to_vec());
+        found.documents.insert("manifest.json".into(), format!("[{images}]").into_bytes());
+        let steps = words(plan(&found, "file"));
+        assert_eq!(steps.iter().filter(|step| *step == "write config").count(), 1, "{steps:?}");
     }
 
     #[test]
