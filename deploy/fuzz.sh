@@ -11,7 +11,7 @@ set -euo pipefail
 if [[ -n ${SKIFF_FUZZ_WRAPPER:-} ]]; then
     flags=()
     case " $* " in
-    *" --test "*)
+    *" --test "*" --extern skiff_fuzz="*)
         flags=(-Copt-level=1 -Coverflow-checks=on -Cpasses=sancov-module)
         flags+=(-Cllvm-args=-sanitizer-coverage-{level=3,inline-8bit-counters,pc-table,trace-compares})
         ;;
@@ -31,19 +31,18 @@ targets() {
 }
 
 # Builds the unit tests of every crate that has a target. Selecting the same crates for each target
-# keeps cargo's features, and so the build, the same.
+# keeps cargo's features, and so the build, the same. Prints cargo's JSON messages.
 build() {
     local packages
     mapfile -t packages < <(targets | sed -E 's|.* (\w+)/.*|--package=skiff-\1|; s/skiff-skiff/skiff/' | sort -u)
-    mkdir -p "$out"
     SKIFF_FUZZ_WRAPPER=1 RUSTC_WRAPPER=$root/deploy/fuzz.sh cargo test --locked --lib --no-run \
         --config profile.dev.package.bolero-libfuzzer.opt-level=1 \
-        --target-dir "$out/build" --message-format=json-render-diagnostics "${packages[@]}" >"$out/build.json"
+        --target-dir "$out/build" --message-format=json-render-diagnostics "${packages[@]}"
 }
 
 run() {
     local target=$1 crate=${2%%/*} dir=$out/$1 program
-    program=$(sed -nE "\|\"src_path\":\"[^\"]*/$crate/src/lib.rs\"|s/.*\"executable\":\"([^\"]+)\".*/\1/p" "$out/build.json")
+    program=$(sed -nE "\|\"src_path\":\"[^\"]*/$crate/src/lib.rs\"|s/.*\"executable\":\"([^\"]+)\".*/\1/p" <<<"$artifacts")
     mkdir -p "$dir/corpus" "$dir/crashes"
     local options=(
         "$dir/corpus" "-artifact_prefix=$dir/crashes/" "-max_total_time=$seconds"
@@ -72,7 +71,7 @@ if ((${#selected[@]} == 0 || $# > 2)) || [[ ! $seconds =~ ^[1-9][0-9]*$ ]]; then
     echo "usage: ./dev fuzz [TARGET|all [SECONDS]]. Without arguments, it lists the targets." >&2
     exit 2
 fi
-build
+artifacts=$(build)
 status=0
 for entry in "${selected[@]}"; do
     run "${entry%% *}" "${entry#* }" || status=1
