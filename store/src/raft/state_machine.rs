@@ -28,7 +28,7 @@ pub struct Machine {
     witness: bool,
 }
 
-pub type SnapshotOf = Snapshot<Term, MemberId, MemberNode, SnapshotFile>;
+pub type SnapshotOf = Snapshot<Term, MemberSet, SnapshotFile>;
 
 impl Machine {
     pub fn new(replica: Arc<Replica>, sole_voter: SoleVoter, witness: bool) -> Self {

@@ -39,8 +39,8 @@ pub type Term = <<TypeConfig as RaftTypeConfig>::LeaderId as RaftLeaderId>::Comm
 pub type LogId = openraft::LogId<Term>;
 pub type Vote = <TypeConfig as RaftTypeConfig>::Vote;
 pub type Entry = <TypeConfig as RaftTypeConfig>::Entry;
-pub type StoredMembership = openraft::StoredMembership<Term, MemberId, MemberNode>;
-pub type SnapshotMeta = openraft::SnapshotMeta<Term, MemberId, MemberNode>;
+pub type StoredMembership = openraft::StoredMembership<Term, MemberSet>;
+pub type SnapshotMeta = openraft::SnapshotMeta<Term, MemberSet>;
 pub type MemberSet = Membership<MemberId, MemberNode>;
 
 pub fn log_id(term: u64, index: u64) -> LogId {

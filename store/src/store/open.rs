@@ -120,6 +120,7 @@ impl Store {
                 changing: tokio::sync::Mutex::default(),
             });
             bootstrap(&inner).await?;
+            inner.raft.runtime_config().elect(true);
             leadership::refresh(&inner);
             if foreign_snapshot {
                 // Others would refuse it: it is of the cluster that this one came from.
@@ -342,9 +343,11 @@ async fn start_raft(
         // the same term, it would put other entries under ids that its followers know.
         enable_leader_restore: Some(false),
         // A member that comes back has what it missed soon.
-        backoff: "20ms 40ms 80ms ...400ms".into(),
-        // Turned on as soon as there is another member to hear or to wait for.
+        backoff: Some("20ms 40ms 80ms ...400ms".into()),
+        // The heartbeat timer is turned on as soon as there is another member.
         enable_tick: false,
+        // Turned on after `bootstrap`, or a sole voter would elect itself twice.
+        enable_elect: false,
         ..Default::default()
     };
     let raft_config = raft_config.validate().map_err(|error| OpenError::Raft(error.to_string()))?;
@@ -402,7 +405,7 @@ async fn bootstrap(inner: &Inner) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Raft's timers run only when there are others: alone, nothing ever wakes up.
+/// The heartbeat timer runs only when there are other members, so a single member never wakes up.
 async fn follow_ticks(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use skiff_store::raft::network::envelope::{Envelope, decode_answer};
 use skiff_store::raft::network::messages;
+use skiff_store::raft::types::Vote;
 use skiff_store::snapshot::SnapshotFile;
 use skiff_store::{CallError, Method, Receiver, Target, Transport};
 use tokio::sync::oneshot;
@@ -163,7 +164,7 @@ impl Network {
 fn asked_for_term(request: &Request) -> Option<u64> {
     let Request::Call(Method::Vote, body) = request else { return None };
     let (_, body) = Envelope::unwrap(body.clone()).ok()?;
-    let (request, pre) = messages::decode_vote_request(body).ok()?;
+    let (request, pre) = messages::decode_vote_request(body, Vote::new(0, 0)).ok()?;
     (!pre).then_some(request.vote.leader_id.term)
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -11,7 +11,7 @@ use crate::raft::types::*;
 use crate::wal::frame;
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type Appended = AppendEntriesResponse<TypeConfig>;
+type Appended = AppendResult<TypeConfig>;
 
 pub fn encode_append(request: Append) -> Bytes {
     let mut e = Encoder::with_capacity(256);
@@ -47,16 +47,13 @@ pub fn decode_append(body: Bytes) -> Result<Append, DecodeError> {
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
+/// Omits the log IDs that the leader knows from its request.
 pub fn encode_appended(response: &Appended) -> Bytes {
     let mut e = Encoder::default();
     match response {
-        AppendEntriesResponse::Success => e.u8(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            e.u8(1);
-            encode_log_id(&mut e, upto);
-        }
-        AppendEntriesResponse::Conflict => e.u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Ok(_) => e.u8(0),
+        Err(AppendError::Conflict { .. }) => e.u8(2),
+        Err(AppendError::HigherVote(vote)) => {
             e.u8(3);
             encode_vote(&mut e, vote);
         }
@@ -64,13 +61,17 @@ pub fn encode_appended(response: &Appended) -> Bytes {
     e.finish().into()
 }
 
-pub fn decode_appended(body: Bytes) -> Result<Appended, DecodeError> {
+/// `previous` is the request's `prev_log_id`, and `last` is the ID of its last entry, if it had any.
+pub fn decode_appended(
+    body: Bytes,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<Appended, DecodeError> {
     let mut d = Decoder::new("append entries answer", body);
-    Ok(match d.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(decode_log_id(&mut d)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(decode_vote(&mut d)?),
+    Ok(match (d.u8()?, previous) {
+        (0, _) => Ok(last.or(previous)),
+        (2, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+        (3, _) => Err(AppendError::HigherVote(decode_vote(&mut d)?)),
         _ => return Err(d.fault("unknown answer")),
     })
 }
@@ -81,15 +82,21 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>, pre: bool) -> Byte
     e.bool(pre);
     encode_vote(&mut e, &request.vote);
     encode_log_id(&mut e, &request.last_log_id);
-    e.bool(request.leadership_transfer);
+    e.bool(request.leadership_transfer_from.is_some());
     e.finish().into()
 }
 
-pub fn decode_vote_request(body: Bytes) -> Result<(VoteRequest<TypeConfig>, bool), DecodeError> {
+/// `own` is the receiver's vote. The message has only a flag for a leadership transfer. The leader that
+/// authorized it is the one of the term before the candidate's, since a term has at most one leader.
+pub fn decode_vote_request(
+    body: Bytes,
+    own: Vote,
+) -> Result<(VoteRequest<TypeConfig>, bool), DecodeError> {
     let mut d = Decoder::new("vote request", body);
     let pre = d.bool()?;
-    let mut request = VoteRequest::new(decode_vote(&mut d)?, decode_log_id(&mut d)?);
-    request.leadership_transfer = d.bool()?;
+    let mut request = VoteRequest::<TypeConfig>::new(decode_vote(&mut d)?, decode_log_id(&mut d)?);
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(request.vote.leader_id.term);
+    request.leadership_transfer_from = (d.bool()? && own.committed && is_next_term).then_some(own);
     d.end()?;
     Ok((request, pre))
 }
@@ -212,21 +219,44 @@ mod tests {
         };
         let back = decode_append(encode_append(request.clone())).unwrap();
         assert_eq!(format!("{back:?}"), format!("{request:?}"));
+        let (previous, last) = (log_id(6, 11), Some(log_id(6, 12)));
         let answers = [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(log_id(1, 2))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote()),
+            Ok(last),
+            Err(AppendError::Conflict { log_id: previous, hint: None }),
+            Err(AppendError::HigherVote(vote())),
         ];
         for answer in answers {
-            assert_eq!(decode_appended(encode_appended(&answer)), Ok(answer));
+            assert_eq!(decode_appended(encode_appended(&answer), Some(previous), last), Ok(answer));
+        }
+        // The bytes are those of the releases.
+        let heartbeat = decode_appended(Bytes::from_static(&[0]), Some(previous), None);
+        assert_eq!(heartbeat, Ok(Ok(Some(previous))));
+        assert!(decode_appended(Bytes::from_static(&[2]), Some(previous), None).unwrap().is_err());
+        assert!(decode_appended(Bytes::from_static(&[2]), None, None).is_err());
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_authorized_it() {
+        let leader = Vote::new_committed(7, 1);
+        let mut request = VoteRequest::new(Vote::new(8, 2), None);
+        let authorized = |request: &VoteRequest<TypeConfig>, own| {
+            let (decoded, _) =
+                decode_vote_request(encode_vote_request(request, false), own).unwrap();
+            decoded.leadership_transfer_from
+        };
+        assert_eq!(authorized(&request, leader), None);
+        request.leadership_transfer_from = Some(leader);
+        assert_eq!(authorized(&request, leader), Some(leader));
+        for other in [Vote::new_committed(6, 3), Vote::new_committed(8, 3), Vote::new(7, 3)] {
+            assert_eq!(authorized(&request, other), None);
         }
     }
 
     #[test]
     fn votes_transfers_and_snapshots_come_back() {
         let request = VoteRequest::new(vote(), Some(log_id(6, 11)));
-        assert_eq!(decode_vote_request(encode_vote_request(&request, true)), Ok((request, true)));
+        let decoded = decode_vote_request(encode_vote_request(&request, true), vote());
+        assert_eq!(decoded, Ok((request, true)));
         let voted = VoteResponse::new(vote(), None, true);
         assert_eq!(decode_voted(encode_voted(&voted)), Ok(voted));
         let transfer = TransferLeaderRequest::new(vote(), 9, Some(log_id(6, 11)));

@@ -11,7 +11,7 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::sync::watch;
@@ -183,9 +183,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = messages::encode_append(rpc);
-        self.call(&option, self.append, body, messages::decode_appended).await
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let (previous, last) = (rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
+        let decode = |answer| messages::decode_appended(answer, previous, last);
+        self.call(&option, self.append, messages::encode_append(rpc), decode).await
     }
 
     async fn vote(

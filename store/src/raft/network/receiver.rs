@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use openraft::storage::Snapshot;
 
 use super::envelope::{Envelope, Refusal, encode_answer};
@@ -129,7 +129,7 @@ impl Receiver {
             Method::AppendEntries | Method::Heartbeat => {
                 let request = messages::decode_append(body)?;
                 let answer = inner.raft.append_entries(request).await.map_err(unable)?;
-                if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+                if !matches!(answer, Err(AppendError::HigherVote(_))) {
                     inner.leadership.hear();
                 }
                 Ok(messages::encode_appended(&answer))
@@ -149,8 +149,9 @@ impl Receiver {
     }
 
     async fn vote(&self, from: MemberId, body: Bytes) -> Result<Bytes, Refusal> {
-        let (request, pre) = messages::decode_vote_request(body)?;
         let raft = &self.inner.raft;
+        let own = raft.server_metrics().borrow_watched().vote;
+        let (request, pre) = messages::decode_vote_request(body, own)?;
         let answer = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
         let answer = answer.map_err(unable)?;
         if !answer.vote_granted {
