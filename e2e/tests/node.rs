@@ -23,6 +23,7 @@ fn pods_start_run_and_finish() {
     run(&[
         ("volumes and init containers", volumes_and_init_containers),
         ("containers share localhost", containers_share_localhost),
+        ("containers may use huge pages", containers_may_use_huge_pages),
         ("exit codes and streams of exec", exit_codes_and_streams_of_exec),
         ("a command that is not there", a_command_that_is_not_there),
         ("a killed container comes back", a_killed_container_comes_back),
@@ -56,6 +57,20 @@ fn run(stories: &[Story]) {
     let failed: Vec<_> =
         stories.iter().filter(|(_, story)| fails(story)).map(|(name, _)| *name).collect();
     assert!(failed.is_empty(), "failed: {failed:?}");
+}
+
+/// skiff's allocator disables transparent huge pages with a flag that children inherit.
+fn containers_may_use_huge_pages(cluster: &Cluster) {
+    let container = "{name: c, image: 'skiff.local/demo-web:1', command: [cat, /proc/self/status]}";
+    cluster.apply(&pod("huge", &format!("restartPolicy: Never\ncontainers: [{container}]")));
+    cluster.wait_field(&["pod", "huge"], "{.status.phase}", "Succeeded", SOON);
+    let setting = |status: &str| {
+        status.lines().find(|line| line.starts_with("THP_enabled")).map(str::to_owned)
+    };
+    // This program links the allocator too, so the host's setting is that of its parent.
+    let parent = format!("/proc/{}/status", std::os::unix::process::parent_id());
+    let host = std::fs::read_to_string(parent).expect("the parent's status");
+    assert_eq!(setting(&cluster.skiff(&["logs", "huge"])), setting(&host));
 }
 
 fn volumes_and_init_containers(cluster: &Cluster) {

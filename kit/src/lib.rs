@@ -8,7 +8,7 @@ pub mod cork;
 pub mod graph;
 pub mod http;
 pub mod intern;
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "memory"))]
 pub mod memory;
 pub mod metrics;
 pub mod panics;

@@ -6,11 +6,20 @@
 //! cache's alone, which the kernel takes back first when memory is short; what is still needed is
 //! mapped again at its next use, without reading the disk.
 
-mod allocator;
-
+use std::cell::Cell;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use allocator::Allocator;
+/// The global allocator of the binary, and of the tests and benchmarks that measure memory.
+pub use mimalloc::MiMalloc as Allocator;
+
+/// Counts the calls of [`give_back`].
+static COLLECTIONS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// The value of [`COLLECTIONS`] when this thread last returned its free memory.
+    static COLLECTED: Cell<usize> = const { Cell::new(0) };
+}
 
 /// Lets go of the mapped code of program and libraries, and of the program's constants. Returns how
 /// much there is of it in all, in bytes.
@@ -49,16 +58,12 @@ fn unwritten(line: &str, program: &str) -> Option<(usize, usize)> {
     Some((number(from)?, number(to)?))
 }
 
-/// The runtime of a server or an agent. Call it before the process starts its first thread.
+/// The runtime of a server or an agent.
 pub fn server_runtime() -> io::Result<tokio::runtime::Runtime> {
     let workers = workers_for(std::thread::available_parallelism().map_or(1, usize::from));
-    configure_allocator(workers);
-    // A worker's first flush enables its cache. Threads for blocking calls never park, and get none.
-    allocator::request_flush();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers.into())
-        .on_thread_park(allocator::flush_if_requested)
-        .on_thread_stop(allocator::disable_cache)
+        .on_thread_park(collect_if_requested)
         .enable_all()
         .build()
 }
@@ -68,35 +73,32 @@ fn workers_for(cpus: usize) -> u8 {
     (cpus / 2).clamp(2, 16) as u8
 }
 
-/// Sets the allocator up for a server that is to stay small (mallopt(3)). To be called before the
-/// first thread: an arena is a thread's for good.
-fn configure_allocator(workers: u8) {
-    #[cfg(target_env = "gnu")]
-    for (setting, value) in [
-        // One for each worker. Each arena keeps free memory of its own.
-        (libc::M_ARENA_MAX, workers.into()),
-        // Larger buffers are mapped alone, and go back when they are freed. Left to itself the
-        // allocator raises this limit after the first such buffer, and the next one grows the heap.
-        (libc::M_MMAP_THRESHOLD, 256 << 10),
-        (libc::M_TRIM_THRESHOLD, 1 << 20),
-        // Small free pieces join their neighbours at once, so that whole pages become free.
-        (libc::M_MXFAST, 0),
-    ] {
-        // SAFETY: sets a number of the allocator's.
-        unsafe { libc::mallopt(setting, value) };
+/// Returns freed memory to the system, for when a load is over. The allocator does so by itself only
+/// while the program keeps allocating.
+///
+/// Each thread has a heap that only it can collect, so the runtime's other workers follow when they
+/// next become idle.
+pub fn give_back() {
+    COLLECTIONS.fetch_add(1, Ordering::Relaxed);
+    collect_if_requested();
+}
+
+fn collect_if_requested() {
+    let requested = COLLECTIONS.load(Ordering::Relaxed);
+    if COLLECTED.replace(requested) != requested {
+        mimalloc::collect(true);
     }
 }
 
-/// Gives freed memory back to the system. The allocator does so by itself only from the end of
-/// its heap, so that one small object there keeps all the pages before it. Takes about a
-/// millisecond for ten megabytes: for when a load is over.
-pub fn give_back() {
-    allocator::request_flush();
-    #[cfg(target_env = "gnu")]
-    // SAFETY: takes no pointers, and the allocator holds its own locks.
-    unsafe {
-        libc::malloc_trim(0);
-    }
+/// Restores the host's policy for transparent huge pages. Call it between fork and exec.
+///
+/// The allocator disables them for the process, because they would add megabytes to an idle server.
+/// Children inherit that setting, and it must not reach containers.
+pub fn allow_huge_pages() -> io::Result<()> {
+    let off: libc::c_ulong = 0;
+    // SAFETY: a system call without pointers. If a sandbox rejects it, it also rejected the allocator's.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, off, off, off, off) };
+    Ok(())
 }
 
 #[cfg(test)]

@@ -26,6 +26,9 @@ use skiff_proxy::{Config, Mode};
 
 const MOVES: u32 = 50;
 
+#[global_allocator]
+static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
+
 /// `moved`: this many endpoints of the first Service are other ones.
 fn changes(services: u32, endpoints: u32, moved: u32) -> Changes {
     let mut changes = Changes::default();

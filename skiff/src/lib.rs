@@ -36,8 +36,6 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::command::{Cli, Command};
 
-// Without optimization, the block cache is over twice as slow as the system allocator.
-#[cfg(not(debug_assertions))]
 #[global_allocator]
 static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
 

@@ -1,12 +1,13 @@
 //! Limits the allocations of the most frequent writes. Unlike times, they do not depend on the
 //! host's load. If a change needs more, measure it with `./dev bench compare create` first.
 
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 
 use bytes::Bytes;
 use serde_json::json;
 use skiff_client::{Patch, Target, WriteOptions};
+use skiff_kit::memory::Allocator;
 use skiff_proto::resource::PODS;
 
 use crate::access::with_tokens;
@@ -19,23 +20,23 @@ thread_local! {
 /// Counts per thread, which leaves out other tests and the store's own threads.
 struct Counting;
 
-// SAFETY: every call goes to the system allocator unchanged.
+// SAFETY: every call goes to the server's allocator unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller's guarantees are the same.
-        unsafe { System.alloc(layout) }
+        unsafe { Allocator.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller's guarantees are the same.
-        unsafe { System.dealloc(block, layout) }
+        unsafe { Allocator.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         // SAFETY: the caller's guarantees are the same.
-        unsafe { System.realloc(block, layout, size) }
+        unsafe { Allocator.realloc(block, layout, size) }
     }
 }
 

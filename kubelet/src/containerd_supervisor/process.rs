@@ -88,7 +88,10 @@ pub(super) fn find(pid_file: &Path, config_file: &Path) -> Option<Running> {
 
 pub(super) fn spawn(binary: &Path, config_file: &Path, log: &Path) -> io::Result<Running> {
     let log = open_log(log)?;
-    let child = Command::new(binary)
+    let mut command = Command::new(binary);
+    // SAFETY: the function makes one system call, and does not allocate.
+    unsafe { command.pre_exec(skiff_kit::memory::allow_huge_pages) };
+    let child = command
         .arg("--config")
         .arg(config_file)
         .stdin(Stdio::null())
