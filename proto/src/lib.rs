@@ -7,6 +7,8 @@ pub mod csi;
 pub mod duration;
 pub mod endpoints;
 pub mod field_validation;
+#[cfg(test)]
+mod fuzz;
 pub mod go_duration;
 pub mod int_or_string;
 pub mod json;
@@ -25,6 +27,7 @@ pub mod selector;
 pub mod static_pod;
 pub mod status;
 pub mod storage;
+mod thread_safe;
 pub mod time_zone;
 pub mod timestamp;
 pub mod vertical;

@@ -56,6 +56,8 @@ pub struct Registry {
     hooks: KindHooks,
 }
 
+skiff_proto::thread_safe!(Registry { config, storage, gate, egress, revoked, admission, hooks });
+
 impl Registry {
     pub fn new(
         config: Arc<Config>,

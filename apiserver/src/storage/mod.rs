@@ -63,6 +63,8 @@ pub struct Storage {
     shutdown: CancellationToken,
 }
 
+skiff_proto::thread_safe!(Storage { kv, hub, codec, catalog, event_lease, event_ttl, last_written, shutdown });
+
 impl Storage {
     /// Starts the watch cache and compaction.
     pub async fn start(

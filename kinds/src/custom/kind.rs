@@ -22,6 +22,8 @@ pub struct CustomKind {
     storage: usize,
 }
 
+skiff_proto::thread_safe!(CustomKind { resource, subresources, revision, definition, at, storage });
+
 impl CustomKind {
     /// The kinds of a definition's served versions, the preferred one first. None if no version
     /// is stored, as a definition that was not checked may have it.
