@@ -9,9 +9,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::host::Host;
-use crate::{TIMEOUT, eventually, images};
+use crate::{TIMEOUT, eventually, images, watch};
 
 const STOP: Duration = Duration::from_secs(60);
+/// An unoptimized server takes several times as long to start.
+const START_PAUSE: Duration = Duration::from_millis(250);
+/// After this time, `wait_field` reads the object and starts a new watch.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The project's root folder.
 pub fn root() -> PathBuf {
@@ -200,7 +204,7 @@ impl Cluster {
                 String::from_utf8_lossy(&found.stderr),
                 self.log()
             );
-            std::thread::sleep(Duration::from_millis(50));
+            std::thread::sleep(crate::pause_after(begin.elapsed()).max(START_PAUSE));
         }
     }
 
@@ -295,10 +299,26 @@ impl Cluster {
         args.extend(object);
         args.extend(["-o", &template]);
         eventually(&format!("{} {path} = {wanted}", object.join(" ")), limit, || {
+            if self.watch_field(object, path, wanted, limit.min(WATCH_TIMEOUT)) {
+                return Ok(());
+            }
             let found = self.try_skiff(&args);
             let text = String::from_utf8_lossy(&found.stdout).into_owned();
             if text == wanted { Ok(()) } else { Err(format!("it is {text:?}")) }
         });
+    }
+
+    /// True if a watch of one named object shows this value in time. A watch cannot show a field of
+    /// a list, nor the empty output for an object that does not exist.
+    fn watch_field(&self, object: &[&str], path: &str, wanted: &str, limit: Duration) -> bool {
+        let [kind, name, flags @ ..] = object else { return false };
+        if kind.starts_with('-') || name.starts_with('-') || wanted.is_empty() {
+            return false;
+        }
+        let mut command = self.command();
+        command.args(["get", kind, "--watch", &format!("--field-selector=metadata.name={name}")]);
+        command.args(flags).arg(format!("--output=jsonpath={path}{{\"\\n\"}}"));
+        watch::prints_line(&mut command, wanted, limit)
     }
 
     /// Waits until `skiff describe` says the words, and gives all that it said.

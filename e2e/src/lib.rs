@@ -14,6 +14,7 @@ pub mod programs;
 pub mod reboot;
 pub mod reservation;
 pub mod store;
+pub mod watch;
 
 use std::time::{Duration, Instant};
 
@@ -25,8 +26,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 /// threshold would then reject every pod.
 pub const EVICTION_HARD: &str = "nodefs.available<16Mi";
 
-const MIN_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_millis(250);
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Polls until `look` succeeds. Most polls start a process, so a long wait polls less often.
 pub fn eventually<T>(
@@ -39,7 +40,11 @@ pub fn eventually<T>(
         match look() {
             Ok(found) => return found,
             Err(why) if begin.elapsed() > limit => panic!("{what}: not within {limit:?}: {why}"),
-            Err(_) => std::thread::sleep((begin.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)),
+            Err(_) => std::thread::sleep(pause_after(begin.elapsed())),
         }
     }
+}
+
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 4).clamp(MIN_PAUSE, MAX_PAUSE)
 }

@@ -13,12 +13,12 @@ field() { k get "$1" -o "jsonpath=$2"; }
 
 # TEXT COMMAND...: waits two minutes until the command says this.
 says() {
-    local wanted=$1 found=
+    local wanted=$1 found= start=$SECONDS
     shift
-    for _ in $(seq 600); do
+    while [ $((SECONDS - start)) -lt 120 ]; do
         found=$("$@" 2>&1) || true
         [ "$found" != "$wanted" ] || return 0
-        sleep 0.2
+        if [ $((SECONDS - start)) -lt 3 ]; then sleep 0.3; else sleep 1; fi
     done
     echo "$*: it says ${found:-nothing}, not ${wanted:-nothing}" >&2
     return 1
