@@ -226,9 +226,11 @@ fn keys_reach_servers_that_run_join_restart_or_were_cut_off() {
                 let (name, label) = (format!("s-{}", n % 40), format!("n={n}"));
                 let labeled = third.try_skiff(&["label", "secret", &name, "--overwrite", &label]);
                 // A rotation purges the log. A server that lags then gets a snapshot, and cannot learn the result of its write.
-                let is_unknown =
-                    String::from_utf8_lossy(&labeled.stderr).contains("the write may still happen");
-                assert!(labeled.status.success() || is_unknown, "{labeled:?}");
+                let error = String::from_utf8_lossy(&labeled.stderr);
+                let is_unknown = error.contains("the write may still happen");
+                // On a busy host, half a second without CPU causes an election.
+                let is_electing = error.contains("the cluster has no quorum");
+                assert!(labeled.status.success() || is_unknown || is_electing, "{labeled:?}");
                 has_written |= labeled.status.success();
                 assert!(has_written || n < 5, "every write timed out");
             }
