@@ -18,7 +18,7 @@ COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": pe
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
     "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
-    "machines": machines.measure, "console": console.measure, "routes": routes.measure}
+    "machines": machines.measure, "console": console.measure, "routes": routes.measure, "etcdctl": peers.etcdctl}
 
 
 def main(verb: str = "all", *arguments: str) -> None:

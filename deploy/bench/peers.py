@@ -5,7 +5,9 @@ import io
 import itertools
 import json
 import os
+import re
 import shutil
+import sys
 import tarfile
 import tempfile
 import time
@@ -119,6 +121,26 @@ def clean_build() -> None:
         begin = time.monotonic()
         build("-p", "skiff", "--target-dir", target)
         print(f"Clean release build: {time.monotonic() - begin:.0f} s, {Path(target, 'release/skiff').stat().st_size / 1e6:.0f} MB")
+
+
+def etcdctl(load: str = "s") -> Figures:
+    """etcdctl's own performance check, which takes a minute, against three members of the store."""
+    peers = {f"m{number}": f"http://127.0.0.{number}:2380" for number in (1, 2, 3)}
+    cluster = ",".join(f"{name}={url}" for name, url in peers.items())
+    for name, peer in peers.items():
+        client = peer.replace(":2380", ":2379")
+        start(name, program("skiff"), "store", f"--name={name}", f"--data-dir={name}", f"--initial-cluster={cluster}",
+              f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
+              f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}")
+    wait_for("the store", lambda: succeeds(program("etcdctl"), "endpoint", "health"))
+    # It exits with 1 if one request was slow, which says more about the disk than about the store.
+    output = run("sh", "-c", '"$@" 2>&1 || true', "sh", program("etcdctl"), "check", "perf", "--load", load)
+    figures = {"Writes/s": r"PASS: Throughput is (\d+)", "Slowest request, s": r"Slowest request took (?:too long: )?([\d.]+)"}
+    for label, pattern in figures.items():
+        found = re.search(pattern, output)
+        if not found:
+            sys.exit(f"bench: etcdctl's check failed:\n{output[-2000:]}")
+        yield label, float(found[1])
 
 
 def store(*arguments: str) -> None:

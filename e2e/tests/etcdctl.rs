@@ -359,15 +359,3 @@ fn a_mirror_follows_and_data_fits() {
     let passed = from.ctl(&["check", "datascale", "--load", "s", "--auto-compact"]);
     assert!(passed.contains("PASS: Approximate system memory used : "), "{passed}");
 }
-
-/// etcdctl's own minute of load; `SKIFF_CHECK_PERF=m` (or l, xl) is a heavier one. Its verdict on the slowest request is
-/// one on the disk, which this machine may share.
-#[test]
-#[ignore = "needs an idle machine for a minute: run ./dev test --all"]
-fn performance_is_checked() {
-    let members = Members::start(3);
-    let load = std::env::var("SKIFF_CHECK_PERF").unwrap_or("s".into());
-    let (Ok(said) | Err(said)) = members.list[0].try_ctl(&["check", "perf", "--load", &load]);
-    assert!(said.contains("PASS: Throughput is "), "{said}");
-    println!("{said}");
-}
