@@ -183,7 +183,19 @@ fn value_at(live: &Value) -> Value {
 
 #[test]
 fn manifests_of_any_shape() {
-    for seed in 0..SEEDS {
+    apply_random_manifests(0..SEEDS / 5);
+}
+
+mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn manifests_of_any_shape() {
+        super::apply_random_manifests(super::SEEDS / 5..super::SEEDS);
+    }
+}
+
+fn apply_random_manifests(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         let mut random = Random::new(seed);
         let (manifest, live) = (likely(&mut random), likely(&mut random));
         let text = match random.below(3) {

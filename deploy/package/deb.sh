@@ -78,6 +78,8 @@ if [ "$architecture" = amd64 ] && [ -z "${SKIFF_DEB_COMPRESSION:-}" ]; then
     xz --x86 --lzma2=preset=6,dict=32MiB "$root/control.tar" "$root/data.tar"
     rm "$package"
     ar qcD "$package" "$root"/{debian-binary,control.tar.xz,data.tar.xz}
+elif [ "${SKIFF_DEB_COMPRESSION:-}" = none ]; then
+    dpkg-deb --root-owner-group -Znone --build "$root" "$package" >&2
 else
     dpkg-deb --root-owner-group -Zxz "-z${SKIFF_DEB_COMPRESSION:-6}" --build "$root" "$package" >&2
 fi

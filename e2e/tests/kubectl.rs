@@ -67,15 +67,19 @@ fn session_with_a_current_kubectl() {
     run_session(&Cluster::with_images("kubectl"), [kubectl::newest()]);
 }
 
-/// Debian's kubectl, and every version found that the two tests above do not run.
-#[test]
-#[ignore = "needs more kubectl versions: run ./dev test --all"]
-fn session_with_other_kubectl_versions() {
-    let mut found = kubectl::many();
-    let oldest = found.pop_first().expect("Debian's kubectl");
-    found.remove(&kubectl::on_path().0);
-    found.remove(&kubectl::newest().0);
-    run_session(&Cluster::with_images("kubectl"), [oldest].into_iter().chain(found));
+mod release_check {
+    use super::*;
+
+    /// Debian's kubectl, and every version found that the two tests above do not run.
+    #[test]
+    #[ignore = "needs more kubectl versions: run ./dev test --release-checks"]
+    fn session_with_other_kubectl_versions() {
+        let mut found = kubectl::many();
+        let oldest = found.pop_first().expect("Debian's kubectl");
+        found.remove(&kubectl::on_path().0);
+        found.remove(&kubectl::newest().0);
+        run_session(&Cluster::with_images("kubectl"), [oldest].into_iter().chain(found));
+    }
 }
 
 fn skiff_as_kubectl(cluster: &Cluster) -> (u32, PathBuf) {

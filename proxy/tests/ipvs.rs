@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Instant;
 
 use serde_json::json;
 use skiff_client::testing::FakeApi;
@@ -20,53 +21,35 @@ use crate::ways::{
     no_request_is_lost_while_endpoints_change, the_node_can_be_an_endpoint,
 };
 
-type Part = (&'static str, fn(Mode));
+type Scenario = (&'static str, fn(Mode));
 
-/// Runs the scenarios in one virtual machine, because it is slow to boot.
-fn with_ipvs(scenarios: &[Part]) {
+const SCENARIOS: [Scenario; 10] = [
+    ("traces over IPv4", the_tracer_and_the_kernel_agree),
+    ("traces over IPv6", they_agree_over_ipv6),
+    ("Services over IPv4", every_way_to_a_service),
+    ("Services over IPv6", every_way_over_ipv6),
+    ("the node as an endpoint", the_node_can_be_an_endpoint),
+    ("connection counters", connections_are_counted),
+    ("endpoint changes under load", no_request_is_lost_while_endpoints_change),
+    ("removal and cleanup", endpoints_change_and_nothing_stays),
+    ("policies for Services", services_lead_to_pods_under_policies),
+    ("policies for DNS and ingress", egress_policies_cover_dns_and_ingress),
+];
+
+/// The scenarios share one virtual machine, because it is slow to boot.
+#[test]
+#[ignore = "needs QEMU: run ./dev test --all"]
+fn scenarios() {
     if !rerun::is_child() && !Path::new("/sys/module/ip_vs").exists() {
         let vm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vm/run.sh");
         return rerun::assert_passes(&mut rerun::command(&[vm]));
     }
-    for (name, scenario) in scenarios {
-        eprintln!("scenario: {name}");
+    for (name, scenario) in SCENARIOS {
+        let start = Instant::now();
+        eprintln!("{name}: started");
         scenario(Mode::Ipvs);
+        eprintln!("{name}: passed in {:.0?}", start.elapsed());
     }
-}
-
-#[test]
-#[ignore = "needs QEMU: run ./dev test --all"]
-fn traces_match_the_kernel() {
-    with_ipvs(&[("IPv4", the_tracer_and_the_kernel_agree), ("IPv6", they_agree_over_ipv6)]);
-}
-
-#[test]
-#[ignore = "needs QEMU: run ./dev test --all"]
-fn services_are_reachable() {
-    with_ipvs(&[
-        ("IPv4", every_way_to_a_service),
-        ("IPv6", every_way_over_ipv6),
-        ("the node as an endpoint", the_node_can_be_an_endpoint),
-        ("connection counters", connections_are_counted),
-    ]);
-}
-
-#[test]
-#[ignore = "needs QEMU: run ./dev test --all"]
-fn endpoints_change() {
-    with_ipvs(&[
-        ("under load", no_request_is_lost_while_endpoints_change),
-        ("removal and cleanup", endpoints_change_and_nothing_stays),
-    ]);
-}
-
-#[test]
-#[ignore = "needs QEMU: run ./dev test --all"]
-fn policies_apply() {
-    with_ipvs(&[
-        ("Services", services_lead_to_pods_under_policies),
-        ("DNS and ingress", egress_policies_cover_dns_and_ingress),
-    ]);
 }
 
 fn endpoints_change_and_nothing_stays(mode: Mode) {

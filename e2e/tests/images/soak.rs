@@ -9,8 +9,6 @@ use skiff_e2e::images::{WEB_1, WEB_2};
 
 use super::{Registry, app, list, run_pod};
 
-/// Each takes 6 MiB with its unpacked layer, so together they are three times the disk.
-const IMAGES: usize = 200;
 const DISK_SIZE: &str = "size=400m";
 
 /// A tmpfs. Its parent directory is removed with it, because that fails while it is mounted.
@@ -34,13 +32,27 @@ impl Drop for SmallDisk {
 }
 
 #[test]
-#[ignore = "rolls out 200 images, which takes minutes: run ./dev test --all"]
-fn a_small_disk_survives_200_rollouts() {
+#[ignore = "long: run ./dev test --all"]
+fn a_small_disk_survives_40_rollouts() {
+    roll_out(40, 240);
+}
+
+mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn a_small_disk_survives_200_rollouts() {
+        super::roll_out(200, 0);
+    }
+}
+
+/// Each image takes 6 MiB with its unpacked layer, so together they take more than the free space.
+fn roll_out(count: usize, used_mebibytes: usize) {
     // The disk fills faster than images reach the default minimum age.
     let flags = ["--minimum-image-ttl-duration", "0s", "--eviction-hard", "nodefs.available<10%"];
     let mut disk = None;
     let cluster = Cluster::start_in("image-soak", &flags, |dir| {
         disk = Some(SmallDisk::mount(dir.join("data")));
+        std::fs::write(dir.join("data/ballast"), vec![0; used_mebibytes << 20]).expect("a file");
     });
     let _registry = Registry::start(&cluster);
     cluster.import_images();
@@ -49,7 +61,7 @@ fn a_small_disk_survives_200_rollouts() {
     let identity = "jsonpath={.status.phase} {.status.containerStatuses[0].containerID}";
     let before = cluster.skiff(&["get", "pod", "steady", "-o", identity]);
 
-    for number in 1..=IMAGES {
+    for number in 1..=count {
         let containers = json!([{"name": "c", "image": app(number)}]);
         let deployment = json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "app"},
@@ -68,8 +80,8 @@ fn a_small_disk_survives_200_rollouts() {
         assert!(!reasons.split(' ').any(|found| found == reason), "an Event {reason}");
     }
     let images = list(&cluster);
-    assert!(images.len() < IMAGES / 2, "{images:?}");
-    let in_use = [0, IMAGES].map(|number| format!("{} no yes", app(number)));
+    assert!(images.len() < count / 2, "{images:?}");
+    let in_use = [0, count].map(|number| format!("{} no yes", app(number)));
     for row in in_use.into_iter().chain([WEB_1, WEB_2].map(|name| format!("{name} yes no"))) {
         assert!(images.contains(&row), "{row} is not in {images:?}");
     }

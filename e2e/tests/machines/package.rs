@@ -10,6 +10,7 @@ use skiff_e2e::eventually;
 use skiff_e2e::store::lan::Lan;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
+const MAINTAINER: &str = "skiff tests <tests@skiff.test>";
 /// The disk of a build machine is often nearly full.
 const EVICTION: &str = skiff_e2e::EVICTION_HARD;
 
@@ -53,19 +54,18 @@ impl Hosts {
     }
 
     /// Runs a script of `deploy/package`, and copies its artifact to every host.
-    fn build(&self, script: &str, version: &str) -> PathBuf {
+    fn build(&self, script: &str, version: &str) {
         let mut command = Command::new(root().join("deploy/package").join(script));
         command.arg(self.dir.path().join("skiff")).arg(self.dir.path()).envs([
             ("SKIFF_VERSION", version),
-            ("SKIFF_MAINTAINER", "skiff tests <tests@skiff.test>"),
-            ("SKIFF_DEB_COMPRESSION", "0"),
+            ("SKIFF_MAINTAINER", MAINTAINER),
+            ("SKIFF_DEB_COMPRESSION", "none"),
             ("SKIFF_IMAGE_COMPRESSION", "1"),
         ]);
         let artifact = PathBuf::from(run(&mut command).trim());
         for host in &self.hosts {
             self.copy(&artifact, host);
         }
-        artifact
     }
 }
 
@@ -95,12 +95,35 @@ fn assert_nothing_is_left(host: &Booted) {
     assert_eq!(left, "", "on {}", host.name);
 }
 
+fn lint_package_of(program: &Path) {
+    let dir = folder();
+    let stripped = dir.path().join("skiff");
+    run(Command::new("strip").arg(program).arg("-o").arg(&stripped));
+    let mut pack = Command::new(root().join("deploy/package/deb.sh"));
+    pack.env("SKIFF_MAINTAINER", MAINTAINER).arg(stripped).arg(dir.path());
+    let package = run(&mut pack);
+    run(Command::new("lintian").args(["--allow-root", "--fail-on", "error", package.trim()]));
+}
+
+/// A small program stands in for skiff, which takes minutes to compress and lint.
+#[test]
+fn lintian_accepts_the_packaging() {
+    lint_package_of(Path::new("/bin/true"));
+}
+
+mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn lintian_accepts_the_package() {
+        super::lint_package_of(&super::binary());
+    }
+}
+
 #[test]
 fn the_package_installs_upgrades_and_purges() {
     let lab = Hosts::new(&["server", "agent"]);
     let [server, agent] = &lab.hosts[..] else { panic!("two hosts") };
-    let package = lab.build("deb.sh", "1.0");
-    run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).arg(package));
+    lab.build("deb.sh", "1.0");
     lab.build("deb.sh", "1.1");
 
     let output = apt(server, "install /opt/skiff_1.0_*.deb");

@@ -8,7 +8,7 @@
 set -euo pipefail
 
 programs=(nft iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore ip bridge sysctl)
-cache=${SKIFF_VM_CACHE:-${TMPDIR:-/tmp}/skiff-vm}
+cache=${SKIFF_VM_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/skiff/vm}
 image=linux-image-cloud-amd64
 
 kernel() { # downloads and unpacks the kernel once

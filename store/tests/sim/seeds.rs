@@ -12,7 +12,7 @@ use super::run;
 
 /// The default tests cover the seeds before this one.
 const FIRST_SWEEP_SEED: u64 = 13;
-const SWEEP_SEEDS: u64 = 36;
+const SWEEP_SEEDS: u64 = 8;
 
 pub fn number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -106,12 +106,14 @@ fn sweep(shard: u64, shards: u64) {
     (first..first + count).filter(|seed| seed % shards == shard).for_each(passes_the_checker);
 }
 
-cases!(long sweep:
-    shard_0(0, 18), shard_1(1, 18), shard_2(2, 18), shard_3(3, 18), shard_4(4, 18), shard_5(5, 18),
-    shard_6(6, 18), shard_7(7, 18), shard_8(8, 18), shard_9(9, 18), shard_10(10, 18),
-    shard_11(11, 18), shard_12(12, 18), shard_13(13, 18), shard_14(14, 18), shard_15(15, 18),
-    shard_16(16, 18), shard_17(17, 18),
-);
+cases!(long sweep: shard_0(0, 4), shard_1(1, 4), shard_2(2, 4), shard_3(3, 4));
+
+/// The seeds after those of `sweep`.
+fn release_check(seeds: std::ops::RangeInclusive<u64>) {
+    seeds.for_each(passes_the_checker);
+}
+
+cases!(long release_check: to_27(21..=27), to_34(28..=34), to_41(35..=41), to_48(42..=48));
 
 /// A harness that finds nothing proves nothing: each fault has to be found in so many seeds.
 fn finds(bug: Bug, seeds: u64) {
