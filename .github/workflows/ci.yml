@@ -17,7 +17,7 @@ jobs:
     container:
       image: debian:12
       options: --privileged --init --cgroupns=host
-      volumes: [/tmp, /var/lib/skiff, "/lib/modules:/lib/modules:ro"]
+      volumes: [/tmp, "/lib/modules:/lib/modules:ro"]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v4
