@@ -90,8 +90,11 @@ chmod +x "$root/init"
 (cd "$root" && find . | cpio -o -H newc --quiet) > "$root.cpio"
 # A host may offer KVM within a machine of its own, where a guest then hangs: so it is not taken unasked.
 accel=${SKIFF_VM_ACCEL:-tcg}
+# The newest CPU's five-level paging, vector and string instructions are slow to emulate.
+cpu=Nehalem
+[ "$accel" = tcg ] || cpu=max
 # no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
-timeout 1740 "$qemu" -machine q35,accel="$accel" -cpu max -m 1024 -smp 2 -nographic -no-reboot -nic none \
+timeout 1740 "$qemu" -machine q35,accel="$accel" -cpu "$cpu" -m 1024 -smp 2 -nographic -no-reboot -nic none \
     -kernel "$cache/kernel/boot/vmlinuz-$version" -initrd "$root.cpio" \
-    -append "console=ttyS0 quiet panic=-1 no_timer_check" < /dev/null | tee "$root/output"
+    -append "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off init_on_alloc=0" < /dev/null | tee "$root/output"
 grep -q "^ended with 0" "$root/output"
