@@ -63,7 +63,16 @@ pub struct Storage {
     shutdown: CancellationToken,
 }
 
-skiff_proto::thread_safe!(Storage { kv, hub, codec, catalog, event_lease, event_ttl, last_written, shutdown });
+skiff_proto::thread_safe!(Storage {
+    kv,
+    hub,
+    codec,
+    catalog,
+    event_lease,
+    event_ttl,
+    last_written,
+    shutdown
+});
 
 impl Storage {
     /// Starts the watch cache and compaction.

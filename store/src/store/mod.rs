@@ -129,7 +129,24 @@ pub(crate) struct Inner {
     pub changing: tokio::sync::Mutex<()>,
 }
 
-skiff_proto::thread_safe!(Inner { config, identity, replica, raft, wal, disk, sole_voter, network, leadership, reads, proposer, removed, lease_clock, lease_term, started, changing });
+skiff_proto::thread_safe!(Inner {
+    config,
+    identity,
+    replica,
+    raft,
+    wal,
+    disk,
+    sole_voter,
+    network,
+    leadership,
+    reads,
+    proposer,
+    removed,
+    lease_clock,
+    lease_term,
+    started,
+    changing
+});
 
 impl Inner {
     /// What this member says of itself.

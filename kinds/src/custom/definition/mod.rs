@@ -47,7 +47,14 @@ pub struct Definition {
     pub built_in: Option<&'static GatewayKind>,
 }
 
-skiff_proto::thread_safe!(Definition { name, names, versions, established, conversion_webhook, built_in });
+skiff_proto::thread_safe!(Definition {
+    name,
+    names,
+    versions,
+    established,
+    conversion_webhook,
+    built_in
+});
 
 impl Definition {
     /// A definition from its object, decoded and with its defaults.
