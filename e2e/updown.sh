@@ -65,6 +65,10 @@ init() {
     local cgroups tree type options link
     [ $$ -eq 1 ] || fail "--init runs only in the namespaces of a scenario"
     mount --bind "$work/binary" "$SKIFF_BIN"
+    # The mount table would still list those of a cluster on the machine. This namespace has private copies of them.
+    awk '$5 ~ "^/(run|var/lib)/skiff" { print $5 }' /proc/self/mountinfo | sort -r | while read -r tree; do
+        umount --lazy --no-mtab "$tree" 2>/dev/null || true
+    done
     mount --bind "$work/lib" /var/lib
     mount --bind "$work/log" /var/log
     mount -t tmpfs tmpfs /run
