@@ -286,8 +286,8 @@ remove_pod_logs() {
     done
 }
 
-# `skiff cleanup` removes the run directory and skiff's network rules, and with --data the logs and kubeconfig, whoever
-# created them. Where they are not this cluster's, it gets an empty network namespace and paths that do not exist.
+# `skiff cleanup` removes the run directory and skiff's network rules, and with --data the logs and kubeconfig, even if
+# another cluster created them. In that case it gets an empty network namespace and paths that do not exist.
 clean_up() { # FLAGS
     local command=("$bin" cleanup --run-dir "$run")
     owns_runtime || command=(unshare --net "$bin" cleanup --run-dir /run/skiff-dev)

@@ -2,7 +2,7 @@
 
 /// `cases!(check: first(1), second(2))` defines the tests `check::first` and `check::second`, which
 /// call `check` with those arguments. Use `async check` for an async function, and `long check` for
-/// tests that only `./dev test --all` runs.
+/// tests that only `./dev test --all` or, if it is named `release_check`, `--release-checks` runs.
 macro_rules! cases {
     (async $check:ident: $($name:ident $arguments:tt),+ $(,)?) => {
         cases!(@module $check $(
@@ -13,7 +13,7 @@ macro_rules! cases {
     (long $check:ident: $($name:ident $arguments:tt),+ $(,)?) => {
         cases!(@module $check $(
             #[test]
-            #[ignore = "long: run ./dev test --all"]
+            #[ignore = "long: run ./dev test --all or --release-checks"]
             fn $name() { $check $arguments }
         )+);
     };
