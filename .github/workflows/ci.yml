@@ -22,7 +22,7 @@ jobs:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # deploy/programs.sh installs Helm, kubectl and Traefik with micromamba.
+      # deploy/programs.sh installs Helm, kubectl, Traefik and MinIO with micromamba.
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none

@@ -1,0 +1,7 @@
+//! Snapshots of the cluster and backups of its volumes, in a directory or an S3 bucket.
+
+#![allow(clippy::result_large_err)]
+
+pub mod sealed;
+pub mod status;
+pub mod target;
