@@ -44,7 +44,7 @@ LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-pl
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
 CLIENT_CRATES = {"cel", "cli", "client", "console", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
-PLATFORM_FILES = {"cli/src/platform/unix.rs", "kit/src/memory.rs"}
+PLATFORM_FILES = {"cli/src/platform/unix.rs", "kit/src/memory.rs", "kit/src/clock/timerfd.rs"}
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 
 
@@ -86,9 +86,9 @@ def code(path):
     return [(n, re.sub(r"//.*", "", line)) for n, line in enumerate(text.splitlines(), 1)]
 
 
-def layers():
-    """The layer of each module of the API server, from the table in its README. 0 is the top."""
-    section = (ROOT / "apiserver/README.md").read_text().split("## Modules", 1)[1].split("\n## ", 1)[0]
+def layers(crate):
+    """The layer of each module of a crate, from the table in its README. 0 is the top."""
+    section = (ROOT / crate / "README.md").read_text().split("## Modules", 1)[1].split("\n## ", 1)[0]
     rows = re.findall(r"^\|\s*(`[^|]*)\|", section, re.M)
     return {name: layer for layer, row in enumerate(rows) for name in re.findall(r"`(\w+)`", row)}
 
@@ -102,18 +102,18 @@ def imports(path):
         yield from [one] if one else re.findall(r"(?:^|,)\s*(\w+)", group)
 
 
-def layering():
-    source, layer = ROOT / "apiserver/src", layers()
+def layering(crate):
+    source, layer = ROOT / crate / "src", layers(crate)
     for path in source.rglob("*.rs"):
         module = path.relative_to(source).parts[0].removesuffix(".rs")
         if module == "lib" or path.stem == "tests":
             continue
         if module not in layer:
-            yield f"apiserver/README.md: the table of modules lacks `{module}`"
+            yield f"{crate}/README.md: the table of modules lacks `{module}`"
             continue
         for used in set(imports(path)) - {module}:
             if layer.get(used, -1) <= layer[module]:
-                yield f"{path.relative_to(ROOT)}: `{used}` is not below `{module}` in apiserver/README.md"
+                yield f"{path.relative_to(ROOT)}: `{used}` is not below `{module}` in {crate}/README.md"
 
 
 def is_pure(path):
@@ -199,7 +199,7 @@ def origin():
 def main():
     packages = metadata("--no-deps")["packages"]
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
-    faults = {*arrows(packages), *layering(), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
+    faults = {*arrows(packages), *layering("apiserver"), *layering("cluster"), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     faults |= {*client_dependencies(), *client_sources(sources)}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)

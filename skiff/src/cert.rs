@@ -14,6 +14,7 @@ use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
 use skiff_client::grpc::{channel, dialer};
+use skiff_cluster::certificates::ADMIN;
 use skiff_kit::pki::signing::key_hash;
 use skiff_kit::pki::{self, expires_at, renew_at};
 use skiff_kit::tls::peer;
@@ -25,7 +26,6 @@ use skiff_proto::grpc::join::{ChangeAuthoritiesRequest, RevokeRequest};
 
 use crate::claims;
 use crate::config::DATA_DIR;
-use crate::server::ADMIN;
 
 /// Below the data folder: of a server, and of an agent.
 const FOLDERS: [&str; 2] = ["tls", "agent"];

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use skiff_cli::out::print;
+use skiff_cluster::join::{explain, place, towards};
+use skiff_proto::model::TUNNEL_PORT;
 use skiff_proxy::firewall::Port;
 
-use crate::agent::join::explain;
-use crate::agent::{place, towards};
 use crate::config::groups::{FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};
+use crate::config::ports::Listener;
 use crate::config::{DATA_DIR, ServerArgs, ServerConfig};
 use crate::server::{firewall, network};
 
@@ -50,30 +51,24 @@ enum Finding {
 }
 
 /// The ports that must be free, each with its purpose and flag.
-fn listening_ports(config: &ServerConfig) -> Vec<(u16, &'static str)> {
-    let store = config.datastore.is_none().then_some(&config.store_client);
-    let ports = [
-        ("apiserver", Some(&config.api), "API; --https-listen-port"),
-        ("store", store, "store; --store-listen-port"),
-        ("kubelet", Some(&config.kubelet), "kubelet; --kubelet-port"),
-        ("ingress", config.ingress.first(), "ingress; --ingress-http-port"),
-        ("ingress", config.ingress_tls.first(), "ingress; --ingress-https-port"),
-    ];
-    let enabled = ports.into_iter().filter(|(component, ..)| config.enabled(component));
-    enabled.filter_map(|(_, address, purpose)| Some((address?.port(), purpose))).collect()
+fn listening_ports(config: &ServerConfig) -> Vec<(u16, String)> {
+    let describe = |listener: Listener| {
+        let purpose = if listener.component == "apiserver" { "API" } else { listener.component };
+        (listener.address.port(), format!("{purpose}; {}", listener.flag))
+    };
+    let mut ports: Vec<_> = config.own_listeners().into_iter().map(describe).collect();
+    ports.dedup();
+    ports
 }
 
 /// The ports that other hosts connect to.
 fn external_ports(config: &ServerConfig) -> Vec<Port> {
     let tcp = |number, purpose| Port { number, last: None, protocol: "tcp", purpose };
-    let mut ports = vec![
-        tcp(config.api.port(), "API, on servers"),
-        tcp(config.store_peer.port(), "store, between servers"),
-        tcp(config.kubelet.port(), "kubelet, between servers"),
-        Port { number: 8472, last: None, protocol: "udp", purpose: "pod network" },
-    ];
-    let ingress = config.ingress.first().into_iter().chain(config.ingress_tls.first());
-    ports.extend(ingress.map(|address| tcp(address.port(), "ingress")));
+    let remote = |listener: Listener| Some(tcp(listener.address.port(), listener.remote_use?));
+    let mut ports: Vec<_> = config.listeners().into_iter().filter_map(remote).collect();
+    ports.dedup_by_key(|port| port.number);
+    let after_kubelet = ports.iter().take_while(|port| port.purpose != "ingress").count();
+    ports.insert(after_kubelet, Port { protocol: "udp", ..tcp(TUNNEL_PORT, "pod network") });
     if !config.load_balancer_pool.is_empty() {
         let (first, last) = skiff_proto::model::gateway::TARGET_PORTS.into_inner();
         let range = Port { last: Some(last), ..tcp(first, "Gateways") };
@@ -117,7 +112,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<i32> {
     findings.extend(flags.server.iter().map(|url| way(url)));
     if !args.skip_ports {
         let ports = config.iter().flat_map(listening_ports);
-        findings.extend(ports.map(|(port, what)| free(port, what)));
+        findings.extend(ports.map(|(port, what)| free(port, &what)));
     }
     let mut missing = 0;
     for finding in &findings {

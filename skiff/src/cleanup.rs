@@ -3,9 +3,12 @@
 
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
+use futures_util::future::join_all;
+use skiff_kubelet::ports::Runtime as _;
 use skiff_kubelet::{containerd_supervisor, volume};
 
 use crate::claims::Claims;
@@ -34,7 +37,7 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     let mut cleaning = Cleaning::default();
     // A part that was left out has nothing here: its rules, if there are any, are another server's.
     if config.enabled("kubelet") {
-        let removed = pods(&config).await;
+        let removed = pods(&config, Duration::ZERO).await;
         cleaning.step("containers, pod networks, volumes, cgroups", || removed);
     }
     if config.enabled("proxy") {
@@ -75,34 +78,6 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     Ok(i32::from(cleaning.failed))
 }
 
-/// Takes away what parts have left that were here before and are left out now. Nobody would keep it up to date: an old
-/// network policy would hold for whoever gets its pods' addresses, and no add-on could have the DNS address.
-pub fn left_out(config: &ServerConfig, claims: &Claims) {
-    // A control plane alone may not even have the right to look.
-    let is_left_out = |part: &str| {
-        config.enabled("kubelet") && !config.enabled(part) && claims.is_nobody_elses(part)
-    };
-    let removed = |part: &str, outcome: anyhow::Result<bool>| match outcome {
-        Ok(true) => {
-            tracing::info!(component = part, "removed the leftover rules of a disabled component")
-        }
-        Ok(false) => {}
-        Err(why) => tracing::warn!(
-            component = part,
-            "cannot remove the leftover rules of a disabled component: {why:#}"
-        ),
-    };
-    if is_left_out("proxy") {
-        removed("proxy", skiff_proxy::cleanup().map_err(Into::into));
-    }
-    if is_left_out("network-policy") {
-        removed("network-policy", skiff_proxy::policy::cleanup().map_err(Into::into));
-    }
-    if is_left_out("dns") {
-        removed("dns", skiff_dns::host::remove_left().map_err(Into::into));
-    }
-}
-
 /// What has been done so far, and told.
 #[derive(Default)]
 struct Cleaning {
@@ -135,7 +110,8 @@ fn say(line: std::fmt::Arguments<'_>) {
 }
 
 /// Needs containerd: one that is gone is started for the time of the cleaning.
-async fn pods(config: &ServerConfig) -> anyhow::Result<()> {
+/// Running containers first get their stop signal, and `grace` to exit.
+pub async fn pods(config: &ServerConfig, grace: Duration) -> anyhow::Result<()> {
     let own = containerd_supervisor::Config::new(
         config.data_dir.join("containerd"),
         config.run_dir.join("containerd"),
@@ -149,6 +125,12 @@ async fn pods(config: &ServerConfig) -> anyhow::Result<()> {
     };
     let address = config.containerd_address.clone().unwrap_or_else(|| own.socket());
     let runtime = Arc::new(parts::connect_containerd(config, &address).await?);
+    if !grace.is_zero() {
+        let (_, containers) = runtime.state().await?;
+        // A container that fails to stop is killed or reported below.
+        join_all(containers.iter().map(|container| runtime.stop_container(&container.id, grace)))
+            .await;
+    }
     let cni = Arc::new(skiff_kubelet::network::Cni::new(parts::network_config(config)));
     let removed =
         skiff_kubelet::remove_everything(runtime, cni, &parts::kubelet_config(config)).await;

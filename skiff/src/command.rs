@@ -37,7 +37,7 @@ pub enum Command {
     /// List, rotate and revoke certificates, and rotate the CA
     Cert(crate::cert::CertArgs),
     /// Encrypt Secrets at rest, and rotate the key
-    SecretsEncrypt(crate::encryption::command::SecretsEncryptArgs),
+    SecretsEncrypt(crate::secrets_encrypt::SecretsEncryptArgs),
     /// Manage this node's images, and import images on any node
     Image(crate::image::ImageArgs),
     /// Check that this host meets the requirements, and suggest fixes

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Context;
 use skiff_client::grpc::Server;
 use skiff_client::kubeconfig::{Kubeconfig, KubeconfigError};
+use skiff_cluster::certificates::Identities;
 
 use crate::claims::Claims;
 use crate::config::ServerConfig;
-use crate::server::Identities;
 
 /// No kernel event tells of free space.
 const RETRY: Duration = Duration::from_secs(10);

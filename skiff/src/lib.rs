@@ -5,11 +5,9 @@ mod cert;
 mod check;
 mod claims;
 mod cleanup;
-mod clock;
 mod command;
 mod config;
 mod demo;
-mod encryption;
 mod health;
 mod help;
 mod image;
@@ -20,6 +18,7 @@ mod port;
 #[cfg(test)]
 mod released;
 mod roles;
+mod secrets_encrypt;
 mod server;
 mod simulate;
 mod snapshot;
@@ -104,7 +103,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Status(args) => status::run(&cli.global, &args).await,
         Command::Member(args) => member::run(args).await,
         Command::Cert(args) => cert::run(&cli.global, args).await,
-        Command::SecretsEncrypt(args) => encryption::command::run(args).await,
+        Command::SecretsEncrypt(args) => secrets_encrypt::run(args).await,
         Command::Image(args) => image::run(&cli.global, args).await,
         Command::Check(args) => check::run(&args),
         Command::Cleanup(args) => cleanup::run(&args).await,

@@ -14,8 +14,7 @@ use nix::unistd::Pid;
 use tokio::net::TcpListener;
 
 use crate::claims::process;
-use crate::config::ServerConfig;
-use crate::server::parts::cgroup_root;
+use crate::config::{ServerConfig, cgroup_root};
 
 /// A container that has ended lets go of its port; one that was just starting is ended once more.
 const FREE_WITHIN: Duration = Duration::from_secs(10);

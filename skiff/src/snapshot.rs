@@ -7,19 +7,19 @@
 mod encryption_keys;
 mod sealed;
 
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use skiff_cli::out::print;
+use skiff_cluster::encryption::files::KeyDirectory;
+use skiff_cluster::restore;
 use skiff_proto::Timestamp;
 use skiff_store::remote::{Saved, save};
 use skiff_store::snapshot::{Kept, backup::is_bare};
-use skiff_store::{Config, InitialMember, RestoreOptions, SnapshotStatus, Store};
+use skiff_store::{Config, InitialMember, SnapshotStatus, Store};
 
-use crate::encryption::files::KeyDirectory;
 use crate::store_client::StoreClientArgs;
 
 const DATA_DIR: &str = "/var/lib/skiff";
@@ -72,7 +72,8 @@ struct RestoreArgs {
     /// Comma-separated members of the new cluster [default: only this member]
     #[arg(long, value_delimiter = ',', value_name = "NAME=URL")]
     initial_cluster: Vec<String>,
-    /// Token that distinguishes the new cluster from the old one
+    /// With several members, a token that no earlier cluster has used. A single member gets a random
+    /// cluster ID
     #[arg(long, default_value = "skiff", value_name = "TOKEN")]
     initial_cluster_token: String,
     /// Comma-separated URLs at which other members reach this one
@@ -84,7 +85,7 @@ struct RestoreArgs {
     )]
     initial_advertise_peer_urls: Vec<String>,
     /// Advance the revision by this much, past any that clients saw after the snapshot [default:
-    /// 1000000000, or 0 with --store-only]
+    /// past those of all earlier restores and at least 1000000000, or 0 with --store-only]
     #[arg(long, value_name = "NUMBER")]
     bump_revision: Option<u64>,
     /// With --store-only, mark earlier revisions as compacted so that watchers list again. A full
@@ -271,28 +272,22 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
                 store_dir.display()
             );
         }
-        if store_dir.exists() || tls.exists() {
-            bail!(
-                "{} already contains a cluster: stop skiff and move its store and tls directories elsewhere, \
-                 or restore into an empty directory",
-                args.data_dir.display()
-            );
-        }
+        restore::check_target(&args.data_dir)?;
     }
     if let (false, Some(passphrase)) = (args.store_only, &args.passphrase_file) {
         let keys = KeyDirectory::new(&args.data_dir);
         encryption_keys::unpack(&status.files, &sealed::passphrase(passphrase)?, &keys)?;
     }
-    // Agents that still run have seen later revisions. Unless they list again, they keep pods that are no more.
-    let is_cluster = !args.store_only;
-    let options = RestoreOptions {
-        bump_revision: args.bump_revision.unwrap_or(if is_cluster { 1_000_000_000 } else { 0 }),
-        mark_compacted: args.mark_compacted || is_cluster,
-    };
-    let identity = Store::restore_with(&file.path, &config, options)?;
-    if !args.store_only {
-        write_kept(&tls, &status.files)?;
-    }
+    let mut tls_files = status.files.clone();
+    tls_files.retain(|file| file.name != encryption_keys::FILE);
+    let identity = restore::restore(restore::Request {
+        snapshot: &file.path,
+        status: &status,
+        store: config,
+        tls_files: (!args.store_only).then_some(&tls_files),
+        bump_revision: args.bump_revision,
+        mark_compacted: args.mark_compacted,
+    })?;
     print(format_args!(
         "Restored revision {} to {} as member {:x} of cluster {:x}\n",
         status.revision,
@@ -301,29 +296,6 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
         identity.cluster_id
     ));
     Ok(())
-}
-
-fn write_kept(dir: &Path, files: &[Kept]) -> anyhow::Result<()> {
-    use std::io::Write as _;
-    std::fs::create_dir_all(dir).with_context(|| format!("create directory {}", dir.display()))?;
-    // The server reissues this one. Its name must not become the name of the restored node.
-    for file in
-        files.iter().filter(|file| !["kubelet.crt", encryption_keys::FILE].contains(&&*file.name))
-    {
-        let path = dir.join(&file.name);
-        let mut options = std::fs::OpenOptions::new();
-        let options = options.write(true).create_new(true).mode(0o600);
-        options
-            .open(&path)
-            .and_then(|mut out| {
-                out.write_all(&file.content)?;
-                out.sync_all()
-            })
-            .with_context(|| format!("write {}", path.display()))?;
-    }
-    std::fs::File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .with_context(|| format!("sync directory {}", dir.display()))
 }
 
 /// `NAME=URL` each; a name that comes again has another URL.

@@ -1,81 +1,19 @@
-//! `skiff token`: what a machine needs to join, and nothing else. The token names the cluster's authority by the hash
-//! of its key, so that whoever has the token trusts that cluster alone. It is kept as kubeadm keeps its own: a Secret
-//! `bootstrap-token-<id>` in kube-system.
+//! `skiff token`: creates, lists and deletes join tokens.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
 use skiff_client::{Api, DeleteOptions, ListOptions, Target, WriteOptions};
+use skiff_cluster::token::{NAMESPACE, PREFIX, SERVER_GROUP, TYPE, Token, secret};
 use skiff_kit::pki::signing::key_hash;
 use skiff_proto::go_duration::GoDuration;
 use skiff_proto::model::{EndpointSlice, Secret};
 use skiff_proto::{FieldSelector, Timestamp, resource};
-
-const NAMESPACE: &str = "kube-system";
-const PREFIX: &str = "bootstrap-token-";
-const TYPE: &str = "bootstrap.kubernetes.io/token";
-const ID_CHARS: usize = 6;
-const SECRET_CHARS: usize = 16;
-
-/// `id.secret.hash`
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Token {
-    id: String,
-    secret: String,
-    /// Of the authority's public key, in hexadecimal (SHA-256).
-    pub ca_hash: String,
-}
-
-impl Token {
-    fn random(ca_hash: String) -> anyhow::Result<Self> {
-        let text = skiff_kit::tls::random_text(ID_CHARS + SECRET_CHARS)?;
-        let (id, secret) = text.split_at(ID_CHARS);
-        Ok(Self { id: id.into(), secret: secret.into(), ca_hash })
-    }
-
-    /// The part that the server looks at: a bootstrap token of Kubernetes.
-    pub fn bootstrap(&self) -> String {
-        format!("{}.{}", self.id, self.secret)
-    }
-}
-
-impl fmt::Display for Token {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.id, self.secret, self.ca_hash)
-    }
-}
-
-impl FromStr for Token {
-    type Err = anyhow::Error;
-
-    fn from_str(text: &str) -> anyhow::Result<Self> {
-        let plain = |part: &str, chars: usize| {
-            part.len() == chars
-                && part.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
-        };
-        let parts: Vec<&str> = text.split('.').collect();
-        match parts.as_slice() {
-            [id, secret, hash]
-                if plain(id, ID_CHARS) && plain(secret, SECRET_CHARS) && plain(hash, 64) =>
-            {
-                Ok(Self { id: (*id).into(), secret: (*secret).into(), ca_hash: (*hash).into() })
-            }
-            _ => anyhow::bail!(
-                "the token is malformed: expected three parts separated by dots. Copy the complete output of `skiff \
-                 token create`"
-            ),
-        }
-    }
-}
 
 #[derive(Debug, Args)]
 pub struct TokenArgs {
@@ -112,7 +50,7 @@ impl Role {
     fn group(self) -> &'static str {
         match self {
             Self::Agent => "system:bootstrappers:skiff:default-node-token",
-            Self::Server => "system:bootstrappers:skiff:server",
+            Self::Server => SERVER_GROUP,
             Self::Witness => "system:bootstrappers:skiff:witness",
         }
     }
@@ -140,6 +78,15 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
     let api = skiff_client::GrpcApi::connect(&server).await?;
     match args.verb {
         TokenVerb::Create(create) => {
+            if create.print_join_command && create.role != Role::Agent {
+                let members = skiff_cli::machines::servers(global).await?;
+                anyhow::ensure!(
+                    !members.is_err_and(|status| status.is_not_found()),
+                    "this cluster uses an external datastore, so servers and witnesses do not join with a token. To add \
+                     a server, copy the CA files and service-account.key from <data-dir>/tls, and give it the same \
+                     --datastore-endpoint"
+                );
+            }
             let token = Token::random(key_hash(&server.ca_pem)?)?;
             create.run(&*api, &token).await?;
         }
@@ -160,7 +107,7 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
 impl Create {
     async fn run(&self, api: &dyn Api, token: &Token) -> anyhow::Result<()> {
         let ttl = self.ttl.positive().context("--ttl must not be negative")?;
-        let secret = secret(token, self.role, &self.description, ttl, SystemTime::now());
+        let secret = secret(token, self.role.group(), &self.description, ttl, SystemTime::now());
         let target = Target::all(&resource::SECRETS, NAMESPACE);
         let body = Bytes::from(secret.to_string());
         api.create(&target, body, &WriteOptions::default()).await.map_err(explain)?;
@@ -180,65 +127,6 @@ impl Create {
             print(format_args!("{token}\n"));
         }
         Ok(())
-    }
-}
-
-/// As upstream has it: `expiration` and the usages decide what it is good for.
-fn secret(
-    token: &Token,
-    role: Role,
-    description: &str,
-    ttl: Duration,
-    now: SystemTime,
-) -> serde_json::Value {
-    let mut data = BTreeMap::from([
-        ("token-id", token.id.clone()),
-        ("token-secret", token.secret.clone()),
-        ("usage-bootstrap-authentication", "true".into()),
-        ("usage-bootstrap-signing", "true".into()),
-        ("auth-extra-groups", role.group().into()),
-    ]);
-    if !description.is_empty() {
-        data.insert("description", description.into());
-    }
-    if !ttl.is_zero() {
-        data.insert("expiration", Timestamp::seconds(now + ttl).to_string());
-    }
-    json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "metadata": {"name": format!("{PREFIX}{}", token.id), "namespace": NAMESPACE},
-        "type": TYPE,
-        "stringData": data,
-    })
-}
-
-/// Makes a token that somebody has chosen, for servers and agents and without an end, unless it is there.
-/// One that names an authority of before, by the hashes in `past`, lets nobody in any more.
-pub async fn ensure(
-    api: &dyn Api,
-    text: &str,
-    ca_pem: &str,
-    past: &[String],
-) -> anyhow::Result<()> {
-    let token: Token = text.parse()?;
-    if past.contains(&token.ca_hash) {
-        tracing::info!(
-            "--token predates a CA rotation and can no longer be used to join; create a new one with `skiff token \
-             create`"
-        );
-        return Ok(());
-    }
-    anyhow::ensure!(
-        token.ca_hash == key_hash(ca_pem)?,
-        "the token belongs to another cluster: its CA hash does not match this cluster's CA"
-    );
-    let target = Target::all(&resource::SECRETS, NAMESPACE);
-    let secret = secret(&token, Role::Server, "set by --token", Duration::ZERO, SystemTime::now());
-    let json = Bytes::from(secret.to_string());
-    match api.create(&target, json, &WriteOptions::default()).await {
-        Err(status) if !status.is_already_exists() => Err(status.into()),
-        _ => Ok(()),
     }
 }
 
@@ -297,16 +185,9 @@ fn row(secret: &Secret, now: SystemTime) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::time::Duration;
 
-    #[test]
-    fn a_token_reads_back_and_half_a_token_is_told() {
-        let token = Token::random("0a".repeat(32)).expect("random");
-        assert_eq!(token.to_string().parse::<Token>().expect("reads"), token);
-        assert_ne!(Token::random(token.ca_hash.clone()).expect("random").secret, token.secret);
-        let half = token.bootstrap().parse::<Token>().expect_err("no hash").to_string();
-        assert!(half.contains("malformed"), "{half}");
-    }
+    use super::*;
 
     #[test]
     fn a_row_says_how_long_a_token_lives() {
@@ -314,7 +195,8 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
         let of = |ttl: u64, later: u64| {
             use base64::Engine;
-            let mut value = secret(&token, Role::Agent, "lab", Duration::from_secs(ttl), now);
+            let mut value =
+                secret(&token, Role::Agent.group(), "lab", Duration::from_secs(ttl), now);
             let data = value["stringData"].take();
             let data = data.as_object().expect("texts").iter().map(|(key, text)| {
                 let text = text.as_str().expect("a text");

@@ -23,7 +23,7 @@ pub use skiff_proto::grpc::join::change_authorities_request::Step;
 use skiff_proto::grpc::join::join_server::{Join, JoinServer};
 use skiff_proto::grpc::join::{
     ChangeAuthoritiesRequest, ChangeAuthoritiesResponse, CheckWritesRequest, CheckWritesResponse,
-    ClusterRequest, ClusterResponse, IngressCertificateRequest, IngressCertificateResponse,
+    ClusterRequest, ClusterResponse, Epoch, IngressCertificateRequest, IngressCertificateResponse,
     NodeRequest, NodeResponse, RevokeRequest, RevokeResponse, Server, ServerRequest,
     ServerResponse, ServersRequest, ServersResponse, TrustedRequest, TrustedResponse,
 };
@@ -106,6 +106,8 @@ pub trait Servers: Send + Sync {
     async fn seen(&self) -> Vec<Server>;
     /// Names and addresses of all of them, also of those without a node.
     fn places(&self) -> (Vec<String>, Vec<IpAddr>);
+    /// Returns this server's epoch. The server stops if `seen` proves that there is a newer one.
+    fn exchange_epochs(&self, seen: Option<&Epoch>) -> Epoch;
 }
 
 /// The authorities that all of the cluster believes, as whoever runs the servers exchanges them.
@@ -174,12 +176,15 @@ impl Client {
 impl Join for JoinHandler {
     async fn cluster(
         &self,
-        _: Request<ClusterRequest>,
+        request: Request<ClusterRequest>,
     ) -> Result<Response<ClusterResponse>, tonic::Status> {
+        let servers = self.config.servers.as_ref().filter(|_| only_known(&request).is_ok());
+        let epoch =
+            servers.map(|servers| servers.exchange_epochs(request.get_ref().epoch.as_ref()));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ca_pem = self.config.ca.borrow().cert_pem.clone();
         let version = skiff_kit::version::own().to_owned();
-        Ok(Response::new(ClusterResponse { ca_pem, now: now.as_secs() as i64, version }))
+        Ok(Response::new(ClusterResponse { ca_pem, now: now.as_secs() as i64, version, epoch }))
     }
 
     async fn node(
@@ -285,7 +290,7 @@ impl JoinHandler {
         }
         let asked =
             |der: &[u8]| Asked::read(der).map_err(|error| Status::bad_request(error.to_string()));
-        let (client, serving) = (asked(&request.client)?, asked(&request.serving)?);
+        let (mut client, serving) = (asked(&request.client)?, asked(&request.serving)?);
         if renewing.as_ref().is_some_and(|renewing| renewing.key_hash != client.key_hash) {
             let why = "a node can renew only the key of the certificate that it authenticates with";
             return Err(Status::new(reason::FORBIDDEN, why));
@@ -300,7 +305,8 @@ impl JoinHandler {
         };
         plan::check(&candidate, nodes(&self.nodes().await?))?;
         let common_name = format!("system:node:{}", request.name);
-        if !self.revoked.may_issue(&common_name) {
+        client.generation = self.revoked.generation(&common_name);
+        if client.generation.is_none() {
             let why = format!("certificates of node {} were revoked just now", request.name);
             return Err(Status::unavailable(why));
         }

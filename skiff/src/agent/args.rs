@@ -1,10 +1,10 @@
 //! The flags of `skiff agent`. Those that are the server's, too, mean the same.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
 use clap::Args;
+use skiff_cluster::join::towards;
 
 use crate::config::groups::{
     EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, Over, PodArgs, RuleArgs, over,
@@ -80,30 +80,10 @@ impl AgentArgs {
     }
 }
 
-/// The address by which this machine reaches one of these servers: on virtual machines the first one is often that of a
-/// NAT, which is the same on all. Nothing is sent to find it.
-pub fn towards(servers: &[String]) -> Option<IpAddr> {
-    let servers = servers.iter().filter_map(|url| place(url));
-    let mut found = servers.filter_map(|place| place.to_socket_addrs().ok()?.next());
-    found.find_map(|server| {
-        let any: IpAddr = if server.is_ipv4() { [0u8; 4].into() } else { [0u8; 16].into() };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(server).ok()?;
-        socket.local_addr().ok().map(|address| address.ip())
-    })
-}
-
-/// `HOST:PORT` of a URL.
-pub fn place(url: &str) -> Option<String> {
-    let place = url.strip_prefix("https://")?.trim_end_matches('/');
-    if place.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
-        return Some(place.to_owned());
-    }
-    Some(format!("{place}:443"))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use super::*;
 
     #[test]

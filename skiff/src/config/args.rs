@@ -32,6 +32,10 @@ pub struct ServerArgs {
     /// servers are permanently lost. It takes effect once, and again only after a start without it
     #[arg(long, help_heading = "Store")]
     pub force_new_cluster: bool,
+    /// Start even if a CA or `service-account.key` is missing, and generate a new one. This
+    /// invalidates all certificates or tokens that the lost one signed
+    #[arg(long, help_heading = "Store")]
+    pub regenerate_missing_keys: bool,
     #[command(flatten)]
     pub machine: MachineArgs,
     #[command(flatten)]
@@ -95,7 +99,7 @@ pub struct ServerArgs {
     #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
 }
-over!(ServerArgs: config server join force_new_cluster machine folders towards listen api oidc audit encryption
+over!(ServerArgs: config server join force_new_cluster regenerate_missing_keys machine folders towards listen api oidc audit encryption
     store_listen_port store_peer_port store_engine snapshots datastore pod_range shares backend services
     load_balancer_pool pods rules edge acme groups disable disable_agent);
 

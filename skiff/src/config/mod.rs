@@ -5,6 +5,8 @@ mod addresses;
 mod args;
 pub mod audit;
 mod autoscaling;
+mod cgroup;
+mod cluster;
 mod datastore;
 pub mod encryption;
 mod eviction;
@@ -13,6 +15,7 @@ pub mod groups;
 mod image_gc;
 pub mod node_name;
 pub mod oidc;
+pub mod ports;
 pub mod registries;
 mod routes;
 
@@ -36,6 +39,7 @@ use crate::server::Snapshots;
 use addresses::Addresses;
 pub use addresses::{Choice, of_machine as host_addresses};
 pub use args::ServerArgs;
+pub use cgroup::cgroup_root;
 pub use datastore::Datastore;
 use groups::joined;
 
@@ -77,8 +81,6 @@ pub struct ServerConfig {
     /// For other servers' stores; nobody listens there while there are none.
     pub store_peer: SocketAddr,
     pub store_engine: EngineKind,
-    /// Leaves the other members of the store behind.
-    pub force_new_cluster: bool,
     /// An etcd cluster instead of the embedded store.
     pub datastore: Option<Datastore>,
     /// None are saved by themselves.
@@ -278,7 +280,6 @@ impl ServerConfig {
             node_ip,
             node_ip_choice: addresses.choice,
             other_node_ip,
-            force_new_cluster: args.force_new_cluster,
             datastore,
             snapshots,
             cluster_cidr,

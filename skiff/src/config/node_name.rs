@@ -22,11 +22,18 @@ enum StoredNameError {
 
 /// The node name if `--node-name` is not set: the stored name, or else the hostname.
 pub(super) fn default(data_dir: &Path, faults: &mut Faults) -> String {
+    let certified = from_certificates(data_dir);
+    // A truncated file lacks its newline, and may hold a shorter name that is valid too.
+    let text = std::fs::read_to_string(data_dir.join(FILE)).ok();
+    let is_cut_from = |name: &&String| text.as_ref().is_some_and(|text| name.starts_with(text));
+    if let Some(name) = certified.as_ref().filter(is_cut_from) {
+        return name.clone();
+    }
     let stored = read(data_dir).unwrap_or_else(|error| {
         faults.add("node-name", "is required:", &error.to_string());
         None
     });
-    stored.or_else(|| from_certificates(data_dir)).unwrap_or_else(host_name)
+    stored.or(certified).unwrap_or_else(host_name)
 }
 
 fn read(data_dir: &Path) -> Result<Option<String>, StoredNameError> {
@@ -71,7 +78,9 @@ pub fn save(config: &ServerConfig) {
     if stored.as_ref() == Some(name) {
         return;
     }
-    if let Some(old) = stored {
+    let is_whole =
+        std::fs::read(config.data_dir.join(FILE)).is_ok_and(|text| text.ends_with(b"\n"));
+    if let Some(old) = stored.filter(|_| is_whole) {
         tracing::warn!(
             "the node name has changed from {old} to {name}. The pods of {old} stop, and its \
              local volumes stay bound to it: restart with --node-name {old} to undo this, or run \

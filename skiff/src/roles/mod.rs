@@ -13,29 +13,27 @@ use skiff_cli::{Global, connect};
 use skiff_client::GrpcApi;
 use skiff_client::dial::Dialer;
 use skiff_client::election;
-use skiff_client::grpc::{Channel, Server, channel};
+use skiff_client::grpc::{Channel, Server};
+use skiff_cluster::clock::until;
+use skiff_cluster::leadership::Leadership;
+use skiff_cluster::node::guard::Guard;
+use skiff_cluster::node::renew::{self, others_trusted};
+use skiff_cluster::node::{servers, version};
 use skiff_kit::graph::Graph;
 use skiff_kit::pki::{Identity, renew_at};
 use skiff_kit::tls::{Live, Trust};
 
 pub use args::Role;
 
-use crate::agent::renew::{self, others_trusted};
-use crate::agent::{servers, version};
 use crate::claims::Claims;
-use crate::cleanup;
-use crate::clock::until;
+use crate::config::ports::HEALTH_PORTS;
 use crate::config::{ServerArgs, ServerConfig, node_name};
 use crate::port;
 use crate::server::address::Tracker;
-use crate::server::leadership::Leadership;
-use crate::server::{NodeIdentity, Shared, Wiring, parts, run_graph, tell_panics};
+use crate::server::{NodeIdentity, Shared, Wiring, leftovers, parts, run_graph, tell_panics};
 
 /// A kubeconfig whose certificate nears its end is read so often, until it has another.
 const LOOK: Duration = Duration::from_secs(60);
-
-/// The default health ports of the standalone components, as `plan` assigns them.
-pub const HEALTH_PORTS: [u16; 6] = [8181, 10248, 10256, 10257, 10259, 10260];
 
 /// What a role comes to.
 struct Plan {
@@ -74,17 +72,17 @@ pub async fn run(global: &Global, role: Role) -> anyhow::Result<()> {
 fn plan(role: Role) -> anyhow::Result<Plan> {
     let alone =
         |args: ServerArgs| ServerConfig::from_args(args).map(ServerConfig::without_control_plane);
-    let (parts, user, port): (&'static [&'static str], _, _) = match &role {
+    let (parts, user): (&'static [&'static str], _) = match &role {
         Role::Apiserver(_) => {
             anyhow::bail!("the API server cannot run as a client of another API server")
         }
-        Role::Controllers(_) => (&["controllers"], "system:kube-controller-manager", 10257),
-        Role::Scheduler(_) => (&["scheduler"], "system:kube-scheduler", 10259),
+        Role::Controllers(_) => (&["controllers"], "system:kube-controller-manager"),
+        Role::Scheduler(_) => (&["scheduler"], "system:kube-scheduler"),
         // A pod waits for its network policies before it starts, so who starts it enforces them.
-        Role::Kubelet(_) => (&["kubelet", "network-policy"], "system:node:NAME", 10248),
-        Role::Proxy(_) => (&["proxy"], "system:kube-proxy", 10256),
-        Role::Ingress(_) => (&["ingress"], "system:ingress", 10260),
-        Role::Dns(_) => (&["dns"], "system:dns", 8181),
+        Role::Kubelet(_) => (&["kubelet", "network-policy"], "system:node:NAME"),
+        Role::Proxy(_) => (&["proxy"], "system:kube-proxy"),
+        Role::Ingress(_) => (&["ingress"], "system:ingress"),
+        Role::Dns(_) => (&["dns"], "system:dns"),
     };
     let mut leadership = Leadership::Always;
     let (health, mut config) = match role {
@@ -107,6 +105,8 @@ fn plan(role: Role) -> anyhow::Result<Plan> {
     };
     // Of the control plane it is this part alone.
     config.disabled.retain(|part| part != parts[0]);
+    let port = HEALTH_PORTS.iter().find(|(component, _)| *component == parts[0]);
+    let (_, port) = *port.context("this component has no health port")?;
     let usual = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), port);
     Ok(Plan { parts, config, leadership, user, health: health.health_address.unwrap_or(usual) })
 }
@@ -135,13 +135,14 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
     if part == "kubelet" {
         node_name::save(&config);
     }
-    cleanup::left_out(&config, &claims);
+    leftovers::remove(&config, &claims);
     let shown =
         Live::new(&certificate(&server)).context("load the kubeconfig's client certificate")?;
     let trust = Trust::new(&server.ca_pem).context("load the kubeconfig's CA")?;
-    let tls = renew::Shown::client(&trust, &shown)?;
+    let tls = renew::NodeCertificates::client(&trust, &shown)?;
     let dialer = Dialer::new(&server.url, tls, &server.tls_name).map_err(anyhow::Error::msg)?;
-    let channel = channel(dialer.clone());
+    let guard = if part == "kubelet" { Guard::load(&config.data_dir)? } else { Arc::default() };
+    let channel = guard.channel(dialer.clone());
     let api = GrpcApi::on(channel.clone());
     let node = NodeIdentity {
         trust: trust.clone(),

@@ -9,6 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Duration;
 
+use skiff_cluster::join::towards;
 use skiff_cni::backend::Changes;
 use skiff_kit::address::is_special;
 use tokio::io::unix::AsyncFd;
@@ -16,7 +17,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Wiring, network};
-use crate::agent::towards;
 use crate::config::{Choice, ServerConfig, host_addresses};
 use crate::systemd;
 

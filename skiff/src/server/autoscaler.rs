@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use skiff_cluster::leadership::Work;
 use skiff_controllers::{Exec, Provider, Simulator, Trial};
 use skiff_kit::graph::Graph;
 use skiff_proto::Object;
@@ -10,7 +11,6 @@ use skiff_proto::model::Node;
 use skiff_scheduler::Simulation;
 
 use super::Wiring;
-use super::leadership::Work;
 
 struct Copy(Simulation);
 

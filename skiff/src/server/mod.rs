@@ -7,27 +7,19 @@
 
 mod access;
 pub mod address;
-mod authorities;
 mod autoscaler;
-mod encryption;
+mod cluster;
 mod end;
 pub mod firewall;
 mod guard;
-mod identities;
 mod images;
-pub mod leadership;
+pub mod leftovers;
 mod manifests;
-mod members;
-mod membership;
 pub mod network;
 mod nodes;
-mod others;
 pub mod parts;
-pub mod presence;
 mod ranges;
 mod readiness;
-mod removal;
-mod seat;
 mod snapshots;
 mod store;
 mod trace;
@@ -41,6 +33,15 @@ use skiff_apiserver::Core;
 use skiff_apiserver::storage::encryption::Keyring;
 use skiff_client::tunnel::Link;
 use skiff_client::{Api, Target};
+use skiff_cluster::ca_rotation::Follower;
+use skiff_cluster::certificates::{Identities, LiveCertificates};
+use skiff_cluster::epoch::Signer;
+use skiff_cluster::join::towards;
+use skiff_cluster::leadership::Leadership;
+use skiff_cluster::members::Members;
+use skiff_cluster::presence::Told;
+use skiff_cluster::startup::Startup;
+use skiff_cluster::startup::plan::Flags;
 use skiff_ingress::Inspector;
 use skiff_kit::graph::Graph;
 use skiff_kit::pki::Ca;
@@ -55,20 +56,12 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::towards;
 use crate::claims::Claims;
-use crate::cleanup;
 use crate::config::{ServerArgs, ServerConfig, node_name};
-use crate::kubeconfig;
 use crate::systemd::{self, Alive};
+use crate::{kubeconfig, port};
 pub use end::stop_on_signal;
-use identities::Shown;
-pub use identities::{ADMIN, Asked, Identities, MASTERS};
-use leadership::Leadership;
-use members::Members;
-use presence::Told;
 pub use snapshots::Snapshots;
-use store::Seat;
 
 /// What parts leave for those that need them. A part reads only what a part that it needs
 /// has written before it became ready.
@@ -147,6 +140,10 @@ impl Shared {
         let user = skiff_apiserver::authn::User::new(user, groups);
         Ok(self.core()?.as_user(user))
     }
+
+    fn admin_api(&self) -> anyhow::Result<Arc<dyn Api>> {
+        self.api("system:apiserver", &["system:masters"])
+    }
 }
 
 /// What this machine shows as a node, and whom it believes.
@@ -183,25 +180,64 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     // Before anything is touched that may be another server's; held until the last part has ended.
     let claims = Claims::take(&config)?;
     config.check_node_ip()?;
-    let token = if args.server.is_empty() { args.join.token()? } else { None };
-    let server_urls = args.server.clone();
-    let (config, seat) = seat::take(args, config).await?;
+    let token = args.join.token();
+    let flags = Flags {
+        server: !args.server.is_empty(),
+        token: !matches!(token, Ok(None)),
+        force_new_cluster: args.force_new_cluster,
+        regenerate_missing_keys: args.regenerate_missing_keys,
+    };
+    let mut startup = Startup::check(&config.cluster_settings(), flags).await?;
+    // The token of a server that has joined may be gone, with its file.
+    let token = if flags.server && !startup.must_join() { None } else { token? };
+    if let Some(token) = token.as_ref().filter(|_| startup.must_join()) {
+        let token = token.parse()?;
+        // Before the other members record this server's peer port.
+        check_own_ports(&config).await?;
+        startup.join(&config.cluster_settings(), &args.server.join(","), &token).await?;
+    }
+    let config = match startup.admission() {
+        Some(admission) => {
+            let effective = args.clone().of_cluster(&admission.settings);
+            for flag in args.overridden_by(&effective) {
+                tracing::warn!("ignoring --{flag}: a server that joins uses the cluster's value");
+            }
+            ServerConfig::from_args(effective)?
+        }
+        None => config,
+    };
+    // The member becomes a voter soon after its store starts. If it failed later, it could cost the cluster its quorum.
+    if startup.is_admitted() {
+        check_own_ports(&config).await?;
+        port::check_api_port(config.api).await?;
+    }
     node_name::save(&config);
-    // A server that joined still has its join token, which may have expired or been deleted.
-    if token.is_some() && seat.is_some() {
+    let has_joined = startup.admission().is_some();
+    if flags.server && !has_joined {
+        tracing::warn!("ignoring --server: this server has restored the cluster");
+    }
+    if token.is_some() && has_joined && !flags.server {
         tracing::warn!("ignoring the token: this server has already joined a cluster");
     }
-    let token = token.filter(|_| seat.is_none());
+    let token = token.filter(|_| !has_joined);
     config.check_routes()?;
-    cleanup::left_out(&config, &claims);
-    run_with(config, claims, Start { seat, server_urls, token, health: None }).await
+    leftovers::remove(&config, &claims);
+    run_with(config, claims, Start { startup, server_urls: args.server, token, health: None }).await
+}
+
+/// Fails if one of the ports that each server chooses for itself is in use.
+async fn check_own_ports(config: &ServerConfig) -> anyhow::Result<()> {
+    for listener in config.own_listeners() {
+        if matches!(listener.component, "store" | "kubelet") {
+            port::bind(listener.address, listener.flag).await?;
+        }
+    }
+    Ok(())
 }
 
 /// What a server begins with.
-#[derive(Default)]
 struct Start {
-    /// Among other servers.
-    seat: Option<Seat>,
+    startup: Startup,
     /// The value of `--server`.
     server_urls: Vec<String>,
     /// With which machines may join.
@@ -220,14 +256,16 @@ pub async fn run_apiserver(
     );
     access::check(&config)?;
     let claims = Claims::of_parts(&config, &["apiserver"])?;
-    run_with(config, claims, Start { health, ..Start::default() }).await
+    let startup = Startup::check(&config.cluster_settings(), Flags::default()).await?;
+    run_with(config, claims, Start { startup, server_urls: Vec::new(), token: None, health }).await
 }
 
 async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> anyhow::Result<()> {
-    let identities = Identities::load_or_create(&config)?;
+    let settings = config.cluster_settings();
+    let identities = Identities::load_or_create(&settings)?;
     kubeconfig::write(&config, &identities, &mut claims)?;
     let config = Arc::new(config);
-    let shown = Shown::new(&identities)?;
+    let shown = LiveCertificates::new(&identities)?;
     let (leading, is_leader) = watch::channel(false);
     let (servers, of_servers) = watch::channel(Vec::new());
     let (several, are_several) = watch::channel(false);
@@ -252,27 +290,35 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
     };
     let mut graph = Graph::default();
     match &config.datastore {
-        Some(datastore) => store::add_datastore(&mut graph, wiring.clone(), datastore.clone()),
+        Some(datastore) => {
+            store::add_datastore(
+                &mut graph,
+                wiring.clone(),
+                datastore.clone(),
+                start.startup.clone(),
+            );
+        }
         None => {
-            let shows = store::Identities {
-                clients: shown.store_server.clone(),
-                peers: shown.store_peers.clone(),
-            };
-            store::add_store(&mut graph, wiring.clone(), shows, start.seat);
-            removal::add(&mut graph, wiring.clone());
+            let signer = Signer::new(&identities.tokens_key_pem);
+            store::add_store(
+                &mut graph,
+                wiring.clone(),
+                shown.clone(),
+                signer,
+                start.startup.clone(),
+            );
+            cluster::add_member_removal(&mut graph, wiring.clone());
             if let Some(snapshots) = config.snapshots.clone() {
                 snapshots::add(&mut graph, wiring.clone(), snapshots);
             }
         }
     }
-    presence::add(&mut graph, wiring.clone(), Told { leading, servers, several });
+    cluster::add_presence(&mut graph, wiring.clone(), Told { leading, servers, several });
     let exchanged = Arc::new(Notify::new());
-    let follower = authorities::Follower { renew: exchanged.clone(), trust: shown.cluster.clone() };
-    authorities::add(&mut graph, wiring.clone(), follower);
-    encryption::add(&mut graph, wiring.clone(), identities.tokens_key_pem.clone());
-    if let Some(token) = start.token {
-        parts::add_token(&mut graph, wiring.clone(), token);
-    }
+    let follower = Follower { renew: exchanged.clone(), trust: shown.cluster.clone() };
+    cluster::add_ca_rotation(&mut graph, wiring.clone(), follower);
+    cluster::add_encryption(&mut graph, wiring.clone(), identities.tokens_key_pem.clone());
+    cluster::add_record(&mut graph, wiring.clone(), start.startup, start.token);
     parts::add_apiserver(
         &mut graph,
         wiring.clone(),
@@ -295,7 +341,10 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
             }
         }
     };
-    let fresh = shown.keep_fresh(config, identities, renewed, exchanged, stopped.clone());
+    let count_failure =
+        || skiff_kubelet::stats::metrics::SERVING_CERTIFICATE.renewal_errors.increment();
+    let fresh =
+        shown.keep_fresh(settings, identities, renewed, count_failure, exchanged, stopped.clone());
     let fresh = skiff_kit::spawn(fresh);
     let alive = answers(wiring.shared.clone());
     let outcome = run_graph(graph, wiring, alive, start.health).await;

@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::Context;
 use skiff_apiserver::authn::{self, token::Issuer};
 use skiff_apiserver::join::Servers;
+use skiff_cluster::ca_rotation::Rotator;
+use skiff_cluster::leadership::{Ready, Work};
 use skiff_kit::graph::{Context as Part, Graph};
 use skiff_kit::tls::{ClientAuth, Live, live, live_server_config};
 use skiff_kubelet::eviction::protect_from_oom_killer;
@@ -18,14 +20,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::authorities::{self, Exchanger};
-use super::identities::names_of_server;
-use super::leadership::{Ready, Work};
 use super::{
     NodeIdentity, Shared, Wiring, autoscaler, firewall, guard, images, network, nodes, ranges,
     readiness, trace,
 };
-use crate::config::ServerConfig;
+use crate::config::ports::{HEALTH_PORTS, with_owners};
+use crate::config::{ServerConfig, cgroup_root};
 use crate::port;
 
 /// How often the node of an all-in-one renews its Lease. It lives and dies with its control
@@ -107,12 +107,8 @@ fn core_config(
     tokens_key_pem: &str,
     part: &Part,
 ) -> anyhow::Result<skiff_apiserver::core::Config> {
-    let tokens = Issuer::new(config.service_account_issuer(), tokens_key_pem).map_err(|why| {
-        anyhow::anyhow!(
-            "{}: {why}; if you delete this file, the next start generates a new key and pods get new tokens",
-            config.data_dir.join("tls/service-account.key").display()
-        )
-    })?;
+    let tokens = Issuer::new(config.service_account_issuer(), tokens_key_pem)
+        .map_err(|why| anyhow::anyhow!("service-account.key: {why}"))?;
     Ok(skiff_apiserver::core::Config {
         tokens: Some(Arc::new(tokens)),
         service_cidr: config.service_cidr,
@@ -128,7 +124,7 @@ fn core_config(
             Arc::new(move || members.has_majority()) as Arc<dyn Fn() -> bool + Send + Sync>
         }),
         readiness: readiness::checks(shared),
-        sockets: sockets(config),
+        sockets: with_owners(config.own_listeners()),
         cluster_dns: if config.serves_dns { config.cluster_dns.clone() } else { Vec::new() },
         node_client: Some(live::client(node.trust.clone(), identity)?),
         trust: Some(node.trust.clone()),
@@ -136,61 +132,21 @@ fn core_config(
             ca: node.authority.clone().context("the API server has no CA")?,
             lifetime: config.signing_duration,
             settings: config.shared_settings(),
-            reserved: names_of_server(config),
+            reserved: config.reserved_names(),
             servers: shared.members.get().cloned().map(|members| members as Arc<dyn Servers>),
-            authorities: Some(Arc::new(Exchanger {
-                config: config.clone(),
-                shared: shared.clone(),
+            authorities: Some(Arc::new(Rotator {
+                config: config.cluster_settings(),
+                kv: shared.store()?,
+                members: shared.members.get().cloned(),
+                api: {
+                    let shared = shared.clone();
+                    Box::new(move || shared.admin_api())
+                },
             })),
         })),
         shutdown: part.shutdown.clone(),
         ..Default::default()
     })
-}
-
-/// Where this process listens, and which part of it.
-fn sockets(config: &ServerConfig) -> Vec<(String, SocketAddr)> {
-    let mut sockets = vec![("the API server".to_owned(), config.api)];
-    if config.datastore.is_none() {
-        sockets.extend(
-            [config.store_client, config.store_peer].map(|at| ("the store".to_owned(), at)),
-        );
-    }
-    if config.enabled("kubelet") {
-        sockets.push(("the kubelet".to_owned(), config.kubelet));
-    }
-    if config.enabled("ingress") {
-        let ingress = config.ingress.iter().chain(&config.ingress_tls);
-        sockets.extend(ingress.map(|at| ("the ingress".to_owned(), *at)));
-    }
-    sockets
-}
-
-/// Where nodes listen, this one or others.
-fn sockets_of_nodes(config: &ServerConfig) -> Vec<(String, SocketAddr)> {
-    let ingress = config.ingress.iter().chain(&config.ingress_tls);
-    let ingress = ingress.filter(|_| config.serves_ingress).map(|at| ("the ingress", *at));
-    let sockets = [("the API server", config.api), ("the kubelet", config.kubelet)];
-    let store = config.datastore.is_none().then_some(("the store", config.store_peer));
-    sockets
-        .into_iter()
-        .chain(store)
-        .chain(ingress)
-        .map(|(whose, at)| (whose.to_owned(), at))
-        .collect()
-}
-
-/// A token that was there before the cluster, as on machines that are all set up at once.
-pub(super) fn add_token(graph: &mut Graph, wiring: Wiring, token: String) {
-    let Wiring { node, shared, .. } = wiring;
-    graph.add("token", &["apiserver"], move |part| async move {
-        let api = shared.api("system:apiserver", &["system:masters"])?;
-        let past = authorities::past(&*shared.store()?).await?;
-        crate::token::ensure(&*api, &token, &node.trust.pem(), &past).await?;
-        part.ready()();
-        part.shutdown.cancelled().await;
-        Ok(())
-    });
 }
 
 fn add_controllers(graph: &mut Graph, wiring: Wiring) {
@@ -213,7 +169,7 @@ fn add_controllers(graph: &mut Graph, wiring: Wiring) {
             root_ca_pem: Some(root_ca),
             load_balancer: config.enabled("loadbalancer"),
             load_balancer_pool: config.load_balancer_pool.clone(),
-            listening: sockets_of_nodes(&config),
+            listening: with_owners(config.listeners()),
             ingress_http_port: config.ingress.first().map_or(80, SocketAddr::port),
             ingress_https_port: config.ingress_tls.first().map_or(443, SocketAddr::port),
             acme: config.acme.clone(),
@@ -235,7 +191,7 @@ fn add_scheduler(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("scheduler", &["apiserver"], move |part| async move {
         let api = shared.api("system:kube-scheduler", &[])?;
-        let sockets = sockets(&config).into_iter().map(|(_, at)| at).collect();
+        let sockets = config.own_listeners().iter().map(|listener| listener.address).collect();
         let server = Some(skiff_scheduler::Server { address: config.node_ip, sockets });
         let settings = skiff_scheduler::Config { server, ..Default::default() };
         let caller = api.clone();
@@ -257,7 +213,8 @@ fn add_proxy(graph: &mut Graph, wiring: Wiring) {
         settings.other_node_ip = config.other_node_ip;
         settings.mode = config.proxy_mode;
         settings.ipvs_scheduler = config.ipvs_scheduler;
-        settings.listening = listening(&config);
+        settings.listening =
+            config.own_listeners().iter().map(|listener| listener.address).collect();
         settings.policies = shared.gate.get().cloned();
         settings.counters = shared.counters.clone();
         let mut announcer = JoinSet::new();
@@ -278,36 +235,12 @@ fn add_network_policy(graph: &mut Graph, wiring: Wiring) {
             skiff_proxy::Config::new(&cluster_cidr, config.node_ip, &config.node_name);
         settings.builtins = skiff_proxy::policy::builtin::Builtins {
             dns_addresses: if config.enabled("dns") { config.cluster_dns.clone() } else { vec![] },
-            ingress_ports: ingress_ports(&config),
+            ingress_ports: config.ingress_ports(),
             ingress_namespaces: config.ingress_policy_namespaces.clone(),
         };
         let (shutdown, ready) = (part.shutdown.clone(), part.ready());
         Ok(skiff_proxy::policy::run(api, settings, arrivals, shutdown, ready).await?)
     });
-}
-
-/// The ports of this node's ingress; none if it is disabled.
-fn ingress_ports(config: &ServerConfig) -> BTreeSet<u16> {
-    let listeners = config.ingress.iter().chain(&config.ingress_tls);
-    listeners.filter(|_| config.enabled("ingress")).map(SocketAddr::port).collect()
-}
-
-/// Where this process listens: a Service that took one of these would lock its users out.
-fn listening(config: &ServerConfig) -> Vec<SocketAddr> {
-    let mut listening = Vec::new();
-    if config.enabled("apiserver") {
-        listening.push(config.api);
-    }
-    if config.datastore.is_none() && config.enabled("store") {
-        listening.extend([config.store_client, config.store_peer]);
-    }
-    if config.enabled("kubelet") {
-        listening.push(config.kubelet);
-    }
-    if config.enabled("ingress") {
-        listening.extend(config.ingress.iter().chain(&config.ingress_tls));
-    }
-    listening
 }
 
 fn add_ingress(graph: &mut Graph, wiring: Wiring) {
@@ -332,18 +265,16 @@ fn add_ingress(graph: &mut Graph, wiring: Wiring) {
 
 /// The ports of this process and of other skiff nodes, which a Gateway's listener must not take.
 fn reserved_ports(config: &ServerConfig, node: &NodeIdentity) -> Vec<u16> {
-    let sockets = [config.api, config.store_client, config.store_peer, config.kubelet];
-    let sockets = sockets.into_iter().chain(config.ingress_health);
-    let mut ports: BTreeSet<u16> = sockets.map(|socket| socket.port()).collect();
+    let mut ports: BTreeSet<u16> = config.listeners().iter().map(|l| l.address.port()).collect();
     ports.insert(skiff_proto::model::TUNNEL_PORT);
     if config.serves_dns && config.cluster_dns.iter().any(|address| address.is_unspecified()) {
         ports.insert(DNS_PORT);
     }
     let is_standalone = !config.enabled("apiserver") && node.reads_secrets;
     if is_standalone {
-        ports.extend(crate::roles::HEALTH_PORTS);
+        ports.extend(HEALTH_PORTS.map(|(_, port)| port));
     }
-    ports.difference(&ingress_ports(config)).copied().collect()
+    ports.difference(&config.ingress_ports()).copied().collect()
 }
 
 /// For hosts without a Secret, a server issues certificates, an agent requests them from a server,
@@ -359,7 +290,7 @@ fn ingress_tls(config: &ServerConfig, node: &NodeIdentity) -> anyhow::Result<ski
     }
     let ca = node.authority.clone().context("the server has no CA")?;
     let names = vec!["localhost".to_owned(), config.node_name.clone()];
-    let (of_server, _) = names_of_server(config);
+    let (of_server, _) = config.reserved_names();
     let reserved = skiff_ingress::Reserved::new(&config.cluster_domain, &of_server);
     let authority = skiff_ingress::Authority::new(ca, names, config.local_ips(), reserved);
     let own = skiff_ingress::Own::Issued(Arc::new(authority));
@@ -592,7 +523,7 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     };
     settings.shutdown_grace = config.shutdown_grace;
     settings.node_port = config.kubelet.port();
-    settings.ingress_ports = ingress_ports(config).into_iter().collect();
+    settings.ingress_ports = config.ingress_ports().into_iter().collect();
     settings.version = skiff_kit::version::of_kubernetes();
     if config.enabled("apiserver") {
         let role = "node-role.kubernetes.io/control-plane";
@@ -603,21 +534,6 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
         settings.lease_duration = LEASE_DURATION;
     }
     settings
-}
-
-/// Clusters of one machine share its control groups: each has a tree of its own, so that none
-/// cleans up another's pods. The usual data folder has the plain name; others are told apart by a
-/// digest of their path (FNV-1a, which no release of a library changes).
-pub fn cgroup_root(data_dir: &Path) -> String {
-    let path = data_dir.canonicalize().unwrap_or_else(|_| data_dir.to_owned());
-    if path == Path::new(crate::config::DATA_DIR) {
-        return "/skiff".to_owned();
-    }
-    let bytes = path.as_os_str().as_encoded_bytes();
-    let digest = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |digest, byte| {
-        (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    format!("/skiff-{digest:016x}")
 }
 
 #[cfg(test)]
@@ -633,14 +549,5 @@ mod tests {
         })
         .await;
         assert_eq!((failed, tries), (Err("no program"), 1));
-    }
-
-    #[test]
-    fn each_data_folder_has_its_own_control_groups() {
-        assert_eq!(cgroup_root(Path::new("/var/lib/skiff")), "/skiff");
-        let (one, other) = (cgroup_root(Path::new("/none/a")), cgroup_root(Path::new("/none/b")));
-        assert_ne!(one, other);
-        assert_eq!(one, cgroup_root(Path::new("/none/a")));
-        assert!(one.starts_with("/skiff-") && one.len() == "/skiff-".len() + 16, "{one}");
     }
 }

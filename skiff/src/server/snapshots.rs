@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
+use skiff_cluster::clock::until;
 use skiff_kit::graph::Graph;
 use skiff_proto::Timestamp;
 use skiff_proto::schedule::Schedule;
 use skiff_proto::time_zone::TimeZone;
 
 use super::Wiring;
-use crate::clock::until;
 use crate::config::ServerConfig;
 use crate::snapshot;
 

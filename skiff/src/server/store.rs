@@ -2,69 +2,45 @@
 
 use std::sync::Arc;
 
+use skiff_cluster::certificates::LiveCertificates;
+use skiff_cluster::epoch::Signer;
+use skiff_cluster::members::{BindPeerPort, Members};
+use skiff_cluster::startup::{Startup, WaitingApi};
 use skiff_kit::graph::Graph;
-use skiff_kit::tls::{ClientAuth, Live, live_server_config};
+use skiff_kit::tls::{ClientAuth, live_server_config};
 use skiff_store::remote::Remote;
-use skiff_store::{InitialState, PeerTls, Store};
+use skiff_store::{PeerTls, Store};
 
-use super::members::{Members, peer_url};
-use super::{Wiring, others};
+use super::Wiring;
 use crate::config::{Datastore, ServerConfig};
 use crate::port;
 
-/// What a server brings that has joined others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seat {
-    pub cluster_id: u64,
-    pub member_id: u64,
-}
-
-/// By which the store shows itself.
-pub struct Identities {
-    /// To clients on this machine.
-    pub clients: Arc<Live>,
-    /// To the other servers' stores.
-    pub peers: PeerTls,
-}
-
-pub(super) fn add_store(graph: &mut Graph, wiring: Wiring, shows: Identities, seat: Option<Seat>) {
+pub(super) fn add_store(
+    graph: &mut Graph,
+    wiring: Wiring,
+    certificates: LiveCertificates,
+    signer: Signer,
+    startup: Startup,
+) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("store", &[], move |part| async move {
-        let Identities { clients, peers } = shows;
-        let trust = peers.trust.clone();
-        let store = Store::open(settings(&config, peers.clone(), seat)).await?;
-        let several = seat.is_some() || store.members().len() > 1;
-        let members = Members::new(store.clone(), config.clone(), peers, &part.shutdown);
-        // Those that were left behind hear what has become of them.
-        if several || store.identity().left_others {
+        let peers = certificates.store_peers.clone();
+        let mut settings = settings(&config, peers.clone());
+        startup.configure(&mut settings)?;
+        let store = Store::open(settings).await?;
+        let tls = live_server_config(certificates.store_server, peers.trust.clone(), ClientAuth::Required)?;
+        let bind = bind_peer_port(config.clone());
+        let members = Members::new(store.clone(), config.cluster_settings(), peers, bind, signer, &part.shutdown);
+        // Former members learn from this port that they were left behind.
+        if startup.admission().is_some() || members.count() > 1 || store.identity().left_others {
             members.listen().await?;
         }
         let listener = port::take(&config, config.store_client, "--store-listen-port").await?;
-        let tls = live_server_config(clients, trust, ClientAuth::Required)?;
         shared.store.set(store.clone()).ok();
         shared.members.set(members.clone()).ok();
-        let ready = part.ready();
-        let led = async {
-            if several {
-                // Who leads does not find a server that has moved, until that one has told where it is.
-                let told = async {
-                    members.keep_address().await;
-                    std::future::pending::<()>().await;
-                };
-                tokio::select! {
-                    led = others::until_led(&store) => led?,
-                    () = told => {}
-                }
-            }
-            ready();
-            let known = async {
-                members.keep_name().await;
-                members.keep_address().await;
-                std::future::pending::<anyhow::Result<()>>().await
-            };
-            // Also one that is not needed for a majority has something to say.
-            tokio::try_join!(others::look(&store), known).map(drop)
-        };
+        let api_tls = live_server_config(certificates.apiserver, certificates.cluster, ClientAuth::Optional)?;
+        let waiting_api = WaitingApi { address: config.api, tls: Arc::new(api_tls) };
+        let supervised = startup.supervise(&members, waiting_api, part.ready());
         let serving =
             skiff_store::etcd::serve(store.clone(), listener, Some(Arc::new(tls)), part.shutdown);
         let served = tokio::select! {
@@ -73,7 +49,7 @@ pub(super) fn add_store(graph: &mut Graph, wiring: Wiring, shows: Identities, se
                 "this server has been removed from the cluster: to rejoin, move store and tls out of the data \
                  directory and start it with --server and a token"
             )),
-            led = led => led,
+            error = supervised => Err(error),
         };
         drop(members);
         store.shutdown().await;
@@ -81,29 +57,30 @@ pub(super) fn add_store(graph: &mut Graph, wiring: Wiring, shows: Identities, se
     });
 }
 
-fn settings(config: &ServerConfig, tls: PeerTls, seat: Option<Seat>) -> skiff_store::Config {
-    let mut settings = skiff_store::Config {
+fn bind_peer_port(config: Arc<ServerConfig>) -> BindPeerPort {
+    Box::new(move || {
+        let config = config.clone();
+        Box::pin(async move { port::take(&config, config.store_peer, "--store-peer-port").await })
+    })
+}
+
+fn settings(config: &ServerConfig, tls: PeerTls) -> skiff_store::Config {
+    skiff_store::Config {
         // The API server reads from its own caches, and these would stay when a load is over.
         recent_bytes: 256 << 10,
         log_cache_bytes: 256 << 10,
         // A segment is read whole to be cleaned. Those of a large store are larger by themselves.
         engine_segment_bytes: 1 << 20,
         engine: config.store_engine,
-        peer_urls: vec![peer_url(config)],
+        peer_urls: vec![config.cluster_settings().peer_url()],
         peer_tls: Some(tls),
-        force_new_cluster: config.force_new_cluster,
         ..skiff_store::Config::new(&config.node_name, config.data_dir.join("store"))
-    };
-    if let Some(Seat { cluster_id, member_id }) = seat {
-        settings.initial_state = InitialState::Existing;
-        (settings.cluster_id, settings.member_id) = (Some(cluster_id), Some(member_id));
     }
-    settings
 }
 
 /// An etcd cluster in the embedded store's place. It has its own clients and certificates,
 /// so no etcd face is served here.
-pub fn add_datastore(graph: &mut Graph, wiring: Wiring, datastore: Datastore) {
+pub fn add_datastore(graph: &mut Graph, wiring: Wiring, datastore: Datastore, startup: Startup) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("store", &[], move |part| async move {
         let endpoints = datastore.endpoints.join(",");
@@ -113,7 +90,12 @@ pub fn add_datastore(graph: &mut Graph, wiring: Wiring, datastore: Datastore) {
                 "--datastore-endpoint is set; ignoring the existing data of the embedded store"
             );
         }
-        shared.store.set(Remote::connect(datastore.options()?).await?).ok();
+        let kv = Remote::connect(datastore.options()?).await?;
+        let settings = config.cluster_settings();
+        let checked =
+            part.shutdown.run_until_cancelled(startup.check_datastore(&settings, &*kv)).await;
+        let Some(()) = checked.transpose()? else { return Ok(()) };
+        shared.store.set(kv).ok();
         tracing::info!(endpoints, "using an external datastore");
         part.ready()();
         part.shutdown.cancelled().await;

@@ -8,7 +8,7 @@ use skiff_apiserver::storage::encryption::{KEY_BYTES, Key};
 use skiff_store::snapshot::Kept;
 
 use super::sealed;
-use crate::encryption::files::KeyDirectory;
+use skiff_cluster::encryption::files::KeyDirectory;
 
 /// The name of the snapshot's file with all keys, one after the other.
 pub const FILE: &str = "secrets-encryption-keys";

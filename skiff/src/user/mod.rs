@@ -12,10 +12,10 @@ use clap::builder::NonEmptyStringValueParser;
 use skiff_cli::Global;
 use skiff_client::grpc::Server;
 use skiff_client::kubeconfig::Kubeconfig;
+use skiff_cluster::certificates::{ADMIN, MASTERS};
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 
 use crate::config::{DATA_DIR, KUBECONFIG};
-use crate::server::{ADMIN, MASTERS};
 
 const DEFAULT_URL: &str = "https://127.0.0.1:6443";
 

@@ -1,0 +1,225 @@
+//! Joining: from a token to a member of the cluster. What cannot be mended by waiting ends it, with words that say
+//! what to do; all else is told once and tried again, since servers and agents may start in any order.
+
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use skiff_client::dial::Dialer;
+use skiff_client::grpc::channel;
+use skiff_kit::backoff::Backoff;
+use skiff_kit::pki::Identity;
+use skiff_kit::pki::signing::{key_hash, with_key_hash};
+use skiff_kit::tls::{client_config, unverified};
+use skiff_kit::version::{own, refusal};
+use skiff_proto::Status;
+use skiff_proto::grpc::join::join_client::JoinClient;
+use skiff_proto::grpc::join::{ClusterRequest, ClusterResponse};
+
+/// Certificates are valid from five minutes before they are made.
+pub(crate) const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(300);
+
+/// Of a server, before a machine that is known starts without it.
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+pub enum Failure {
+    /// Waiting does not mend it.
+    Final(anyhow::Error),
+    Later(String),
+}
+
+/// Until it succeeds, or nothing can be hoped for.
+pub async fn retried<T, F>(mut attempt: impl FnMut() -> F) -> anyhow::Result<T>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let mut backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(15));
+    let mut told = String::new();
+    loop {
+        match attempt().await {
+            Ok(joined) => return Ok(joined),
+            Err(Failure::Final(error)) => return Err(error.context("cannot join the cluster")),
+            Err(Failure::Later(why)) => {
+                if why != told {
+                    tracing::warn!("cannot join yet, retrying: {why}");
+                    told = why;
+                }
+                tokio::time::sleep(backoff.next()).await;
+            }
+        }
+    }
+}
+
+/// The way to a server that has the authority with this hash. Nothing secret is said before that is certain.
+pub async fn trusted(
+    servers: &str,
+    ca_hash: &str,
+    identity: Option<&Identity>,
+) -> Result<Arc<Dialer>, Failure> {
+    let cluster = look(servers).await?;
+    if let Some(why) = refusal(own(), &format!("the server at {servers}"), &cluster.version) {
+        return Err(Failure::Final(anyhow::anyhow!(why)));
+    }
+    check_clock(cluster.now)?;
+    // While the authority is exchanged there are two.
+    let Some(ca_pem) = with_key_hash(&cluster.ca_pem, ca_hash) else {
+        let of = key_hash(&cluster.ca_pem).map_err(failed)?;
+        return Err(Failure::Final(anyhow::anyhow!(other_authority(servers, &of, ca_hash))));
+    };
+    // From here on only a server that the authority vouches for hears anything.
+    let tls = client_config(&ca_pem, identity).map_err(failed)?;
+    let dialer = dialer(servers, tls)?;
+    dialer.dial().await.map_err(|error| untrusted(servers, &error))?;
+    Ok(dialer)
+}
+
+fn failed(error: impl Into<anyhow::Error>) -> Failure {
+    Failure::Final(error.into())
+}
+
+/// What any server at this address says of its cluster.
+async fn look(servers: &str) -> Result<ClusterResponse, Failure> {
+    let dialer = dialer(servers, unverified::client().map_err(failed)?)?;
+    // By hand first: the transport's errors hide their cause.
+    dialer.dial().await.map_err(|error| Failure::Later(explain(servers, &error)))?;
+    let answer = JoinClient::new(channel(dialer)).cluster(ClusterRequest::default()).await;
+    let answer = answer.map_err(|status| {
+        let status = Status::from(status);
+        Failure::Later(format!(
+            "cannot get cluster information from {servers}: check that this is the API server's port, as in \
+             https://10.0.0.1:6443 ({status})"
+        ))
+    })?;
+    Ok(answer.into_inner())
+}
+
+fn dialer(servers: &str, tls: rustls::ClientConfig) -> Result<Arc<Dialer>, Failure> {
+    Dialer::new(servers, tls, "").map_err(|why| Failure::Final(anyhow::anyhow!("--server: {why}")))
+}
+
+fn untrusted(servers: &str, error: &io::Error) -> Failure {
+    if error.kind() == io::ErrorKind::InvalidData {
+        return Failure::Final(anyhow::anyhow!(
+            "cannot verify the certificate of {servers} ({error}): if the host name does not match, start the server \
+             with --tls-san set to the host in --server"
+        ));
+    }
+    Failure::Later(explain(servers, error))
+}
+
+pub fn refused(status: Status) -> Failure {
+    match status.code {
+        400..500 => Failure::Final(status.into()),
+        _ => Failure::Later(status.to_string()),
+    }
+}
+
+/// With what to look at.
+pub fn explain(servers: &str, error: &io::Error) -> String {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+    let mend = match error.kind() {
+        ConnectionRefused => "check that `skiff server` is running there and listens on that port",
+        TimedOut => "check that the host is up and that no firewall blocks this port",
+        HostUnreachable | NetworkUnreachable => {
+            "this host has no route to that address; check `ip route`"
+        }
+        _ if error.to_string().contains("lookup address") => {
+            "the name does not resolve: use the server's IP address, or add the name to /etc/hosts"
+        }
+        _ => "check that this is the address of a skiff API server",
+    };
+    format!("{servers}: {error}: {mend}")
+}
+
+fn check_clock(server: i64) -> Result<(), Failure> {
+    clock_difference(seconds_now(), server).map_or(Ok(()), |why| Err(Failure::Later(why)))
+}
+
+/// In seconds since 1970, if a server answers soon.
+pub(crate) async fn server_clock(servers: &str) -> Option<i64> {
+    let cluster = tokio::time::timeout(ANSWER_WITHIN, look(servers)).await.ok()?.ok()?;
+    Some(cluster.now)
+}
+
+pub(crate) fn seconds_now() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64
+}
+
+/// Why these two clocks do not go together.
+pub(crate) fn clock_difference(own: i64, server: i64) -> Option<String> {
+    let apart = Duration::from_secs(own.abs_diff(server));
+    let way = if own < server { "behind" } else { "ahead of" };
+    (apart > MAX_CLOCK_DIFFERENCE).then(|| {
+        format!(
+            "this host's clock is {} {way} the server's, so certificates would not be valid: correct the wrong clock \
+             (timedatectl set-ntp true)",
+            skiff_proto::duration::human(apart)
+        )
+    })
+}
+
+/// Two hashes that begin alike are the same one, with a mistake in the copy.
+fn other_authority(servers: &str, of: &str, ca_hash: &str) -> String {
+    let (server, token) = (short(of), short(ca_hash));
+    if server == token {
+        return "the token's CA hash is corrupted: copy the complete output of `skiff token create`".into();
+    }
+    format!(
+        "the token is not for the cluster at {servers}, or predates a CA rotation: the server's CA is {server}, the \
+         token's is {token}. Run `skiff token create` on that server"
+    )
+}
+
+/// Enough of a hash to tell two apart.
+pub(crate) fn short(hash: &str) -> &str {
+    hash.get(..12).unwrap_or(hash)
+}
+
+/// The address by which this machine reaches one of these servers: on virtual machines the first one is often that of a
+/// NAT, which is the same on all. Nothing is sent to find it.
+pub fn towards(servers: &[String]) -> Option<IpAddr> {
+    let servers = servers.iter().filter_map(|url| place(url));
+    let mut found = servers.filter_map(|place| place.to_socket_addrs().ok()?.next());
+    found.find_map(|server| {
+        let any: IpAddr = if server.is_ipv4() { [0u8; 4].into() } else { [0u8; 16].into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(server).ok()?;
+        socket.local_addr().ok().map(|address| address.ip())
+    })
+}
+
+/// `HOST:PORT` of a URL.
+pub fn place(url: &str) -> Option<String> {
+    let place = url.strip_prefix("https://")?.trim_end_matches('/');
+    if place.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
+        return Some(place.to_owned());
+    }
+    Some(format!("{place}:443"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_is_off_is_named() {
+        assert_eq!(clock_difference(1_000_000, 1_000_300), None);
+        let behind = clock_difference(1_000_000, 1_003_900).expect("too far");
+        assert!(behind.starts_with("this host's clock is 65m behind the server's"), "{behind}");
+        let ahead = clock_difference(1_090_000, 1_000_000).expect("too far");
+        assert!(ahead.contains("25h ahead of"), "{ahead}");
+    }
+
+    #[test]
+    fn a_token_of_another_cluster_is_told_from_one_with_a_mistake() {
+        let (ours, theirs) = ("a".repeat(64), "b".repeat(64));
+        let other = other_authority("https://s:6443", &ours, &theirs);
+        assert!(
+            other.contains("the server's CA is aaaaaaaaaaaa, the token's is bbbbbbbbbbbb"),
+            "{other}"
+        );
+        let mistake = other_authority("https://s:6443", &ours, &format!("{}c", &ours[1..]));
+        assert!(mistake.starts_with("the token's CA hash is corrupted"), "{mistake}");
+    }
+}

@@ -1,0 +1,133 @@
+//! New certificates in the running process, after two thirds of the old ones' life or when the cluster has another
+//! authority: the node asks for them as itself.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context;
+use bytes::Bytes;
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use serde_json::json;
+use skiff_client::grpc::Channel;
+use skiff_client::{Api, Patch, Target, WriteOptions};
+use skiff_kit::backoff::Backoff;
+use skiff_kit::pki::{certificates, signing::key_hash};
+use skiff_kit::tls::{Live, TlsError, Trust, live};
+use skiff_proto::grpc::join::TrustedRequest;
+use skiff_proto::grpc::join::join_client::JoinClient;
+use skiff_proto::model::AUTHORITY_KEY;
+use skiff_proto::{Status, resource};
+use tokio_util::sync::CancellationToken;
+
+use super::credentials::Credentials;
+use crate::certificates::RotateSignal;
+use crate::clock;
+
+/// To a machine whose clock is far ahead every certificate looks old. It asks no more often than this.
+const LEAST_BETWEEN_RENEWALS: Duration = Duration::from_secs(20);
+
+/// What the running process shows, and whom it believes.
+pub struct NodeCertificates {
+    pub client: Arc<Live>,
+    pub serving: Arc<Live>,
+    pub trust: Arc<Trust>,
+}
+
+impl NodeCertificates {
+    /// For connections to servers. A session that was resumed would show the certificate of before.
+    pub fn client(trust: &Arc<Trust>, shown: &Arc<Live>) -> Result<ClientConfig, TlsError> {
+        let mut tls = live::client(trust.clone(), shown.clone())?;
+        tls.resumption = Resumption::disabled();
+        Ok(tls)
+    }
+}
+
+/// Whom it asks.
+pub struct Server {
+    pub channel: Channel,
+    pub api: Arc<dyn Api>,
+}
+
+pub async fn forever(
+    mut member: Credentials,
+    shown: NodeCertificates,
+    server: Server,
+    count_failure: fn(),
+    shutdown: CancellationToken,
+) {
+    let work = async {
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+        // While two authorities are trusted the cluster waits to hear that this node has certificates of the new one.
+        let mut due = certificates(&member.ca_pem).count() > 1;
+        let mut asked = RotateSignal::listen();
+        loop {
+            tokio::select! {
+                () = self::due(member.renew_at().unwrap_or_else(|_| SystemTime::now())), if !due => {}
+                () = asked.received(), if !due => {}
+                _ = others_trusted(&server.channel, &member.ca_pem), if !due => {}
+                else => {}
+            }
+            match renew(&member, &shown, &server).await {
+                Ok(renewed) => {
+                    tracing::info!("renewed this node's certificates");
+                    (member, due) = (renewed, false);
+                    backoff.reset();
+                }
+                Err(error) => {
+                    let wait = backoff.next();
+                    tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
+                    count_failure();
+                    tokio::time::sleep(wait).await;
+                    due = true;
+                }
+            }
+        }
+    };
+    shutdown.run_until_cancelled(work).await;
+}
+
+/// Returns when a certificate that another machine has issued is to be renewed.
+pub async fn due(renew_at: SystemTime) {
+    tokio::join!(clock::until(renew_at), tokio::time::sleep(LEAST_BETWEEN_RENEWALS));
+}
+
+/// Returns whom the cluster believes when these are not the same authorities any more.
+pub async fn others_trusted(channel: &Channel, ca_pem: &str) -> String {
+    let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+    loop {
+        let answer = JoinClient::new(channel.clone()).trusted(TrustedRequest {}).await;
+        if let Ok(mut told) = answer.map(|answer| answer.into_inner()) {
+            while let Ok(Some(trusted)) = told.message().await {
+                backoff.reset();
+                if trusted.ca_pem != ca_pem {
+                    return trusted.ca_pem;
+                }
+            }
+        }
+        // A server of an older version does not tell.
+        tokio::time::sleep(backoff.next()).await;
+    }
+}
+
+async fn renew(
+    member: &Credentials,
+    shown: &NodeCertificates,
+    server: &Server,
+) -> anyhow::Result<Credentials> {
+    let answer = JoinClient::new(server.channel.clone()).node(member.renewal()?).await;
+    let answer = answer.map_err(Status::from)?.into_inner();
+    let renewed = member.renewed(answer)?;
+    shown.trust.replace(&renewed.ca_pem)?;
+    shown.client.replace(&renewed.client())?;
+    shown.serving.replace(&renewed.serving())?;
+    if renewed.ca_pem != member.ca_pem || certificates(&renewed.ca_pem).count() > 1 {
+        let authority = key_hash(&renewed.ca_pem)?;
+        let patch = json!({"metadata": {"annotations": {AUTHORITY_KEY: authority}}}).to_string();
+        let target = Target::one(&resource::NODES, "", renewed.name()?.as_str());
+        let patch = Patch::Merge(Bytes::from(patch));
+        let told = server.api.patch(&target, patch, &WriteOptions::default()).await;
+        told.context("record the new CA on the Node object")?;
+    }
+    Ok(renewed)
+}

@@ -1,0 +1,340 @@
+//! The folder of what is kept: a file for each collection, object and token, for as long as a part or a pod needs it.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use skiff_apiserver::storage::encryption::key_id;
+use skiff_client::{List, WatchEvent};
+use skiff_proto::model::{PersistentVolumeClaim, Pod};
+use skiff_proto::storage::claim_name;
+use skiff_proto::{Model, Object, ObjectKey, Resource, Status, resource};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::cipher::Cipher;
+use super::names;
+
+/// Changes seldom come alone.
+const SETTLE: Duration = Duration::from_secs(2);
+/// A collection is written at most so often; of nodes hardly more than their heartbeats change.
+const REST: Duration = Duration::from_secs(60);
+const REST_OF_NODES: Duration = Duration::from_secs(3600);
+/// A pod that was deleted must not come back with a reboot.
+const REST_OF_OWN_PODS: Duration = Duration::from_secs(5);
+/// A collection that nobody has asked for in this time is not needed. A watch that broke tries again much sooner.
+const ABANDONED: Duration = Duration::from_secs(120);
+
+pub struct Shelf {
+    dir: PathBuf,
+    cipher: Arc<Cipher>,
+    /// A server has answered since this process began.
+    answered: AtomicBool,
+    collections: Mutex<HashMap<String, Collection>>,
+    changed: Notify,
+}
+
+/// As the servers have it. Whoever follows it has the same objects in memory.
+#[derive(Default)]
+struct Collection {
+    /// Empty until the collection has been listed.
+    version: String,
+    objects: BTreeMap<ObjectKey, Arc<Object>>,
+    rest: Duration,
+    /// When it is to be written.
+    due: Option<Instant>,
+    written: Option<Instant>,
+    followers: usize,
+    /// When a follower last ended.
+    left: Option<Instant>,
+}
+
+/// A list or a watch that is under way. While there is one, its collection stays.
+pub struct Follower {
+    shelf: Arc<Shelf>,
+    name: String,
+}
+
+impl Shelf {
+    pub fn new(dir: PathBuf, cipher: Cipher) -> Self {
+        Self {
+            dir,
+            cipher: Arc::new(cipher),
+            answered: AtomicBool::new(false),
+            collections: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Writes what changes until `shutdown`, and then what is left. Sweeps some time after a change.
+    pub async fn keep(&self, shutdown: CancellationToken) {
+        let at =
+            |when: Option<Instant>| tokio::time::sleep_until(when.unwrap_or_else(Instant::now));
+        let mut sweep = None;
+        loop {
+            let due = self.due();
+            tokio::select! {
+                () = shutdown.cancelled() => return self.write(|_| true).await,
+                () = self.changed.notified() => sweep = sweep.or(Some(Instant::now() + ABANDONED)),
+                () = at(due), if due.is_some() => self.write(|due| due <= Instant::now()).await,
+                () = at(sweep), if sweep.is_some() => {
+                    // What is removed before a server has answered cannot be had again.
+                    let again = self.answered.load(Ordering::Relaxed) && self.sweep();
+                    sweep = again.then(|| Instant::now() + ABANDONED);
+                }
+            }
+        }
+    }
+
+    /// From now on only servers count.
+    pub fn answered(&self) {
+        self.answered.store(true, Ordering::Relaxed);
+    }
+
+    pub fn follow(self: &Arc<Self>, name: &str) -> Follower {
+        self.collections().entry(name.to_owned()).or_default().followers += 1;
+        Follower { shelf: self.clone(), name: name.to_owned() }
+    }
+
+    fn collections(&self) -> MutexGuard<'_, HashMap<String, Collection>> {
+        self.collections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What is read in a server's place.
+    pub fn instead<T>(
+        &self,
+        why: &Status,
+        name: &str,
+        read: impl FnOnce(Vec<u8>) -> Option<T>,
+    ) -> Option<T> {
+        if !why.is_unavailable() || self.answered.load(Ordering::Relaxed) {
+            return None;
+        }
+        let found = self.read(name).and_then(read);
+        if found.is_some() {
+            tracing::debug!(name, "no server is reachable, reading from the offline cache");
+        }
+        found
+    }
+
+    pub fn put(&self, name: &str, text: &[u8]) {
+        if self.read(name).is_none_or(|known| known != text) {
+            self.write_now(name, text.to_vec());
+        }
+    }
+
+    /// Encrypts the Secrets and tokens that an earlier release cached.
+    pub fn encrypt_old_files(&self) {
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if names::is_sensitive(&name)
+                && let Ok(text) = fs::read(file.path())
+                && key_id(&text).is_none()
+            {
+                self.write_now(&name, text);
+            }
+        }
+    }
+
+    fn read(&self, name: &str) -> Option<Vec<u8>> {
+        self.cipher.decode(name, fs::read(self.dir.join(name)).ok()?)
+    }
+
+    fn write_now(&self, name: &str, text: Vec<u8>) {
+        let content = self.cipher.encode(name, text);
+        if let Err(error) = content.and_then(|content| write(&self.dir.join(name), &content)) {
+            tracing::debug!(name, %error, "cannot write the offline cache");
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.collections().values().filter_map(|collection| collection.due).min()
+    }
+
+    async fn write(&self, is_due: impl Fn(Instant) -> bool) {
+        let mut texts = Vec::new();
+        for (name, collection) in &mut *self.collections() {
+            if collection.due.is_some_and(&is_due) {
+                (collection.due, collection.written) = (None, Some(Instant::now()));
+                texts.push((name.clone(), collection.text()));
+            }
+        }
+        // If the key is unavailable, the other files are still written.
+        texts.sort_by_key(|(name, _)| names::is_sensitive(name));
+        let (dir, cipher) = (self.dir.clone(), self.cipher.clone());
+        let written = tokio::task::spawn_blocking(move || {
+            let save =
+                |(name, text): (String, _)| write(&dir.join(&name), &cipher.encode(&name, text)?);
+            texts.into_iter().try_for_each(save)
+        });
+        match written.await {
+            // Whatever that was, it is over: what only it needed need not stay in memory.
+            Ok(Ok(())) => {
+                skiff_kit::memory::give_back();
+                drop(skiff_kit::memory::release_code());
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "cannot write the offline cache; after a reboot, pods will wait for a server")
+            }
+            Err(error) => tracing::debug!(%error, "cannot write the offline cache"),
+        }
+    }
+
+    /// Removes what nobody needs. Returns whether something may be abandoned by the next time.
+    fn sweep(&self) -> bool {
+        let mut collections = self.collections();
+        collections
+            .retain(|_, c| c.followers > 0 || c.left.is_some_and(|at| at.elapsed() < ABANDONED));
+        let again = collections.values().any(|collection| collection.followers == 0);
+        let pods =
+            collections.iter().find(|(name, c)| names::is_own_pods(name) && c.written.is_some());
+        // Without the node's pods nobody knows what is needed.
+        let Some((_, pods)) = pods else { return again };
+        let mut needed: HashSet<String> = collections.keys().cloned().collect();
+        let mut prefixes = [resource::NODES, resource::RUNTIME_CLASSES]
+            .map(|few| names::object(&few, "", ""))
+            .to_vec();
+        for pod in pods.objects.values() {
+            prefixes.push(names::token(pod.uid(), ""));
+            needed.extend(pod.parse().iter().flat_map(|pod| self.claims_and_volumes(pod)));
+        }
+        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if !needed.contains(&name) && !prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+                // A file that stays is tried again with the next sweep.
+                let _ = fs::remove_file(file.path());
+            }
+        }
+        again
+    }
+
+    fn claims_and_volumes(&self, pod: &Pod) -> Vec<String> {
+        let mut files = Vec::new();
+        for name in pod.spec.volumes.iter().filter_map(|volume| claim_name(pod, volume)) {
+            let file =
+                names::object(&resource::PERSISTENT_VOLUME_CLAIMS, &pod.metadata.namespace, &name);
+            let text = fs::read(self.dir.join(&file)).unwrap_or_default();
+            if let Ok(claim) = PersistentVolumeClaim::from_json(&text) {
+                files.push(names::object(
+                    &resource::PERSISTENT_VOLUMES,
+                    "",
+                    &claim.spec.volume_name,
+                ));
+            }
+            files.push(file);
+        }
+        files
+    }
+}
+
+impl Follower {
+    pub fn listed(&self, resource: &Resource, list: &List) {
+        self.change(|collection| {
+            collection.objects =
+                list.items.iter().map(|object| (object.key(), object.clone())).collect();
+            collection.rest = if *resource == resource::NODES {
+                REST_OF_NODES
+            } else if names::is_own_pods(&self.name) {
+                REST_OF_OWN_PODS
+            } else {
+                REST
+            };
+            collection.version.clone_from(&list.resource_version);
+            (collection.due, collection.written) = (None, None);
+            collection.touch();
+        });
+    }
+
+    pub fn happened(&self, event: &WatchEvent) {
+        self.change(|collection| collection.apply(event));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Collection)) {
+        if let Some(collection) = self.shelf.collections().get_mut(&self.name) {
+            change(collection);
+        }
+        self.shelf.changed.notify_one();
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.change(|collection| {
+            collection.followers -= 1;
+            collection.left = Some(Instant::now());
+        });
+    }
+}
+
+impl Collection {
+    fn apply(&mut self, event: &WatchEvent) {
+        if self.version.is_empty() {
+            return;
+        }
+        match event {
+            WatchEvent::Bookmark { resource_version, .. } => {
+                return resource_version.clone_into(&mut self.version);
+            }
+            WatchEvent::Added(object) | WatchEvent::Modified(object) => {
+                self.objects.insert(object.key(), object.clone());
+                object.resource_version().clone_into(&mut self.version);
+            }
+            WatchEvent::Deleted(object) => {
+                self.objects.remove(&object.key());
+                object.resource_version().clone_into(&mut self.version);
+            }
+        }
+        self.touch();
+    }
+
+    fn touch(&mut self) {
+        let soon = Instant::now() + SETTLE;
+        let rested = self.written.map_or(soon, |written| written + self.rest);
+        self.due = Some(self.due.unwrap_or(soon.max(rested)));
+    }
+
+    /// Its version, and below it each object in a line of its own: JSON has no others.
+    fn text(&self) -> Vec<u8> {
+        let mut text = self.version.clone().into_bytes();
+        for (index, object) in self.objects.values().enumerate() {
+            text.push(b'\n');
+            // A leading space means that another line follows, which reveals a truncated file.
+            if index + 1 < self.objects.len() {
+                text.push(b' ');
+            }
+            text.extend_from_slice(&object.json.bytes());
+        }
+        text
+    }
+}
+
+pub fn list(text: &[u8]) -> Option<List> {
+    let mut lines = text.split(|byte| *byte == b'\n');
+    if text.is_empty() || lines.clone().next_back()?.starts_with(b" ") {
+        return None;
+    }
+    let resource_version = String::from_utf8(lines.next()?.to_vec()).ok()?;
+    let items = lines.map(|line| object(line.trim_ascii_start())).collect::<Option<_>>()?;
+    Some(List { items, resource_version, ..List::default() })
+}
+
+pub fn object(text: &[u8]) -> Option<Arc<Object>> {
+    Object::from_json(Bytes::copy_from_slice(text)).ok().map(Arc::new)
+}
+
+/// Not synced: it is of use, and not needed.
+fn write(path: &Path, text: &[u8]) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let temporary = PathBuf::from(format!("{}.tmp", path.display()));
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.write_all(text)?;
+    fs::rename(&temporary, path)
+}
