@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use nix::sys::statvfs::statvfs;
 use sha2::{Digest, Sha256};
 
 use crate::raft::network::PeerTls;
@@ -64,6 +65,8 @@ pub struct Config {
     pub initial_state: InitialState,
     /// Of the cluster to join, if it is known and was not made from this list of members.
     pub cluster_id: Option<u64>,
+    /// The [`Identity::epoch`](crate::Identity::epoch) of a member that is created, restored or forced into a new cluster.
+    pub epoch: u64,
     /// Votes and keeps a log, and no keys: the third of a cluster whose data are on two machines.
     pub witness: bool,
     /// Leaves all other members behind, which are gone for good: their majority is not needed any more. Once; it counts
@@ -128,6 +131,7 @@ impl Config {
             initial_cluster: Vec::new(),
             initial_state: InitialState::New,
             cluster_id: None,
+            epoch: 0,
             witness: false,
             force_new_cluster: false,
             member_id: None,
@@ -153,6 +157,16 @@ impl Config {
             heartbeat_ms: 100,
             election_timeout_ms: 1000,
         }
+    }
+
+    /// Lowers `min_free_bytes` to 5% of a small disk, but not below two log segments. A kubelet
+    /// on that disk then removes images and evicts pods before the store rejects writes.
+    pub fn scaled_to_disk(self) -> Self {
+        let disk = self.data_dir.ancestors().find_map(|path| statvfs(path).ok());
+        let Some(disk) = disk else { return self };
+        let disk_bytes = disk.blocks() as u64 * disk.fragment_size() as u64;
+        let scaled = (disk_bytes / 20).max(2 * self.log_segment_bytes);
+        Self { min_free_bytes: self.min_free_bytes.min(scaled), ..self }
     }
 
     /// Every fault at once.

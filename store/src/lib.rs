@@ -36,6 +36,7 @@ pub mod remote;
 pub(crate) mod replica;
 mod slack;
 pub mod snapshot;
+mod stall;
 mod store;
 mod vital;
 pub mod wal;
@@ -46,11 +47,11 @@ pub use config::{AutoCompaction, Config, ConfigError, EngineKind, InitialMember,
 pub use ports::Ports;
 pub use raft::network::PeerTls;
 pub use raft::network::receiver::Receiver;
-pub use raft::network::said::Said;
+pub use raft::network::said::{Health, Position, Said};
 pub use raft::network::server::{PeerService, PeersError, serve_peers};
 pub use raft::network::transport::{CallError, Method, Target, Transport};
 pub use store::{
-    HashKv, Identity, Member, MemberError, OpenError, RestoreOptions, SnapshotStatus, Status,
-    Store, WatchHandle,
+    Agreement, HashKv, Identity, Member, MemberError, MemberReport, OpenError, Problem,
+    RestoreOptions, SnapshotStatus, Status, Store, WatchHandle,
 };
 pub use witness_certificate::WitnessCertificate;

@@ -26,6 +26,7 @@ use crate::mvcc::watch::{Offer, Sink, WatchGroups};
 use crate::mvcc::{Change, Mvcc, ReadFault, WriteBatch};
 use crate::raft::types::AppliedTo;
 use crate::snapshot::{SnapshotError, SnapshotFile, SnapshotFolder};
+use crate::stall::StallDetector;
 
 /// A watch's bounded queue. One place is kept free for the last message.
 pub struct QueueSink {
@@ -88,6 +89,8 @@ pub struct Replica {
     pub lease_wake: Notify,
     /// There may be less space than before, or another alarm.
     pub space_wake: Notify,
+    /// Times how long applying waits for the engine.
+    pub stall: StallDetector,
 }
 
 /// What one round of applying leaves to be done outside the lock.
@@ -138,6 +141,7 @@ impl Replica {
             lease_news: Mutex::new(Vec::new()),
             lease_wake: Notify::new(),
             space_wake: Notify::new(),
+            stall: StallDetector::default(),
         }
     }
 
@@ -229,11 +233,14 @@ impl Replica {
         let revision = fresh.revision();
         self.queue.reset(revision);
         let mut watchers = self.watchers();
-        *self.mvcc_mut() = fresh;
+        {
+            let mut mvcc = self.mvcc_mut();
+            *mvcc = fresh;
+            *lock(&self.applied) = applied;
+        }
         // What happened in between was not seen as changes: all watches begin again.
         watchers.restart(revision);
         drop(watchers);
-        *lock(&self.applied) = applied;
         self.applied_index.send_replace(index);
         lock(&self.lease_news).clear();
         self.lease_wake.notify_one();

@@ -161,10 +161,7 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     delete(&members[third].store, "k2").await;
     members[third].store.compact(members[third].store.revision(), true).await.unwrap();
 
-    // The leader: what frees space goes through, also in one batch with what does not.
-    disks[second].empty();
-    disks[third].empty();
-    wait_alarms(&members, &[]).await;
+    // All three: what frees space goes through, also in one batch with what does not.
     disks[first].fill(LEFT_BYTES);
     let store = &members[first].store;
     let path = members[first].config.data_dir.display().to_string();
@@ -174,7 +171,17 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     assert_eq!(refused, Err(KvError::NoSpace { path: path.clone() }));
     assert!(deleted.is_ok(), "{deleted:?}");
     assert_eq!(try_put(&members[second].store, "k1").await, Err(KvError::NoSpace { path }));
+
+    // Only the leader: another member takes over, and does not give leadership back.
+    disks[second].empty();
+    disks[third].empty();
     wait_alarms(&members, &[own(first)]).await;
+    for member in &members {
+        put(&member.store, "k1", "2").await;
+    }
+    let successor = &members[leader(&members).await].store;
+    let returned = successor.move_leader(store.identity().member_id).await;
+    assert_eq!(returned, Err(KvError::Alarmed(Alarm::NoSpace).into()));
 
     // Space comes back, and nobody has to do anything.
     disks[first].empty();
@@ -182,6 +189,16 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     wait_alarms(&members, &[]).await;
     for member in members {
         member.stop().await;
+    }
+}
+
+#[test]
+fn a_small_disk_keeps_less_space_free() {
+    let dir = tempfile::tempdir().unwrap();
+    for (megabytes, free_megabytes) in [(60, 8), (200, 10), (2_000, 32)] {
+        let disk = Tmpfs::mount(dir.path().join(megabytes.to_string()), megabytes);
+        let config = skiff_store::Config::new("a", disk.0.join("store")).scaled_to_disk();
+        assert_eq!(config.min_free_bytes, free_megabytes << 20);
     }
 }
 

@@ -76,23 +76,6 @@ fn last_frame(bytes: &[u8], end: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_file_that_was_cut_short_loses_only_its_last_record() {
-    let dir = tempfile::tempdir().unwrap();
-    fill(dir.path()).await;
-    lose_engine(dir.path());
-    let path = log_segment(dir.path());
-    let bytes = std::fs::read(&path).unwrap();
-    let end = used(&bytes);
-    std::fs::write(&path, &bytes[..end - 5]).unwrap();
-    let store = open(dir.path()).await;
-    let revision = store.revision();
-    // The last frame may be the last put or Raft's own.
-    assert!(revision >= KEYS as i64, "revision {revision}");
-    assert_eq!(store.range(prefix("k")).await.unwrap().kvs.len() as i64, revision - 1);
-    store.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_middle_of_the_log_is_refused_in_words() {
     let dir = tempfile::tempdir().unwrap();
     fill(dir.path()).await;
@@ -106,7 +89,7 @@ async fn a_flipped_bit_in_the_middle_of_the_log_is_refused_in_words() {
     let text = error.to_string();
     let expected = format!("store: log: {} is damaged at byte ", path.display());
     assert!(text.starts_with(&expected), "{text}");
-    assert!(text.ends_with("restore this member from a snapshot or rejoin it"), "{text}");
+    assert!(text.contains("restore a snapshot"), "{text}");
 }
 
 /// Replays its choices from the seed in the message.

@@ -22,6 +22,7 @@ mod etcd_version;
 mod kill;
 mod limits;
 mod log;
+mod lost_files;
 mod meaning;
 mod panics;
 mod remote;

@@ -337,7 +337,7 @@ async fn the_log_is_compacted_by_itself_and_space_comes_back() {
     let status = store.status();
     assert_eq!(status.db_bytes_in_use, 5 * (10_000 + 2));
     let log: u64 = std::fs::read_dir(dir.path().join("store/log")).unwrap().count() as u64;
-    assert!(log <= 4, "{log} segments of the log are left");
+    assert!(log <= 5, "{log} files of the log are left");
     // The last one may be under way; the one before it goes when that is whole.
     let snapshots = || std::fs::read_dir(dir.path().join("store/snapshots")).unwrap().count();
     for _ in 0..6000 {

@@ -150,7 +150,8 @@ impl EtcdServer {
                 let corrupt = |raised: &crate::RaisedAlarm| raised.alarm == Alarm::Corrupt;
                 match self.store.alarms().iter().any(corrupt) {
                     true => Err(format!("alarm activated: {}", Alarm::Corrupt)),
-                    false => Ok(()),
+                    false if self.store.is_data_trusted() => Ok(()),
+                    false => Err("this member's data differs from the other members'".to_owned()),
                 }
             }
             Check::SerializableRead => self.read(true).await,

@@ -18,6 +18,8 @@ pub fn render(store: &Store) -> String {
     gauge("etcd_server_is_learner", "Whether this member is a learner.", status.is_learner.into());
     let help = "Alarms that are raised.";
     gauge("etcd_debugging_server_alarms", help, status.alarms.len() as u64);
+    let help = "Whether this member's data differed from the others' in the last comparison.";
+    gauge("skiff_store_data_differs", help, store.data_differs().into());
     let help = "Bytes of records on disk.";
     gauge("etcd_mvcc_db_total_size_in_bytes", help, status.db_bytes);
     let help = "Bytes of keys and values that can still be read.";

@@ -30,7 +30,7 @@ use self::lease::Leases;
 use self::recent::Recent;
 use self::record::Record;
 use self::revision::Rev;
-use crate::kv::{KvError, LeaseId, Revision};
+use crate::kv::{KeyRange, KvError, LeaseId, Revision};
 use crate::slack;
 
 /// Where records that are not in memory come from.
@@ -155,6 +155,21 @@ impl Mvcc {
         self.digest
     }
 
+    /// A hash of the keys and values at `revision`, or `None` if that is compacted. It is 0 for a
+    /// future revision, which therefore differs from that of a member that has the revision.
+    pub fn hash_at(&self, revision: Revision) -> Option<u64> {
+        if revision > self.revision {
+            return Some(0);
+        }
+        (revision >= self.compacted).then(|| {
+            let mut digest = Digest { sum: revision as u64, records: 0 };
+            for (_, version) in self.index.range(&KeyRange::From(Bytes::new()), revision) {
+                digest.add(version.rev, version.checksum);
+            }
+            digest.sum
+        })
+    }
+
     pub fn leases(&self) -> &Leases {
         &self.leases
     }
@@ -247,7 +262,8 @@ impl Mvcc {
     }
 
     pub fn unpin(&mut self) {
-        self.pins -= 1;
+        // An installed snapshot replaces the state that was pinned.
+        self.pins = self.pins.saturating_sub(1);
     }
 
     pub fn has_removals(&self) -> bool {

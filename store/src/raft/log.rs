@@ -120,6 +120,12 @@ impl LogStore {
         self.wal.purge(id.index(), term_of(&id));
     }
 
+    /// Returns when everything queued so far is on disk. Only while the vote cannot change.
+    pub async fn sync(&self) -> io::Result<()> {
+        let vote = self.wal.state().ok_or_else(|| io::Error::other("the log has no vote"))?;
+        self.wait(|wal, done| wal.save_state(vote, done)).await
+    }
+
     /// The disk has it when this returns.
     async fn wait(&self, start: impl FnOnce(&Wal, Done)) -> io::Result<()> {
         let (tell, told) = oneshot::channel();

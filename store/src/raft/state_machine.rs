@@ -57,7 +57,8 @@ impl Machine {
                 responder.send(answers);
             }
         }
-        self.replica.queue.write(round.batches).await.map_err(io::Error::other)
+        let written = self.replica.queue.write(round.batches);
+        self.replica.stall.observe(written).await.map_err(io::Error::other)
     }
 }
 

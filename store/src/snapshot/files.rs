@@ -70,6 +70,8 @@ impl SnapshotFile {
     }
 }
 
+type Verified = (SnapshotFile, Header);
+
 pub struct SnapshotFolder {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -106,18 +108,21 @@ impl SnapshotFolder {
         Ok(paths)
     }
 
-    /// The newest one whose header can be read.
-    pub fn current(&self) -> Result<Option<(SnapshotFile, Header)>, SnapshotError> {
+    /// The newest snapshot that is intact, and the damaged ones that are newer. Reads them in full.
+    pub fn current(&self) -> Result<(Option<Verified>, Vec<PathBuf>), SnapshotError> {
+        let mut damaged = Vec::new();
         for path in self.all()?.into_iter().rev() {
             let file = SnapshotFile::new(self.disk.clone(), path, false);
-            match file.read() {
-                Ok(reader) => return Ok(Some((file, reader.header))),
+            match file.verify() {
+                Ok(header) => return Ok((Some((file, header)), damaged)),
+                Err(error @ SnapshotError::Newer(_)) => return Err(error),
                 Err(error) => {
                     tracing::error!(path = %file.path().display(), %error, "a snapshot cannot be read; it is not used");
+                    damaged.push(file.path().to_owned());
                 }
             }
         }
-        Ok(None)
+        Ok((None, damaged))
     }
 
     /// A file to write a snapshot to.

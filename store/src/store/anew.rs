@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use openraft::EntryPayload;
 
-use super::OpenError;
 use super::identity::{self, Identity, io_error};
 use super::others::{ask, target};
+use super::{Inner, OpenError, snapshotter};
 use crate::config::Config;
+use crate::kv::Revision;
 use crate::raft::log::LogStore;
 use crate::raft::network::transport::Transport;
 use crate::raft::runtime::random;
@@ -20,13 +21,18 @@ use crate::raft::types::{MemberId, MemberSet, log_id, term_of};
 use crate::replica::Replica;
 use crate::wal::disk::Disk;
 
+/// More revisions than the lost members can have written without this one.
+const REVISION_GAP: Revision = 1_000_000_000;
+
 /// Who this member is in the new cluster; none is wanted, or it was made at a start before.
 pub(super) fn identity(config: &Config, known: &Identity) -> Option<Identity> {
     let wanted = config.force_new_cluster && !known.forced;
     wanted.then(|| Identity {
         cluster_id: random(),
+        epoch: config.epoch.max(known.epoch),
         left_others: true,
         forced: true,
+        raise_revision: config.epoch > 0 || known.raise_revision,
         ..known.clone()
     })
 }
@@ -69,6 +75,32 @@ pub(super) async fn leave_others(
     Ok(())
 }
 
+/// Raises the revision above any that the lost members can have served, and compacts all history.
+/// Runs after the log is applied and before any client is served. A start that is interrupted
+/// raises it again.
+pub(super) async fn raise_revision(inner: &mut Inner) -> Result<(), OpenError> {
+    let failed =
+        |error: &dyn std::fmt::Display| OpenError::Anew(format!("raise the revision: {error}"));
+    let replica = &inner.replica;
+    let epoch = Revision::try_from(inner.identity.epoch).map_err(|error| failed(&error))?;
+    let revision = epoch.max(replica.mvcc().revision().saturating_add(REVISION_GAP));
+    replica.mvcc_mut().finish_load(revision, revision);
+    replica.watchers().restart(revision);
+    let applied = replica.applied();
+    let round = replica.apply(&[], applied.clone()).map_err(|error| failed(&error))?;
+    replica.queue.write(round.batches).await.map_err(|error| failed(&error))?;
+    // No entry describes this step, so members that join must get the snapshot and not the log.
+    snapshotter::compact_log(inner).await.map_err(|error| failed(&error))?;
+    let wait = inner.raft.wait(Some(std::time::Duration::from_secs(30)));
+    let purged = wait.metrics(|metrics| metrics.purged >= applied.log_id, "the log is purged");
+    purged.await.map_err(|error| failed(&error))?;
+    let log = LogStore::new(inner.wal.clone(), inner.sole_voter.clone());
+    log.sync().await.map_err(|error| failed(&error))?;
+    inner.identity.raise_revision = false;
+    tracing::info!(revision, "raised the revision and compacted the history");
+    identity::save(&*inner.disk, &inner.config.data_dir, &inner.identity)
+}
+
 fn check(me: MemberId, identity: &Identity, members: &MemberSet) -> Result<(), OpenError> {
     let why = match members.voter_ids().any(|id| id == me) {
         true if !identity.witness => return Ok(()),
@@ -89,7 +121,7 @@ async fn all_are_gone(
     let others = members.nodes().filter(|(id, _)| **id != me);
     let asked = others.map(|(id, node)| async move {
         let target = target(*id, node);
-        ask(transport, &target).await.ok().map(|said| (node.name.clone(), target, said.last))
+        ask(transport, &target, None).await.ok().map(|said| (node.name.clone(), target, said.last))
     });
     let Some((name, at, (term, index))) = join_all(asked).await.into_iter().flatten().next() else {
         return Ok(());

@@ -10,13 +10,14 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::OpenError;
-use crate::config::Config;
+use crate::config::{Config, InitialState};
+use crate::wal::Wal;
 use crate::wal::disk::{Disk, Lock, Stream, create_anew};
 
 const FORMAT: u32 = 1;
@@ -31,6 +32,9 @@ pub struct Identity {
     pub name: String,
     pub member_id: u64,
     pub cluster_id: u64,
+    /// Orders the clusters that restores and recoveries make from one original, which has 0.
+    #[serde(default)]
+    pub epoch: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
     /// It left all others behind once: they may come back.
@@ -39,6 +43,59 @@ pub struct Identity {
     /// And it has not been started without that wish since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub forced: bool,
+    /// It was forced into a new epoch, and its revision has not been raised yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub raise_revision: bool,
+    /// Its data starts with a restored snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restored: bool,
+    /// Its log has been created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_log: bool,
+    /// When the log's directory was created, in nanoseconds since 1970. A copy has another time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_created_ns: Option<u64>,
+    /// When it started, it may have lacked entries that it had acknowledged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub catching_up: bool,
+}
+
+impl Identity {
+    pub(super) fn new(config: &Config) -> Self {
+        Self {
+            format: FORMAT,
+            name: config.name.clone(),
+            member_id: config.member_id.unwrap_or_else(|| config.member_id(&config.peer_urls)),
+            cluster_id: config.cluster_id(),
+            epoch: config.epoch,
+            witness: config.witness,
+            left_others: false,
+            forced: false,
+            raise_revision: false,
+            restored: false,
+            has_log: false,
+            log_created_ns: None,
+            // It cannot tell its first start from one after the loss of its directory.
+            catching_up: config.initial_state == InitialState::Existing,
+        }
+    }
+
+    /// The identity after the log in `data_dir` has been opened.
+    pub(super) fn with_log(&self, disk: &dyn Disk, data_dir: &Path) -> Self {
+        let created = disk.created(&data_dir.join("log"));
+        let created = created.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let log_created_ns = created.and_then(|time| u64::try_from(time.as_nanos()).ok());
+        let is_copy = self.log_created_ns.zip(log_created_ns).is_some_and(|(was, is)| was != is);
+        if is_copy {
+            tracing::warn!(
+                path = %data_dir.display(),
+                "the store's directory is a copy and may be out of date; with other members, this \
+                 one votes only when it has caught up or all of them respond"
+            );
+        }
+        let catching_up = self.catching_up || is_copy;
+        Self { has_log: true, log_created_ns, catching_up, ..self.clone() }
+    }
 }
 
 pub(super) fn io_error(
@@ -97,42 +154,50 @@ pub(super) fn check_format(disk: &dyn Disk, data_dir: &Path) -> Result<(), OpenE
     }
 }
 
-/// Reads who this is, or decides it at the first start.
+fn has_files(disk: &dyn Disk, directory: &Path) -> bool {
+    disk.list(directory).is_ok_and(|paths| !paths.is_empty())
+}
+
+/// Reads the identity, or creates it at the first start. Fails without writing if the identity or
+/// the log is lost.
 pub(super) fn load(disk: &dyn Disk, config: &Config) -> Result<Identity, OpenError> {
-    let path = config.data_dir.join("member");
-    if disk.exists(&path) {
-        let bytes = read(disk, &path)?;
-        let fault = |fault: String| OpenError::Identity { path: path.clone(), fault };
-        let mut identity: Identity =
-            serde_json::from_slice(&bytes).map_err(|error| fault(error.to_string()))?;
-        if identity.witness != config.witness {
-            let (is, not) = if identity.witness { ("a", "with") } else { ("not a", "without") };
-            return Err(fault(format!(
-                "it is {is} witness: start it {not} --witness, or join it again with an empty data directory"
+    let dir = &config.data_dir;
+    let (path, log) = (dir.join("member"), dir.join("log"));
+    let (has_log, has_engine) = (Wal::exists(&log, disk), has_files(disk, &dir.join("engine")));
+    let bytes = disk.exists(&path).then(|| read(disk, &path)).transpose()?;
+    let stored = bytes.as_deref().and_then(|bytes| serde_json::from_slice::<Identity>(bytes).ok());
+    // Older releases did not record the log, but created it before the engine.
+    if !has_log && (has_engine || stored.as_ref().is_some_and(|identity| identity.has_log)) {
+        return Err(OpenError::Missing { path: log });
+    }
+    let Some(mut identity) = stored else {
+        let has_run = bytes.is_some() || has_log || has_files(disk, &dir.join("snapshots"));
+        // A witness keeps its IDs with its certificates.
+        let is_derivable = config.witness && config.member_id.and(config.cluster_id).is_some();
+        if has_run && !is_derivable {
+            return Err(OpenError::Missing { path });
+        }
+        if config.force_new_cluster {
+            return Err(OpenError::Anew(format!(
+                "there is no member in {}: specify the data directory of an existing member",
+                dir.display()
             )));
         }
-        if identity.forced && !config.force_new_cluster {
-            identity.forced = false;
-            save(disk, &config.data_dir, &identity)?;
-        }
+        let identity = Identity::new(config);
+        save(disk, dir, &identity)?;
         return Ok(identity);
-    }
-    if config.force_new_cluster {
-        let path = config.data_dir.display();
-        return Err(OpenError::Anew(format!(
-            "there is no member in {path}: specify the data directory of an existing member"
-        )));
-    }
-    let identity = Identity {
-        format: FORMAT,
-        name: config.name.clone(),
-        member_id: config.member_id.unwrap_or_else(|| config.member_id(&config.peer_urls)),
-        cluster_id: config.cluster_id(),
-        witness: config.witness,
-        left_others: false,
-        forced: false,
     };
-    save(disk, &config.data_dir, &identity)?;
+    if identity.witness != config.witness {
+        let (is, not) = if identity.witness { ("a", "with") } else { ("not a", "without") };
+        let fault = format!(
+            "it is {is} witness: start it {not} --witness, or join it again with an empty data directory"
+        );
+        return Err(OpenError::Identity { path, fault });
+    }
+    if identity.forced && !config.force_new_cluster {
+        identity.forced = false;
+        save(disk, dir, &identity)?;
+    }
     Ok(identity)
 }
 

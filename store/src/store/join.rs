@@ -28,7 +28,7 @@ pub(super) async fn discover(
         }
         let (name, urls) = (member.name.clone(), member.peer_urls.clone());
         let target = Target { id: 0, name, urls };
-        match ask(transport, &target).await {
+        match ask(transport, &target, None).await {
             Ok(said) => match find(&config, &said.members) {
                 Ok(id) => {
                     (config.member_id, config.cluster_id) = (Some(id), Some(said.cluster_id));

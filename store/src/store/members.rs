@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::forward::{Fault, TIMEOUT};
 use super::{Inner, Store, witness};
-use crate::kv::KvError;
+use crate::kv::{Alarm, KvError};
 use crate::raft::network::forward::{Forwarded, MemberChange, MemberChanged, decode_changed};
 use crate::raft::network::receiver::Receiver;
 use crate::raft::network::server::PeerService;
 use crate::raft::network::transport::Method;
-use crate::raft::types::{MemberId, MemberNode, TypeConfig};
+use crate::raft::types::{MemberId, MemberNode, MemberSet, TypeConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
@@ -58,7 +58,7 @@ pub enum MemberError {
 }
 
 /// A learner may vote when it lacks at most so many entries.
-const READY_LAG: u64 = 1000;
+pub(super) const READY_LAG: u64 = 1000;
 /// Learners cost the leader as much as voters; etcd allows as many.
 const MAX_LEARNERS: usize = 1;
 
@@ -121,6 +121,9 @@ impl Store {
         if to == inner.identity.member_id {
             return Ok(());
         }
+        if inner.has_space_alarm(to) && !inner.has_space_alarm(inner.identity.member_id) {
+            return Err(KvError::Alarmed(Alarm::NoSpace).into());
+        }
         let asked = inner.raft.trigger().transfer_leader(to).await;
         asked.map_err(|_| KvError::Stopped)?;
         let mut leader = inner.leadership.watch();
@@ -133,19 +136,23 @@ impl Store {
     }
 }
 
+pub(super) fn members_of(members: &MemberSet) -> Vec<Member> {
+    let voters: BTreeSet<_> = members.voter_ids().collect();
+    let member = |(id, node): (&MemberId, &MemberNode)| Member {
+        id: *id,
+        node: node.clone(),
+        is_learner: !voters.contains(id),
+    };
+    members.nodes().map(member).collect()
+}
+
 impl Inner {
     pub(crate) fn members(&self) -> Vec<Member> {
         let members = {
             let metrics = self.raft.server_metrics();
             metrics.borrow_watched().membership_config.clone()
         };
-        let voters: BTreeSet<_> = members.voter_ids().collect();
-        let member = |(id, node): (&MemberId, &MemberNode)| Member {
-            id: *id,
-            node: node.clone(),
-            is_learner: !voters.contains(id),
-        };
-        members.nodes().map(member).collect()
+        members_of(members.membership())
     }
 
     fn member(&self, id: MemberId) -> Result<Member, MemberError> {

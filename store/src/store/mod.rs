@@ -4,6 +4,8 @@ mod anew;
 mod batch;
 mod compactor;
 mod forward;
+mod handover;
+mod health;
 mod identity;
 mod join;
 mod kv_impl;
@@ -18,6 +20,8 @@ mod restore;
 mod snapshotter;
 mod space;
 mod status;
+mod verdict;
+mod voting;
 mod watch;
 mod witness;
 
@@ -35,11 +39,13 @@ pub use self::identity::Identity;
 pub use self::members::{Member, MemberError};
 pub use self::restore::{RestoreOptions, SnapshotStatus};
 pub use self::status::{HashKv, Status};
+pub use self::verdict::{Agreement, MemberReport, Problem};
 pub use self::watch::WatchHandle;
 
 use self::batch::Proposer;
 use self::leadership::Leadership;
 use self::reads::Reads;
+use self::voting::Voting;
 use crate::config::{Config, ConfigError};
 use crate::engine::EngineError;
 use crate::raft::executor::Executor;
@@ -51,7 +57,7 @@ use crate::raft::types::TypeConfig;
 use crate::replica::Replica;
 use crate::snapshot::SnapshotError;
 use crate::wal::disk::{Disk, Lock};
-use crate::wal::{Wal, WalError};
+use crate::wal::{WAY_OUT, Wal, WalError};
 
 pub(crate) type RaftHandle = Raft<TypeConfig, Machine>;
 
@@ -68,6 +74,10 @@ pub enum OpenError {
     Locked { path: PathBuf },
     #[error("store: cannot use the member identity in {path}: {fault}")]
     Identity { path: PathBuf, fault: String },
+    #[error(
+        "store: {path} is missing, empty or damaged, but this member has run before. {WAY_OUT}"
+    )]
+    Missing { path: PathBuf },
     #[error(
         "store: {path} has format {format}, which is newer than this release supports ({supported}). \
          Nothing was changed. Run a newer skiff, or restore a snapshot from this release into an empty directory"
@@ -88,8 +98,8 @@ pub enum OpenError {
     #[error("store: rebuild the engine in {path}: {source}")]
     Engine { path: PathBuf, source: EngineError },
     #[error(
-        "store: the engine in {path} is lost and the log begins only after entry {purged}, \
-         which no snapshot covers: restore this member from a backup or rejoin it"
+        "store: the snapshot in {path} is missing or damaged, and the engine cannot replace it: \
+         the log starts only after entry {purged}. {WAY_OUT}"
     )]
     Lost { path: PathBuf, purged: u64 },
     #[error(
@@ -127,6 +137,14 @@ pub(crate) struct Inner {
     /// Held by the leader during a change of members: Raft takes one at a time, and it is planned
     /// on the members that the one before left.
     pub changing: tokio::sync::Mutex<()>,
+    pub epoch_proof: std::sync::OnceLock<bytes::Bytes>,
+    pub voting: Voting,
+    /// The result of the last comparison of this member's data.
+    agreement: Mutex<Agreement>,
+    /// Notified when this member may have become unable to lead.
+    health_changed: tokio::sync::Notify,
+    /// Held during a leadership transfer.
+    handing_over: tokio::sync::Mutex<()>,
 }
 
 skiff_proto::thread_safe!(Inner {
@@ -145,19 +163,26 @@ skiff_proto::thread_safe!(Inner {
     lease_clock,
     lease_term,
     started,
-    changing
+    changing,
+    epoch_proof,
+    voting,
+    agreement,
+    health_changed,
+    handing_over
 });
 
 impl Inner {
     /// What this member says of itself.
     pub(crate) fn said(&self) -> Said {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let (index, term) = self.wal.last().unwrap_or_default();
         Said {
             cluster_id: self.identity.cluster_id,
             members: members.membership().clone(),
             version: skiff_kit::version::own().to_owned(),
-            last: (term, index),
+            last: self.log_end(),
+            epoch: self.identity.epoch,
+            epoch_proof: self.epoch_proof.get().cloned().unwrap_or_default(),
+            health: Some(self.health()),
         }
     }
 

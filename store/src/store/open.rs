@@ -9,16 +9,17 @@ use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::batch::{self, Proposer};
-use super::identity::{self, io_error};
+use super::identity::{self, Identity, io_error};
 use super::leadership::{self, Leadership};
 use super::reads::{self, Reads};
+use super::voting::{self, Voting};
 use super::{
-    Inner, OpenError, RaftHandle, Store, anew, compactor, join, lease, members, removal,
-    snapshotter, space, witness,
+    Inner, OpenError, RaftHandle, Store, anew, compactor, handover, health, join, lease, members,
+    removal, snapshotter, space, witness,
 };
 use crate::config::{Config, InitialState};
 use crate::engine::worker::EngineQueue;
-use crate::engine::{Engine, EngineError};
+use crate::engine::{Engine, EngineError, Meta};
 use crate::mvcc::Mvcc;
 use crate::ports::Ports;
 use crate::raft::executor::Executor;
@@ -28,7 +29,7 @@ use crate::raft::state_machine::{Machine, write_snapshot};
 use crate::raft::types::AppliedTo;
 use crate::replica::{self, Replica};
 use crate::snapshot::SnapshotFolder;
-use crate::wal::disk::Disk;
+use crate::wal::disk::{Disk, is_no_space};
 use crate::wal::{LogWriter, Wal, WalOptions};
 
 impl Store {
@@ -57,7 +58,7 @@ impl Store {
             let dir = config.data_dir.clone();
             let disk = ports.disk.clone();
             identity::check_format(&*disk, &dir)?;
-            disk.create_folder(&dir.join("log")).map_err(io_error("create", &dir))?;
+            disk.create_folder(&dir).map_err(io_error("create", &dir))?;
             if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 // Otherwise a power cut could take the whole new folder along.
                 disk.sync_folder(parent).map_err(io_error("sync", parent))?;
@@ -73,9 +74,8 @@ impl Store {
             let sole_voter = SoleVoter::new(identity.member_id);
             // Reading the log and the engine blocks; other parts of the process start meanwhile.
             let blocking = {
-                let (config, ports, cluster_id) =
-                    (config.clone(), ports.clone(), identity.cluster_id);
-                move || open_storage(&config, &ports, cluster_id)
+                let (config, ports, identity) = (config.clone(), ports.clone(), identity.clone());
+                move || open_storage(&config, &ports, &identity)
             };
             let opened = ports.background.run("open", blocking).await;
             let Storage { wal, log_writer, replica, engine_thread, foreign_snapshot } =
@@ -85,8 +85,15 @@ impl Store {
                 .map_err(io_error("start Raft's thread for", &dir))?;
             let log_writer = executor.spawn(log_writer.run(ports.background.clone()));
             let log = LogStore::new(wal.clone(), sole_voter.clone());
+            let (stored, identity) = (identity.clone(), identity.with_log(&*disk, &dir));
             if is_new {
                 anew::leave_others(&config, &identity, &log, &replica, &*disk, &*transport).await?;
+            } else if identity != stored {
+                match identity::save(&*disk, &dir, &identity) {
+                    // A full disk must not prevent reads and deletes. The next start saves it.
+                    Err(OpenError::Io { source, .. }) if is_no_space(&source) => {}
+                    saved => saved?,
+                }
             }
             let (cluster_id, id) = (identity.cluster_id, identity.member_id);
             let network = Network::new(transport, cluster_id, id, identity.witness);
@@ -101,7 +108,8 @@ impl Store {
             let raft = raft.map_err(|error| OpenError::Raft(error.to_string()))??;
             let (reads, waiting) = Reads::new();
             let (proposer, pending) = Proposer::new();
-            let inner = Arc::new(Inner {
+            let mut inner = Inner {
+                voting: Voting::new(&identity),
                 config,
                 identity,
                 replica,
@@ -118,15 +126,24 @@ impl Store {
                 lease_term: Default::default(),
                 started: tokio::time::Instant::now(),
                 changing: tokio::sync::Mutex::default(),
-            });
+                epoch_proof: Default::default(),
+                agreement: Mutex::default(),
+                health_changed: Default::default(),
+                handing_over: Default::default(),
+            };
             bootstrap(&inner).await?;
-            inner.raft.runtime_config().elect(true);
             leadership::refresh(&inner);
-            if foreign_snapshot {
+            if inner.identity.raise_revision {
+                anew::raise_revision(&mut inner).await?;
+            } else if foreign_snapshot {
                 // Others would refuse it: it is of the cluster that this one came from.
                 let written = snapshotter::compact_log(&inner).await;
                 written.map_err(|error| OpenError::Raft(error.to_string()))?;
             }
+            if inner.sole_voter.is_only() {
+                inner.mark_caught_up().await;
+            }
+            let inner = Arc::new(inner);
             let batcher = executor.spawn(batch::run(inner.clone(), pending));
             let mut tasks = vec![
                 executor.spawn(lease::run(inner.clone())),
@@ -138,9 +155,13 @@ impl Store {
                 executor.spawn(members::publish(inner.clone())),
                 executor.spawn(members::promote_ready(inner.clone())),
                 executor.spawn(follow_ticks(inner.clone())),
+                executor.spawn(voting::run(inner.clone())),
+                executor.spawn(handover::run(inner.clone())),
             ];
             if inner.identity.witness {
                 tasks.push(executor.spawn(witness::run(inner.clone())));
+            } else {
+                tasks.push(executor.spawn(health::run(inner.clone())));
             }
             if let Some(kept) = inner.config.auto_compaction {
                 tasks.push(executor.spawn(compactor::run(inner.clone(), kept)));
@@ -220,24 +241,35 @@ struct Storage {
     foreign_snapshot: bool,
 }
 
-fn open_storage(config: &Config, ports: &Ports, cluster_id: u64) -> Result<Storage, OpenError> {
+fn open_storage(config: &Config, ports: &Ports, identity: &Identity) -> Result<Storage, OpenError> {
+    let cluster_id = identity.cluster_id;
     let (dir, disk, background) = (&config.data_dir, &ports.disk, &ports.background);
     let options =
         WalOptions { segment_bytes: config.log_segment_bytes, cache_bytes: config.log_cache_bytes };
-    let (wal, log_writer) = Wal::open(&dir.join("log"), disk.clone(), options)?;
+    let log = dir.join("log");
+    if !disk.exists(&log) {
+        disk.create_folder(&log).map_err(io_error("create", &log))?;
+        disk.sync_folder(dir).map_err(io_error("sync", dir))?;
+    }
+    let (wal, log_writer) = Wal::open(&log, disk.clone(), options)?;
     let snapshots = SnapshotFolder::open(disk.clone(), dir.join("snapshots"))?;
-    let current = snapshots.current()?;
+    let (current, damaged) = snapshots.current()?;
+    let snapshot_meta = current.as_ref().map(|(_, header)| &header.meta);
     let path = dir.join("engine");
-    let (engine, mvcc, applied) = open_engine(&path, ports, config)?;
-    let covered = current
-        .as_ref()
-        .and_then(|(_, header)| AppliedTo::decode(header.meta.applied.clone()).ok());
+    let (engine, mvcc, applied) = open_engine(&path, ports, config, snapshot_meta)?;
+    let covered = snapshot_meta.and_then(|meta| AppliedTo::decode(meta.applied.clone()).ok());
     let reached = [&applied.log_id, &covered.and_then(|covered| covered.log_id)];
     let reached = reached.into_iter().flatten().map(|id| id.index()).max();
-    if let Some((purged, _)) = wal.purged()
+    // A restored snapshot stands for entry 0.
+    if let Some(purged) = wal.purged().map(|(index, _)| index).or(identity.restored.then_some(0))
         && reached.is_none_or(|reached| reached < purged)
     {
+        let path = damaged.into_iter().next().unwrap_or_else(|| dir.join("snapshots"));
         return Err(OpenError::Lost { path, purged });
+    }
+    // Raft writes a new snapshot from the engine if the log needs one.
+    for path in damaged {
+        disk.remove(&path).map_err(io_error("remove", &path))?;
     }
     let (queue, engine_thread) =
         EngineQueue::start(engine.clone(), disk.clone(), mvcc.revision(), background)
@@ -262,21 +294,37 @@ fn open_storage(config: &Config, ports: &Ports, cluster_id: u64) -> Result<Stora
 
 type Opened = (Arc<dyn Engine>, Mvcc, AppliedTo);
 
-fn try_engine(path: &Path, ports: &Ports, config: &Config) -> Result<Opened, EngineError> {
+fn try_engine(
+    path: &Path,
+    ports: &Ports,
+    config: &Config,
+    snapshot: Option<&Meta>,
+) -> Result<Opened, EngineError> {
     let engine = ports.open_engine(path, config)?;
     let (mvcc, applied) = replica::load(&*engine, config.recent_bytes)?;
+    // The engine is from before `anew::raise_revision`, which the log does not contain.
+    if snapshot
+        .is_some_and(|meta| meta.applied == applied.encode() && meta.revision > mvcc.revision())
+    {
+        return Err(EngineError::Inconsistent);
+    }
     Ok((engine, mvcc, applied))
 }
 
 /// Opens the engine; one that is broken is moved aside, and what it held comes back from
 /// the snapshot and the log.
-fn open_engine(path: &Path, ports: &Ports, config: &Config) -> Result<Opened, OpenError> {
+fn open_engine(
+    path: &Path,
+    ports: &Ports,
+    config: &Config,
+    snapshot: Option<&Meta>,
+) -> Result<Opened, OpenError> {
     let disk = &*ports.disk;
     let suspect = config.data_dir.join("engine.suspect");
     let first = if disk.exists(&suspect) {
         Err(EngineError::Inconsistent)
     } else {
-        try_engine(path, ports, config)
+        try_engine(path, ports, config, snapshot)
     };
     let opened = match first {
         Ok(opened) => opened,
@@ -285,7 +333,7 @@ fn open_engine(path: &Path, ports: &Ports, config: &Config) -> Result<Opened, Op
         }
         Err(cause) => {
             set_aside(path, disk, config, &cause)?;
-            try_engine(path, ports, config)
+            try_engine(path, ports, config, snapshot)
                 .map_err(|source| OpenError::Engine { path: path.to_owned(), source })?
         }
     };
@@ -342,11 +390,13 @@ async fn start_raft(
         // A leader that comes back has lost what it had sent out but not synced. Leading on in
         // the same term, it would put other entries under ids that its followers know.
         enable_leader_restore: Some(false),
+        // A reverted member gets its entries again. `voting` keeps it from voting meanwhile.
+        allow_log_reversion: Some(true),
         // A member that comes back has what it missed soon.
         backoff: Some("20ms 40ms 80ms ...400ms".into()),
         // The heartbeat timer is turned on as soon as there is another member.
         enable_tick: false,
-        // Turned on after `bootstrap`, or a sole voter would elect itself twice.
+        // `voting` turns it on after `bootstrap`, or a sole voter would elect itself twice.
         enable_elect: false,
         ..Default::default()
     };

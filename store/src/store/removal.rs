@@ -71,6 +71,6 @@ fn leave(inner: &Inner) {
     if let Err(error) = noted {
         tracing::warn!(path = %marker.display(), %error, "cannot record this member's removal");
     }
-    inner.raft.runtime_config().elect(false);
     inner.removed.cancel();
+    inner.defer_elections(true);
 }

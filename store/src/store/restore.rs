@@ -80,6 +80,8 @@ impl Store {
         if dir.join("member").exists() || dir.join("log").exists() {
             return Err(OpenError::NotEmpty { path: dir.clone() });
         }
+        let applied = AppliedTo::decode(reader.store.header.meta.applied.clone());
+        let had_others = applied.is_ok_and(|applied| applied.membership.nodes().count() > 1);
         let folder = SnapshotFolder::open(disk.clone(), dir.join("snapshots"))?;
         let mut meta = Meta {
             applied: first_entry(config).encode(),
@@ -107,7 +109,10 @@ impl Store {
         reader.finish().map_err(fault)?;
         folder.keep(&file, 0, 0, drop)?;
         // Last, so that a restore that did not finish is known as one.
-        identity::load(&*disk, config)
+        let left_others = had_others || config.epoch > 0;
+        let identity = Identity { left_others, restored: true, ..Identity::new(config) };
+        identity::save(&*disk, dir, &identity)?;
+        Ok(identity)
     }
 }
 

@@ -38,7 +38,16 @@ impl Inner {
         self.disk.free_bytes(&self.config.data_dir).unwrap_or(u64::MAX)
     }
 
-    fn is_full(&self) -> bool {
+    /// True if the member has reported that its disk is full.
+    pub(super) fn has_space_alarm(&self, member: u64) -> bool {
+        self.replica
+            .mvcc()
+            .alarms()
+            .get(Alarm::NoSpace, member)
+            .is_some_and(|raised| raised.by_itself)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
         self.free_bytes() < self.config.min_free_bytes || !self.wal.admit(0) || self.is_over_quota()
     }
 
@@ -110,6 +119,7 @@ impl Store {
         let known =
             alarms.iter().any(|raised| (raised.alarm, raised.member) == (own.alarm, own.member));
         if !known && self.inner.is_full() {
+            self.inner.replica.space_wake.notify_one();
             alarms.push(own);
             alarms.sort_by_key(|raised| (raised.alarm, raised.member));
         }
@@ -146,6 +156,9 @@ impl Inner {
 pub(super) async fn run(inner: Arc<Inner>) {
     loop {
         let full = inner.is_full();
+        if full {
+            inner.health_changed.notify_one();
+        }
         let news = inner.news(full);
         let mut unknown = false;
         if let Some(change) = news {

@@ -56,6 +56,11 @@ impl Store {
         self.inner.replica.mvcc().revision()
     }
 
+    /// The leader, while this member is in contact with it and it has a quorum.
+    pub fn watch_leader(&self) -> tokio::sync::watch::Receiver<Option<MemberId>> {
+        self.inner.leadership.watch()
+    }
+
     pub fn raft_term(&self) -> u64 {
         self.inner.raft.server_metrics().borrow_watched().vote.leader_id.term
     }

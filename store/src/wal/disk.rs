@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub trait DiskFile: Send + Sync {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
@@ -35,6 +35,10 @@ pub trait Disk: Send + Sync {
     /// Makes creations, renames and removals in the folder last.
     fn sync_folder(&self, folder: &Path) -> io::Result<()>;
     fn free_bytes(&self, folder: &Path) -> io::Result<u64>;
+    /// When the file or directory was created, if the file system records it. A copy has a new time.
+    fn created(&self, _path: &Path) -> Option<SystemTime> {
+        None
+    }
     /// Returns when a write that found no space is worth another try.
     fn wait_for_space(&self);
     /// Keeps others out until it is dropped; `WouldBlock` if somebody is in.
@@ -178,6 +182,10 @@ impl Disk for RealDisk {
         Ok(stat.blocks_available() as u64 * stat.fragment_size() as u64)
     }
 
+    fn created(&self, path: &Path) -> Option<SystemTime> {
+        path.metadata().and_then(|metadata| metadata.created()).ok()
+    }
+
     fn wait_for_space(&self) {
         std::thread::sleep(NO_SPACE_PAUSE);
     }
@@ -212,7 +220,7 @@ fn reserve_space(file: &File, bytes: u64) -> io::Result<()> {
     }
     match nix::fcntl::fallocate(file, nix::fcntl::FallocateFlags::empty(), 0, bytes as i64) {
         // Some filesystems cannot reserve; there a full disk shows only when writing.
-        Err(nix::errno::Errno::EOPNOTSUPP) => Ok(()),
+        Err(nix::errno::Errno::EOPNOTSUPP) => file.set_len(bytes),
         result => Ok(result?),
     }
 }

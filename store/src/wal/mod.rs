@@ -8,6 +8,7 @@
 //! The log knows nothing of Raft: an entry has an index, a term, a kind and a body.
 
 pub mod disk;
+mod end_marker;
 pub mod frame;
 mod recover;
 mod slots;
@@ -25,6 +26,7 @@ use self::disk::{Disk, DiskFile};
 use self::frame::{Entry, Item};
 use self::slots::{Location, Slots};
 pub use self::writer::LogWriter;
+use crate::stall::StallDetector;
 
 /// Called by the log's writer once the disk has it, or with the error.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -35,13 +37,21 @@ pub enum WalError {
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error(
         "log: {path} is damaged at byte {offset}: frame {expected} is broken but frame \
-         {found} follows. This is not a torn write, so entries were lost: restore this \
-         member from a snapshot or rejoin it"
+         {found} follows. This is not a torn write, so entries were lost. {WAY_OUT}"
     )]
     Damaged { path: PathBuf, offset: u64, expected: u64, found: u64 },
-    #[error("log: {path} holds entry {found} where entry {expected} was expected")]
+    #[error("log: {path} holds entry {found} where entry {expected} was expected. {WAY_OUT}")]
     Order { path: PathBuf, expected: u64, found: u64 },
+    #[error("log: {path} is missing, so acknowledged writes may be lost. {WAY_OUT}")]
+    Missing { path: PathBuf },
+    #[error("log: {path} is empty or truncated, so acknowledged writes may be lost. {WAY_OUT}")]
+    Truncated { path: PathBuf },
 }
+
+/// What to do when a member's files cannot be rebuilt.
+pub(crate) const WAY_OUT: &str = "If a disk is not mounted, mount it. Otherwise, if the other \
+    members have a quorum, remove this member and join it again with an empty data directory. If \
+    they do not, restore a snapshot (skiff snapshot restore)";
 
 #[derive(Debug, Clone)]
 pub struct WalOptions {
@@ -83,6 +93,7 @@ struct Shared {
     retrying: AtomicBool,
     syncs: AtomicU64,
     bytes_written: AtomicU64,
+    stall: StallDetector,
 }
 
 impl Shared {
@@ -118,6 +129,7 @@ impl Wal {
             retrying: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
+            stall: StallDetector::default(),
         });
         // What is in it has its bound: each entry belongs to a proposal that waits, or to a call
         // of the leader.
@@ -229,6 +241,18 @@ impl Wal {
             self.shared.syncs.load(Ordering::Relaxed),
             self.shared.bytes_written.load(Ordering::Relaxed),
         )
+    }
+
+    pub(crate) fn stall(&self) -> &StallDetector {
+        &self.shared.stall
+    }
+
+    /// True if `directory` has a segment, or shows that it had one.
+    pub(crate) fn exists(directory: &Path, disk: &dyn Disk) -> bool {
+        let is_evidence = |path: &PathBuf| {
+            recover::segment_number(path).is_some() || end_marker::EndMarker::parse(path).is_some()
+        };
+        disk.list(directory).is_ok_and(|paths| paths.iter().any(is_evidence))
     }
 
     pub fn folder(&self) -> &Path {

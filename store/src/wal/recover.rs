@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::disk::Disk;
-use super::frame::{self, End, Item, Parsed};
+use super::end_marker::EndMarker;
+use super::frame::{self, End, HEADER_BYTES, Item, Parsed};
 use super::slots::{Location, Slots};
 use super::{WalError, WalOptions};
 
@@ -30,7 +31,7 @@ pub(super) fn spare_path(folder: &Path) -> PathBuf {
     folder.join("spare")
 }
 
-fn segment_number(path: &Path) -> Option<u64> {
+pub(super) fn segment_number(path: &Path) -> Option<u64> {
     let name = path.file_name()?.to_str()?.strip_suffix(".log")?;
     u64::from_str_radix(name, 16).ok()
 }
@@ -48,21 +49,50 @@ pub(super) fn recover(
     let mut segments: Vec<_> =
         paths.iter().filter_map(|p| Some((segment_number(p)?, p.clone()))).collect();
     segments.sort();
+    let marker = paths.iter().filter_map(|path| EndMarker::parse(path)).max();
+    let numbers: Vec<u64> = segments.iter().map(|(number, _)| *number).collect();
+    if let Some(number) = first_missing(&numbers, marker) {
+        return Err(WalError::Missing { path: segment_path(folder, number) });
+    }
     let mut recovery = Recovery { slots: Slots::default(), sequence: None };
     let mut tail = None;
+    // The first segment with a frame, and that frame's sequence.
+    let mut start = None;
     let last = segments.len().saturating_sub(1);
     for (at, (number, path)) in segments.iter().enumerate() {
         let file = disk.open(path).map_err(io("open", path))?;
         let bytes = read_all(&*file).map_err(io("read", path))?;
-        let end = recovery.segment(*number, path, &bytes, at == last)?;
+        if let Parsed::Frame(first) = frame::parse(&bytes) {
+            start.get_or_insert((*number, first.sequence));
+            if recovery.sequence.is_some_and(|expected| first.sequence > expected) {
+                return Err(WalError::Truncated { path: segment_path(folder, number - 1) });
+            }
+        }
+        let marker = marker.filter(|marker| marker.segment == *number);
+        let end = recovery.segment(*number, path, &bytes)?;
+        recovery.check_end(path, &bytes, end, at == last, marker)?;
         recovery.slots.files.insert(*number, file);
-        tail = Some((*number, end, bytes.len() as u64));
+        tail = Some((*number, end as u64, bytes.len() as u64));
     }
-    recovery.check_start(folder)?;
+    if let Some((number, sequence)) = start
+        && recovery.has_lost_start(sequence)
+    {
+        let path = segment_path(folder, number.saturating_sub(1));
+        return Err(match disk.exists(&path) {
+            true => WalError::Truncated { path },
+            false => WalError::Missing { path },
+        });
+    }
     Ok(Recovered {
         slots: recovery.slots,
         tail: Tail { segment: tail, sequence: recovery.sequence.unwrap_or(1) },
     })
+}
+
+/// Segments have consecutive numbers, up to at least the marked one.
+fn first_missing(numbers: &[u64], marker: Option<EndMarker>) -> Option<u64> {
+    let gap = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]).map(|pair| pair[0] + 1);
+    gap.or(marker.map(|marker| marker.segment).filter(|marked| numbers.last() < Some(marked)))
 }
 
 fn read_all(file: &dyn super::DiskFile) -> io::Result<Bytes> {
@@ -80,13 +110,7 @@ struct Recovery {
 
 impl Recovery {
     /// Returns where the frames end.
-    fn segment(
-        &mut self,
-        number: u64,
-        path: &Path,
-        bytes: &Bytes,
-        last: bool,
-    ) -> Result<u64, WalError> {
+    fn segment(&mut self, number: u64, path: &Path, bytes: &Bytes) -> Result<usize, WalError> {
         let mut at = 0;
         while at < bytes.len() {
             let Parsed::Frame(frame) = frame::parse(&bytes.slice(at..)) else { break };
@@ -106,13 +130,27 @@ impl Recovery {
             }
             at += frame.len;
         }
-        self.check_end(path, bytes, at, last)?;
-        Ok(at as u64)
+        Ok(at)
     }
 
-    fn check_end(&self, path: &Path, bytes: &Bytes, at: usize, last: bool) -> Result<(), WalError> {
+    fn check_end(
+        &self,
+        path: &Path,
+        bytes: &Bytes,
+        at: usize,
+        last: bool,
+        marker: Option<EndMarker>,
+    ) -> Result<(), WalError> {
         let expected = self.sequence.unwrap_or(1);
-        match frame::judge_end(bytes, at, expected) {
+        let end = frame::judge_end(bytes, at, expected);
+        // A crash never shortens a marked segment. One that was cut after its last frame has lost nothing.
+        let is_cut = marker.is_some_and(|marker| (bytes.len() as u64) < marker.size_bytes);
+        let shows_its_end = end == End::Clean && bytes.len() >= at + HEADER_BYTES;
+        let is_blank = marker.is_some() && at == 0 && !matches!(end, End::Damaged { .. });
+        if is_blank || (is_cut && !shows_its_end) {
+            return Err(WalError::Truncated { path: path.to_owned() });
+        }
+        match end {
             End::Clean => Ok(()),
             // The next segment has to begin with this very frame; that is checked there.
             End::Torn if !last => Ok(()),
@@ -132,14 +170,12 @@ impl Recovery {
         }
     }
 
-    fn check_start(&self, folder: &Path) -> Result<(), WalError> {
-        let (Some(found), Some((purged, _))) = (self.slots.first(), self.slots.purged) else {
-            return Ok(());
-        };
-        if found > purged + 1 {
-            return Err(WalError::Order { path: folder.to_owned(), expected: purged + 1, found });
+    /// Only purged entries may precede the first frame, which has this sequence.
+    fn has_lost_start(&self, sequence: u64) -> bool {
+        match self.slots.purged {
+            Some((purged, _)) => self.slots.first().is_some_and(|first| first > purged + 1),
+            None => sequence > 1,
         }
-        Ok(())
     }
 
     fn item(

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::disk::{Disk, DiskFile, is_no_space};
+use super::end_marker::EndMarker;
 use super::frame::{self, HEADER_BYTES, Item};
 use super::recover::{Tail, segment_path, spare_path};
 use super::slots::Location;
@@ -33,6 +34,8 @@ struct Segment {
     file: Arc<dyn DiskFile>,
     offset: u64,
     size: u64,
+    /// This process has pointed the end marker at it.
+    marked: bool,
 }
 
 /// Runs as a task; until then what is queued waits.
@@ -91,30 +94,37 @@ impl LogWriter {
 
     /// Until the log is closed or dropped.
     pub async fn run(mut self, background: Background) {
+        let shared = self.writer.shared.clone();
         let mut slow = false;
         let mut open = true;
         while open && let Some(job) = self.queue.recv().await {
             // What Raft does with an entry besides, such as sending it to the others, does not
             // wait for this disk.
             tokio::task::yield_now().await;
-            background.take_time("log").await;
-            open = self.writer.collect(job, &mut self.queue);
-            let begun = Instant::now();
-            if slow || !self.writer.flush(Thread::Raft) {
-                let mut writer = self.writer;
-                let flushed = background.run("log aside", move || {
-                    vital::thread("the log's writer", || writer.flush(Thread::Blocking));
-                    writer
-                });
-                self.writer = match flushed.await {
-                    Ok(writer) => writer,
-                    Err(error) => {
-                        tracing::error!(%error, "the log writer exited; this member no longer accepts writes");
-                        return;
-                    }
+            let (mut writer, queue) = (self.writer, &mut self.queue);
+            let round = async {
+                background.take_time("log").await;
+                open = writer.collect(job, queue);
+                let begun = Instant::now();
+                let flushed = if slow || !writer.flush(Thread::Raft) {
+                    let flush = move || {
+                        vital::thread("the log's writer", || writer.flush(Thread::Blocking));
+                        writer
+                    };
+                    background.run("log aside", flush).await
+                } else {
+                    Ok(writer)
                 };
-            }
-            slow = begun.elapsed() >= SLOW;
+                slow = begun.elapsed() >= SLOW;
+                flushed
+            };
+            self.writer = match shared.stall.observe(round).await {
+                Ok(writer) => writer,
+                Err(error) => {
+                    tracing::error!(%error, "the log writer exited; this member no longer accepts writes");
+                    return;
+                }
+            };
         }
     }
 }
@@ -135,12 +145,12 @@ impl Writer {
         let (number, offset, size) = tail.segment.unwrap_or((1, 0, options.segment_bytes));
         let path = segment_path(&folder, number);
         let file = if fresh {
-            let file = disk.create(&path, size).map_err(error("create", &path))?;
-            disk.sync_folder(&folder).map_err(error("sync", &folder))?;
-            file
+            disk.create(&path, size).map_err(error("create", &path))?
         } else {
             disk.open(&path).map_err(error("open", &path))?
         };
+        // The previous process may have been killed before it synced the segment's name.
+        disk.sync_folder(&folder).map_err(error("sync", &folder))?;
         let (state, purged) = {
             let mut slots = shared.slots();
             slots.files.insert(number, file.clone());
@@ -155,7 +165,7 @@ impl Writer {
             shared,
             disk,
             options,
-            segment: Segment { number, file, offset, size },
+            segment: Segment { number, file, offset, size, marked: false },
             sequence: tail.sequence,
             buffer: Vec::new(),
             waiting: Waiting::default(),
@@ -252,6 +262,9 @@ impl Writer {
         }
         let at = self.segment.offset;
         self.put_frame(on)?;
+        if !std::mem::replace(&mut self.segment.marked, true) {
+            self.mark_end();
+        }
         let mut shared = self.shared.slots();
         for ((index, id), body) in self.waiting.slots.iter().zip(bodies) {
             let location = Location {
@@ -293,6 +306,16 @@ impl Writer {
         Ok(())
     }
 
+    fn mark_end(&self) {
+        let marked = self.segment.file.len().and_then(|size_bytes| {
+            let marker = EndMarker { segment: self.segment.number, size_bytes };
+            marker.write(&*self.disk, &self.shared.folder)
+        });
+        if let Err(error) = marked {
+            tracing::warn!(directory = %self.shared.folder.display(), %error, "cannot record the log's newest segment");
+        }
+    }
+
     /// Goes on in a new segment.
     fn roll(&mut self, needed: u64, on: Thread) -> io::Result<()> {
         let folder = self.shared.folder.clone();
@@ -308,7 +331,7 @@ impl Writer {
         };
         self.disk.sync_folder(&folder)?;
         self.shared.slots().files.insert(number, file.clone());
-        self.segment = Segment { number, file, offset: 0, size };
+        self.segment = Segment { number, file, offset: 0, size, marked: false };
         self.reserve();
         Ok(())
     }

@@ -171,6 +171,10 @@ impl Cluster {
             }
         }
         self.end_removed();
+        let differs = |host: &Host| host.store().is_some_and(|store| store.data_differs());
+        if let Some(at) = self.hosts.iter().position(differs).filter(|_| self.bug.is_none()) {
+            self.fail(format!("member {at} reports that its data differs"));
+        }
         self.cut_at_vote();
         let tick = Duration::from_millis(TICK_MS);
         self.runtime().block_on(async move { tokio::time::sleep(tick).await });
@@ -352,6 +356,10 @@ impl Cluster {
                 self.on(member, |store| async move { store.defragment().await.map(|_| ()) });
             }
             Fault::Settle { member } => {
+                self.on(member, |store| async move {
+                    store.check_members().await;
+                    Ok(())
+                });
                 self.on(member, |store| async move { store.hash_kv(0).await.map(|_| ()) });
             }
             Fault::Restart { member } => {

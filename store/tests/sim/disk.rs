@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
 
 use skiff_store::wal::disk::{Disk, DiskFile, Lock};
 use skiff_store::wal::frame::{self, Parsed};
@@ -72,6 +73,8 @@ pub struct State {
     folders: BTreeSet<PathBuf>,
     locked: BTreeSet<PathBuf>,
     pub full: bool,
+    /// How often its files were replaced with copies.
+    pub copies: u64,
     /// The machine dies at the end of so many operations from now.
     pub crash_in: Option<u64>,
     /// It has died; nothing happens any more.
@@ -397,6 +400,10 @@ impl Disk for SimDisk {
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(if self.state().full { 0 } else { 1 << 40 })
+    }
+
+    fn created(&self, _: &Path) -> Option<SystemTime> {
+        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(self.state().copies))
     }
 
     /// Space comes back while the member waits: there is one thread, and it is the waiting one.

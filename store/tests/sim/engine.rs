@@ -67,7 +67,7 @@ fn break_one(files: &mut Files, random: &mut Random) {
 }
 
 /// The newest records go, and the meta says that they were never meant to be there.
-fn forget_the_newest(disk: &SimDisk) {
+pub fn forget_the_newest(disk: &SimDisk) {
     let Ok(engine) = open(disk) else { return };
     let Ok(Some(mut meta)) = engine.meta() else { return };
     let mut removes: Vec<_> = content(&engine).unwrap().records.into_keys().collect();

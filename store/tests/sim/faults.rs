@@ -50,7 +50,7 @@ pub enum Fault {
     Snapshot {
         member: At,
     },
-    /// The engine takes what it holds back.
+    /// The engine takes what it holds back, and the members compare their data.
     Settle {
         member: At,
     },

@@ -26,6 +26,7 @@ mod members;
 mod model;
 mod network;
 mod random;
+mod recovery;
 mod run;
 mod scenarios;
 mod seeds;

@@ -12,7 +12,7 @@ use super::run::{ask, finish, wait};
 use super::traffic::{delete, put};
 
 /// A cluster that has a leader.
-fn cluster(seed: u64, members: usize) -> (Cluster, At) {
+pub fn cluster(seed: u64, members: usize) -> (Cluster, At) {
     let mut cluster = Cluster::new(seed, members, None);
     while cluster.leader().is_none() {
         cluster.run_for(50);
@@ -22,7 +22,7 @@ fn cluster(seed: u64, members: usize) -> (Cluster, At) {
     (cluster, leader)
 }
 
-fn sound(cluster: Cluster) {
+pub fn sound(cluster: Cluster) {
     let outcome = finish(cluster, true);
     if let Some(fault) = outcome.fault {
         panic!("{}\n\n{fault}", outcome.story.join("\n"));
@@ -38,7 +38,7 @@ fn txn(success: Vec<Op>) -> Asked {
     Asked::Txn(TxnRequest { success, ..Default::default() })
 }
 
-fn write(cluster: &mut Cluster, at: At, key: &str, value: &str) -> Option<Revision> {
+pub fn write(cluster: &mut Cluster, at: At, key: &str, value: &str) -> Option<Revision> {
     let op = put(key.to_owned().into(), value.to_owned().into(), 0);
     match tell(cluster, at, txn(vec![op])) {
         Told::Txn(response) => Some(response.revision),
@@ -47,7 +47,7 @@ fn write(cluster: &mut Cluster, at: At, key: &str, value: &str) -> Option<Revisi
 }
 
 /// Whoever leads takes it, sooner or later.
-fn must_write(cluster: &mut Cluster, not_by: Option<At>, key: &str, value: &str) -> Revision {
+pub fn must_write(cluster: &mut Cluster, not_by: Option<At>, key: &str, value: &str) -> Revision {
     for attempt in 0..100 {
         let leader = until_led(cluster, not_by);
         if let Some(revision) = write(cluster, leader, key, &format!("{value} {attempt}")) {
@@ -58,12 +58,12 @@ fn must_write(cluster: &mut Cluster, not_by: Option<At>, key: &str, value: &str)
     panic!("{value:?} was never acknowledged\n{:?}", cluster.story)
 }
 
-fn read(cluster: &mut Cluster, at: At, key: &str) -> Told {
+pub fn read(cluster: &mut Cluster, at: At, key: &str) -> Told {
     let range = KeyRange::One(key.to_owned().into());
     tell(cluster, at, Asked::Range(RangeRequest::new(range)))
 }
 
-fn until_led(cluster: &mut Cluster, not_by: Option<At>) -> At {
+pub fn until_led(cluster: &mut Cluster, not_by: Option<At>) -> At {
     let patience = cluster.now_ms + 10_000;
     loop {
         let others = (0..cluster.hosts.len()).filter(|at| Some(*at) != not_by);
@@ -325,7 +325,7 @@ fn the_log_stays_small_while_a_member_is_away(dead: bool) {
 cases!(the_log_stays_small_while_a_member_is_away: dead(true), cut_off(false));
 
 /// Two members with data and a witness, which is the last.
-fn with_witness(seed: u64) -> Cluster {
+pub fn with_witness(seed: u64) -> Cluster {
     let mut cluster = Cluster::with_witness(seed, 3, 0, Some(2), None);
     until_led(&mut cluster, Some(2));
     cluster

@@ -11,10 +11,10 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::envelope::{Envelope, Refusal, decode_answer};
 use super::messages;
@@ -34,6 +34,8 @@ pub struct Network {
     pub witness: bool,
     /// The newest list of members, by its entry, on which another did not find this one.
     pub refused: watch::Sender<u64>,
+    /// Notified when a member of another cluster responds.
+    pub other_cluster: Arc<Notify>,
     /// Where members are now that have moved: Raft goes on with the clients that it has.
     moved: watch::Sender<BTreeMap<MemberId, Vec<String>>>,
 }
@@ -46,7 +48,7 @@ impl Network {
         witness: bool,
     ) -> Self {
         let (refused, moved) = (watch::Sender::new(0), watch::Sender::default());
-        Self { transport, cluster_id, id, witness, refused, moved }
+        Self { transport, cluster_id, id, witness, refused, other_cluster: Arc::default(), moved }
     }
 
     /// Holds for all clients of this member.
@@ -70,10 +72,12 @@ impl Network {
         Peer {
             transport: self.transport.clone(),
             refused: self.refused.clone(),
+            other_cluster: self.other_cluster.clone(),
             moved: self.moved.clone(),
             envelope: Envelope { cluster_id: self.cluster_id, from: self.id, to: target },
             target: Target { id: target, name: node.name.clone(), urls: node.peer_urls.clone() },
             append,
+            acknowledged: None,
             witness: self.witness,
         }
     }
@@ -95,11 +99,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 pub struct Peer {
     transport: Arc<dyn Transport>,
     refused: watch::Sender<u64>,
+    other_cluster: Arc<Notify>,
     moved: watch::Sender<BTreeMap<MemberId, Vec<String>>>,
     envelope: Envelope,
     target: Target,
     /// How its appends are sent.
     append: Method,
+    /// The last entry that it has acknowledged to this client.
+    acknowledged: Option<LogId>,
     witness: bool,
 }
 
@@ -132,6 +139,9 @@ impl Peer {
     }
 
     fn note(&self, refusal: &Refusal) {
+        if let Refusal::WrongCluster(_) = refusal {
+            self.other_cluster.notify_one();
+        }
         if let Refusal::NotMember(index) = refusal {
             self.refused.send_if_modified(|known| {
                 let newer = *index > *known;
@@ -186,7 +196,29 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let (previous, last) = (rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
         let decode = |answer| messages::decode_appended(answer, previous, last);
-        self.call(&option, self.append, messages::encode_append(rpc), decode).await
+        let vote = rpc.vote;
+        let result = self.call(&option, self.append, messages::encode_append(rpc), decode).await?;
+        match result {
+            Ok(matched) => self.acknowledged = matched,
+            Err(AppendError::Conflict { .. })
+                if self.acknowledged.is_some() && self.append != Method::Heartbeat =>
+            {
+                // It may have been reverted. Only a heartbeat tells it so, and Raft is about to
+                // forget what it had acknowledged.
+                let prev_log_id = self.acknowledged;
+                let heartbeat = AppendEntriesRequest {
+                    vote,
+                    prev_log_id,
+                    entries: Vec::new(),
+                    leader_commit: None,
+                };
+                self.call(&option, Method::Heartbeat, messages::encode_append(heartbeat), Ok)
+                    .await?;
+                self.acknowledged = None;
+            }
+            Err(_) => {}
+        }
+        Ok(result)
     }
 
     async fn vote(

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::AppendError;
+use openraft::raft::{AppendError, VoteResponse};
 use openraft::storage::Snapshot;
 
 use super::envelope::{Envelope, Refusal, encode_answer};
 use super::forward::Forwarded;
+use super::said::Position;
 use super::transport::Method;
 use super::{forward, messages};
 use crate::WitnessCertificate;
+use crate::codec::Decoder;
 use crate::command::Proposal;
-use crate::raft::types::{AppliedTo, MemberId, StoredMembership};
+use crate::raft::types::{AppliedTo, MemberId, StoredMembership, log_id, term_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFile;
 use crate::store::Inner;
@@ -128,9 +130,17 @@ impl Receiver {
         match method {
             Method::AppendEntries | Method::Heartbeat => {
                 let request = messages::decode_append(body)?;
+                let catches_up = inner.voting.is_completed_by(&request);
                 let answer = inner.raft.append_entries(request).await.map_err(unable)?;
                 if !matches!(answer, Err(AppendError::HigherVote(_))) {
                     inner.leadership.hear();
+                }
+                match answer {
+                    Ok(_) if catches_up => inner.mark_caught_up().await,
+                    Err(AppendError::Conflict { .. }) if method == Method::Heartbeat => {
+                        inner.mark_reverted().await;
+                    }
+                    _ => {}
                 }
                 Ok(messages::encode_appended(&answer))
             }
@@ -140,7 +150,14 @@ impl Receiver {
                 let answer = inner.raft.handle_transfer_leader(request).await.map_err(unable)?;
                 Ok(messages::encode_transferred(&answer))
             }
-            Method::Members => Ok(inner.said().encode()),
+            // A witness learns nothing about the data, not even a hash.
+            Method::Members if body.is_empty() || self.witness.is_some() => {
+                Ok(inner.said().encode())
+            }
+            Method::Members => {
+                let position = Position::decode(&mut Decoder::new("hash request", body))?;
+                Ok(inner.said_at(position).await.encode())
+            }
             Method::Propose | Method::ReadIndex | Method::Lease | Method::Member => {
                 self.check_member(from)?;
                 self.lead(method, body).await
@@ -152,7 +169,15 @@ impl Receiver {
         let raft = &self.inner.raft;
         let own = raft.server_metrics().borrow_watched().vote;
         let (request, pre) = messages::decode_vote_request(body, own)?;
-        let answer = if pre { raft.pre_vote(request).await } else { raft.vote(request).await };
+        let candidate = request.last_log_id.map_or((0, 0), |id| (term_of(&id), id.index()));
+        let answer = if !self.inner.may_vote_for(candidate).await {
+            let last = self.inner.wal.last().map(|(index, term)| log_id(term, index));
+            Ok(VoteResponse::new(own, last, false))
+        } else if pre {
+            raft.pre_vote(request).await
+        } else {
+            raft.vote(request).await
+        };
         let answer = answer.map_err(unable)?;
         if !answer.vote_granted {
             self.check_member(from)?;
