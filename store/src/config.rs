@@ -164,7 +164,7 @@ impl Config {
     pub fn scaled_to_disk(self) -> Self {
         let disk = self.data_dir.ancestors().find_map(|path| statvfs(path).ok());
         let Some(disk) = disk else { return self };
-        let disk_bytes = disk.blocks() as u64 * disk.fragment_size() as u64;
+        let disk_bytes = disk.blocks() * disk.fragment_size();
         let scaled = (disk_bytes / 20).max(2 * self.log_segment_bytes);
         Self { min_free_bytes: self.min_free_bytes.min(scaled), ..self }
     }
