@@ -1,0 +1,197 @@
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::path::Path;
+
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, makedev, mknodat};
+
+use crate::blocks::Writer;
+use crate::{Error, MAX_DEPTH, copy, pack, unpack};
+
+fn packed(root: &Path) -> Vec<u8> {
+    let mut archive = Vec::new();
+    pack(root, &mut archive).expect("packs");
+    archive
+}
+
+/// One line for each file, with everything that must survive.
+pub fn describe(root: &Path) -> Vec<String> {
+    let (mut lines, mut paths) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(path) = paths.pop() {
+        let found = path.symlink_metadata().expect("exists");
+        if found.is_dir() {
+            paths.extend(fs::read_dir(&path).expect("lists").map(|e| e.expect("an entry").path()));
+        }
+        let is_small = found.is_file() && found.len() < 10 << 20;
+        let content = is_small.then(|| crc32fast::hash(&fs::read(&path).expect("reads")));
+        let mut note = [0; 16];
+        let _ = lgetxattr(&path, "user.note", &mut note[..]);
+        let owner = (found.mode(), found.uid(), found.gid(), found.nlink(), found.rdev());
+        let size = (!found.is_dir()).then_some(found.len());
+        let (name, target) = (path.strip_prefix(root), fs::read_link(&path).ok());
+        let modified = found.modified().expect("a time");
+        lines.push(format!(
+            "{name:?} {owner:?} {size:?} {modified:?} {content:?} {target:?} {note:?}"
+        ));
+    }
+    lines.sort();
+    lines
+}
+
+#[test]
+fn every_kind_of_file_survives() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| dir.path().join("volume").join(name);
+    fs::create_dir_all(at("sub/empty")).expect("creates");
+    fs::write(dir.path().join("secret"), "outside the volume").expect("writes");
+    let noise = (0..200_000_u32).flat_map(|n| crc32fast::hash(&n.to_le_bytes()).to_le_bytes());
+    fs::write(at("noise"), noise.collect::<Vec<_>>()).expect("writes");
+    fs::write(at("sub/text\n\u{e9}"), "text ".repeat(200_000)).expect("writes");
+    fs::write(at("program"), "").expect("writes");
+    let sparse = File::create(at("sparse")).expect("creates");
+    sparse.write_all_at(b"middle", 1 << 32).expect("writes");
+    sparse.set_len(1 << 33).expect("grows");
+    symlink(dir.path().join("secret"), at("absolute")).expect("links");
+    symlink("..", at("up")).expect("links");
+    for (from, to) in [("noise", "sub/second"), ("noise", "third"), ("absolute", "sub/absolute")] {
+        fs::hard_link(at(from), at(to)).expect("links");
+    }
+    mknodat(CWD, at("fifo"), FileType::Fifo, Mode::RWXU, 0).expect("creates");
+    mknodat(CWD, at("socket"), FileType::Socket, Mode::RWXU, 0).expect("creates");
+    // These need root, or a file system with extended attributes.
+    let _ = mknodat(CWD, at("zero"), FileType::CharacterDevice, Mode::RUSR, makedev(1, 5));
+    for name in ["", "program", "absolute", "fifo"] {
+        let _ = lchown(at(name), Some(999), Some(70_000));
+        let _ = lsetxattr(at(name), "user.note", b"kept", XattrFlags::empty());
+    }
+    fs::set_permissions(at("program"), Permissions::from_mode(0o6751)).expect("sets");
+    fs::set_permissions(at(""), Permissions::from_mode(0o2770)).expect("sets");
+    let secret = describe(&dir.path().join("secret"));
+
+    let (archive, mut copied) = (packed(&at("")), Vec::new());
+    copy(&mut &archive[..], &mut copied).expect("is valid");
+    assert!(copied == archive && archive.len() < 900_000, "{}", archive.len());
+    let restored = dir.path().join("restored");
+    unpack(&mut &archive[..], &restored).expect("unpacks");
+
+    assert_eq!(describe(&restored), describe(&at("")));
+    assert_eq!(describe(&dir.path().join("secret")), secret);
+    let (sparse, mut middle) = (File::open(restored.join("sparse")).expect("opens"), [0; 6]);
+    sparse.read_exact_at(&mut middle, 1 << 32).expect("reads");
+    assert!(&middle == b"middle" && sparse.metadata().expect("exists").blocks() < 10_000);
+}
+
+#[test]
+fn every_truncation_and_changed_byte_is_detected() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("file"), "content").expect("writes");
+    let archive = packed(dir.path());
+    let check = |bytes: &[u8]| copy(&mut &bytes[..], &mut io::sink());
+    for position in 0..archive.len() {
+        assert!(matches!(check(&archive[..position]), Err(Error::Truncated)), "{position}");
+        let mut changed = archive.clone();
+        changed[position] ^= 1;
+        assert!(check(&changed).is_err(), "{position}");
+    }
+    assert!(matches!(check(b"SKIFFVO2"), Err(Error::Newer)));
+    assert!(check(&[&archive[..], b"x"].concat()).is_err());
+}
+
+pub fn string(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
+}
+
+/// Mode 0700, the owner of this process, and no times or attributes.
+pub fn metadata() -> Vec<u8> {
+    let own = fs::metadata("/proc/self").expect("exists");
+    [[0o700, own.uid(), own.gid()].map(u32::to_le_bytes).concat(), vec![0; 28]].concat()
+}
+
+pub fn entry(kind: u8, name: &str, link_id: u64, body: &[u8]) -> Vec<u8> {
+    let metadata = if kind == b'h' { Vec::new() } else { metadata() };
+    [&[kind], &string(name.as_bytes())[..], &link_id.to_le_bytes(), body, &metadata].concat()
+}
+
+pub fn file(name: &str, link_id: u64) -> Vec<u8> {
+    let extents = [&[0; 8], &string(b"data")[..], &9_u64.to_le_bytes(), &string(b"")].concat();
+    entry(b'f', name, link_id, &extents)
+}
+
+/// An archive with valid checksums, whose root has these entries.
+pub fn archive_of(entries: &[u8]) -> Vec<u8> {
+    let mut archive = Vec::new();
+    let mut writer = Writer::new(&mut archive).expect("writes");
+    writer.bytes(&[entries, &[0], &metadata()].concat()).expect("writes");
+    writer.finish().expect("writes");
+    archive
+}
+
+#[test]
+fn an_archive_cannot_write_outside_its_root() {
+    let check = |entries: &[Vec<u8>], expected: &str| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let archive = archive_of(&entries.concat());
+        let error = unpack(&mut &archive[..], &dir.path().join("root")).expect_err("is rejected");
+        assert!(error.to_string().contains(expected), "{error}");
+        assert!(!dir.path().join("escaped").exists());
+    };
+    for name in ["../escaped", "/escaped", "..", ".", ""] {
+        check(&[file(name, 0)], "would leave the volume");
+    }
+    let link = |target: &[u8]| entry(b'l', "link", 1, &string(target));
+    check(&[link(b".."), file("link/escaped", 0)], "would leave the volume");
+    check(&[link(b"../escaped"), file("link", 0)], "File exists");
+    let directory = entry(b'd', "link", 0, &[file("escaped", 0), vec![0]].concat());
+    check(&[link(b".."), directory], "File exists");
+    check(&[entry(b'h', "name", 7, &[])], "create the hard link");
+    let nest = |inner: Vec<u8>, _| entry(b'd', "d", 0, &[inner, vec![0]].concat());
+    check(&[(0..=MAX_DEPTH).fold(Vec::new(), nest)], "nested too deeply");
+}
+
+#[test]
+fn the_error_of_the_writer_reaches_the_reader() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::create_dir_all(dir.path().join("d/".repeat(MAX_DEPTH + 1))).expect("creates");
+    let mut archive = Vec::new();
+    let error = pack(dir.path(), &mut archive).expect_err("is too deep").to_string();
+    assert!(error.ends_with("/d\" has more than 256 levels of directories"), "{error}");
+    assert_eq!(copy(&mut &archive[..], &mut io::sink()).expect_err("fails").to_string(), error);
+}
+
+/// Calls a function whenever a block is written.
+struct Interfering<F>(Vec<u8>, F);
+
+impl<F: FnMut()> Write for Interfering<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.0.is_empty() {
+            self.1();
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn entries_that_become_links_while_they_are_read_are_not_followed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| dir.path().join(name);
+    for name in ["outside", "volume/a", "volume/b"] {
+        fs::create_dir_all(at(name)).expect("creates");
+        fs::write(at(name).join("file"), name.repeat(100_000)).expect("writes");
+    }
+    // By the first block, both directories are listed and one of them is being read.
+    let swap = || {
+        for name in ["volume/a", "volume/b"] {
+            fs::remove_dir_all(at(name)).expect("removes");
+            symlink(at("outside"), at(name)).expect("links");
+        }
+    };
+    let mut output = Interfering(Vec::new(), swap);
+    pack(&at("volume"), &mut output).expect("packs");
+    unpack(&mut &output.0[..], &at("restored")).expect("unpacks");
+    assert!(at("restored/a").is_symlink() != at("restored/b").is_symlink());
+    assert!(!output.0.windows(14).any(|bytes| bytes == b"outsideoutside"));
+}
