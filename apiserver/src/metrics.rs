@@ -25,7 +25,7 @@ const CERTIFICATE_BUCKET_SECONDS: [f64; 14] = [
 /// Some 400 bytes each. Custom resources come and go, and their series stay: beyond this many,
 /// new ones are counted without a resource.
 const MAX_SERIES: usize = 2048;
-const SUBRESOURCES: [&str; 16] = [
+const SUBRESOURCES: [&str; 17] = [
     "approval",
     "attach",
     "binding",
@@ -42,6 +42,7 @@ const SUBRESOURCES: [&str; 16] = [
     "status",
     "token",
     "trace",
+    "volumes",
 ];
 
 /// As upstream's metrics name them.

@@ -10,6 +10,7 @@
 
 pub mod admission;
 pub mod apparmor;
+pub mod backup;
 pub mod bounded;
 pub mod cgroup;
 pub mod config;

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
+use crate::backup::{hold, transfer};
 use crate::cgroup::Cgroups;
 use crate::config::{Config, ConfigError};
 use crate::csi::{self, AwaitedDrivers};
@@ -99,6 +100,9 @@ pub fn run(
         let pods = Pods::new(ctx.clone());
 
         let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(hold::resume_all(ctx.clone()));
+        let staging = ctx.clone();
+        tokio::task::spawn_blocking(move || transfer::remove_staging(&staging.config));
         let follow = pods.clone();
         tasks.spawn(async move { follow.follow_forever(events).await });
         let weights = ctx.clone();
@@ -125,6 +129,7 @@ pub fn run(
             shutdown.cancelled().await;
         }
         tasks.shutdown().await;
+        hold::thaw_all(&ctx.config);
         Ok(())
     })
 }
@@ -227,6 +232,7 @@ fn context(
         admission: Admission::default(),
         volumes_in_use,
         own_volumes: Queue::new(),
+        holds: Default::default(),
         awaited_drivers: AwaitedDrivers::default(),
         devices: Devices::restore(&config.root_dir),
         static_pods: StaticPods::default(),
@@ -263,6 +269,7 @@ pub fn remove_everything(
     config: &Config,
 ) -> BoxFuture<'_, Result<(), KubeletError>> {
     Box::pin(async move {
+        hold::thaw_all(config);
         let left = orphans::remove_all(&*runtime, &*network, config).await;
         if left.is_empty() { Ok(()) } else { Err(KubeletError::LeftBehind(left)) }
     })

@@ -7,6 +7,7 @@ mod csi;
 mod kubelet;
 mod node_images;
 mod node_page;
+mod node_volumes;
 mod trace;
 
 use std::sync::Arc;

@@ -83,6 +83,17 @@ impl Caller {
         Ok(images)
     }
 
+    /// Passes a request of `skiff backup` to a node.
+    pub async fn node_volumes(
+        &self,
+        target: &Target,
+        query: &str,
+        body: Body,
+    ) -> Result<Response<Body>> {
+        self.authorize("create", target, &FieldSelector::default()).await?;
+        self.registry.egress.node_volumes(&target.name, query, body).await
+    }
+
     async fn admit_stream(
         &self,
         pod: &Target,

@@ -8,6 +8,7 @@
 //!       ├▶ aggregated  groups that another API server serves
 //!       ├▶ node_page   what a kubelet tells of itself
 //!       ├▶ node_images image archives for a node to import
+//!       ├▶ node_volumes backups of a node's volumes
 //!       ├▶ discovery   which kinds there are
 //!       ├▶ openapi     which fields they have
 //!       └▶ server      health, version, metrics
@@ -21,6 +22,7 @@ mod lists;
 mod metrics;
 mod node_images;
 mod node_page;
+mod node_volumes;
 mod objects;
 mod openapi;
 mod options;
@@ -84,6 +86,9 @@ async fn route(asked: Asked, info: RequestInfo) -> Answer {
         }
         Path::Objects(target) if node_images::is_meant(&target) => {
             node_images::answer(asked, target).await
+        }
+        Path::Objects(target) if node_volumes::is_meant(&target) => {
+            node_volumes::answer(asked, target).await
         }
         Path::Objects(target) if proxy::is_meant(&target) => proxy::answer(asked, target).await,
         Path::Objects(target) if node_page::is_meant(&target) => {

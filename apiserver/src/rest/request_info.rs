@@ -6,7 +6,7 @@ use skiff_client::Target;
 
 use super::path::Path;
 use super::query::Query;
-use super::{body, node_images, node_page, objects, proxy, stream};
+use super::{body, node_images, node_page, node_volumes, objects, proxy, stream};
 use crate::authz::{self, Attributes};
 use crate::flowcontrol::Seat;
 use crate::metrics::{Labels, Verb};
@@ -126,6 +126,7 @@ fn connects(target: &Target) -> bool {
         || proxy::is_meant(target)
         || node_page::is_meant(target)
         || node_images::is_meant(target)
+        || node_volumes::is_meant(target)
 }
 
 fn applies<B>(request: &Request<B>) -> bool {

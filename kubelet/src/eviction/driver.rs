@@ -438,6 +438,7 @@ impl Monitor {
 
     /// The pod's worker repeats this and reports failures.
     async fn kill(&self, pod: &Pod) {
+        self.ctx.holds.pod_stops(&pod.metadata.uid);
         let runtime = &self.ctx.runtime;
         let kill = async {
             let (_, containers) = runtime.pod_state(&pod.metadata.uid).await.unwrap_or_default();

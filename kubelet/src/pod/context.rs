@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::plan::{Role, role};
 use crate::admission::Admission;
+use crate::backup::hold::Holds;
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::csi::{AttachedVolumes, AwaitedDrivers};
@@ -43,6 +44,7 @@ pub struct Context {
     pub volumes_in_use: VolumesInUse,
     /// Persistent volumes of this node that `reclaim` is to look at.
     pub own_volumes: Arc<Queue<ObjectKey>>,
+    pub holds: Holds,
     pub awaited_drivers: AwaitedDrivers,
     pub devices: Devices,
     pub static_pods: StaticPods,

@@ -233,6 +233,7 @@ impl Worker {
     ) -> Result<(), SyncError> {
         let about = about_container(pod, container);
         self.ctx.recorder.normal(&about, "Killing", message);
+        self.ctx.holds.pod_stops(&pod.metadata.uid);
         let deadline = Instant::now() + grace;
         let has_hook = container.lifecycle.as_ref().is_some_and(|l| l.pre_stop.is_some());
         let mut min_timeout = grace.min(MIN_STOP_TIMEOUT);

@@ -192,6 +192,11 @@ impl Task {
         while !machine.is_over() {
             ticks.tick().await;
             let start = std::time::Instant::now();
+            // A pod that a backup has frozen cannot respond.
+            let was_frozen = || self.ctx.holds.frozen_since(&self.about.uid, start);
+            if was_frozen() {
+                continue;
+            }
             let asked = ask(
                 &*self.ctx.runtime,
                 &self.container,
@@ -203,6 +208,9 @@ impl Task {
             // One that panics has said nothing; the period is its pause.
             let answer = edge::caught("kubelet-probe", self.object(), asked).await;
             let answer = answer.unwrap_or_else(|panicked| Answer::Unknown(panicked.to_string()));
+            if was_frozen() {
+                continue;
+            }
             self.metrics.record(answer.success(), start.elapsed());
             self.tell(&answer);
             if let Some(verdict) = machine.answer(answer.success())

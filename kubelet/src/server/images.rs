@@ -83,8 +83,8 @@ async fn receive(ctx: Arc<Context>, request: Request<Body>) -> Result<Vec<Image>
         return Err(ImportError::NoSpace { size_bytes, available_bytes });
     }
 
-    let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
-    let content = Box::new(Upload { chunks, pending: Bytes::new(), is_complete: false });
+    let (sender, content) = Upload::channel();
+    let content = Box::new(content);
     let name = path.display().to_string();
     // A task of its own, so that it deletes the partial content if the client disconnects.
     let task = skiff_kit::spawn(async move {
@@ -120,7 +120,7 @@ fn parse_query(query: &str) -> Result<(PathBuf, bool), ImportError> {
 type Chunk = io::Result<Option<Bytes>>;
 
 /// Returns at the end of the body, or when the import stops reading.
-async fn forward(mut body: Body, sender: mpsc::Sender<Chunk>) {
+pub async fn forward(mut body: Body, sender: mpsc::Sender<Chunk>) {
     loop {
         let frame = tokio::select! {
             frame = tokio::time::timeout(STALL_TIMEOUT, body.frame()) => frame,
@@ -140,10 +140,18 @@ async fn forward(mut body: Body, sender: mpsc::Sender<Chunk>) {
 }
 
 /// The request body for a thread that may block.
-struct Upload {
+pub struct Upload {
     chunks: mpsc::Receiver<Chunk>,
     pending: Bytes,
     is_complete: bool,
+}
+
+impl Upload {
+    /// Pass the sender to `forward`.
+    pub fn channel() -> (mpsc::Sender<Chunk>, Self) {
+        let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+        (sender, Self { chunks, pending: Bytes::new(), is_complete: false })
+    }
 }
 
 impl Read for Upload {

@@ -45,6 +45,7 @@ pub mod logs;
 pub mod pages;
 pub mod port_forward;
 pub mod trace;
+mod volumes;
 
 /// A connection counts as a stranger until one of its requests is allowed. The API server's
 /// connections count only during their handshake.
@@ -171,6 +172,10 @@ impl Server {
         }
         if matches!(**client, Client::ApiServer) && images::is_import(&request) {
             return images::import(self.pages.ctx.clone(), request.map(Body::new)).map(Ok).boxed();
+        }
+        if matches!(**client, Client::ApiServer) && volumes::is_request(&request) {
+            let ctx = self.pages.ctx.clone();
+            return volumes::respond(ctx, request.map(Body::new)).map(Ok).boxed();
         }
         let (server, client, (head, _)) = (self.clone(), client.clone(), request.into_parts());
         Box::pin(async move { Ok(server.page(&client, &head).await) })

@@ -117,6 +117,11 @@ impl VolumesInUse {
         Some(wake)
     }
 
+    /// Calls `work` with the UIDs of the pods that have the volume. No pod gets a volume meanwhile.
+    pub fn with_users<T>(&self, volume: &str, work: impl FnOnce(&BTreeSet<String>) -> T) -> T {
+        work(self.lock().pods.get(volume).unwrap_or(&BTreeSet::new()))
+    }
+
     /// The pod has ended.
     pub fn release(&self, pod_uid: &str) {
         let Users { pods, waiting } = &mut *self.lock();

@@ -150,7 +150,7 @@ pub enum FolderError {
     #[error("the volume is a directory on node {0:?}, not on this node")]
     OtherNode(String),
     #[error(
-        "the volume's directory {} is missing on this node: restore it (mount its disk, if it has one), or delete the claim", .folder.display()
+        "the volume's directory {} is missing on this node: restore it (mount its disk, or run `skiff backup restore --claim`), or delete the claim", .folder.display()
     )]
     Gone { folder: PathBuf, claim: Box<ObjectReference> },
     #[error(

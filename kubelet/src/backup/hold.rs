@@ -1,0 +1,248 @@
+//! Keeps a pod's files consistent during a backup: runs its hooks, and freezes it in between.
+//!
+//! The kubelet does this, and not the command, so that the pod resumes however the command ends.
+//! `<root>/backup-holds/UID` records how to resume it in case the kubelet is killed.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use skiff_proto::model::Pod;
+use tokio_util::sync::CancellationToken;
+
+use super::freezer;
+use super::settings::{Hook, Settings, SettingsError};
+use crate::config::Config;
+use crate::pod::context::{Context, about_pod};
+use crate::ports::{Phase, Runtime, RuntimeError};
+use crate::probe::ask;
+use crate::resources;
+
+/// Longer than any probe that was running when its pod was frozen.
+const REMEMBER_THAW: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, thiserror::Error)]
+pub enum HoldError {
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error("another backup is using the pod: try again when it has finished")]
+    Busy,
+    #[error("the hook's container {0:?} is not running")]
+    NoContainer(String),
+    #[error("the {0} exited with status {1}: {2:?}")]
+    HookFailed(&'static str, i32, String),
+    #[error("the {0} did not finish within {1:?}: raise skiff.dev/backup-hook-timeout")]
+    HookTimeout(&'static str, Duration),
+    #[error("the {0} cannot run: {1}")]
+    HookExec(&'static str, RuntimeError),
+    #[error("cannot freeze the pod: {0}")]
+    Freeze(io::Error),
+    #[error(
+        "the pod was thawed after {0:?}, before the copy was complete: raise skiff.dev/backup-freeze-timeout"
+    )]
+    FreezeTimeout(Duration),
+    #[error("the pod or its node was stopped during the backup")]
+    Stopped,
+    #[error("the backup was interrupted")]
+    Abandoned,
+    #[error("write {}: {}", .0.display(), .1)]
+    Record(PathBuf, io::Error),
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+}
+
+#[derive(Default)]
+pub struct Holds(Mutex<State>);
+
+/// By pod UID.
+#[derive(Default)]
+struct State {
+    active: BTreeMap<String, Active>,
+    thawed: BTreeMap<String, Instant>,
+}
+
+#[derive(Clone, Default)]
+struct Active {
+    /// Chosen by the command.
+    id: String,
+    released: CancellationToken,
+    stopped: CancellationToken,
+    is_frozen: bool,
+}
+
+impl Holds {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the hold with this ID, if it still exists.
+    pub fn release(&self, id: &str) {
+        self.lock().active.values().filter(|hold| hold.id == id).for_each(|h| h.released.cancel());
+    }
+
+    /// Fails the pod's hold, because a frozen process does not respond to signals.
+    pub fn pod_stops(&self, uid: &str) {
+        self.lock().active.get(uid).iter().for_each(|hold| hold.stopped.cancel());
+    }
+
+    /// True if the pod was frozen at any time from `start` until now.
+    pub fn frozen_since(&self, uid: &str, start: Instant) -> bool {
+        let state = self.lock();
+        state.active.get(uid).is_some_and(|hold| hold.is_frozen)
+            || state.thawed.get(uid).is_some_and(|thawed| *thawed >= start)
+    }
+
+    fn set_frozen(&self, uid: &str, is_frozen: bool) {
+        let mut state = self.lock();
+        state.active.entry(uid.to_owned()).and_modify(|hold| hold.is_frozen = is_frozen);
+        state.thawed.retain(|_, thawed| thawed.elapsed() < REMEMBER_THAW);
+        state.thawed.insert(uid.to_owned(), Instant::now());
+    }
+}
+
+/// How to resume a pod.
+#[derive(Serialize, Deserialize)]
+pub struct Record {
+    frozen_cgroup: Option<String>,
+    container_id: String,
+    post_hook: Option<Hook>,
+}
+
+fn records_dir(config: &Config) -> PathBuf {
+    config.root_dir.join("backup-holds")
+}
+
+/// Prepares the pod, calls `on_held`, and resumes the pod when the hold is released or the client
+/// is `gone`. `Ok` means that the pod was held until the release. Do not drop the future.
+pub async fn hold(
+    ctx: &Context,
+    pod: &Pod,
+    id: &str,
+    on_held: impl FnOnce(),
+    gone: impl Future<Output = ()>,
+) -> Result<(), HoldError> {
+    let (uid, hold) = (&pod.metadata.uid, Active { id: id.to_owned(), ..Active::default() });
+    match ctx.holds.lock().active.entry(uid.clone()) {
+        std::collections::btree_map::Entry::Vacant(entry) => entry.insert(hold.clone()),
+        _ => return Err(HoldError::Busy),
+    };
+    let ended = async {
+        tokio::select! {
+            biased;
+            () = hold.stopped.cancelled() => Err(HoldError::Stopped),
+            () = ctx.shutdown.cancelled() => Err(HoldError::Stopped),
+            () = hold.released.cancelled() => Ok(()),
+            () = gone => Err(HoldError::Abandoned),
+        }
+    };
+    let result = run(ctx, pod, on_held, ended).await;
+    ctx.holds.lock().active.remove(uid);
+    // A hook's output may contain secrets, so only the command gets the error.
+    if result.is_err() {
+        let message = "The hooks or the freeze of a backup failed, or the backup was interrupted";
+        ctx.recorder.warning(&about_pod(pod), "BackupFailed", message);
+    }
+    result
+}
+
+async fn run(
+    ctx: &Context,
+    pod: &Pod,
+    on_held: impl FnOnce(),
+    ended: impl Future<Output = Result<(), HoldError>>,
+) -> Result<(), HoldError> {
+    let (uid, settings) = (&pod.metadata.uid, Settings::parse(&pod.metadata.annotations)?);
+    let (_, mut running) = ctx.runtime.pod_state(uid).await?;
+    running.retain(|container| container.phase == Phase::Running);
+    if running.is_empty() {
+        on_held();
+        return ended.await;
+    }
+    let first = || pod.spec.containers.first().map(|container| container.name.clone());
+    let name = settings.container.or_else(first).unwrap_or_default();
+    let container = running.into_iter().find(|container| container.name == name);
+    if container.is_none() && (settings.pre_hook.is_some() || settings.post_hook.is_some()) {
+        return Err(HoldError::NoContainer(name));
+    }
+    let cgroup = resources::cgroup_parent(&ctx.config.cgroup_root, &pod.spec, uid);
+    let record = Record {
+        frozen_cgroup: settings.freeze.map(|_| cgroup.clone()),
+        container_id: container.map(|container| container.id).unwrap_or_default(),
+        post_hook: settings.post_hook,
+    };
+    let path = records_dir(&ctx.config).join(uid);
+    fs::create_dir_all(records_dir(&ctx.config))
+        .and_then(|()| fs::write(&path, serde_json::to_vec(&record)?))
+        .map_err(|error| HoldError::Record(path.clone(), error))?;
+
+    let held = async {
+        run_hook(&*ctx.runtime, &record, "pre-hook", settings.pre_hook.as_ref()).await?;
+        let Some(timeout) = settings.freeze else {
+            on_held();
+            return std::future::pending().await;
+        };
+        ctx.holds.set_frozen(uid, true);
+        freezer::freeze(&cgroup).await.map_err(HoldError::Freeze)?;
+        on_held();
+        tokio::time::sleep(timeout).await;
+        Err(HoldError::FreezeTimeout(timeout))
+    };
+    let result = tokio::select! {
+        result = held => result,
+        result = ended => result,
+    };
+    if record.frozen_cgroup.is_some() {
+        freezer::thaw(&cgroup);
+        ctx.holds.set_frozen(uid, false);
+    }
+    let resumed = run_hook(&*ctx.runtime, &record, "post-hook", record.post_hook.as_ref()).await;
+    let _ = fs::remove_file(path);
+    result.and(resumed)
+}
+
+async fn run_hook(
+    runtime: &dyn Runtime,
+    record: &Record,
+    name: &'static str,
+    hook: Option<&Hook>,
+) -> Result<(), HoldError> {
+    let Some(Hook { command, timeout }) = hook else { return Ok(()) };
+    match tokio::time::timeout(*timeout, ask::exec(runtime, &record.container_id, command)).await {
+        Ok(Ok((0, _))) => Ok(()),
+        Ok(Ok((status, output))) => Err(HoldError::HookFailed(name, status, output)),
+        Ok(Err(error)) => Err(HoldError::HookExec(name, error)),
+        Err(_) => Err(HoldError::HookTimeout(name, *timeout)),
+    }
+}
+
+/// Thaws every pod that a backup has frozen, and returns the records of the unfinished holds.
+pub fn thaw_all(config: &Config) -> Vec<(PathBuf, Record)> {
+    let files = fs::read_dir(records_dir(config)).into_iter().flatten().flatten();
+    let thaw = |file: fs::DirEntry| {
+        let record: Record = serde_json::from_slice(&fs::read(file.path()).ok()?).ok()?;
+        record.frozen_cgroup.iter().for_each(|cgroup| freezer::thaw(cgroup));
+        Some((file.path(), record))
+    };
+    files.filter_map(thaw).collect()
+}
+
+/// Finishes the holds of an earlier kubelet. Call it before any new hold: it thaws the pods at
+/// once, and the future runs their post-hooks.
+pub fn resume_all(ctx: Arc<Context>) -> impl Future<Output = ()> {
+    let records = thaw_all(&ctx.config);
+    for (path, _) in &records {
+        let _ = fs::remove_file(path);
+    }
+    async move {
+        for (_, record) in records {
+            let hook = record.post_hook.as_ref();
+            if run_hook(&*ctx.runtime, &record, "post-hook", hook).await.is_err() {
+                let container = record.container_id;
+                tracing::warn!(container, "the post-hook of an interrupted backup failed");
+            }
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads and replaces the directory of a `skiff-local` volume. All of it blocks.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, TryLockError};
+
+use skiff_proto::model::PersistentVolume;
+
+use crate::config::Config;
+use crate::pod::context::Context;
+use crate::volume::error::FolderError;
+use crate::volume::folder_record::FolderRecord;
+use crate::volume::{self, node_folder, quota};
+
+/// In the volumes directory. Whoever holds `STAGING_LOCK` owns it.
+const STAGING_DIR: &str = ".restoring";
+static STAGING_LOCK: Mutex<()> = Mutex::new(());
+
+#[derive(Debug, thiserror::Error)]
+pub enum TransferError {
+    #[error(transparent)]
+    Folder(#[from] FolderError),
+    #[error(transparent)]
+    Archive(#[from] skiff_archive::Error),
+    #[error("{0} {path}: {2}", path = .1.display())]
+    Io(&'static str, PathBuf, io::Error),
+    #[error("a pod is using the volume: stop it first, for example by scaling its workload to 0")]
+    InUse,
+    #[error("the node is restoring another volume: try again when it has finished")]
+    Busy,
+}
+
+fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> TransferError {
+    move |error| TransferError::Io(operation, path.to_owned(), error)
+}
+
+/// The directory to back up, or `None` if no pod has used the volume yet.
+pub fn source(
+    config: &Config,
+    volume: &PersistentVolume,
+) -> Result<Option<PathBuf>, TransferError> {
+    let dir = node_folder::folder(volume, config)?;
+    let record = FolderRecord::read(config, volume, &dir).map_err(failed("check", &dir))?;
+    if record.was_made() && !dir.exists() {
+        return Err(FolderError::Gone { folder: dir, claim: Box::default() }.into());
+    }
+    let has_data = record.is_own() && dir.exists();
+    Ok(has_data.then_some(dir))
+}
+
+/// Unpacks an archive beside the volume's directory, and then exchanges the two.
+pub fn restore(
+    ctx: &Context,
+    volume: &PersistentVolume,
+    archive: &mut dyn Read,
+) -> Result<(), TransferError> {
+    let (config, name) = (&ctx.config, &volume.metadata.name);
+    let dir = node_folder::folder(volume, config)?;
+    let record = FolderRecord::read(config, volume, &dir).map_err(failed("check", &dir))?;
+    if !record.is_own() && dir.exists() {
+        let policy = volume.spec.persistent_volume_reclaim_policy.clone();
+        let (volume, claim) = (name.clone(), Box::default());
+        return Err(FolderError::Occupied { folder: dir, volume, policy, claim }.into());
+    }
+    // A pod that waits for a missing directory has the volume too, and starts once it is back.
+    let check_unused = |has_pods: bool| match has_pods && dir.exists() {
+        true => Err(TransferError::InUse),
+        false => Ok(()),
+    };
+    ctx.volumes_in_use.with_users(name, |pods| check_unused(!pods.is_empty()))?;
+    let _lock = match STAGING_LOCK.try_lock() {
+        Err(TryLockError::WouldBlock) => return Err(TransferError::Busy),
+        lock => lock,
+    };
+    let staging = config.volumes_dir.join(STAGING_DIR);
+    let (staged, old_project) = (staging.join("volume"), quota::project(&dir));
+    let mut replace = || {
+        volume::remove(&staging).map_err(failed("remove", &staging))?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&staging);
+        created.map_err(failed("create", &staging))?;
+        skiff_archive::unpack(archive, &staged)?;
+        skiff_archive::sync(&staging)?;
+        ctx.volumes_in_use.with_users(name, |pods| {
+            check_unused(!pods.is_empty())?;
+            skiff_archive::replace(&staged, &dir).map_err(TransferError::Archive)
+        })?;
+        let synced = fs::File::open(&config.volumes_dir).and_then(|parent| parent.sync_all());
+        synced.and_then(|()| record.write()).map_err(failed("sync", &dir))
+    };
+    let replaced = replace();
+    let removed = volume::remove(&staging).map_err(failed("remove", &staging));
+    replaced.and(removed)?;
+    quota::free(&config.volumes_dir, old_project).map_err(failed("free the old quota of", &dir))
+}
+
+/// Removes what a restore left when the kubelet was killed.
+pub fn remove_staging(config: &Config) {
+    let staging = config.volumes_dir.join(STAGING_DIR);
+    if let Ok(_lock) = STAGING_LOCK.try_lock()
+        && let Err(error) = volume::remove(&staging)
+    {
+        tracing::warn!("cannot remove {}: {error}", staging.display());
+    }
+}

@@ -1,0 +1,136 @@
+//! `POST /volumes`, for `skiff backup`. Only the API server may call it, after it has authorized
+//! `create` on `nodes/volumes`.
+//!
+//! | Query | Response |
+//! |---|---|
+//! | `read=PV` | The volume's archive, or 204 if it has no directory yet |
+//! | `write=PV` | Empty, once the archive in the request has replaced the volume's data |
+//! | `hold=NAMESPACE/POD/ID` | The line `held`, and later `released`. An error replaces either. |
+//! | `release=ID` | Empty |
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use skiff_client::Target;
+use skiff_proto::model::{PersistentVolume, Pod};
+use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+
+use super::images::{Upload, forward};
+use super::pages::{TEXT, failure, page, with_body};
+use crate::backup::hold::hold;
+use crate::backup::transfer::{self, TransferError};
+use crate::edge;
+use crate::pod::context::Context;
+use crate::ports::Phase;
+use crate::volume::node_folder::is_local;
+
+const QUEUED_CHUNKS: usize = 8;
+static READS: Semaphore = Semaphore::const_new(4);
+
+type Outcome<T = Response<Body>> = Result<T, Box<dyn Error + Send + Sync>>;
+
+pub fn is_request<B>(request: &Request<B>) -> bool {
+    request.method() == Method::POST && request.uri().path() == "/volumes"
+}
+
+pub async fn respond(ctx: Arc<Context>, request: Request<Body>) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let response = match head.uri.query().and_then(|query| query.split_once('=')) {
+        Some(("read", name)) => read(ctx, name).await,
+        Some(("write", name)) => write(ctx, name, body).await,
+        Some(("hold", path)) => start_hold(ctx, path).await,
+        Some(("release", id)) => {
+            ctx.holds.release(id);
+            Ok(page(TEXT, ""))
+        }
+        _ => Err("expected one of the parameters read, write, hold and release".into()),
+    };
+    response.unwrap_or_else(|error| failure(StatusCode::BAD_REQUEST, error))
+}
+
+async fn get_volume(ctx: &Context, name: &str) -> Outcome<PersistentVolume> {
+    let volume = ctx.api.get(&Target::one(&PERSISTENT_VOLUMES, "", name)).await?.parse()?;
+    if is_local(&volume) { Ok(volume) } else { Err("it is not a skiff-local volume".into()) }
+}
+
+async fn read(ctx: Arc<Context>, name: &str) -> Outcome {
+    let volume = get_volume(&ctx, name).await?;
+    let permit = READS.try_acquire().map_err(|_| "too many backups are reading from this node")?;
+    let find = move || transfer::source(&ctx.config, &volume);
+    let Some(dir) = edge::blocking("kubelet-backup", name.to_owned(), find).await?? else {
+        return Ok(Response::builder().status(StatusCode::NO_CONTENT).body(Body::empty())?);
+    };
+    let (sender, response) = stream("application/octet-stream");
+    // The archive carries its own errors.
+    let pack = move || {
+        let _permit = permit;
+        skiff_archive::pack(&dir, &mut Download(sender))
+    };
+    skiff_kit::spawn(edge::blocking("kubelet-backup", name.to_owned(), pack));
+    Ok(response)
+}
+
+async fn write(ctx: Arc<Context>, name: &str, body: Body) -> Outcome {
+    let volume = get_volume(&ctx, name).await?;
+    // A container keeps running when its directory is deleted.
+    for uid in ctx.volumes_in_use.with_users(name, Clone::clone) {
+        let (_, containers) = ctx.runtime.pod_state(&uid).await?;
+        if containers.iter().any(|container| container.phase == Phase::Running) {
+            return Err(TransferError::InUse.into());
+        }
+    }
+    let (sender, mut archive) = Upload::channel();
+    let restore = move || transfer::restore(&ctx, &volume, &mut archive);
+    let restored = edge::blocking("kubelet-backup", name.to_owned(), restore);
+    tokio::join!(restored, forward(body, sender)).0??;
+    tracing::info!(volume = name, "restored a volume from a backup");
+    Ok(page(TEXT, ""))
+}
+
+async fn start_hold(ctx: Arc<Context>, path: &str) -> Outcome {
+    let [namespace, name, id] = path.split('/').collect::<Vec<_>>()[..] else {
+        return Err("expected hold=NAMESPACE/POD/ID".into());
+    };
+    let (id, pod) = (id.to_owned(), ctx.api.get(&Target::one(&PODS, namespace, name)).await?);
+    let pod: Pod = pod.parse()?;
+    let (sender, response) = stream(TEXT);
+    skiff_kit::spawn(async move {
+        let send = |line: String| drop(sender.try_send(line.into()));
+        match hold(&ctx, &pod, &id, || send("held\n".into()), sender.closed()).await {
+            Ok(()) => send("released\n".into()),
+            Err(error) => send(format!("{error}\n")),
+        }
+    });
+    Ok(response)
+}
+
+/// The sender closes when the client disconnects.
+fn stream(content_type: &'static str) -> (mpsc::Sender<Bytes>, Response<Body>) {
+    let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+    let frames = ReceiverStream::new(chunks).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+    (sender, with_body(content_type, Body::new(StreamBody::new(frames))))
+}
+
+/// A response body for a thread that may block.
+struct Download(mpsc::Sender<Bytes>);
+
+impl Write for Download {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Bytes::copy_from_slice(bytes));
+        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
