@@ -20,6 +20,7 @@ use tonic::transport::Endpoint;
 
 use crate::api::*;
 use crate::dial::Dialer;
+use crate::election::{LeaseTerm, TERM_HEADER, Term, leadership_lost};
 use crate::tunnel::Link;
 use crate::{rest, wire};
 
@@ -66,7 +67,26 @@ pub struct GrpcApi {
     client: ApiClient<Speaker>,
 }
 
-type Speaker = InterceptedService<Channel, Said>;
+type Speaker = InterceptedService<Channel, Sender>;
+
+/// Adds the headers to each request, and sends none once the leader's term is over.
+#[derive(Debug, Clone)]
+struct Sender {
+    headers: Said,
+    term: Option<Arc<Term>>,
+}
+
+impl Interceptor for Sender {
+    fn call(
+        &mut self,
+        request: tonic::Request<()>,
+    ) -> std::result::Result<tonic::Request<()>, tonic::Status> {
+        if self.term.as_ref().is_some_and(|term| term.is_over()) {
+            return Err(leadership_lost().into());
+        }
+        self.headers.call(request)
+    }
+}
 
 /// What goes with each request beside its message: a token, or whom the caller acts as.
 #[derive(Debug, Clone, Default)]
@@ -148,8 +168,20 @@ impl GrpcApi {
         Self::over(channel, Said::default())
     }
 
-    fn over(channel: Channel, said: Said) -> Arc<Self> {
-        let client = ApiClient::new(InterceptedService::new(channel, said))
+    /// The API for a leader. The server commits a write only while the Lease records this term.
+    pub fn for_term(channel: Channel, term: &LeaseTerm) -> Result<Arc<Self>> {
+        let holder = term.holder.to_string();
+        let invalid = || Status::bad_request(format!("{holder:?} is not a valid header value"));
+        let headers = Said::new(&[(TERM_HEADER.into(), holder.clone())]).ok_or_else(invalid)?;
+        Ok(Self::with(channel, Sender { headers, term: Some(term.term.clone()) }))
+    }
+
+    fn over(channel: Channel, headers: Said) -> Arc<Self> {
+        Self::with(channel, Sender { headers, term: None })
+    }
+
+    fn with(channel: Channel, sender: Sender) -> Arc<Self> {
+        let client = ApiClient::new(InterceptedService::new(channel, sender))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             // What is too large the server says, in upstream's words.
             .max_encoding_message_size(usize::MAX);

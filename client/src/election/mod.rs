@@ -2,6 +2,7 @@
 //! Lease, and stops leading before others may take it. A candidate that stands by watches, and writes nothing.
 
 mod plan;
+mod term;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,6 +18,17 @@ use tokio_util::sync::CancellationToken;
 use crate::api::{Api, Target, WriteOptions};
 use crate::cache::{Cache, Entry};
 use plan::Step;
+pub use term::{Holder, LEADERSHIP_LOST, TERM_HEADER, Term, leadership_lost};
+
+/// A term that was won through a Lease. See `GrpcApi::for_term`.
+#[derive(Debug, Clone)]
+pub struct LeaseTerm {
+    pub term: Arc<Term>,
+    pub holder: Holder,
+}
+
+/// Called with each term when it begins, and with `None` when it ends.
+type Announce<'a> = &'a (dyn Fn(Option<LeaseTerm>) + Sync);
 
 /// Who stands for what. The times are client-go's, by default too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +95,25 @@ pub async fn stand(
     leads: watch::Sender<bool>,
     resign: CancellationToken,
 ) {
+    campaign(api, config, &|term| _ = leads.send_replace(term.is_some()), resign).await;
+}
+
+/// Like [`stand`], and reports each term, so that the leader can have its writes fenced.
+pub async fn stand_for_terms(
+    api: Arc<dyn Api>,
+    config: Config,
+    terms: watch::Sender<Option<LeaseTerm>>,
+    resign: CancellationToken,
+) {
+    campaign(api, config, &|term| _ = terms.send_replace(term), resign).await;
+}
+
+async fn campaign(
+    api: Arc<dyn Api>,
+    config: Config,
+    announce: Announce<'_>,
+    resign: CancellationToken,
+) {
     let (see, mut seen) = watch::channel(None);
     let following = Cache::<Lease>::typed(api.clone(), &resource::LEASES)
         .namespace(&config.namespace)
@@ -107,7 +138,7 @@ pub async fn stand(
                     candidate.take(known.as_ref().map(|(object, spec, _)| (&**object, spec)));
                 match resign.run_until_cancelled(held).await {
                     Some(Ok(held)) => {
-                        candidate.lead(held, &leads, &resign).await;
+                        candidate.lead(held, announce, &resign).await;
                         continue;
                     }
                     Some(Err(status)) => {
@@ -181,19 +212,35 @@ impl Candidate {
     }
 
     /// Leads for as long as the Lease can be renewed.
-    async fn lead(&self, mut held: Held, leads: &watch::Sender<bool>, resign: &CancellationToken) {
-        let Config { name, identity, renew_deadline, retry_period, .. } = &self.config;
+    async fn lead(&self, mut held: Held, announce: Announce<'_>, resign: &CancellationToken) {
+        let Config { namespace, name, identity, renew_deadline, retry_period, .. } = &self.config;
         tracing::info!(lease = name, identity, "acquired leadership");
-        leads.send_replace(true);
+        let term = Arc::new(Term::new(held.renewed + *renew_deadline));
+        let holder = Holder {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            transitions: held.spec.lease_transitions.unwrap_or(0),
+            identity: identity.clone(),
+        };
+        announce(Some(LeaseTerm { term: term.clone(), holder }));
+        let end = || {
+            term.end();
+            announce(None);
+        };
         loop {
             if resign.run_until_cancelled(sleep(*retry_period)).await.is_none() {
-                leads.send_replace(false);
+                end();
                 return self.release(&held).await;
             }
             let left = renew_deadline.saturating_sub(held.renewed.elapsed());
             let renewed = timeout(left, self.renew(&held)).await;
             let why = match renewed {
-                Ok(Ok(Some(renewed))) => {
+                Ok(Ok(Some(renewed)))
+                    if renewed.spec.lease_transitions != held.spec.lease_transitions =>
+                {
+                    "the Lease was replaced".to_owned()
+                }
+                Ok(Ok(Some(renewed))) if term.extend(renewed.renewed + *renew_deadline) => {
                     held = renewed;
                     continue;
                 }
@@ -203,9 +250,9 @@ impl Candidate {
                     continue;
                 }
                 Ok(Err(status)) => status.to_string(),
-                Err(_) => format!("not renewed for {renew_deadline:?}"),
+                Ok(Ok(Some(_))) | Err(_) => format!("not renewed for {renew_deadline:?}"),
             };
-            leads.send_replace(false);
+            end();
             tracing::warn!(lease = name, identity, "lost leadership: {why}");
             return;
         }

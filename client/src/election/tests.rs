@@ -67,3 +67,19 @@ fn times_that_do_not_fit_together_are_told() {
     (config.renew_deadline, config.retry_period) = (config.lease_duration, config.lease_duration);
     assert_eq!(config.validate().expect_err("faults").len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_was_paused_starts_a_new_term() {
+    let (tell, mut terms) = watch::channel(None);
+    let config = Config::new("kube-scheduler", "one");
+    tokio::spawn(stand_for_terms(FakeApi::new(), config, tell, CancellationToken::new()));
+    let first = terms.wait_for(Option::is_some).await.expect("stands").clone().expect("a term");
+    assert_eq!(Holder::parse("kube-system/kube-scheduler/0/one"), Some(first.holder.clone()));
+    sleep(Duration::from_secs(60)).await;
+    assert!(!first.term.is_over());
+    // The clock jumps while no task runs.
+    tokio::time::advance(Duration::from_secs(60)).await;
+    assert!(first.term.is_over());
+    let is_running = |term: &Option<LeaseTerm>| term.as_ref().is_some_and(|t| !t.term.is_over());
+    terms.wait_for(is_running).await.expect("stands");
+}
