@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::authn::User;
+use crate::storage::fence::Fence;
 
 /// Further warnings of one request are dropped.
 const MAX_WARNINGS: usize = 1000;
@@ -19,6 +20,7 @@ pub struct RequestContext {
     warnings: Mutex<Vec<String>>,
     caches_are_fresh: AtomicBool,
     audit: Option<Box<Audit>>,
+    fence: OnceLock<Fence>,
 }
 
 /// The part of the context that exists only if the request is audited.
@@ -30,7 +32,22 @@ struct Audit {
 
 impl RequestContext {
     pub fn new(user: Arc<User>) -> Self {
-        Self { user, warnings: Mutex::default(), caches_are_fresh: false.into(), audit: None }
+        Self {
+            user,
+            warnings: Mutex::default(),
+            caches_are_fresh: false.into(),
+            audit: None,
+            fence: OnceLock::new(),
+        }
+    }
+
+    /// Makes the request's writes depend on a leader's term. Call it before the request runs.
+    pub fn set_fence(&self, fence: Fence) {
+        self.fence.get_or_init(|| fence);
+    }
+
+    pub fn fence(&self) -> Option<&Fence> {
+        self.fence.get()
     }
 
     /// A context that also records audit annotations.

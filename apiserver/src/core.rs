@@ -32,6 +32,7 @@ use crate::registry::edge::Edge;
 use crate::registry::{Caller, Registry};
 use crate::service_cidrs::ServiceCidrs;
 use crate::storage::cache::{Hub, Observer};
+use crate::storage::fence::ServerTerms;
 use crate::storage::{self, Storage, wait};
 
 /// The API server without its listener.
@@ -126,6 +127,12 @@ impl Core {
     /// The API for a component in this process. Each call is a request of its own.
     pub fn as_user(&self, user: User) -> Arc<dyn Api> {
         self.registry.as_user(user)
+    }
+
+    /// Like `as_user`. Each write belongs to the term that is current when its call begins, and
+    /// fails once that term is over.
+    pub fn as_leader(&self, user: User, terms: ServerTerms) -> Arc<dyn Api> {
+        self.registry.in_process(user, Some(terms))
     }
 
     /// The API for the handler of one request.

@@ -16,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use skiff_client::election::{Holder, TERM_HEADER};
 pub use skiff_kit::connections;
 use skiff_kit::cork::cork;
 use skiff_kit::{panics, tls};
@@ -33,6 +34,7 @@ use crate::context::RequestContext;
 use crate::core::Core;
 use crate::flowcontrol::{Client, Running, Seat};
 use crate::metrics::Labels;
+use crate::storage::fence::Fence;
 use crate::{grpc, join, rest};
 use connections::{Connection, Connections};
 use join::revoked::Shown;
@@ -312,6 +314,13 @@ impl Faces {
             Some(record) => record.context(user.clone()),
             None => Arc::new(RequestContext::new(user.clone())),
         };
+        if let Some(term) = request.headers().get(TERM_HEADER) {
+            let Some(holder) = str::from_utf8(term.as_bytes()).ok().and_then(Holder::parse) else {
+                let why = format!("{TERM_HEADER} must be NAMESPACE/NAME/TRANSITIONS/IDENTITY");
+                return (refuse(Status::bad_request(why), grpc), None);
+            };
+            context.set_fence(Fence::Lease(Box::new(holder)));
+        }
         if let Some(node) = certificate.as_deref().and_then(User::node)
             && let Some(shown) = request.extensions().get::<Arc<Shown>>().cloned()
             && let Err(status) =

@@ -14,9 +14,7 @@ use bytes::Bytes;
 use futures_util::stream::{SelectAll, select_all};
 use futures_util::{Stream, StreamExt};
 use serde_json::{Value, json};
-use skiff_client::{
-    Api, DeleteOptions, Patch, Target, WatchEvent, WatchOptions, WatchStream, WriteOptions,
-};
+use skiff_client::{Api, Patch, Target, WatchEvent, WatchOptions, WatchStream, WriteOptions};
 use skiff_kinds::SYSTEM_PRIORITIES;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
@@ -34,7 +32,6 @@ use crate::authn::User;
 use crate::config::SERVICE_PORT;
 use crate::egress::aggregated::AGGREGATOR;
 use crate::registry::Registry;
-use crate::storage::ObjectRef;
 
 const DEFAULT_NAMESPACES: &[&str] = &["default", "kube-system", "kube-node-lease", "kube-public"];
 const NAME: &str = "kubernetes";
@@ -235,16 +232,6 @@ impl Defaults {
         servers.borrow().iter().filter(like).map(SocketAddr::ip).collect()
     }
 
-    /// What is in an object's place and cannot be read goes: what the object was is known here.
-    async fn clear(&self, target: &Target) -> Result<(), Status> {
-        let kind = &self.registry.storage.kind(&target.resource)?;
-        let place = ObjectRef { kind, namespace: &target.namespace, name: &target.name };
-        match self.registry.storage.unread(place).await? {
-            Some(_) => self.api.delete(target, &DeleteOptions::default()).await.map(drop),
-            None => Ok(()),
-        }
-    }
-
     /// Makes it unless it is there.
     async fn ensure(
         &self,
@@ -254,7 +241,6 @@ impl Defaults {
         object: Value,
     ) -> Result<(), Status> {
         let target = Target::one(resource, namespace, name);
-        self.clear(&target).await?;
         match self.api.get(&target).await {
             Err(status) if status.is_not_found() => {}
             other => return other.map(drop),
@@ -271,7 +257,6 @@ impl Defaults {
     async fn ensure_service(&self, port: u16) -> Result<(), Status> {
         let wanted = service(self.service_ip, port);
         let target = Target::one(&SERVICES, "default", NAME);
-        self.clear(&target).await?;
         let found = match self.api.get(&target).await {
             Err(status) if status.is_not_found() => {
                 return self.ensure(&SERVICES, "default", NAME, wanted).await;
@@ -325,7 +310,6 @@ impl Defaults {
         let options = WriteOptions::default();
         let json = Bytes::from(object.to_string());
         let target = Target::one(resource, "default", NAME);
-        self.clear(&target).await?;
         // Even an update that changes nothing calls webhooks, which are unreachable during startup.
         if self.api.get(&target).await.is_ok_and(|found| has_fields(&found, &object)) {
             return Ok(());

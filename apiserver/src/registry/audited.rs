@@ -23,7 +23,6 @@ use super::edge::Edge;
 use super::{Caller, Registry};
 use crate::admission::delete_options;
 use crate::audit::{Log, ObjectRef, Origin, Protocol, Record};
-use crate::authn::User;
 use crate::storage::Storage;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -37,7 +36,7 @@ enum Client {
     /// One REST or gRPC request.
     Remote(Edge, Arc<Record>),
     /// A component of this process. Each of its calls is a request.
-    InProcess(Arc<Log>, Arc<User>),
+    InProcess(Arc<Log>, Caller),
 }
 
 /// Names and values. Empty values are left out.
@@ -53,14 +52,14 @@ impl AuditedApi {
         Self { registry, client: Client::Remote(api, record) }
     }
 
-    pub fn in_process(registry: Arc<Registry>, log: Arc<Log>, user: Arc<User>) -> Self {
-        Self { registry, client: Client::InProcess(log, user) }
+    pub fn in_process(caller: Caller, log: Arc<Log>) -> Self {
+        Self { registry: caller.registry.clone(), client: Client::InProcess(log, caller) }
     }
 
     fn begin(&self, verb: &str, target: &Target, query: Query) -> Call {
         let call = match &self.client {
             Client::Remote(api, record) => Call { api: api.clone(), record: record.clone() },
-            Client::InProcess(log, user) => {
+            Client::InProcess(log, caller) => {
                 let origin = Origin {
                     id: uuid::Uuid::new_v4().to_string(),
                     protocol: Protocol::InProcess,
@@ -68,9 +67,9 @@ impl AuditedApi {
                     user_agent: String::new(),
                 };
                 let record = Arc::new(Record::new(log.clone(), origin));
-                record.set_user(user);
-                let caller =
-                    Caller::of_request(self.registry.clone(), record.context(user.clone()));
+                record.set_user(&caller.user);
+                let context = caller.fenced(record.context(caller.user.clone()));
+                let caller = Caller::of_request(self.registry.clone(), context);
                 Call { api: Edge::new(caller), record }
             }
         };
@@ -114,9 +113,7 @@ impl AuditedApi {
     fn unaudited(&self) -> Edge {
         match &self.client {
             Client::Remote(api, _) => api.clone(),
-            Client::InProcess(_, user) => {
-                Edge::new(Caller::in_process(self.registry.clone(), user.clone()))
-            }
+            Client::InProcess(_, caller) => Edge::new(caller.clone()),
         }
     }
 }

@@ -12,7 +12,7 @@ use skiff_client::{
     Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_kinds::{KindRef, measured, reviews};
-use skiff_proto::resource::{NAMESPACES, NODES, PODS, SERVICE_ACCOUNTS};
+use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, NODES, PODS, SERVICE_ACCOUNTS};
 use skiff_proto::selector::FieldTerm;
 use skiff_proto::status::reason;
 use skiff_proto::{FieldSelector, Object, Status};
@@ -27,6 +27,7 @@ use crate::authz::{Attributes, Request};
 use crate::context::RequestContext;
 use crate::meta;
 use crate::storage::ObjectRef;
+use crate::storage::fence::{Fence, ServerTerms};
 
 /// Deletes of one collection that run at once, so that they share disk syncs.
 const PARALLEL_DELETES: usize = 128;
@@ -39,19 +40,66 @@ pub struct Caller {
     pub(super) user: Arc<User>,
     /// `None` in this process, where each call gets a context of its own.
     context: Option<Arc<RequestContext>>,
+    /// Of a component in this process that acts only while the server leads.
+    terms: Option<ServerTerms>,
 }
 
 impl Caller {
     pub fn of_request(registry: Arc<Registry>, context: Arc<RequestContext>) -> Self {
-        Self { registry, user: context.user.clone(), context: Some(context) }
+        Self { registry, user: context.user.clone(), context: Some(context), terms: None }
     }
 
-    pub fn in_process(registry: Arc<Registry>, user: Arc<User>) -> Self {
-        Self { registry, user, context: None }
+    pub fn in_process(
+        registry: Arc<Registry>,
+        user: Arc<User>,
+        terms: Option<ServerTerms>,
+    ) -> Self {
+        Self { registry, user, context: None, terms }
     }
 
     pub(super) fn context(&self) -> Arc<RequestContext> {
-        self.context.clone().unwrap_or_else(|| Arc::new(RequestContext::new(self.user.clone())))
+        let new = || self.fenced(Arc::new(RequestContext::new(self.user.clone())));
+        self.context.clone().unwrap_or_else(new)
+    }
+
+    /// Ties a new context to the current term, if this caller is a leader.
+    pub(super) fn fenced(&self, context: Arc<RequestContext>) -> Arc<RequestContext> {
+        if let Some(terms) = &self.terms {
+            context.set_fence(Fence::Server(terms.borrow().clone()));
+        }
+        context
+    }
+
+    /// Reports the unreadable objects that a list lacks. The list fails if its reader would take
+    /// them for deleted: a list of one name, a node's pods, and the NetworkPolicies to enforce.
+    fn check_complete(
+        &self,
+        kind: &KindRef,
+        target: &Target,
+        fields: &FieldSelector,
+    ) -> Result<()> {
+        let selected = |path: &str| {
+            let term = fields.terms.iter().find(|term| term.path == path && !term.negated);
+            term.map(|term| &*term.value).filter(|value| !value.is_empty())
+        };
+        let name =
+            Some(&*target.name).filter(|name| !name.is_empty()).or(selected("metadata.name"));
+        let Some(message) = self.registry.storage.unlisted(kind, scope(kind, target), name) else {
+            return Ok(());
+        };
+        let enforces_policies =
+            self.user.node().is_some() || self.user.name == "system:network-policy";
+        if name.is_some()
+            || kind.is(&PODS) && selected("spec.nodeName").is_some()
+            || kind.is(&NETWORK_POLICIES) && enforces_policies
+        {
+            return Err(Status::internal(message));
+        }
+        // A node may see only some of the names.
+        if let Some(context) = self.context.as_ref().filter(|_| self.user.node().is_none()) {
+            context.warn(message);
+        }
+        Ok(())
     }
 
     /// Authorizes a request whose objects are narrowed by `fields`.
@@ -304,6 +352,7 @@ impl Api for Caller {
             let options = ListOptions { fields, ..options.clone() };
             self.registry.storage.list(&kind, scope(&kind, target), &options).await?
         };
+        self.check_complete(&kind, target, &options.fields)?;
         match self.filter("list", target, &options.fields) {
             Some(filter) => filter.filter_list(list).await,
             None => Ok(list),
@@ -316,6 +365,9 @@ impl Api for Caller {
         let fields = with_name(&options.fields, &target.name);
         let options = WatchOptions { fields, ..options.clone() };
         let mut events = self.registry.storage.watch(&kind, scope(&kind, target), &options).await?;
+        if options.send_initial_events == Some(true) {
+            self.check_complete(&kind, target, &options.fields)?;
+        }
         if let Some(filter) = self.filter("watch", target, &options.fields) {
             events = filter.filter_watch(events);
         }
@@ -361,7 +413,10 @@ impl Api for Caller {
             "csi" if kind.is(&NODES) && options.dry_run => {
                 Err(Status::bad_request("dry run is not supported for CSI driver calls"))
             }
-            "csi" if kind.is(&NODES) => return registry.egress.csi(request.target, json).await,
+            "csi" if kind.is(&NODES) => {
+                Box::pin(registry.storage.check_fence(context.fence())).await?;
+                return registry.egress.csi(request.target, json).await;
+            }
             other if kind.serves(other) => Err(not_allowed()),
             _ => Err(Status::not_served()),
         };
@@ -435,8 +490,8 @@ impl Api for Caller {
             return Err(not_allowed());
         }
         check_list(list)?;
-        let listed = self.registry.storage.list(kind, scope(kind, target), list).await?.items;
         let context = self.context();
+        let listed = self.registry.storage.list(kind, scope(kind, target), list).await?.items;
         let deletes = listed.into_iter().map(|found| {
             let (registry, context) = (self.registry.clone(), context.clone());
             let (kind, options) = (kind.clone(), options.clone());
@@ -456,7 +511,9 @@ impl Api for Caller {
         let deleted: Vec<Option<Arc<Object>>> =
             futures_util::stream::iter(deletes).buffered(PARALLEL_DELETES).try_collect().await?;
         if list.labels.is_empty() && list.fields.terms.is_empty() && list.limit == 0 {
-            self.registry.delete_all_unreadable(kind, scope(kind, target), options).await?;
+            self.registry
+                .delete_all_unreadable(kind, scope(kind, target), options, context.fence())
+                .await?;
         }
         Ok(deleted.into_iter().flatten().collect())
     }

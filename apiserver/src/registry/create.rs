@@ -160,7 +160,7 @@ impl Registry {
         }
         let (key, encoded) = (target.key(), Some(prepared.clone()));
         let write = Write { key, expected: 0, object: encoded, lease, guards, more };
-        match self.commit(kind, write).await? {
+        match self.commit(kind, write, request.context.fence()).await? {
             Outcome::Done { entry, .. } => Ok(entry.map(|entry| entry.object.clone())),
             Outcome::Lost { object: Some(_), .. } => {
                 Err(Status::already_exists(kind.resource(), name))

@@ -17,6 +17,7 @@ use crate::context::RequestContext;
 use crate::meta;
 use crate::storage::cache::Unread;
 use crate::storage::commit::{Outcome, Write};
+use crate::storage::fence::Fence;
 use crate::storage::{KeyWrite, ObjectRef};
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -41,12 +42,12 @@ impl Registry {
             parent: None,
             options: Options::Delete(options),
         };
-        self.delete_object(target, options, Some(admission), &|_| {}).await
+        self.delete_object(target, options, Some(admission), context.fence(), &|_| {}).await
     }
 
     /// For the objects of a deleted CRD, which no webhook may hold back.
     pub async fn delete_without_admission(&self, target: ObjectRef<'_>) -> Result<Deleted, Status> {
-        self.delete_object(target, &DeleteOptions::default(), None, &|_| {}).await
+        self.delete_object(target, &DeleteOptions::default(), None, None, &|_| {}).await
     }
 
     /// `mark` edits an object that is not removed at once, in the write that starts its deletion.
@@ -55,6 +56,7 @@ impl Registry {
         target: ObjectRef<'_>,
         options: &DeleteOptions,
         admission: Option<AdmissionRequest<'_>>,
+        fence: Option<&Fence>,
         mark: &(dyn Fn(&mut Value) + Sync),
     ) -> Result<Deleted, Status> {
         let (chain, hooks) = (&self.admission.chain, self.hooks.of(target.kind));
@@ -62,12 +64,12 @@ impl Registry {
             if let Some(admission) = &admission {
                 chain.admit(admission, &mut Value::Null).await?;
             }
-            return self.delete_unreadable(target, &unread, options).await;
+            return self.delete_unreadable(target, &unread, options, fence).await;
         }
         hooks.check_delete(target.name)?;
         let is_dynamic = admission.is_some_and(|admission| chain.has_dynamic(&admission));
         let reads = if is_dynamic { Reads::All } else { Reads::AllButManagers };
-        let mut update = self.begin_update(target, options.dry_run, reads).await?;
+        let mut update = self.begin_update(target, options.dry_run, reads, fence).await?;
         loop {
             let seen = update.current();
             let planned = async {
@@ -101,10 +103,12 @@ impl Registry {
         kind: &KindRef,
         namespace: &str,
         options: &DeleteOptions,
+        fence: Option<&Fence>,
     ) -> Result<(), Status> {
         for (path, unread) in self.storage.all_unread(kind, namespace).await? {
             let (namespace, name) = path.split_once('/').unwrap_or(("", &path));
-            self.delete_unreadable(ObjectRef { kind, namespace, name }, &unread, options).await?;
+            self.delete_unreadable(ObjectRef { kind, namespace, name }, &unread, options, fence)
+                .await?;
         }
         Ok(())
     }
@@ -116,10 +120,11 @@ impl Registry {
         target: ObjectRef<'_>,
         unread: &Unread,
         options: &DeleteOptions,
+        fence: Option<&Fence>,
     ) -> Result<Deleted, Status> {
-        if !options.uid.is_empty() {
+        if !options.uid.is_empty() || !options.resource_version.is_empty() {
             let why = format!(
-                "the uid in the precondition cannot be compared, since the object cannot be read: {}",
+                "the preconditions cannot be checked, because the object cannot be read: {}",
                 unread.why
             );
             return Err(Status::conflict(target.kind.resource(), target.name, &why));
@@ -136,7 +141,7 @@ impl Registry {
         if options.dry_run {
             return Ok(Deleted::Gone(gone));
         }
-        match self.commit(target.kind, write).await? {
+        match self.commit(target.kind, write, fence).await? {
             Outcome::Done { .. } => Ok(Deleted::Gone(gone)),
             Outcome::Lost { .. } => Err(Status::modified(target.kind.resource(), target.name)),
         }
@@ -255,11 +260,13 @@ fn mark(object: &mut Value, grace: i64, at: SystemTime) {
     meta::set(object, "deletionGracePeriodSeconds", grace);
 }
 
-/// The new end: counted from when the first request came, but not in the past.
+/// The new end: counted from when the first request came, but not in the past. If the clock was
+/// set back since, it counts from now.
 fn shorten(old: &Value, before: i64, grace: i64, now: SystemTime) -> SystemTime {
     let end = Timestamp::parse(meta::text(old, "deletionTimestamp"));
     let asked = end.map(|end| end.unix() - before + grace).and_then(Timestamp::from_unix);
-    asked.map_or(now, |at| at.system_time()).max(now)
+    let latest = Timestamp::from_unix(Timestamp::seconds(now).unix().saturating_add(grace));
+    asked.into_iter().chain(asked.and(latest)).min().map_or(now, |at| at.system_time()).max(now)
 }
 
 /// Puts down who deals with the dependents. Nobody asked: as the object says already.

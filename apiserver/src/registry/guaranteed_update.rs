@@ -14,6 +14,7 @@ use crate::meta;
 use crate::storage::ObjectRef;
 use crate::storage::commit::{Outcome, Write};
 use crate::storage::entry::Entry;
+use crate::storage::fence::Fence;
 
 /// Writers of one object that overtake each other; each round one of them wins.
 const MAX_ATTEMPTS: usize = 256;
@@ -66,6 +67,7 @@ pub struct GuaranteedUpdate<'a> {
     target: ObjectRef<'a>,
     dry_run: bool,
     reads: Reads,
+    fence: Option<&'a Fence>,
     seen: Seen,
     /// False while `seen` comes from a cache that may be stale.
     is_newest: bool,
@@ -78,9 +80,12 @@ impl Registry {
         target: ObjectRef<'a>,
         dry_run: bool,
         reads: Reads,
+        fence: Option<&'a Fence>,
     ) -> Result<GuaranteedUpdate<'a>, Status> {
         let cached = match target.kind.is_cached() {
-            true => self.storage.hub().cache(target.kind).await?.get(&target.path()),
+            true => {
+                self.storage.hub().cache(target.kind).await?.find(&target.path()).ok().flatten()
+            }
             false => None,
         };
         let (entry, is_newest) = match cached {
@@ -88,7 +93,16 @@ impl Registry {
             None => (self.storage.read_stored(target).await?, true),
         };
         let seen = self.see(target.kind, entry, reads).await?;
-        Ok(GuaranteedUpdate { registry: self, target, dry_run, reads, seen, is_newest, attempt: 0 })
+        Ok(GuaranteedUpdate {
+            registry: self,
+            target,
+            dry_run,
+            reads,
+            fence,
+            seen,
+            is_newest,
+            attempt: 0,
+        })
     }
 
     /// An update by the server itself, without admission or validation.
@@ -96,9 +110,20 @@ impl Registry {
         &self,
         target: ObjectRef<'_>,
         dry_run: bool,
+        plan: impl FnMut(&Seen) -> Result<Next, Status> + Send,
+    ) -> Result<Changed, Status> {
+        self.change_fenced(target, dry_run, None, plan).await
+    }
+
+    /// Like `change`, as part of a request that may be a leader's.
+    pub(super) async fn change_fenced(
+        &self,
+        target: ObjectRef<'_>,
+        dry_run: bool,
+        fence: Option<&Fence>,
         mut plan: impl FnMut(&Seen) -> Result<Next, Status> + Send,
     ) -> Result<Changed, Status> {
-        let mut update = self.begin_update(target, dry_run, Reads::All).await?;
+        let mut update = self.begin_update(target, dry_run, Reads::All, fence).await?;
         loop {
             let next = plan(update.current());
             if let Some(changed) = update.commit(next).await? {
@@ -221,7 +246,7 @@ impl GuaranteedUpdate<'_> {
         // reads the object again.
         drop((new, self.seen.value.take()));
         let seen = &self.seen;
-        let outcome = registry.commit(kind, write).await?;
+        let outcome = registry.commit(kind, write, self.fence).await?;
         drop(charged);
         match outcome {
             Outcome::Done { revision, entry } => {

@@ -44,6 +44,7 @@ use crate::join::revoked::Revoked;
 use crate::service_cidrs::ServiceCidrs;
 use crate::storage::Storage;
 use crate::storage::commit::{Outcome, Write};
+use crate::storage::fence::{Fence, ServerTerms};
 use hooks::KindHooks;
 
 pub struct Registry {
@@ -74,15 +75,24 @@ impl Registry {
 
     /// The API for a component in this process. Each call is a request of its own.
     pub fn as_user(self: &Arc<Self>, user: User) -> Arc<dyn Api> {
-        let (registry, user) = (self.clone(), Arc::new(user));
+        self.in_process(user, None)
+    }
+
+    pub fn in_process(self: &Arc<Self>, user: User, terms: Option<ServerTerms>) -> Arc<dyn Api> {
+        let caller = Caller::in_process(self.clone(), Arc::new(user), terms);
         match self.config.audit.clone() {
-            Some(log) => Arc::new(audited::AuditedApi::in_process(registry, log, user)),
-            None => Arc::new(edge::Edge::new(Caller::in_process(registry, user))),
+            Some(log) => Arc::new(audited::AuditedApi::in_process(caller, log)),
+            None => Arc::new(edge::Edge::new(caller)),
         }
     }
 
-    async fn commit(&self, kind: &KindRef, write: Write) -> Result<Outcome, Status> {
-        let outcome = self.storage.commit(write).await?;
+    async fn commit(
+        &self,
+        kind: &KindRef,
+        write: Write,
+        fence: Option<&Fence>,
+    ) -> Result<Outcome, Status> {
+        let outcome = self.storage.commit(write, fence).await?;
         if let Outcome::Done { revision, .. } = outcome
             && admission::is_configured_by(kind)
             && let Err(status) = self.storage.hub().reached(revision).await

@@ -18,6 +18,7 @@ use super::tokens::answer;
 use crate::admission::{AdmissionRequest, ObjectKind, Operation};
 use crate::meta;
 use crate::storage::ObjectRef;
+use crate::storage::fence::Fence;
 
 /// Tries with the pod as it is by then.
 const MAX_EVICTIONS: usize = 20;
@@ -33,8 +34,14 @@ impl Registry {
         let decoded = Binding::decode_body(json, request.options.field_validation)?;
         let body = self.mutate_body(&admission, decoded).await?;
         let binding = Binding::from_body(&body)?;
-        let mut update =
-            self.begin_update(request.target, request.options.dry_run, Reads::All).await?;
+        let mut update = self
+            .begin_update(
+                request.target,
+                request.options.dry_run,
+                Reads::All,
+                request.context.fence(),
+            )
+            .await?;
         loop {
             let pod = &update.current().value;
             let admission = AdmissionRequest { parent: Some(pod), ..admission };
@@ -73,6 +80,7 @@ impl Registry {
         json: &[u8],
     ) -> Result<Arc<Object>, Status> {
         let WriteRequest { target, options, .. } = request;
+        let fence = request.context.fence();
         let admission = request.admission(Operation::Create, ObjectKind::Eviction);
         let decoded = Eviction::decode_body(json, options.field_validation)?;
         let body = self.mutate_body(&admission, decoded).await?;
@@ -102,7 +110,7 @@ impl Registry {
             if let Verdict::Ask(budget) = &verdict
                 && !granted
             {
-                self.disrupt(target, budget, delete.dry_run).await?;
+                self.disrupt(target, budget, delete.dry_run, fence).await?;
                 granted = true;
             }
             let guarded = verdict == Verdict::Free { while_unchanged: true } && !fixed;
@@ -112,7 +120,7 @@ impl Registry {
             }
             let now = Timestamp::seconds(SystemTime::now());
             let mark = |pod: &mut Value| eviction::mark(pod, now);
-            let deleted = self.delete_object(target, &delete, None, &mark);
+            let deleted = self.delete_object(target, &delete, None, fence, &mark);
             match deleted.await {
                 Err(status) if guarded && status.is_conflict() => {}
                 other => return other.and_then(|_| done()),
@@ -130,10 +138,16 @@ impl Registry {
     }
 
     /// Takes one disruption off the budget, for this pod.
-    async fn disrupt(&self, pod: ObjectRef<'_>, budget: &str, dry_run: bool) -> Result<(), Status> {
+    async fn disrupt(
+        &self,
+        pod: ObjectRef<'_>,
+        budget: &str,
+        dry_run: bool,
+        fence: Option<&Fence>,
+    ) -> Result<(), Status> {
         let kind = self.storage.kind(&POD_DISRUPTION_BUDGETS)?;
         let target = ObjectRef { kind: &kind, namespace: pod.namespace, name: budget };
-        let changed = self.change(target, dry_run, |seen| {
+        let changed = self.change_fenced(target, dry_run, fence, |seen| {
             let mut budget = seen.value.clone();
             eviction::grant(&mut budget, pod.name, Timestamp::seconds(SystemTime::now()))?;
             Ok(Next::Put(budget))

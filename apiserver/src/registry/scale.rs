@@ -63,8 +63,14 @@ impl Registry {
         request: WriteRequest<'_>,
         input: Input,
     ) -> Result<Arc<Object>, Status> {
-        let mut update =
-            self.begin_update(request.target, request.options.dry_run, Reads::All).await?;
+        let mut update = self
+            .begin_update(
+                request.target,
+                request.options.dry_run,
+                Reads::All,
+                request.context.fence(),
+            )
+            .await?;
         loop {
             let plan = self.plan_scale(request, &input, update.current()).await;
             if let Some(changed) = update.commit(plan).await? {

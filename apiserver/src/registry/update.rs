@@ -61,8 +61,14 @@ impl Registry {
     ) -> Result<Arc<Object>, Status> {
         let admission =
             request.admission(Operation::Update, ObjectKind::Resource(request.target.kind));
-        let mut update =
-            self.begin_update(request.target, request.options.dry_run, Reads::All).await?;
+        let mut update = self
+            .begin_update(
+                request.target,
+                request.options.dry_run,
+                Reads::All,
+                request.context.fence(),
+            )
+            .await?;
         loop {
             let seen = update.current();
             let admission = AdmissionRequest { old: Some(&seen.value), ..admission };

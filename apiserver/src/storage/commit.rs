@@ -16,7 +16,7 @@ use skiff_store::kv::{
 use super::cache::Hub;
 use super::encryption::Keyring;
 use super::entry::{Entry, Prepared};
-use crate::storage::{Guard, KeyWrite, error};
+use crate::storage::{Guard, KeyWrite, fence};
 
 /// Attempts to write a Secret while the encryption state changes. One rotation changes it four times.
 const MAX_KEY_CHANGES: usize = 8;
@@ -55,15 +55,17 @@ pub(super) async fn secret(
     kv: &dyn Kv,
     hub: &Hub,
     keyring: &Keyring,
-    mut write: Write,
+    write: &mut Write,
+    fence: &[Compare],
 ) -> Result<Outcome, Status> {
     let mut keys = keyring.keys();
     for _ in 0..MAX_KEY_CHANGES {
         let value = write.value().map(|json| keys.encrypt(&write.key, json));
         let value = value.transpose().map_err(Status::internal)?;
         write.guards.push(keys.guard());
-        let mut outcome = commit(kv, hub, &write, value).await?;
+        let outcome = commit(kv, hub, write, value, fence).await;
         write.guards.pop();
+        let mut outcome = outcome?;
         if let Outcome::Lost { object, guards } = &mut outcome {
             if guards.pop().flatten().map_or(0, |state| state.mod_revision) != keys.revision {
                 keys = keyring.catch_up(kv).await?;
@@ -84,6 +86,7 @@ pub(super) async fn commit(
     hub: &Hub,
     write: &Write,
     value: Option<Bytes>,
+    fence: &[Compare],
 ) -> Result<Outcome, Status> {
     let object = match value {
         Some(value) => put(write.key.clone(), value, write.lease),
@@ -95,7 +98,7 @@ pub(super) async fn commit(
         transaction(write, object)
     };
     let announced = write.object.as_ref().map(|object| hub.announce(&write.key, object));
-    let answer = kv.txn(request).await.map_err(error::status)?;
+    let answer = fence::txn(kv, request, fence).await?;
     if answer.succeeded {
         let entry = write.object.as_ref().map(|object| object.entry(answer.revision));
         drop(announced);
@@ -122,7 +125,7 @@ fn transaction(write: &Write, object: Op) -> TxnRequest {
     }
 }
 
-fn unchanged(key: &Bytes, revision: Revision) -> Compare {
+pub(super) fn unchanged(key: &Bytes, revision: Revision) -> Compare {
     Compare {
         range: KeyRange::One(key.clone()),
         target: CompareTarget::Mod(revision),

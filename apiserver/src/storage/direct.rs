@@ -189,7 +189,7 @@ impl Direct {
         let revision = event.kv.mod_revision;
         let old = event.prev.and_then(|kv| self.entry(&kv));
         let new = match event.kind {
-            EventType::Put => self.entry(&event.kv),
+            EventType::Put => Some(self.entry(&event.kv)?),
             EventType::Delete => None,
         };
         (old.is_some() || new.is_some()).then(|| Change::new(revision, old, new))

@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod entry;
 pub mod error;
 mod event_lease;
+pub mod fence;
 pub mod ip_address;
 pub mod key;
 pub mod list;
@@ -20,6 +21,7 @@ pub mod print;
 mod probe;
 mod read;
 pub mod splice;
+mod unreadable;
 pub mod wait;
 
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use std::time::Duration;
 
 use skiff_kinds::{Catalog, KindRef};
 use skiff_proto::{Resource, Status};
-use skiff_store::kv::{Kv, KvError, LeaseId};
+use skiff_store::kv::{Compare, Kv, KvError, LeaseId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -41,6 +43,7 @@ use commit::{Outcome, Write};
 use encryption::Keyring;
 use entry::Prepared;
 use event_lease::EventLease;
+use fence::Fence;
 
 pub struct Settings {
     pub limits: Limits,
@@ -154,13 +157,19 @@ impl Storage {
         kinds
     }
 
-    /// Runs one write as one transaction.
-    pub async fn commit(&self, write: Write) -> Result<Outcome, Status> {
+    /// Runs one write as one transaction. With a fence, it fails unless that term still holds.
+    pub async fn commit(&self, mut write: Write, fence: Option<&Fence>) -> Result<Outcome, Status> {
+        match fence {
+            None => self.commit_if(&mut write, &[]).await,
+            Some(fence) => Box::pin(self.commit_fenced(&mut write, fence)).await,
+        }
+    }
+
+    async fn commit_if(&self, write: &mut Write, fence: &[Compare]) -> Result<Outcome, Status> {
+        let (kv, hub) = (&*self.kv, &*self.hub);
         let outcome = match encryption::is_secret(&write.key) {
-            true => {
-                Box::pin(commit::secret(&*self.kv, &self.hub, &self.codec.keyring, write)).await?
-            }
-            false => commit::commit(&*self.kv, &self.hub, &write, write.value()).await?,
+            true => Box::pin(commit::secret(kv, hub, &self.codec.keyring, write, fence)).await?,
+            false => commit::commit(kv, hub, write, write.value(), fence).await?,
         };
         if let Outcome::Done { revision, .. } = outcome {
             self.last_written.fetch_max(revision, Ordering::Relaxed);

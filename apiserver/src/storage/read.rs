@@ -10,7 +10,7 @@ use skiff_proto::{Object, Resource, Status};
 use super::cache::ResourceCache;
 use super::entry::{Entry, Fields};
 use super::list::MAX_CACHES;
-use super::{ObjectRef, Storage, key};
+use super::{ObjectRef, Storage, key, unreadable};
 
 impl Storage {
     /// The newest state of an object, in the requested version.
@@ -27,7 +27,7 @@ impl Storage {
         loop {
             let cache = self.hub.cache(target.kind).await?;
             self.hub.fresh().await?;
-            let found = cache.get(&target.path()).ok_or_else(|| absent(&cache, target));
+            let found = find(&cache, target);
             attempts += 1;
             if !cache.is_closed() || attempts == MAX_CACHES {
                 return found;
@@ -60,11 +60,11 @@ impl Storage {
     ) -> Result<Option<Arc<Entry>>, Status> {
         let (cache, path) =
             (self.hub.cache(&self.kind(resource)?).await?, key::path(namespace, name));
-        if let Some(entry) = cache.get(&path) {
+        if let Ok(Some(entry)) = cache.find(&path) {
             return Ok(Some(entry));
         }
         self.hub.fresh().await?;
-        Ok(cache.get(&path))
+        cache.find(&path).map_err(|unread| unreadable::status(&cache.kind, name, &unread))
     }
 
     /// An object as of this server's last write, without asking the store if its kind is cached.
@@ -78,7 +78,7 @@ impl Storage {
         let found = if kind.is_cached() {
             let cache = self.hub.cache(kind).await?;
             self.hub.reached(self.last_written.load(Ordering::Relaxed)).await?;
-            cache.get(&target.path()).ok_or_else(|| absent(&cache, target))
+            find(&cache, target)
         } else {
             self.read_direct(target).await
         };
@@ -101,15 +101,9 @@ impl Storage {
     }
 }
 
-/// It is not there, or not as an object.
-fn absent(cache: &ResourceCache, target: ObjectRef<'_>) -> Status {
-    match cache.unreadable(&target.path()) {
-        None => target.not_found(),
-        Some(unreadable) => Status::internal(format!(
-            "{} {:?} is in the store but cannot be read: {}; you can still delete it",
-            target.kind.resource().group_resource(),
-            target.name,
-            unreadable.why
-        )),
+fn find(cache: &ResourceCache, target: ObjectRef<'_>) -> Result<Arc<Entry>, Status> {
+    match cache.find(&target.path()) {
+        Ok(found) => found.ok_or_else(|| target.not_found()),
+        Err(unread) => Err(unreadable::status(target.kind, target.name, &unread)),
     }
 }

@@ -3,9 +3,13 @@
 use bytes::Bytes;
 use serde_json::json;
 use skiff_apiserver::Config;
-use skiff_client::{DeleteOptions, Deleted, ListOptions, Target, WatchOptions};
-use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS, NAMESPACES, SERVICES};
-use skiff_store::kv::{Op, PutRequest, TxnRequest};
+use skiff_apiserver::authn::User;
+use skiff_client::{
+    DeleteOptions, Deleted, ListOptions, Patch, Target, WatchOptions, WriteOptions,
+};
+use skiff_proto::FieldSelector;
+use skiff_proto::resource::{CONFIG_MAPS, ENDPOINTS, NAMESPACES, NETWORK_POLICIES, PODS, SERVICES};
+use skiff_store::kv::{KeyRange, Op, PutRequest, RangeRequest, TxnRequest};
 
 use crate::support::{Server, next, one, passed_in_child, value};
 
@@ -82,13 +86,10 @@ async fn a_start_over_damaged_objects_serves_the_others() {
         }
         put(&server, &format!("/registry/namespaces/bad{n}"), damaged).await;
     }
-    put(&server, "/registry/namespaces/kube-public", b"{}").await;
     let server = server.restart(Config::default()).await;
     assert_eq!(server.names(&CONFIG_MAPS, "default", &ListOptions::default()).await, ["good"]);
     let told = server.api.get(&one(&CONFIG_MAPS, "bad0")).await.unwrap_err();
     assert_eq!(told.code, 500);
-    // What the server makes itself it has made anew.
-    server.api.get(&Target::one(&NAMESPACES, "", "kube-public")).await.unwrap();
     // With a collection goes what no list shows.
     let all = Target::all(&CONFIG_MAPS, "default");
     let (every, options) = (ListOptions::default(), DeleteOptions::default());
@@ -98,15 +99,100 @@ async fn a_start_over_damaged_objects_serves_the_others() {
 }
 
 #[tokio::test]
-async fn a_watch_sees_a_damaged_object_go() {
+async fn a_watch_sees_a_damaged_object_go_only_when_it_is_deleted() {
     let server = Server::start().await;
     let mut watch = server.watch(&CONFIG_MAPS, WatchOptions::default()).await.unwrap();
     server.config_map("bad", "1").await;
     put(&server, "/registry/configmaps/default/bad", b"{").await;
     server.config_map("good", "1").await;
-    for expected in ["ADDED bad", "DELETED bad", "ADDED good"] {
+    let listed = server.names(&CONFIG_MAPS, "default", &ListOptions::default()).await;
+    assert_eq!(listed, ["bad", "good"]);
+    assert_eq!(server.api.get(&one(&CONFIG_MAPS, "bad")).await.unwrap_err().code, 500);
+    server.delete(&one(&CONFIG_MAPS, "bad")).await.unwrap();
+    for expected in ["ADDED bad", "ADDED good", "DELETED bad"] {
         assert_eq!(next(&mut watch).await, expected);
     }
+}
+
+#[tokio::test]
+async fn no_unreadable_object_is_replaced() {
+    const PROTOBUF: &[u8] = b"k8s\0\n\x0f";
+    let config = || Config { advertise: Some(([10, 0, 0, 1].into(), 6443)), ..Config::default() };
+    let keys = [
+        "namespaces/kube-public",
+        "services/default/kubernetes",
+        "endpoints/default/kubernetes",
+        "endpointslices.discovery.k8s.io/default/kubernetes",
+        "storageclasses.storage.k8s.io/skiff-local",
+        "priorityclasses.scheduling.k8s.io/system-node-critical",
+        "clusterroles.rbac.authorization.k8s.io/view",
+        "configmaps/default/bad",
+    ];
+    let keys = keys.map(|key| format!("/registry/{key}"));
+    let server = Server::with(config()).await;
+    let before = server.config_map("bad", "1").await;
+    for key in &keys {
+        put(&server, key, PROTOBUF).await;
+    }
+    let check = async |server: &Server| {
+        server.core.ready().await.unwrap();
+        let (bad, object) = (one(&CONFIG_MAPS, "bad"), crate::support::config_map("bad", "2"));
+        server.create(&CONFIG_MAPS, "default", object.clone()).await.unwrap_err();
+        assert_eq!(server.update(&bad, object.clone()).await.unwrap_err().code, 500);
+        let apply = Patch::Apply { json: object.to_string().into(), force: true };
+        let options = WriteOptions { field_manager: "test".into(), ..WriteOptions::default() };
+        assert_eq!(server.api.patch(&bad, apply, &options).await.unwrap_err().code, 500);
+        let resource_version = before.resource_version().to_owned();
+        let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
+        assert!(server.api.delete(&bad, &options).await.unwrap_err().is_conflict());
+        let in_namespace = server.create(&CONFIG_MAPS, "kube-public", object).await.unwrap_err();
+        assert!(in_namespace.message.contains("cannot be read"), "{in_namespace}");
+        for key in &keys {
+            let stored = server.kv.range(RangeRequest::new(KeyRange::One(key.clone().into())));
+            assert_eq!(stored.await.unwrap().kvs[0].value, PROTOBUF, "{key}");
+        }
+    };
+    check(&server).await;
+    let server = server.restart(config()).await;
+    check(&server).await;
+
+    // A default object comes back once it has been deleted.
+    let public = Target::one(&NAMESPACES, "", "kube-public");
+    let mut watch = server.api.watch(&public, &WatchOptions::default()).await.unwrap();
+    server.delete(&public).await.unwrap();
+    assert_eq!(next(&mut watch).await, "ADDED kube-public");
+}
+
+#[tokio::test]
+async fn an_incomplete_list_fails_if_its_reader_would_act_on_the_gap() {
+    let server = Server::start().await;
+    put(&server, "/registry/pods/default/bad", b"{").await;
+    put(&server, "/registry/networkpolicies.networking.k8s.io/default/bad", b"{").await;
+    let (pods, policies) = (Target::all(&PODS, ""), Target::all(&NETWORK_POLICIES, ""));
+    let with = |path, value| ListOptions {
+        fields: FieldSelector::equal(path, value),
+        ..ListOptions::default()
+    };
+    let everything = ListOptions::default();
+    let enforcer = server.core.as_user(User::new("system:network-policy", &["system:masters"]));
+    for listed in [
+        server.api.list(&pods, &with("spec.nodeName", "n1")).await,
+        server.api.list(&pods, &with("metadata.name", "bad")).await,
+        enforcer.list(&policies, &everything).await,
+    ] {
+        let error = listed.unwrap_err();
+        assert!(error.message.contains("cannot be read: default/bad;"), "{error}");
+    }
+    server.api.list(&pods, &with("metadata.name", "good")).await.unwrap();
+    server.api.list(&policies, &everything).await.unwrap();
+
+    let user = User::new("admin", &["system:masters"]);
+    let context = std::sync::Arc::new(skiff_apiserver::context::RequestContext::new(user.into()));
+    server.core.request_api(context.clone(), None).list(&pods, &everything).await.unwrap();
+    assert!(context.take_warnings()[0].contains("default/bad"));
+
+    server.delete(&one(&PODS, "bad")).await.unwrap();
+    server.api.list(&pods, &with("spec.nodeName", "n1")).await.unwrap();
 }
 
 #[tokio::test]

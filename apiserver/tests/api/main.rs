@@ -19,6 +19,7 @@ mod deletes;
 mod devices;
 mod events;
 mod evictions;
+mod fencing;
 mod flow_control;
 mod full_disk;
 mod fuzz;

@@ -69,7 +69,7 @@ impl Cleanup {
     /// Asks all objects to go and waits until those have. Returns whether none was there.
     async fn remove_all(&self, kind: &KindRef) -> Result<bool, Status> {
         let options = DeleteOptions::default();
-        self.registry.delete_all_unreadable(kind, "", &options).await?;
+        self.registry.delete_all_unreadable(kind, "", &options, None).await?;
         let (objects, mut events) = self.registry.storage.follow_stored(kind).await?;
         let mut left: HashSet<ObjectKey> = objects.iter().map(|object| object.key()).collect();
         if left.is_empty() {

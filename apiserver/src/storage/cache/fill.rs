@@ -89,7 +89,7 @@ pub fn parse(codec: &Codec, kind: &KindRef, path: &str, stored: &KeyValue) -> No
         Err(error) => {
             tracing::error!(
                 revision = stored.mod_revision,
-                "{error}; the object is skipped until it is deleted or rewritten"
+                "{error}; the object stays as it is until it is repaired or deleted"
             );
             Now::Unreadable(error.why.into())
         }

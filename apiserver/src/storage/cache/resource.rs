@@ -44,7 +44,7 @@ pub enum Now {
     Unreadable(Box<str>),
 }
 
-/// What lies in an object's place and cannot be read. Lists and watches do not see it.
+/// A stored value that cannot be read. Lists and watches keep showing the version before it, if any.
 #[derive(Debug, Clone)]
 pub struct Unread {
     pub revision: i64,
@@ -162,6 +162,15 @@ impl ResourceCache {
 
     pub fn get(&self, path: &str) -> Option<Arc<Entry>> {
         self.read().objects.get(path).cloned()
+    }
+
+    /// Like `get`, but fails if the newest version cannot be read.
+    pub fn find(&self, path: &str) -> Result<Option<Arc<Entry>>, Unread> {
+        let state = self.read();
+        match state.unreadable.get(path) {
+            Some(unread) => Err(unread.clone()),
+            None => Ok(state.objects.get(path).cloned()),
+        }
     }
 
     /// What is stored at `path`, if it is no object.
@@ -308,9 +317,9 @@ impl State {
                 }
                 Now::Removed => (None, self.objects.remove(&path)),
                 Now::Unreadable(why) => {
-                    let old = self.objects.remove(&path);
+                    // The object still exists, so watchers must not see it deleted.
                     self.unreadable.insert(path, Unread { revision, why });
-                    (None, old)
+                    continue;
                 }
             };
             if old.is_none() && entry.is_none() {

@@ -29,8 +29,8 @@ const FAN_OUT: usize = 30;
 const MAX_GUARDS_PER_PREFIX: usize = 4;
 
 pub fn is_needed(write: &Write) -> bool {
-    // The object itself takes one operation.
-    write.guards.len().max(write.more.len()) >= MAX_TXN_OPS
+    // The object itself takes one operation, and a fence up to two.
+    write.guards.len().max(write.more.len()) + 2 >= MAX_TXN_OPS
 }
 
 /// The keys under each prefix that has too many guards.
