@@ -1,147 +1,162 @@
-//! Controllers and scheduler work in one process of the cluster at a time. The others stand by, with nothing running,
-//! until they lead.
+//! Runs a component only while its process leads. Each term starts it again with empty caches and
+//! new timers, and with an API whose writes the store rejects once that term is over.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use skiff_client::Api;
-use skiff_client::election::{self, Config};
+use skiff_apiserver::Core;
+use skiff_apiserver::authn::User;
+use skiff_apiserver::storage::fence::{ServerTerm, ServerTerms};
+use skiff_client::election::{self, Config, LeaseTerm, Term};
+use skiff_client::grpc::Channel;
+use skiff_client::{Api, GrpcApi};
 use skiff_kit::graph::Context as Part;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub type Ready = Box<dyn FnOnce() + Send>;
 type Working = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
-/// Works until its token is cancelled; may be called again afterwards.
-pub type Work = Box<dyn Fn(CancellationToken, Ready) -> Working + Send + Sync>;
+/// Runs a component for one term, until the token is cancelled. It must use only the given API.
+pub type Work = Box<dyn Fn(Arc<dyn Api>, CancellationToken, Ready) -> Working + Send + Sync>;
 
 /// How a process knows whether it leads.
 #[derive(Default)]
 pub enum Leadership {
-    /// There is no other.
+    /// There is no election.
     #[default]
     Always,
-    /// Through Leases of the API; the name is filled in by each part.
-    Leases(Box<Config>),
-    /// Told by whoever knows.
-    Told(watch::Receiver<bool>),
+    /// A standalone component. Each component fills in the name of its Lease.
+    Leases(Box<Config>, Channel),
+    /// A server, whose `Presence` decides.
+    Server { leading: watch::Receiver<bool>, terms: ServerTerms },
 }
 
 impl Leadership {
     /// Whether this server leads among the servers. Always true in other processes.
     pub fn of_server(&self) -> watch::Receiver<bool> {
         match self {
-            Self::Told(leading) => leading.clone(),
-            Self::Always | Self::Leases(_) => watch::channel(true).1,
-        }
-    }
-
-    /// Runs `work` whenever this process leads. `name` is the part's, as upstream has it.
-    pub async fn while_leading(
-        &self,
-        name: &str,
-        api: Arc<dyn Api>,
-        part: Part,
-        work: Work,
-    ) -> anyhow::Result<()> {
-        match self {
-            Self::Always => work(part.shutdown.clone(), part.ready()).await,
-            Self::Told(leading) => while_told(leading.clone(), part, work).await,
-            Self::Leases(config) => {
-                let config = Config { name: name.to_owned(), ..Config::clone(config) };
-                let (tell, leading) = watch::channel(false);
-                let resign = CancellationToken::new();
-                let standing = skiff_kit::spawn(election::stand(api, config, tell, resign.clone()));
-                let outcome = while_told(leading, part, work).await;
-                // Only now: nothing of this process works any more.
-                resign.cancel();
-                let _ = standing.await;
-                outcome
-            }
+            Self::Server { leading, .. } => leading.clone(),
+            Self::Always | Self::Leases(..) => watch::channel(true).1,
         }
     }
 }
 
-async fn while_told(
-    mut leading: watch::Receiver<bool>,
+/// Runs `work` as `user` in each term of this server.
+pub async fn run_in_server(
+    core: Arc<Core>,
+    user: User,
+    terms: ServerTerms,
+    part: Part,
+    work: Work,
+) -> anyhow::Result<()> {
+    let api =
+        |term: &Arc<ServerTerm>| Ok(core.as_leader(user.clone(), watch::channel(term.clone()).1));
+    run_in_terms(terms, |server| Some(&server.term), api, part, work).await
+}
+
+/// Competes for a Lease, and runs `work` whenever this process holds it.
+pub async fn run_with_lease(
+    channel: Channel,
+    config: Config,
+    part: Part,
+    work: Work,
+) -> anyhow::Result<()> {
+    let (announce, terms) = watch::channel(None);
+    let resign = CancellationToken::new();
+    let api = GrpcApi::on(channel.clone());
+    let standing =
+        skiff_kit::spawn(election::stand_for_terms(api, config, announce, resign.clone()));
+    let api = |term: &Option<LeaseTerm>| -> anyhow::Result<Arc<dyn Api>> {
+        let term = term.as_ref().ok_or_else(election::leadership_lost)?;
+        Ok(GrpcApi::for_term(channel.clone(), term)?)
+    };
+    let outcome = run_in_terms(terms, |lease| Some(&*lease.as_ref()?.term), api, part, work).await;
+    // Only now, when the component has stopped.
+    resign.cancel();
+    let _ = standing.await;
+    outcome
+}
+
+async fn run_in_terms<T: Clone>(
+    mut terms: watch::Receiver<T>,
+    term_of: fn(&T) -> Option<&Term>,
+    api_of: impl Fn(&T) -> anyhow::Result<Arc<dyn Api>>,
     part: Part,
     work: Work,
 ) -> anyhow::Result<()> {
     let mut ready = Some(part.ready());
-    loop {
-        if !*leading.borrow_and_update() {
-            // Who stands by is as ready as can be.
+    while !part.shutdown.is_cancelled() {
+        let latest = terms.borrow_and_update().clone();
+        let Some(term) = term_of(&latest).filter(|term| !term.is_over()) else {
+            // A component on standby is ready.
             if let Some(ready) = ready.take() {
                 ready();
             }
-            match part.shutdown.run_until_cancelled(leading.changed()).await {
-                Some(Ok(())) => continue,
-                None => return Ok(()),
-                Some(Err(_)) => anyhow::bail!("leader election stopped unexpectedly"),
+            if let Some(Err(_)) = part.shutdown.run_until_cancelled(terms.changed()).await {
+                anyhow::bail!("leader election stopped unexpectedly");
             }
-        }
+            continue;
+        };
         let stop = part.shutdown.child_token();
-        let mut working = work(stop.clone(), ready.take().unwrap_or_else(|| Box::new(|| ())));
+        let ready = ready.take().unwrap_or_else(|| Box::new(|| ()));
+        let mut working = work(api_of(&latest)?, stop.clone(), ready);
         tokio::select! {
+            // After a pause, the component must be stopped before it is polled again.
+            biased;
+            () = term.over() => {}
             ended = &mut working => return ended,
-            () = over(&mut leading) => {}
         }
         stop.cancel();
         working.await?;
     }
-}
-
-async fn over(leading: &mut watch::Receiver<bool>) {
-    if leading.wait_for(|leading| !*leading).await.is_err() {
-        // Whoever told ends with the process.
-        std::future::pending::<()>().await;
-    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
+    use skiff_client::testing::FakeApi;
     use skiff_kit::graph::Graph;
+    use tokio::sync::mpsc;
+    use tokio::time::Instant;
 
     use super::*;
 
-    #[tokio::test]
-    async fn work_begins_and_ends_with_the_leadership() {
-        let (tell, told) = watch::channel(false);
-        let runs = Arc::new((AtomicUsize::new(0), AtomicUsize::new(0)));
-        let counted = runs.clone();
+    #[tokio::test(start_paused = true)]
+    async fn each_term_starts_the_component_again() {
+        let new_term = || Arc::new(Term::new(Instant::now() + Duration::from_secs(3600)));
+        let (announce, terms) = watch::channel(new_term());
+        let (report, mut reports) = mpsc::unbounded_channel();
         let mut graph = Graph::default();
         graph.add("scheduler", &[], move |part| async move {
-            let work: Work = Box::new(move |stop, ready| {
-                let runs = counted.clone();
+            let work: Work = Box::new(move |_, stop, ready| {
+                let report = report.clone();
                 Box::pin(async move {
-                    runs.0.fetch_add(1, Ordering::SeqCst);
+                    report.send("started")?;
                     ready();
                     stop.cancelled().await;
-                    runs.1.fetch_add(1, Ordering::SeqCst);
-                    Ok(())
+                    Ok(report.send("stopped")?)
                 })
             });
-            while_told(told, part, work).await
+            let api = |_: &Arc<Term>| -> anyhow::Result<Arc<dyn Api>> { Ok(FakeApi::new()) };
+            run_in_terms(terms, |term| Some(&**term), api, part, work).await
         });
         let shutdown = CancellationToken::new();
         let running = tokio::spawn(graph.run(shutdown.clone(), |_, _| {}));
-        let count = || (runs.0.load(Ordering::SeqCst), runs.1.load(Ordering::SeqCst));
-        for (leading, wanted) in [(false, (0, 0)), (true, (1, 0)), (false, (1, 1)), (true, (2, 1))]
-        {
-            tell.send_replace(leading);
-            let reached = async {
-                while count() != wanted {
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
-            };
-            tokio::time::timeout(Duration::from_secs(10), reached).await.expect("follows");
-        }
+        let mut next = async || {
+            tokio::time::timeout(Duration::from_secs(1), reports.recv()).await.ok().flatten()
+        };
+        assert_eq!(next().await, Some("started"));
+        // The next term has begun before the component sees the end of this one.
+        announce.send_replace(new_term()).end();
+        assert_eq!((next().await, next().await), (Some("stopped"), Some("started")));
+        announce.borrow().end();
+        assert_eq!((next().await, next().await), (Some("stopped"), None));
+        announce.send_replace(new_term());
+        assert_eq!(next().await, Some("started"));
         shutdown.cancel();
-        running.await.expect("no panic").expect("stops well");
-        assert_eq!(count(), (2, 2));
+        running.await.expect("no panic").expect("stops without an error");
     }
 }

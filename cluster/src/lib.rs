@@ -2,7 +2,7 @@
 
 pub mod ca_rotation;
 pub mod certificates;
-pub mod clock;
+pub mod datastore;
 pub mod encryption;
 pub mod epoch;
 pub mod join;
@@ -16,4 +16,7 @@ pub mod restore;
 pub mod settings;
 pub mod startup;
 pub mod token;
+pub mod virtual_ip;
 pub mod witness;
+
+pub use skiff_kit::clock;

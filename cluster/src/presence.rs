@@ -2,16 +2,21 @@
 //! Whose key is the oldest, its controllers and scheduler work; all of them are what the Service `kubernetes` leads to.
 //!
 //! The lease behind a key is renewed in the memory of the store's leader. So nothing is written while all is well.
+//!
+//! A server begins a term by writing `LEADER_KEY`. Each write of its controllers requires that no server has written that
+//! key since, and that the server's own key still has its lease. The only member of a store begins without the write.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use skiff_apiserver::storage::fence::ServerTerm;
+use skiff_client::election::Term;
 use skiff_kit::backoff::Backoff;
 use skiff_store::kv::{
-    KeyRange, KeyValue, Kv, KvError, LeaseId, Op, PutRequest, RangeRequest, TxnRequest,
-    WatchMessage, WatchRequest,
+    Compare, CompareResult, CompareTarget, KeyRange, KeyValue, Kv, KvError, LeaseId, Op,
+    PutRequest, RangeRequest, Revision, TxnRequest, WatchMessage, WatchRequest,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -25,6 +30,10 @@ pub const LEADING_PARTS: [&str; 3] = ["controllers", "scheduler", "ingress"];
 const LASTS: Duration = Duration::from_secs(10);
 /// Nobody waits for a server that is alone.
 const LASTS_ALONE: Duration = Duration::from_secs(60);
+const LEADER_KEY: &str = "/skiff/leader";
+/// A longer pause of the process ends its term even if no other server could take over. Otherwise its controllers
+/// would count the pause against the nodes, which have 40 seconds and send a heartbeat every 10.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 const LAST_RETRY: Duration = Duration::from_secs(5);
 
@@ -32,6 +41,8 @@ const LAST_RETRY: Duration = Duration::from_secs(5);
 pub struct Told {
     /// Whether this server leads: it runs controllers and scheduler.
     pub leading: watch::Sender<bool>,
+    /// The latest term in which it has led.
+    pub terms: watch::Sender<Arc<ServerTerm>>,
     /// Where API servers are, in order.
     pub servers: watch::Sender<Vec<SocketAddr>>,
     /// Whether there have been others. From then on they may be there again at any time.
@@ -48,6 +59,12 @@ pub async fn address_of(kv: &dyn Kv, name: &str) -> Result<Option<SocketAddr>, K
     let found =
         kv.range(RangeRequest::new(KeyRange::One(format!("{PREFIX}{name}").into()))).await?;
     Ok(view(b"", &found.kvs).servers.pop())
+}
+
+/// The API addresses of the servers that are running.
+pub async fn addresses(kv: &dyn Kv) -> Result<Vec<SocketAddr>, KvError> {
+    let found = kv.range(RangeRequest::new(KeyRange::Prefix(PREFIX.into()))).await?;
+    Ok(view(b"", &found.kvs).servers)
 }
 
 /// This server among the others.
@@ -121,13 +138,16 @@ impl Presence {
         }
         loop {
             let since = Instant::now();
-            self.tell_leading(self.is_alone());
-            let error = match shutdown.run_until_cancelled(self.be_present(&mut lease)).await {
+            let present = async {
+                self.lead_only_if_alone().await;
+                self.be_present(&mut lease).await
+            };
+            let error = match shutdown.run_until_cancelled(present).await {
                 None => break,
                 Some(Ok(())) => continue,
                 Some(Err(error)) => error,
             };
-            self.tell_leading(self.is_alone());
+            shutdown.run_until_cancelled(self.lead_only_if_alone()).await;
             if since.elapsed() > LASTS_ALONE {
                 backoff.reset();
             }
@@ -144,6 +164,7 @@ impl Presence {
             }
         }
         // The ingress outlives this part, and must leave the addresses of Ingresses to the next server.
+        self.term().term.end();
         self.told.leading.send_replace(false);
         if let Some(lease) = lease {
             // It would run out by itself.
@@ -153,6 +174,75 @@ impl Presence {
 
     fn is_alone(&self) -> bool {
         (self.members)() == Some(1)
+    }
+
+    fn term(&self) -> Arc<ServerTerm> {
+        self.told.terms.borrow().clone()
+    }
+
+    fn begin_term(&self, deadline: Instant, conditions: Vec<Compare>) {
+        self.told
+            .terms
+            .send_replace(Arc::new(ServerTerm { term: Term::new(deadline), conditions }));
+        self.tell_leading(true);
+    }
+
+    fn stand_by(&self) {
+        self.term().term.end();
+        self.tell_leading(false);
+    }
+
+    /// For the time in which this server is not registered.
+    async fn lead_only_if_alone(&self) {
+        if !self.is_alone() {
+            return self.stand_by();
+        }
+        if self.term().term.extend(Instant::now() + MAX_PAUSE) {
+            return;
+        }
+        let read = RangeRequest::new(KeyRange::One(LEADER_KEY.into()));
+        match self.kv.range(RangeRequest { serializable: true, ..read }).await {
+            Ok(found) => {
+                self.begin_term(Instant::now() + MAX_PAUSE, vec![unclaimed_since(found.revision)])
+            }
+            Err(_) => self.stand_by(),
+        }
+    }
+
+    /// Begins a term, unless a server has registered after `revision`, at which this one came first.
+    async fn claim(
+        &self,
+        lease: LeaseId,
+        revision: Revision,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        self.stand_by();
+        if self.is_alone() {
+            self.begin_term(deadline, vec![unclaimed_since(revision)]);
+            return Ok(());
+        }
+        let registered = Compare {
+            range: KeyRange::One(self.key()),
+            target: CompareTarget::Lease(lease),
+            result: CompareResult::Equal,
+        };
+        let claim = TxnRequest {
+            compare: vec![
+                unwritten_since(KeyRange::Prefix(PREFIX.into()), revision),
+                registered.clone(),
+            ],
+            success: vec![put(LEADER_KEY.into(), self.name.clone().into(), 0)],
+            failure: Vec::new(),
+        };
+        let revision = match self.kv.txn(claim).await {
+            Ok(claimed) if claimed.succeeded => claimed.revision,
+            Ok(_) => return Ok(()),
+            // Controllers can still delete objects, which is how a full store recovers.
+            Err(KvError::NoSpace { .. } | KvError::Alarmed(_)) => revision,
+            Err(error) => return Err(error),
+        };
+        self.begin_term(deadline, vec![unclaimed_since(revision), registered]);
+        Ok(())
     }
 
     fn tell_leading(&self, leading: bool) {
@@ -181,19 +271,12 @@ impl Presence {
         let mut renewed = Instant::now();
         let (lease, _) = self.kv.lease_grant(0, lasts.as_secs() as i64).await?;
         // The key of a start before stays the oldest, if it is.
-        let put = PutRequest {
-            key: self.key(),
-            value: self
-                .lacks
-                .iter()
-                .fold(self.address.to_string(), |text, part| text + " " + part)
-                .into(),
-            lease,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
+        let value =
+            self.lacks.iter().fold(self.address.to_string(), |text, part| text + " " + part);
+        let put = TxnRequest {
+            success: vec![put(self.key(), value.into(), lease)],
+            ..Default::default()
         };
-        let put = TxnRequest { success: vec![Op::Put(put)], ..Default::default() };
         self.kv.txn(put).await?;
         if let Some(old) = held.replace(lease) {
             self.kv.lease_revoke(old).await.ok();
@@ -212,7 +295,22 @@ impl Presence {
             if others && !self.told.several.send_replace(true) {
                 return Ok(());
             }
-            self.tell_leading(view.oldest);
+            // Registering again would take the name back, and the two processes would never settle.
+            let is_replaced = found.kvs.iter().any(|kv| kv.key == self.key() && kv.lease != lease);
+            if is_replaced {
+                tracing::error!(
+                    server = self.name,
+                    "another process has registered with this server's name: stop one of them, or give it another --node-name"
+                );
+            }
+            let leads = view.oldest && !is_replaced;
+            let deadline = |renewed: Instant| renewed + MAX_PAUSE.min(lasts * 3 / 5);
+            if !leads {
+                self.stand_by();
+            } else if !self.term().term.extend(deadline(renewed)) {
+                self.claim(lease, found.revision, deadline(renewed)).await?;
+            }
+            let current = self.term();
             self.told.servers.send_if_modified(|known| {
                 let new = *known != view.servers;
                 known.clone_from(&view.servers);
@@ -221,14 +319,17 @@ impl Presence {
             // Until something changes the lease is all there is to do.
             loop {
                 tokio::select! {
+                    biased;
+                    () = sleep_until(renewed + lasts / 5) => {
+                        renewed = self.renew(lease, renewed, lasts).await?;
+                        current.term.extend(deadline(renewed));
+                    }
+                    () = current.term.over(), if leads => break,
                     change = changes.messages.recv() => match change {
                         Some(WatchMessage::Events { .. }) => break,
                         Some(WatchMessage::Progress { .. }) => {}
                         _ => return Err(KvError::Internal("the watch on the server list ended".into())),
                     },
-                    () = sleep_until(renewed + lasts / 5) => {
-                        renewed = self.renew(lease, renewed, lasts).await?;
-                    }
                 }
             }
         }
@@ -254,6 +355,25 @@ impl Presence {
             }
         }
     }
+}
+
+fn put(key: Bytes, value: Bytes, lease: LeaseId) -> Op {
+    Op::Put(PutRequest {
+        key,
+        value,
+        lease,
+        prev_kv: false,
+        ignore_value: false,
+        ignore_lease: false,
+    })
+}
+
+fn unwritten_since(range: KeyRange, revision: Revision) -> Compare {
+    Compare { range, target: CompareTarget::Mod(revision + 1), result: CompareResult::Less }
+}
+
+fn unclaimed_since(revision: Revision) -> Compare {
+    unwritten_since(KeyRange::One(LEADER_KEY.into()), revision)
 }
 
 #[cfg(test)]
@@ -283,5 +403,108 @@ mod tests {
         assert!(!of("d").present);
         let found = [kv("a", "10.0.0.3:6443", 12), kv("b", "10.0.0.1:6443 scheduler", 5)];
         assert_eq!(view(&found[0].key, &found), View { present: true, oldest: true, servers });
+    }
+
+    /// A server that runs only while a test waits for it, and is paused otherwise.
+    struct Server {
+        running: futures_util::future::BoxFuture<'static, ()>,
+        terms: watch::Receiver<Arc<ServerTerm>>,
+    }
+
+    impl Server {
+        fn new(
+            kv: &Arc<dyn Kv>,
+            name: &str,
+            lacks: &[&'static str],
+            members: Option<usize>,
+        ) -> Self {
+            let told = Told {
+                leading: watch::Sender::new(false),
+                terms: watch::Sender::new(ServerTerm::none()),
+                servers: watch::Sender::default(),
+                several: watch::Sender::new(false),
+            };
+            let terms = told.terms.subscribe();
+            let presence = Presence {
+                kv: kv.clone(),
+                name: name.into(),
+                address: ([10, 0, 0, 1], 6443).into(),
+                lacks: lacks.into(),
+                members: Box::new(move || members),
+                told,
+            };
+            Self {
+                running: Box::pin(async move { presence.keep(CancellationToken::new()).await }),
+                terms,
+            }
+        }
+
+        async fn run_until<T>(&mut self, done: impl Future<Output = T>) -> T {
+            tokio::select! {
+                done = timeout(Duration::from_secs(60), done) => done.expect("in time"),
+                () = &mut self.running => panic!("the server stopped"),
+            }
+        }
+
+        async fn next_term(&mut self) -> Arc<ServerTerm> {
+            let mut terms = self.terms.clone();
+            self.run_until(terms.changed()).await.expect("a term");
+            self.terms.borrow_and_update().clone()
+        }
+    }
+
+    async fn store() -> (tempfile::TempDir, Arc<dyn Kv>) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = skiff_store::Store::open(skiff_store::Config::new("test", dir.path())).await;
+        (dir, store.expect("a store"))
+    }
+
+    /// Whether the store would accept a write of this term.
+    async fn holds(kv: &Arc<dyn Kv>, term: &ServerTerm) -> bool {
+        let check = TxnRequest { compare: term.conditions.clone(), ..Default::default() };
+        kv.txn(check).await.expect("a response").succeeded
+    }
+
+    #[tokio::test]
+    async fn a_term_ends_with_its_lease_and_does_not_return() {
+        let (_dir, kv) = store().await;
+        let mut a = Server::new(&kv, "a", &[], None);
+        let first = a.next_term().await;
+        assert!(holds(&kv, &first).await);
+        for lease in kv.leases().await.expect("leases") {
+            kv.lease_revoke(lease).await.expect("revoked");
+        }
+        assert!(!holds(&kv, &first).await);
+        let second = a.next_term().await;
+        assert!(first.term.is_over() && !holds(&kv, &first).await && holds(&kv, &second).await);
+
+        // As after a pause, or a write that the store has rejected.
+        second.term.end();
+        let third = a.next_term().await;
+        assert!(!holds(&kv, &second).await && holds(&kv, &third).await);
+    }
+
+    #[tokio::test]
+    async fn a_takeover_fences_a_paused_leader_that_is_still_registered() {
+        for (name, lacks) in [("preferred", &[][..]), ("a", &["ingress"])] {
+            let (_dir, kv) = store().await;
+            let mut a = Server::new(&kv, "a", &["ingress"], None);
+            let old = a.next_term().await;
+            let new = Server::new(&kv, name, lacks, None).next_term().await;
+            assert!(!holds(&kv, &old).await && holds(&kv, &new).await, "{name}");
+            a.run_until(old.term.over()).await;
+            assert!(holds(&kv, &new).await, "{name}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_only_member_leads_without_a_write_until_another_takes_over() {
+        let (_dir, kv) = store().await;
+        let alone = Server::new(&kv, "a", &["ingress"], Some(1)).next_term().await;
+        let read = RangeRequest::new(KeyRange::One(LEADER_KEY.into()));
+        assert!(kv.range(read).await.expect("a response").kvs.is_empty());
+        assert!(holds(&kv, &alone).await);
+        Server::new(&kv, "b", &[], Some(2)).next_term().await;
+        assert!(!holds(&kv, &alone).await);
     }
 }

@@ -25,6 +25,8 @@ pub struct Config {
     pub node_addresses: Vec<IpAddr>,
     /// Of several ingresses with addresses only the leading one writes, or they would correct each other for ever.
     pub leading: watch::Receiver<bool>,
+    /// For the writes that only the leader makes. `None`: the ingress's own API.
+    pub leader_api: Option<LeaderApi>,
     /// Threads that serve; 0: one a core.
     pub workers: usize,
     /// Whether endpoints may have loopback, link-local and such addresses. Only for a test whose
@@ -39,6 +41,16 @@ pub struct Config {
     pub limits: Limits,
     /// Ports that other components use, on which no Gateway may listen.
     pub reserved_ports: Vec<u16>,
+}
+
+/// An API that rejects writes while this process is not the leader.
+#[derive(Clone)]
+pub struct LeaderApi(pub std::sync::Arc<dyn skiff_client::Api>);
+
+impl std::fmt::Debug for LeaderApi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("LeaderApi")
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -107,6 +119,7 @@ impl Default for Config {
             health: None,
             node_addresses: Vec::new(),
             leading: watch::channel(true).1,
+            leader_api: None,
             workers: 0,
             special_endpoints: false,
             node_name: String::new(),

@@ -117,6 +117,7 @@ pub fn run_on(
             reserved: config.reserved_ports.clone(),
             addresses: config.node_addresses.clone(),
         };
+        let leader_api = config.leader_api.as_ref().map_or(&api, |leader| &leader.0).clone();
         let mut follower = Follower {
             router,
             sockets: server.gateway_sockets(),
@@ -129,7 +130,7 @@ pub fn run_on(
             teller: objects
                 .secrets
                 .reads_all()
-                .then(|| Teller::new(Recorder::new(api.clone(), "ingress", ""))),
+                .then(|| Teller::new(Recorder::new(leader_api.clone(), "ingress", ""))),
             objects,
             metrics: metrics.clone(),
             statuses: statuses.clone(),
@@ -151,10 +152,11 @@ pub fn run_on(
             (follower.objects.ingresses.clone(), follower.config.node_addresses.clone());
         let (news, leading) = (follower.objects.news.clone(), follower.config.leading.clone());
         // Routes must not wait for an API that refuses to take what is written.
-        let writing = status::write(api.clone(), ingresses, news, statuses, addresses, leading);
+        let writing =
+            status::write(leader_api.clone(), ingresses, news, statuses, addresses, leading);
         skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
         let writing =
-            follower.gateway_statuses.clone().run(api.clone(), follower.config.leading.clone());
+            follower.gateway_statuses.clone().run(leader_api, follower.config.leading.clone());
         skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
         for (resource, class) in missing_classes(&follower.objects) {
             let creating = create_class(api.clone(), resource, class);

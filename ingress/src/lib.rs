@@ -53,7 +53,7 @@ pub mod told;
 
 pub use certificates::own::{Remote, Signer};
 pub use certificates::{Authority, Own, Reserved};
-pub use config::{Config, Limits, Tls};
+pub use config::{Config, LeaderApi, Limits, Tls};
 pub use driver::{run, run_on};
 pub use error::IngressError;
 pub use inspector::Inspector;

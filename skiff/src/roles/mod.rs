@@ -14,13 +14,13 @@ use skiff_client::GrpcApi;
 use skiff_client::dial::Dialer;
 use skiff_client::election;
 use skiff_client::grpc::{Channel, Server};
-use skiff_cluster::clock::until;
+use skiff_cluster::clock::until_outside;
 use skiff_cluster::leadership::Leadership;
 use skiff_cluster::node::guard::Guard;
 use skiff_cluster::node::renew::{self, others_trusted};
 use skiff_cluster::node::{servers, version};
 use skiff_kit::graph::Graph;
-use skiff_kit::pki::{Identity, renew_at};
+use skiff_kit::pki::{Identity, fresh_during};
 use skiff_kit::tls::{Live, Trust};
 
 pub use args::Role;
@@ -40,7 +40,7 @@ struct Plan {
     /// Of the graph; the first names the role.
     parts: &'static [&'static str],
     config: ServerConfig,
-    leadership: Leadership,
+    election: Option<election::Config>,
     /// As whom it calls the API, if its kubeconfig is made as it should be.
     user: &'static str,
     health: SocketAddr,
@@ -84,15 +84,15 @@ fn plan(role: Role) -> anyhow::Result<Plan> {
         Role::Ingress(_) => (&["ingress"], "system:ingress"),
         Role::Dns(_) => (&["dns"], "system:dns"),
     };
-    let mut leadership = Leadership::Always;
+    let mut election = None;
     let (health, mut config) = match role {
         Role::Apiserver(args) => (args.health.clone(), alone(args.server())?),
         Role::Controllers(args) => {
-            leadership = elected(args.elect.config(identity()?)?);
+            election = args.elect.config(identity()?)?;
             (args.health.clone(), alone(args.server())?)
         }
         Role::Scheduler(args) => {
-            leadership = elected(args.elect.config(identity()?)?);
+            election = args.elect.config(identity()?)?;
             (args.health, alone(ServerArgs::default())?)
         }
         Role::Kubelet(args) => (args.health.clone(), alone(args.server())?),
@@ -108,11 +108,7 @@ fn plan(role: Role) -> anyhow::Result<Plan> {
     let port = HEALTH_PORTS.iter().find(|(component, _)| *component == parts[0]);
     let (_, port) = *port.context("this component has no health port")?;
     let usual = SocketAddr::new(IpAddr::from(Ipv4Addr::LOCALHOST), port);
-    Ok(Plan { parts, config, leadership, user, health: health.health_address.unwrap_or(usual) })
-}
-
-fn elected(config: Option<election::Config>) -> Leadership {
-    config.map_or(Leadership::Always, |config| Leadership::Leases(Box::new(config)))
+    Ok(Plan { parts, config, election, user, health: health.health_address.unwrap_or(usual) })
 }
 
 /// As client-go names a candidate: the host, and what no other start has.
@@ -122,7 +118,7 @@ fn identity() -> anyhow::Result<String> {
 }
 
 async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
-    let Plan { parts, config, leadership, user, health } = plan;
+    let Plan { parts, config, election, user, health } = plan;
     let part = parts[0];
     let health = port::bind(health, "--health-address").await?;
     let server = kubeconfig(global).with_context(|| {
@@ -144,6 +140,8 @@ async fn over_the_api(global: &Global, plan: Plan) -> anyhow::Result<()> {
     let guard = if part == "kubelet" { Guard::load(&config.data_dir)? } else { Arc::default() };
     let channel = guard.channel(dialer.clone());
     let api = GrpcApi::on(channel.clone());
+    let leadership = election
+        .map_or(Leadership::Always, |config| Leadership::Leases(Box::new(config), channel.clone()));
     let node = NodeIdentity {
         trust: trust.clone(),
         authority: None,
@@ -211,7 +209,7 @@ async fn keep_fresh(global: &Global, shown: &Live, trust: &Trust, mut server: Se
     let mut authorities = trust.pem();
     loop {
         tokio::select! {
-            () = until(renew_at(&server.cert_pem).unwrap_or_else(|_| SystemTime::now())) => {}
+            () = until_outside(fresh_during(&server.cert_pem).unwrap_or(SystemTime::UNIX_EPOCH..SystemTime::UNIX_EPOCH)) => {}
             _ = trust.other_than(&authorities) => {}
         }
         match kubeconfig(global) {
@@ -264,15 +262,10 @@ mod tests {
 
     #[test]
     fn who_is_elected_and_by_which_times() {
-        let leadership = |line| parsed(line).map(|plan| plan.leadership);
-        let Ok(Leadership::Leases(config)) = leadership("skiff scheduler") else {
-            panic!("elected")
-        };
+        let leadership = |line| parsed(line).map(|plan| plan.election);
+        let Ok(Some(config)) = leadership("skiff scheduler") else { panic!("elected") };
         assert_eq!((config.lease_duration.as_secs(), config.retry_period.as_secs()), (15, 2));
-        assert!(matches!(
-            leadership("skiff scheduler --leader-elect=false"),
-            Ok(Leadership::Always)
-        ));
+        assert!(matches!(leadership("skiff scheduler --leader-elect=false"), Ok(None)));
         let refused = leadership("skiff controllers --leader-elect-lease-duration 5s").err();
         let refused = refused.expect("shorter than the deadline").to_string();
         assert!(refused.contains("the lease duration must be longer"), "{refused}");

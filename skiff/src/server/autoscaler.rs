@@ -36,14 +36,12 @@ pub fn add(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, shared, .. } = wiring;
     let Some((settings, command)) = config.autoscaling.clone() else { return };
     graph.add("cluster-autoscaler", &["apiserver"], move |part| async move {
-        let api = shared.api("system:kube-controller-manager", &[])?;
         let provider: Arc<dyn Provider> = Arc::new(Exec::new(command));
         let simulator: Simulator = Arc::new(|objects| Box::new(Copy(Simulation::of(objects))));
-        let caller = api.clone();
-        let work: Work = Box::new(move |stop, ready| {
+        let work: Work = Box::new(move |api, stop, ready| {
             let (provider, simulator) = (provider.clone(), simulator.clone());
             let running = skiff_controllers::autoscale(
-                caller.clone(),
+                api,
                 settings.clone(),
                 provider,
                 simulator,
@@ -55,6 +53,8 @@ pub fn add(graph: &mut Graph, wiring: Wiring) {
                 Ok(())
             })
         });
-        shared.leadership.while_leading("cluster-autoscaler", api, part, work).await
+        shared
+            .while_leading("cluster-autoscaler", "system:kube-controller-manager", part, work)
+            .await
     });
 }

@@ -23,6 +23,7 @@ mod readiness;
 mod snapshots;
 mod store;
 mod trace;
+mod virtual_ip;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -30,14 +31,16 @@ use std::time::Duration;
 
 use anyhow::Context;
 use skiff_apiserver::Core;
+use skiff_apiserver::authn::User;
 use skiff_apiserver::storage::encryption::Keyring;
+use skiff_apiserver::storage::fence::ServerTerm;
 use skiff_client::tunnel::Link;
 use skiff_client::{Api, Target};
 use skiff_cluster::ca_rotation::Follower;
 use skiff_cluster::certificates::{Identities, LiveCertificates};
 use skiff_cluster::epoch::Signer;
 use skiff_cluster::join::towards;
-use skiff_cluster::leadership::Leadership;
+use skiff_cluster::leadership::{self, Leadership, Work};
 use skiff_cluster::members::Members;
 use skiff_cluster::presence::Told;
 use skiff_cluster::startup::Startup;
@@ -77,6 +80,7 @@ pub struct Shared {
     members: OnceLock<Arc<Members>>,
     /// Whether the host still has the node IP.
     address: address::Tracker,
+    virtual_ip: watch::Sender<skiff_apiserver::join::VirtualIp>,
     /// Of controllers and scheduler.
     leadership: Leadership,
     /// Where API servers are, and whether there have been several: then this node dies without its control plane.
@@ -137,8 +141,43 @@ impl Shared {
         if let Some(remote) = self.remote.get() {
             return Ok(remote.clone());
         }
-        let user = skiff_apiserver::authn::User::new(user, groups);
-        Ok(self.core()?.as_user(user))
+        Ok(self.core()?.as_user(User::new(user, groups)))
+    }
+
+    /// Runs `work` as `user` whenever this process leads. A standalone component competes for the Lease `lease`.
+    async fn while_leading(
+        &self,
+        lease: &str,
+        user: &str,
+        part: skiff_kit::graph::Context,
+        work: Work,
+    ) -> anyhow::Result<()> {
+        match &self.leadership {
+            Leadership::Always => {
+                work(self.api(user, &[])?, part.shutdown.clone(), part.ready()).await
+            }
+            Leadership::Leases(config, channel) => {
+                let config =
+                    skiff_client::election::Config { name: lease.to_owned(), ..(**config).clone() };
+                leadership::run_with_lease(channel.clone(), config, part, work).await
+            }
+            Leadership::Server { terms, .. } => {
+                leadership::run_in_server(
+                    self.core()?,
+                    User::new(user, &[]),
+                    terms.clone(),
+                    part,
+                    work,
+                )
+                .await
+            }
+        }
+    }
+
+    /// On a server, an API that writes only while the server leads.
+    fn leader_api(&self, user: &str) -> anyhow::Result<Option<Arc<dyn Api>>> {
+        let Leadership::Server { terms, .. } = &self.leadership else { return Ok(None) };
+        Ok(Some(self.core()?.as_leader(User::new(user, &[]), terms.clone())))
     }
 
     fn admin_api(&self) -> anyhow::Result<Arc<dyn Api>> {
@@ -267,10 +306,11 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
     let config = Arc::new(config);
     let shown = LiveCertificates::new(&identities)?;
     let (leading, is_leader) = watch::channel(false);
+    let terms = watch::Sender::new(ServerTerm::none());
     let (servers, of_servers) = watch::channel(Vec::new());
     let (several, are_several) = watch::channel(false);
     let shared = Shared {
-        leadership: Leadership::Told(is_leader),
+        leadership: Leadership::Server { leading: is_leader, terms: terms.subscribe() },
         address: address::Tracker::new(start.server_urls),
         servers: Some(of_servers),
         several: Some(are_several),
@@ -313,7 +353,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
             }
         }
     }
-    cluster::add_presence(&mut graph, wiring.clone(), Told { leading, servers, several });
+    cluster::add_presence(&mut graph, wiring.clone(), Told { leading, terms, servers, several });
     let exchanged = Arc::new(Notify::new());
     let follower = Follower { renew: exchanged.clone(), trust: shown.cluster.clone() };
     cluster::add_ca_rotation(&mut graph, wiring.clone(), follower);
@@ -325,6 +365,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
         shown.apiserver.clone(),
         identities.tokens_key_pem.clone(),
     );
+    virtual_ip::add(&mut graph, wiring.clone(), shown.apiserver.clone(), exchanged.clone());
     manifests::add(&mut graph, wiring.clone());
     parts::add_on_the_api(&mut graph, &wiring);
     tracing::info!(node = config.node_name, address = %config.node_ip, address_source = config.node_ip_choice.to_string(), data = %config.data_dir.display(), "starting");

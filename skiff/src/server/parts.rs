@@ -112,6 +112,7 @@ fn core_config(
     Ok(skiff_apiserver::core::Config {
         tokens: Some(Arc::new(tokens)),
         service_cidr: config.service_cidr,
+        cluster_cidr: Some(config.cluster_cidr),
         node_port_range: config.node_ports,
         anonymous_auth: config.anonymous_auth,
         oidc: super::access::oidc(config)?,
@@ -133,6 +134,7 @@ fn core_config(
             lifetime: config.signing_duration,
             settings: config.shared_settings(),
             reserved: config.reserved_names(),
+            virtual_ip: shared.virtual_ip.subscribe(),
             servers: shared.members.get().cloned().map(|members| members as Arc<dyn Servers>),
             authorities: Some(Arc::new(Rotator {
                 config: config.cluster_settings(),
@@ -152,7 +154,6 @@ fn core_config(
 fn add_controllers(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, node, shared } = wiring;
     graph.add("controllers", &["apiserver"], move |part| async move {
-        let api = shared.api("system:kube-controller-manager", &[])?;
         let (tell, root_ca) = watch::channel(node.trust.pem());
         let mut authorities = JoinSet::new();
         authorities.spawn(async move {
@@ -178,28 +179,27 @@ fn add_controllers(graph: &mut Graph, wiring: Wiring) {
                 .then(|| config.node_name.clone()),
             ..Default::default()
         };
-        let caller = api.clone();
-        let work: Work = Box::new(move |stop, ready| {
-            let running = skiff_controllers::run(caller.clone(), settings.clone(), stop, ready);
+        let work: Work = Box::new(move |api, stop, ready| {
+            let running = skiff_controllers::run(api, settings.clone(), stop, ready);
             Box::pin(async move { Ok(running.await?) })
         });
-        shared.leadership.while_leading("kube-controller-manager", api, part, work).await
+        shared
+            .while_leading("kube-controller-manager", "system:kube-controller-manager", part, work)
+            .await
     });
 }
 
 fn add_scheduler(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("scheduler", &["apiserver"], move |part| async move {
-        let api = shared.api("system:kube-scheduler", &[])?;
         let sockets = config.own_listeners().iter().map(|listener| listener.address).collect();
         let server = Some(skiff_scheduler::Server { address: config.node_ip, sockets });
         let settings = skiff_scheduler::Config { server, ..Default::default() };
-        let caller = api.clone();
-        let work: Work = Box::new(move |stop, ready| {
-            let running = skiff_scheduler::run(caller.clone(), settings.clone(), stop, ready);
+        let work: Work = Box::new(move |api, stop, ready| {
+            let running = skiff_scheduler::run(api, settings.clone(), stop, ready);
             Box::pin(async move { Ok(running.await?) })
         });
-        shared.leadership.while_leading("kube-scheduler", api, part, work).await
+        shared.while_leading("kube-scheduler", "system:kube-scheduler", part, work).await
     });
 }
 
@@ -254,6 +254,7 @@ fn add_ingress(graph: &mut Graph, wiring: Wiring) {
             health: config.ingress_health,
             node_addresses: config.ingress_status.clone(),
             leading: shared.leadership.of_server(),
+            leader_api: shared.leader_api("system:ingress")?.map(skiff_ingress::LeaderApi),
             node_name: config.node_name.clone(),
             cluster_domain: config.cluster_domain.clone(),
             inspector: shared.inspector.clone(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use skiff_cluster::certificates::LiveCertificates;
+use skiff_cluster::datastore;
 use skiff_cluster::epoch::Signer;
 use skiff_cluster::members::{BindPeerPort, Members};
 use skiff_cluster::startup::{Startup, WaitingApi};
@@ -28,9 +29,20 @@ pub(super) fn add_store(
         let mut settings = settings(&config, peers.clone());
         startup.configure(&mut settings)?;
         let store = Store::open(settings).await?;
-        let tls = live_server_config(certificates.store_server, peers.trust.clone(), ClientAuth::Required)?;
+        let tls = live_server_config(
+            certificates.store_server,
+            peers.trust.clone(),
+            ClientAuth::Required,
+        )?;
         let bind = bind_peer_port(config.clone());
-        let members = Members::new(store.clone(), config.cluster_settings(), peers, bind, signer, &part.shutdown);
+        let members = Members::new(
+            store.clone(),
+            config.cluster_settings(),
+            peers,
+            bind,
+            signer,
+            &part.shutdown,
+        );
         // Former members learn from this port that they were left behind.
         if startup.admission().is_some() || members.count() > 1 || store.identity().left_others {
             members.listen().await?;
@@ -38,17 +50,15 @@ pub(super) fn add_store(
         let listener = port::take(&config, config.store_client, "--store-listen-port").await?;
         shared.store.set(store.clone()).ok();
         shared.members.set(members.clone()).ok();
-        let api_tls = live_server_config(certificates.apiserver, certificates.cluster, ClientAuth::Optional)?;
+        let api_tls =
+            live_server_config(certificates.apiserver, certificates.cluster, ClientAuth::Optional)?;
         let waiting_api = WaitingApi { address: config.api, tls: Arc::new(api_tls) };
         let supervised = startup.supervise(&members, waiting_api, part.ready());
         let serving =
             skiff_store::etcd::serve(store.clone(), listener, Some(Arc::new(tls)), part.shutdown);
         let served = tokio::select! {
             served = serving => served.map_err(anyhow::Error::from),
-            () = store.removed() => Err(anyhow::anyhow!(
-                "this server has been removed from the cluster: to rejoin, move store and tls out of the data \
-                 directory and start it with --server and a token"
-            )),
+            () = store.removed() => Err(skiff_cluster::startup::plan::Stop::Removed.into()),
             error = supervised => Err(error),
         };
         drop(members);
@@ -76,6 +86,7 @@ fn settings(config: &ServerConfig, tls: PeerTls) -> skiff_store::Config {
         peer_tls: Some(tls),
         ..skiff_store::Config::new(&config.node_name, config.data_dir.join("store"))
     }
+    .scaled_to_disk()
 }
 
 /// An etcd cluster in the embedded store's place. It has its own clients and certificates,
@@ -92,8 +103,15 @@ pub fn add_datastore(graph: &mut Graph, wiring: Wiring, datastore: Datastore, st
         }
         let kv = Remote::connect(datastore.options()?).await?;
         let settings = config.cluster_settings();
-        let checked =
-            part.shutdown.run_until_cancelled(startup.check_datastore(&settings, &*kv)).await;
+        let check = async {
+            let contents = datastore::check(&*kv).await?;
+            startup.check_datastore(&settings, &*kv).await?;
+            if contents == datastore::Contents::Empty {
+                datastore::claim(&*kv).await;
+            }
+            anyhow::Ok(())
+        };
+        let checked = part.shutdown.run_until_cancelled(check).await;
         let Some(()) = checked.transpose()? else { return Ok(()) };
         shared.store.set(kv).ok();
         tracing::info!(endpoints, "using an external datastore");
