@@ -2,6 +2,9 @@
 
 #![allow(clippy::result_large_err)]
 
+pub mod schedule;
 pub mod sealed;
+pub mod snapshot;
 pub mod status;
 pub mod target;
+pub mod volumes;

@@ -1,0 +1,229 @@
+//! Blocking calls to the API server, and through `nodes/NAME/volumes` to kubelets (`kubelet/src/server/volumes.rs`).
+
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use futures_util::StreamExt;
+use serde::Deserialize;
+use serde_json::Value;
+use skiff_client::grpc::{GrpcApi, Said, Server};
+use skiff_client::rest::{Answer, Rest};
+use skiff_client::{Api, ListOptions, Target};
+use skiff_proto::json::Model;
+use skiff_proto::model::Pod;
+use skiff_proto::{Resource, Status, resource};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::BackupError;
+
+const DEFAULT_API_PORT: u16 = 6443;
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const CHUNK_BYTES: usize = 256 << 10;
+const QUEUED_CHUNKS: usize = 8;
+const MAX_LINE_BYTES: usize = 64 << 10;
+
+pub struct Cluster {
+    pub(super) api: Arc<dyn Api>,
+    rest: Rest,
+    runtime: Handle,
+    interrupt: CancellationToken,
+}
+
+/// A pod whose pre-hook has run, and which is frozen if it asked for that. Dropping this resumes it.
+pub struct Hold {
+    pod: String,
+    node: String,
+    id: String,
+    response: Answer,
+    received: Vec<u8>,
+}
+
+impl Cluster {
+    /// Connects as the administrator of the server with this data directory. A kubeconfig may be another cluster's.
+    pub fn connect(data_dir: &Path, interrupt: CancellationToken) -> Result<Self, BackupError> {
+        let failed = |why: String| BackupError::Connect(data_dir.to_owned(), why);
+        let read = |file: &str| {
+            let text = std::fs::read_to_string(data_dir.join(file));
+            text.map_err(|error| failed(format!("read {file}: {error}")))
+        };
+        let record = serde_json::from_str::<Value>(&read("cluster.json").unwrap_or_default());
+        let address = record.and_then(|record| SocketAddr::deserialize(&record["address"])).ok();
+        let port = address.map_or(DEFAULT_API_PORT, |address| address.port());
+        let mut server = Server {
+            url: format!("https://{}", SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)),
+            ca_pem: read("tls/cluster-ca.crt")?,
+            cert_pem: read("tls/admin.crt")?,
+            key_pem: read("tls/admin.key")?,
+            tls_name: "kubernetes".to_owned(),
+        };
+        let runtime = Handle::current();
+        let mut api = runtime.block_on(GrpcApi::connect(&server));
+        // With `--bind-address`, the server does not listen on loopback.
+        if let (Err(_), Some(address)) = (&api, address) {
+            server.url = format!("https://{address}");
+            api = runtime.block_on(GrpcApi::connect(&server));
+        }
+        let api = api.map_err(|error| failed(error.to_string()))?;
+        let rest =
+            Rest::new(&server, &Said::default()).map_err(|error| failed(error.to_string()))?;
+        Ok(Self { api, rest, runtime, interrupt })
+    }
+
+    pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BackupError> {
+        self.runtime
+            .block_on(self.interrupt.run_until_cancelled(work))
+            .ok_or(BackupError::Interrupted)
+    }
+
+    /// Also after an interrupt, to undo something.
+    pub(super) fn finish<T>(&self, work: impl Future<Output = T>) -> T {
+        self.runtime.block_on(work)
+    }
+
+    pub(super) fn list<T: Model>(
+        &self,
+        resource: &Resource,
+        namespace: &str,
+    ) -> Result<Vec<T>, BackupError> {
+        let list =
+            self.wait(self.api.list(&Target::all(resource, namespace), &ListOptions::default()))??;
+        list.items.iter().map(|item| Ok(item.parse().map_err(io::Error::from)?)).collect()
+    }
+
+    pub(super) fn get<T: Model>(&self, target: &Target) -> Result<Option<T>, BackupError> {
+        match self.wait(self.api.get(target))? {
+            Err(status) if status.is_not_found() => Ok(None),
+            object => Ok(Some(object?.parse().map_err(io::Error::from)?)),
+        }
+    }
+
+    pub(super) fn nodes(&self) -> Result<Vec<String>, BackupError> {
+        let nodes = self.list::<skiff_proto::model::PartialObjectMetadata>(&resource::NODES, "")?;
+        Ok(nodes.into_iter().map(|node| node.metadata.name).collect())
+    }
+
+    fn post(&self, node: &str, query: &str) -> Result<Answer, BackupError> {
+        let send = async {
+            self.rest.send("POST", &path(node, query), "", Bytes::new()).await?.checked().await
+        };
+        self.wait(unless_stalled(send))?.map_err(on_node(node))
+    }
+
+    /// The archive of a volume, or `None` if it has no directory yet.
+    pub(super) fn read(
+        &self,
+        node: &str,
+        volume: &str,
+    ) -> Result<Option<Download<'_>>, BackupError> {
+        let response = self.post(node, &format!("read={volume}"))?;
+        Ok((response.code != 204).then(|| Download {
+            cluster: self,
+            response,
+            chunk: Bytes::new(),
+        }))
+    }
+
+    /// Replaces the data of a volume. The node changes nothing unless the archive is complete.
+    pub(super) fn write(
+        &self,
+        (node, volume): (&str, &str),
+        archive: &mut dyn Read,
+        bytes: u64,
+    ) -> Result<(), BackupError> {
+        let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS);
+        let body = futures_util::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed();
+        let (rest, path) = (self.rest.clone(), path(node, &format!("write={volume}")));
+        let upload = self.runtime.spawn(async move { rest.upload(&path, bytes, body).await });
+        let mut sent_bytes = 0;
+        while !upload.is_finished() {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            sent_bytes += archive.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? as u64;
+            if chunk.is_empty() && sent_bytes < bytes {
+                return Err(skiff_archive::Error::Truncated.into());
+            }
+            if chunk.is_empty() || self.wait(sender.send(Ok(chunk.into())))?.is_err() {
+                break;
+            }
+        }
+        drop(sender);
+        self.finish(upload).map_err(io::Error::other)?.map(drop).map_err(on_node(node))
+    }
+
+    pub(super) fn hold(&self, pod: &Pod, backup_id: &str) -> Result<Hold, BackupError> {
+        let (meta, node) = (&pod.metadata, pod.spec.node_name.clone());
+        let (pod, id) =
+            (format!("{}/{}", meta.namespace, meta.name), format!("{backup_id}{}", meta.uid));
+        let response = self.post(&node, &format!("hold={pod}/{id}"))?;
+        let mut hold = Hold { pod, node, id, response, received: Vec::new() };
+        self.wait(hold.expect("held"))?.map(|()| hold)
+    }
+
+    /// Fails if the pod was not held until now, or if its post-hook fails.
+    pub(super) fn release(&self, mut hold: Hold) -> Result<(), BackupError> {
+        self.post(&hold.node, &format!("release={}", hold.id))?;
+        self.wait(hold.expect("released"))?
+    }
+}
+
+fn path(node: &str, query: &str) -> String {
+    format!("/api/v1/nodes/{node}/volumes?{query}")
+}
+
+fn on_node(node: &str) -> impl Fn(Status) -> BackupError {
+    move |status| BackupError::Node(node.to_owned(), printable(&status.to_string()))
+}
+
+/// A node can send anything.
+fn printable(text: &str) -> String {
+    text.trim().replace(char::is_control, " ")
+}
+
+async fn unless_stalled<T>(work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let stalled = |_| Status::unavailable(format!("no data arrived for {STALL_TIMEOUT:?}"));
+    tokio::time::timeout(STALL_TIMEOUT, work).await.map_err(stalled)?
+}
+
+impl Hold {
+    /// Any other line is an error.
+    async fn expect(&mut self, expected: &str) -> Result<(), BackupError> {
+        while !self.received.contains(&b'\n') && self.received.len() < MAX_LINE_BYTES {
+            let closed = || Err(Status::unavailable("the connection was closed"));
+            let chunk = self.response.chunk().await.unwrap_or_else(closed);
+            self.received.extend(chunk.map_err(on_node(&self.node))?);
+        }
+        let length =
+            self.received.split_inclusive(|byte| *byte == b'\n').next().map_or(0, <[u8]>::len);
+        let line: Vec<u8> = self.received.drain(..length).collect();
+        match printable(&String::from_utf8_lossy(&line)) {
+            line if line == expected => Ok(()),
+            line => Err(BackupError::Pod(self.pod.clone(), line)),
+        }
+    }
+}
+
+pub struct Download<'a> {
+    cluster: &'a Cluster,
+    response: Answer,
+    chunk: Bytes,
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.chunk.is_empty() {
+            let next = unless_stalled(async { self.response.chunk().await.transpose() });
+            match self.cluster.wait(next).map_err(io::Error::other)?.map_err(io::Error::other)? {
+                Some(chunk) => self.chunk = chunk,
+                None => return Ok(0),
+            }
+        }
+        let count = buffer.len().min(self.chunk.len());
+        self.chunk.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}

@@ -1,0 +1,168 @@
+//! Restores a backup to the data directory of a new server. Everything is unpacked and verified before anything is put
+//! in place.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use skiff_kit::pki::write_private;
+use skiff_store::Config;
+
+use super::plan::{Data, Index};
+use super::repository::{Backup, MANIFESTS, SNAPSHOT, volume_part};
+use super::{BackupError, Progress, Repository, format_bytes, rename};
+use crate::snapshot::{self, RestoreRequest, SnapshotError};
+
+/// The kubelet uses the same name, and removes the directory when it starts.
+const STAGING_DIR: &str = ".restoring";
+
+pub struct HostRequest {
+    pub data_dir: PathBuf,
+    /// `None` keeps the name of the server that made the backup.
+    pub node_name: Option<String>,
+    /// Leaves the volumes that exist as they are, instead of failing.
+    pub keep_volumes: bool,
+}
+
+/// Returns the server's node name.
+pub fn restore_host(
+    repository: &Repository,
+    name: &str,
+    request: &HostRequest,
+    progress: &Progress,
+) -> Result<String, BackupError> {
+    let data_dir = &request.data_dir;
+    skiff_cluster::restore::check_target(data_dir).map_err(SnapshotError::from)?;
+    let (backup, index) = repository.open(name)?;
+    let node = request.node_name.clone().unwrap_or_else(|| index.node.clone());
+    if node != index.node && index.all_nodes.contains(&node) {
+        return Err(BackupError::NodeExists(node));
+    }
+    let directories = directories(&index, request, progress)?;
+    progress.begin("Snapshot of the cluster".to_owned());
+    let Repository { target, passphrase } = repository;
+    let snapshot = snapshot::open(target, &backup.file(SNAPSHOT), passphrase.as_ref(), data_dir)?;
+    if (snapshot.status.cluster_id, snapshot.status.revision) != (index.cluster_id, index.revision)
+    {
+        return Err(backup.corrupt(SNAPSHOT));
+    }
+    progress.finish();
+    let staged = stage(&backup, &directories, progress)?;
+
+    let store = Config::new(&node, data_dir.join("store"));
+    let request =
+        RestoreRequest { store, store_only: false, bump_revision: None, mark_compacted: false };
+    snapshot.restore(request)?.warnings.iter().for_each(|warning| progress.warn(warning));
+    for (file, name) in [(rename::FILE, &index.node), ("node-name", &node)] {
+        write_private(&data_dir.join(file), format!("{name}\n").as_bytes())
+            .map_err(std::io::Error::other)?;
+    }
+    staged.commit()?;
+    Ok(node)
+}
+
+/// A directory to restore.
+pub struct Directory {
+    pub part: String,
+    pub label: String,
+    pub path: PathBuf,
+}
+
+/// Warns of everything that it leaves out.
+pub fn directories(
+    index: &Index,
+    request: &HostRequest,
+    progress: &Progress,
+) -> Result<Vec<Directory>, BackupError> {
+    let has_files = |path: &Path| path.read_dir().is_ok_and(|mut files| files.next().is_some());
+    let mut directories = Vec::new();
+    for (number, volume) in index.volumes.iter().enumerate() {
+        let name =
+            volume.directory().map_err(|handle| BackupError::UnsafeHandle(handle.to_owned()));
+        let (label, node) = (volume.label(), volume.node());
+        match &volume.data {
+            Data::Unused => {}
+            Data::Skipped { reason } => progress.warn(&format!("the backup lacks the data of {label}: {reason}")),
+            Data::Archive { .. } if node != index.node => progress.warn(&format!(
+                "{label} is on node {node}, which keeps its current data. To restore it, use --claim once the cluster runs"
+            )),
+            Data::Archive { bytes } => match request.data_dir.join("volumes").join(name?) {
+                path if !has_files(&path) => {
+                    let label = format!("{label} ({})", format_bytes(*bytes));
+                    directories.push(Directory { part: volume_part(number), label, path });
+                }
+                _ if request.keep_volumes => progress.warn(&format!("{label} keeps its current data")),
+                path => return Err(BackupError::VolumeExists(path)),
+            },
+        }
+    }
+    let path = request.data_dir.join(MANIFESTS);
+    if index.has_manifests && has_files(&path) {
+        progress.warn(&format!("{} is not empty, and keeps its current files", path.display()));
+    } else if index.has_manifests {
+        directories.push(Directory {
+            part: MANIFESTS.to_owned(),
+            label: "the manifests directory".to_owned(),
+            path,
+        });
+    }
+    Ok(directories)
+}
+
+/// Unpacked directories, each on the file system of its destination. Dropping this removes them.
+#[derive(Default)]
+pub struct Staged {
+    staging_dirs: Vec<PathBuf>,
+    moves: Vec<(PathBuf, PathBuf)>,
+}
+
+pub fn stage(
+    backup: &Backup<'_>,
+    directories: &[Directory],
+    progress: &Progress,
+) -> Result<Staged, BackupError> {
+    let mut staged = Staged::default();
+    for Directory { part, label, path } in directories {
+        let staging = path.with_file_name(STAGING_DIR);
+        if !staged.staging_dirs.contains(&staging) {
+            match fs::remove_dir_all(&staging) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                removed => removed.map_err(BackupError::file("remove", &staging))?,
+            }
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(&staging);
+            created.map_err(BackupError::file("create", &staging))?;
+            staged.staging_dirs.push(staging.clone());
+        }
+        progress.begin(format!("Data of {label}"));
+        let unpack =
+            |input| Ok(skiff_archive::unpack(&mut progress.track(input), &staging.join(part))?);
+        backup
+            .read(part)
+            .and_then(unpack)
+            .map_err(|error| BackupError::Restore(label.clone(), Box::new(error)))?;
+        progress.finish();
+        staged.moves.push((staging.join(part), path.clone()));
+    }
+    staged.staging_dirs.iter().try_for_each(|dir| skiff_archive::sync(dir))?;
+    Ok(staged)
+}
+
+impl Staged {
+    /// A rename replaces only an empty directory.
+    pub fn commit(self) -> Result<(), BackupError> {
+        for (from, to) in &self.moves {
+            let moved = fs::rename(from, to).and_then(|()| File::open(to.join(".."))?.sync_all());
+            moved.map_err(BackupError::file("create", to))?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        for dir in &self.staging_dirs {
+            let _ = fs::remove_dir_all(dir);
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! `skiff backup`: a snapshot together with the data of the `skiff-local` volumes.
+//!
+//! Everything except `rename` blocks. Call it from `spawn_blocking`.
+
+mod claim;
+mod cluster;
+mod create;
+mod host;
+mod plan;
+mod progress;
+pub mod rename;
+mod repository;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub use self::claim::restore_claim;
+pub use self::cluster::Cluster;
+pub use self::create::{CreateRequest, create};
+pub use self::host::{HostRequest, restore_host};
+pub use self::progress::{Progress, format_bytes};
+pub use self::repository::{Listing, Repository, Summary};
+use crate::sealed::SealedError;
+use crate::snapshot::SnapshotError;
+use crate::target::TargetError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("invalid backup name {0:?}: use at most 200 letters, digits, '-', '_' and '.'")]
+    InvalidName(String),
+    #[error("{0} has no backup named {1}: see `skiff backup list`")]
+    NotFound(String, String),
+    #[error("{0} already has a backup named {1}: choose another name, or delete it")]
+    Exists(String, String),
+    #[error("another backup is running on this server")]
+    Busy,
+    #[error("the backup is encrypted: set --passphrase-file")]
+    NoPassphrase,
+    #[error("the backup is not encrypted: remove --passphrase-file")]
+    NotEncrypted,
+    #[error("decrypt {0}: {1}")]
+    Decrypt(String, SealedError),
+    #[error("{0} is corrupt, or belongs to another backup")]
+    Corrupt(String),
+    #[error("{0} was written by a newer release of skiff: use that release")]
+    Newer(String),
+    #[error("back up {0}: {1}. To back up everything else, add --allow-incomplete")]
+    Incomplete(String, Box<Self>),
+    #[error("restore {0}: {1}")]
+    Restore(String, Box<Self>),
+    #[error("node {0}: {1}")]
+    Node(String, String),
+    #[error("pod {0}: {1}")]
+    Pod(String, String),
+    #[error(
+        "{} already exists: move it elsewhere, or add --keep-volumes to keep the volumes that this host has",
+        .0.display()
+    )]
+    VolumeExists(PathBuf),
+    #[error("the backup has another node named {0}: choose a different --node-name")]
+    NodeExists(String),
+    #[error("the volume's directory {0:?} would be outside the volumes directory")]
+    UnsafeHandle(String),
+    #[error("cannot connect to the server of {dir}: {1}. Run this command as root on a running server", dir = .0.display())]
+    Connect(PathBuf, String),
+    #[error("interrupted")]
+    Interrupted,
+    #[error("{0} {path}: {2}", path = .1.display())]
+    File(&'static str, PathBuf, io::Error),
+    #[error(transparent)]
+    Api(#[from] skiff_proto::Status),
+    #[error(transparent)]
+    Claim(#[from] plan::ClaimError),
+    #[error(transparent)]
+    Archive(#[from] skiff_archive::Error),
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl BackupError {
+    fn file(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |error| Self::File(operation, path.to_owned(), error)
+    }
+}

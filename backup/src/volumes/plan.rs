@@ -1,0 +1,343 @@
+//! Which volumes a backup copies together, and which objects the restore of a claim needs. Pure.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod};
+use skiff_proto::storage::{self, FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE};
+
+/// The kubelet reads the annotations with this prefix.
+const POD_ANNOTATION_PREFIX: &str = "skiff.dev/backup-";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Index {
+    /// The server that made the backup.
+    pub node: String,
+    pub all_nodes: Vec<String>,
+    /// Of the snapshot.
+    pub cluster_id: u64,
+    pub revision: i64,
+    pub has_manifests: bool,
+    /// The position is the number in the archive's file name.
+    pub volumes: Vec<Volume>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Volume {
+    pub volume: PersistentVolume,
+    /// `None` for a retained volume whose claim was deleted.
+    pub claim: Option<PersistentVolumeClaim>,
+    pub data: Data,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Data {
+    /// No pod has used the volume, so it has no directory.
+    Unused,
+    Archive {
+        bytes: u64,
+    },
+    Skipped {
+        reason: String,
+    },
+}
+
+pub fn is_local(volume: &PersistentVolume) -> bool {
+    volume.spec.csi.as_ref().is_some_and(|csi| csi.driver == LOCAL)
+}
+
+pub fn node_of(volume: &PersistentVolume) -> &str {
+    volume.metadata.labels.get(LOCAL_NODE).map_or("", String::as_str)
+}
+
+impl Volume {
+    /// `NAMESPACE/NAME` of the claim that has or had the volume.
+    pub fn claim_key(&self) -> Option<String> {
+        self.volume
+            .spec
+            .claim_ref
+            .as_ref()
+            .map(|claim| format!("{}/{}", claim.namespace, claim.name))
+    }
+
+    pub fn label(&self) -> String {
+        match self.claim_key().filter(|_| self.claim.is_some()) {
+            Some(key) => format!("claim {key}"),
+            None => format!("volume {}", self.volume.metadata.name),
+        }
+    }
+
+    pub fn node(&self) -> &str {
+        node_of(&self.volume)
+    }
+
+    /// The name of its directory, or as an error a handle that is not a single name.
+    pub fn directory(&self) -> Result<&str, &str> {
+        let handle = self.volume.spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
+        if matches!(handle, "" | "." | "..") || handle.contains('/') {
+            Err(handle)
+        } else {
+            Ok(handle)
+        }
+    }
+
+    pub fn skipped(&self) -> Option<&str> {
+        match &self.data {
+            Data::Skipped { reason } => Some(reason),
+            _ => None,
+        }
+    }
+}
+
+/// The `skiff-local` volumes, except those that are about to be removed.
+pub fn volumes(all: Vec<PersistentVolume>, claims: &[PersistentVolumeClaim]) -> Vec<Volume> {
+    let with_claim = |volume: PersistentVolume| {
+        let claim = claims.iter().find(|claim| storage::is_kept_for(&volume, claim)).cloned();
+        let is_leaving = claim.is_none() && volume.metadata.deletion_timestamp.is_some();
+        (!is_leaving).then_some(Volume { volume, claim, data: Data::Unused })
+    };
+    all.into_iter().filter(is_local).filter_map(with_claim).collect()
+}
+
+/// Volumes that are copied while the same pods are held. Both are positions in the inputs of [`groups`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Group {
+    pub pods: BTreeSet<usize>,
+    pub volumes: BTreeSet<usize>,
+}
+
+/// A pod is held once, for all of its volumes, so that they are consistent with each other.
+pub fn groups(volumes: &[Volume], pods: &[Pod]) -> Vec<Group> {
+    let alone = |number| Group { volumes: BTreeSet::from([number]), ..Group::default() };
+    let mut groups: Vec<_> = (0..volumes.len()).map(alone).collect();
+    for (number, pod) in pods.iter().enumerate().filter(|(_, pod)| wants_hold(pod)) {
+        let claims = pod.spec.volumes.iter().filter_map(|volume| storage::claim_name(pod, volume));
+        let keys: Vec<_> =
+            claims.map(|name| format!("{}/{name}", pod.metadata.namespace)).collect();
+        let is_used = |volume: &Volume| {
+            volume.claim.is_some() && volume.claim_key().is_some_and(|key| keys.contains(&key))
+        };
+        let mut merged = Group { pods: BTreeSet::from([number]), ..Group::default() };
+        for group in groups.extract_if(.., |g| g.volumes.iter().any(|v| is_used(&volumes[*v]))) {
+            merged.pods.extend(group.pods);
+            merged.volumes.extend(group.volumes);
+        }
+        groups.extend((!merged.volumes.is_empty()).then_some(merged));
+    }
+    groups
+}
+
+fn wants_hold(pod: &Pod) -> bool {
+    !pod.spec.node_name.is_empty()
+        && !matches!(&*pod.status.phase, "Succeeded" | "Failed")
+        && pod.metadata.annotations.keys().any(|key| key.starts_with(POD_ANNOTATION_PREFIX))
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClaimError {
+    #[error("the backup has no claim {0}. It has: {1}")]
+    NotInBackup(String, String),
+    #[error("the backup has no data for this claim: {0}")]
+    NoData(String),
+    #[error("the claim is being deleted: wait until it is gone")]
+    Terminating,
+    #[error("the claim is not bound to a skiff-local volume: delete the claim first")]
+    OtherVolume,
+    #[error(
+        "the claim's volume is on node {0}. To restore it on another node, delete the claim and set --node-name"
+    )]
+    Bound(String),
+    #[error("node {0} does not exist: choose another with --node-name")]
+    NoNode(String),
+}
+
+/// The position of a claim's volume in the index, and the size of its archive.
+pub fn find_claim(index: &Index, key: &str) -> Result<(usize, u64), ClaimError> {
+    let claims = || index.volumes.iter().enumerate().filter(|(_, volume)| volume.claim.is_some());
+    let found = claims().find(|(_, volume)| volume.claim_key().as_deref() == Some(key));
+    let (number, volume) = found.ok_or_else(|| {
+        let keys: Vec<_> = claims().filter_map(|(_, volume)| volume.claim_key()).collect();
+        ClaimError::NotInBackup(
+            key.to_owned(),
+            if keys.is_empty() { "none".into() } else { keys.join(", ") },
+        )
+    })?;
+    match &volume.data {
+        Data::Archive { bytes } => Ok((number, *bytes)),
+        Data::Unused => Err(ClaimError::NoData("no pod had used it".to_owned())),
+        Data::Skipped { reason } => Err(ClaimError::NoData(reason.clone())),
+    }
+}
+
+/// What the cluster has now.
+#[derive(Default)]
+pub struct Observed {
+    pub claim: Option<PersistentVolumeClaim>,
+    /// The volume that the claim names.
+    pub volume: Option<PersistentVolume>,
+    pub nodes: Vec<String>,
+}
+
+/// Create `new_volume`, write the data, then create `new_claim`.
+#[derive(Debug, PartialEq)]
+pub struct ClaimPlan {
+    pub node: String,
+    pub volume: String,
+    pub new_volume: Option<Value>,
+    pub new_claim: Option<Value>,
+}
+
+/// `new_name` is the name of the volume if one has to be created.
+pub fn restore_claim(
+    saved: &Volume,
+    now: &Observed,
+    node: Option<&str>,
+    new_name: &str,
+) -> Result<ClaimPlan, ClaimError> {
+    if now.claim.as_ref().is_some_and(|claim| claim.metadata.deletion_timestamp.is_some()) {
+        return Err(ClaimError::Terminating);
+    }
+    let exists = |node: &str| now.nodes.iter().any(|name| name == node);
+    if now.claim.as_ref().is_some_and(|claim| !claim.spec.volume_name.is_empty()) {
+        let volume = now.volume.as_ref().filter(|v| is_local(v)).ok_or(ClaimError::OtherVolume)?;
+        let home = node_of(volume).to_owned();
+        if !exists(&home) || node.is_some_and(|node| node != home) {
+            return Err(ClaimError::Bound(home));
+        }
+        let volume = volume.metadata.name.clone();
+        return Ok(ClaimPlan { node: home, volume, new_volume: None, new_claim: None });
+    }
+    let node = match (node, &now.nodes[..]) {
+        (Some(node), _) => node,
+        (None, [only]) => only,
+        (None, _) => saved.node(),
+    };
+    if !exists(node) {
+        return Err(ClaimError::NoNode(node.to_owned()));
+    }
+    let claim = now.claim.as_ref().or(saved.claim.as_ref()).cloned().unwrap_or_default();
+    Ok(ClaimPlan {
+        node: node.to_owned(),
+        volume: new_name.to_owned(),
+        new_volume: Some(new_volume(&saved.volume, &claim, node, new_name)),
+        new_claim: now.claim.is_none().then(|| new_claim(&claim, new_name)),
+    })
+}
+
+/// It is marked as having had a directory, so no pod starts with an empty one before the data arrives.
+fn new_volume(
+    saved: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+    node: &str,
+    name: &str,
+) -> Value {
+    let on_node = json!({"key": "metadata.name", "operator": "In", "values": [node]});
+    let mut spec = json!(saved.spec);
+    spec["claimRef"] = json!({"namespace": claim.metadata.namespace, "name": claim.metadata.name});
+    spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchFields": [on_node]}]}});
+    spec["csi"]["volumeHandle"] = json!(name);
+    spec["accessModes"] = json!(claim.spec.access_modes);
+    let sizes = [saved.spec.capacity.get("storage"), claim.spec.resources.requests.get("storage")];
+    spec["capacity"] = json!({"storage": sizes.into_iter().max()});
+    let metadata = json!({
+        "name": name,
+        "labels": {LOCAL_NODE: node},
+        "annotations": {storage::PROVISIONED_BY: LOCAL, FOLDER_MADE: "yes"},
+        "finalizers": [storage::VOLUME_PROTECTION, LOCAL_FOLDER],
+    });
+    json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
+}
+
+/// Without the old binding, and without owners, which may be gone.
+fn new_claim(saved: &PersistentVolumeClaim, volume: &str) -> Value {
+    let (meta, mut annotations) = (&saved.metadata, saved.metadata.annotations.clone());
+    annotations
+        .retain(|key, _| !key.starts_with("pv.kubernetes.io/") && key != storage::SELECTED_NODE);
+    let spec = PersistentVolumeClaimSpec {
+        volume_name: volume.to_owned(),
+        data_source_ref: None,
+        ..saved.spec.clone()
+    };
+    let metadata = json!({"namespace": meta.namespace, "name": meta.name, "labels": meta.labels, "annotations": annotations});
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec})
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    pub fn volume(claim: &str, node: &str) -> Volume {
+        let volume = json!({
+            "metadata": {"name": format!("pv-{claim}"), "labels": {LOCAL_NODE: node}},
+            "spec": {"csi": {"driver": LOCAL, "volumeHandle": claim}, "capacity": {"storage": "1Gi"},
+                     "claimRef": {"namespace": "shop", "name": claim, "uid": "u"}},
+        });
+        let claim = json!({
+            "metadata": {"namespace": "shop", "name": claim, "uid": "u",
+                         "annotations": {storage::BIND_COMPLETED: "yes", "own": "kept"}},
+            "spec": {"volumeName": format!("pv-{claim}")},
+        });
+        let (volume, claim) = (serde_json::from_value(volume), serde_json::from_value(claim));
+        Volume {
+            volume: volume.expect("a volume"),
+            claim: claim.expect("a claim"),
+            data: Data::Unused,
+        }
+    }
+
+    #[test]
+    fn the_volumes_of_held_pods_are_copied_together() {
+        let pod = |annotation: &str, phase: &str, claims: &[&str]| -> Pod {
+            let mount = |name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+            let pod = json!({
+                "metadata": {"namespace": "shop", "annotations": {annotation: "true"}},
+                "spec": {"nodeName": "n", "volumes": claims.iter().map(mount).collect::<Vec<_>>()},
+                "status": {"phase": phase},
+            });
+            serde_json::from_value(pod).expect("a pod")
+        };
+        let freeze = "skiff.dev/backup-freeze";
+        let pods = [
+            pod(freeze, "Running", &["a", "b"]),
+            pod(freeze, "Running", &["b", "c"]),
+            pod("other", "Running", &["c", "d"]),
+            pod(freeze, "Succeeded", &["d"]),
+            pod(freeze, "Running", &["nfs"]),
+        ];
+        let expected = [
+            Group { pods: [].into(), volumes: [3].into() },
+            Group { pods: [0, 1].into(), volumes: [0, 1, 2].into() },
+        ];
+        assert_eq!(groups(&["a", "b", "c", "d"].map(|name| volume(name, "n")), &pods), expected);
+    }
+
+    #[test]
+    fn a_claim_keeps_its_volume_or_gets_a_new_one() {
+        let (saved, nodes) = (volume("data", "gone"), vec!["a".to_owned(), "b".to_owned()]);
+        let bound = |node| {
+            let Volume { volume, claim, .. } = volume("data", node);
+            Observed { claim, volume: Some(volume), nodes: nodes.clone() }
+        };
+        let plan = |now: &Observed, node| restore_claim(&saved, now, node, "new");
+        let kept = plan(&bound("a"), None).expect("a plan");
+        assert_eq!((&*kept.node, &*kept.volume, kept.new_volume), ("a", "pv-data", None));
+        assert_eq!(plan(&bound("a"), Some("b")), Err(ClaimError::Bound("a".into())));
+        assert_eq!(plan(&bound("gone"), None), Err(ClaimError::Bound("gone".into())));
+        assert_eq!(
+            plan(&Observed { volume: None, ..bound("a") }, None),
+            Err(ClaimError::OtherVolume)
+        );
+
+        let deleted = Observed { nodes: nodes.clone(), ..Observed::default() };
+        assert_eq!(plan(&deleted, None), Err(ClaimError::NoNode("gone".into())));
+        let ClaimPlan { new_volume, new_claim, .. } = plan(&deleted, Some("b")).expect("a plan");
+        let (volume, claim) = (new_volume.expect("a volume"), new_claim.expect("a claim"));
+        assert_eq!(volume["metadata"]["labels"][LOCAL_NODE], "b");
+        assert_eq!(volume["spec"]["claimRef"], json!({"namespace": "shop", "name": "data"}));
+        assert_eq!(claim["metadata"]["annotations"], json!({"own": "kept"}));
+        assert_eq!(claim["spec"]["volumeName"], "new");
+    }
+}

@@ -1,0 +1,97 @@
+//! What a backup or a restore is doing, for the thread that shows it and that may interrupt it.
+
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use tokio_util::sync::CancellationToken;
+
+pub struct Progress {
+    pub interrupt: CancellationToken,
+    step: Mutex<String>,
+    bytes: AtomicU64,
+    report: fn(&str),
+}
+
+impl Progress {
+    /// `report` gets a line for each finished step and each warning.
+    pub fn new(report: fn(&str)) -> Self {
+        Self {
+            interrupt: CancellationToken::new(),
+            step: Mutex::default(),
+            bytes: 0.into(),
+            report,
+        }
+    }
+
+    /// The current step, and how much of its archive has been transferred.
+    pub fn line(&self) -> String {
+        let step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.bytes.load(Ordering::Relaxed) {
+            0 => step.clone(),
+            bytes => format!("{step}: {}", format_bytes(bytes)),
+        }
+    }
+
+    pub(super) fn begin(&self, step: String) {
+        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = step;
+        self.bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Reports the current step as finished, and returns its bytes.
+    pub(super) fn finish(&self) -> u64 {
+        self.report(&self.line());
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn report(&self, line: &str) {
+        (self.report)(line);
+    }
+
+    pub(super) fn warn(&self, warning: &str) {
+        self.report(&format!("Warning: {warning}"));
+    }
+
+    /// Counts the bytes of a stream, and fails it after an interrupt.
+    pub(super) fn track<T>(&self, stream: T) -> Tracked<'_, T> {
+        Tracked { progress: self, stream }
+    }
+
+    fn add(&self, bytes: usize) -> io::Result<usize> {
+        if self.interrupt.is_cancelled() {
+            return Err(io::Error::other("interrupted"));
+        }
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+}
+
+pub struct Tracked<'a, T> {
+    progress: &'a Progress,
+    stream: T,
+}
+
+impl<T: Read> Read for Tracked<'_, T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.progress.add(self.stream.read(buffer)?)
+    }
+}
+
+impl<T: Write> Write for Tracked<'_, T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.progress.add(self.stream.write(bytes)?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+pub fn format_bytes(bytes: u64) -> String {
+    let (shift, unit) = match bytes >> 20 {
+        0 => (10, "KiB"),
+        1..1024 => (20, "MiB"),
+        _ => (30, "GiB"),
+    };
+    format!("{:.1}{unit}", bytes as f64 / f64::from(1 << shift))
+}
