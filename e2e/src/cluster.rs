@@ -208,6 +208,19 @@ impl Cluster {
         }
     }
 
+    /// Waits until the server exits with an error, and returns its log. The next start has a new log.
+    pub fn wait_failure(&mut self) -> String {
+        let server = self.server.as_mut().expect("was started");
+        crate::eventually("the server to fail", TIMEOUT, || match server.try_wait() {
+            Ok(Some(status)) if !status.success() => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        self.server = None;
+        let log = self.log();
+        std::fs::remove_file(self.path("server.log")).expect("a log");
+        log
+    }
+
     /// As a power loss would end it.
     pub fn kill_server(&mut self) {
         if let Some(mut server) = self.server.take() {

@@ -17,11 +17,13 @@ mod package;
 mod parts;
 mod policies;
 mod quorum;
+mod recovery;
 mod refused;
 mod rejoin;
 mod servers;
 mod upgrade;
 mod vagrant;
+mod virtual_ip;
 mod volumes;
 mod witness;
 

@@ -58,16 +58,29 @@ pub struct Config {
     pub settings: BTreeMap<String, String>,
     /// Names and addresses that the API server's own certificate has: no node gets them.
     pub reserved: (Vec<String>, Vec<IpAddr>),
+    pub virtual_ip: watch::Receiver<VirtualIp>,
     /// Makes room for more servers; without it, this one stays alone.
     pub servers: Option<Arc<dyn Servers>>,
     /// Exchanges the authorities.
     pub authorities: Option<Arc<dyn Authorities>>,
 }
 
+/// The address that the servers share. No machine may have it as its own.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct VirtualIp {
+    pub address: Option<IpAddr>,
+    /// True if a server can hold it.
+    pub is_announced: bool,
+}
+
+/// The response metadata in which `Cluster` names a virtual IP that is announced.
+pub const VIRTUAL_IP_HEADER: &str = "skiff-virtual-ip";
+
 impl Config {
     /// What no node may call itself: whoever calls an API server by that would reach the node.
     pub fn reserved(&self) -> (Vec<String>, Vec<IpAddr>) {
         let (mut names, mut addresses) = self.reserved.clone();
+        addresses.extend(self.virtual_ip.borrow().address);
         if let Some(servers) = &self.servers {
             let places = servers.places();
             names.extend(places.0);
@@ -178,13 +191,22 @@ impl Join for JoinHandler {
         &self,
         request: Request<ClusterRequest>,
     ) -> Result<Response<ClusterResponse>, tonic::Status> {
-        let servers = self.config.servers.as_ref().filter(|_| only_known(&request).is_ok());
-        let epoch =
-            servers.map(|servers| servers.exchange_epochs(request.get_ref().epoch.as_ref()));
+        let seen = request.get_ref().epoch.as_ref();
+        let mut epoch = self.config.servers.as_ref().map(|servers| servers.exchange_epochs(seen));
+        if let Some(epoch) = epoch.as_mut().filter(|_| only_known(&request).is_err()) {
+            epoch.proof.clear();
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ca_pem = self.config.ca.borrow().cert_pem.clone();
         let version = skiff_kit::version::own().to_owned();
-        Ok(Response::new(ClusterResponse { ca_pem, now: now.as_secs() as i64, version, epoch }))
+        let mut response =
+            Response::new(ClusterResponse { ca_pem, now: now.as_secs() as i64, version, epoch });
+        let VirtualIp { address, is_announced } = *self.config.virtual_ip.borrow();
+        let announced = address.filter(|_| is_announced);
+        if let Some(value) = announced.and_then(|address| address.to_string().parse().ok()) {
+            response.metadata_mut().insert(VIRTUAL_IP_HEADER, value);
+        }
+        Ok(response)
     }
 
     async fn node(
@@ -356,6 +378,10 @@ impl JoinHandler {
         let ServerRequest { name, peer_url, machine, .. } = &request;
         let machine = Asked::read(machine).map_err(|e| Status::bad_request(e.to_string()))?;
         let address = plan::host(peer_url)?;
+        if self.config.virtual_ip.borrow().address == Some(address) {
+            let why = format!("{address} is the API's virtual IP: give this host another address");
+            return Err(Status::bad_request(why));
+        }
         if known {
             let files = servers.vouch(name, address, &machine).await?;
             return Ok(ServerResponse { files, ..ServerResponse::default() });

@@ -2,6 +2,7 @@
 //! certificates, and would make the node remove its pods.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use skiff_client::dial::{Connection, Dialer};
 use skiff_client::grpc::{Channel, channel_over};
 use skiff_client::tunnel::Link;
 use skiff_kit::pki::write_private;
+use skiff_kit::tls::unverified;
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{ClusterRequest, Epoch};
 
@@ -134,23 +136,42 @@ impl Guard {
         Ok(None)
     }
 
-    async fn check(&self, probe: Connection) -> io::Result<()> {
-        let address = probe.inner().get_ref().0.get_ref().peer_addr()?;
+    /// A replaced server stops when it receives this request.
+    async fn exchange(&self, probe: Connection) -> Result<Option<Epoch>, tonic::Status> {
         let link = Mutex::new(Some(Link::new(probe.into_inner())));
         let mut client = JoinClient::new(channel_over(move || {
             let link = link.lock().unwrap_or_else(PoisonError::into_inner).take();
             std::future::ready(link.ok_or_else(|| io::ErrorKind::ConnectionReset.into()))
         }));
-        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        // A replaced server stops when it receives this.
-        let request = ClusterRequest { epoch: known().clone() };
-        let offered = match tokio::time::timeout(CHECK_TIMEOUT, client.cluster(request)).await? {
-            Ok(response) => response.into_inner().epoch,
-            Err(status) => {
-                return Err(io::Error::other(format!("{address}: {}", status.message())));
+        let epoch = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Ok(client.cluster(ClusterRequest { epoch }).await?.into_inner().epoch)
+    }
+
+    async fn offered_epoch(
+        &self,
+        probe: Connection,
+        address: SocketAddr,
+    ) -> io::Result<Option<Epoch>> {
+        let verified = certificate(&probe);
+        let mut response = self.exchange(probe).await;
+        // Only a current server may tell this node that it was removed, so ask without credentials.
+        if response.as_ref().is_err_and(|status| status.code() == tonic::Code::Unauthenticated) {
+            let tls = unverified::client().map_err(io::Error::other)?;
+            let dialer =
+                Dialer::new(&format!("https://{address}"), tls, "").map_err(io::Error::other)?;
+            let anonymous = dialer.dial().await?;
+            if certificate(&anonymous) == verified {
+                response = self.exchange(anonymous).await;
             }
-        };
-        let mut known = known();
+        }
+        response.map_err(|status| io::Error::other(format!("{address}: {}", status.message())))
+    }
+
+    async fn check(&self, probe: Connection) -> io::Result<()> {
+        let address = probe.inner().get_ref().0.get_ref().peer_addr()?;
+        let offered =
+            tokio::time::timeout(CHECK_TIMEOUT, self.offered_epoch(probe, address)).await??;
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match (compare(known.as_ref(), offered.as_ref()), offered) {
             (Verdict::Replaced, _) => {
                 let file = self.data_dir.as_ref().map(|dir| dir.join(FILE).display().to_string());

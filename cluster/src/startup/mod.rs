@@ -65,6 +65,8 @@ impl Startup {
             observed.duplicate = find_duplicate(settings, name, *address).await;
         }
         let decision = decide(&observed)?;
+        // The caller creates the missing files that this decision allows.
+        observed.disk.damaged.clear();
         if decision == Decision::Create {
             // The next start must not take this one's certificates for those of a lost store.
             Record::update(&settings.data_dir, |record| record.created = false)?;
@@ -200,6 +202,9 @@ impl Startup {
                 self.consult(members, Peers::default(), FIRST_PROBE_TIMEOUT).await?;
                 if self.admission.is_some() || members.count() > 1 {
                     self.wait_for_quorum(members, api).await?;
+                }
+                if members.count() == 1 {
+                    unregister_others(members).await;
                 }
                 ready();
                 let register = async {
@@ -345,6 +350,21 @@ fn decide(observed: &Observed) -> Result<Decision, Stop> {
     match plan::decide(observed) {
         Decision::Stop(stop) => Err(stop),
         decision => Ok(decision),
+    }
+}
+
+/// A restored or recovered store still lists the servers of its former cluster. Until their leases
+/// expired, they would be endpoints of the API, and one of them would count as the leader.
+async fn unregister_others(members: &Members) {
+    let (store, name) = (members.store(), &members.settings().node_name);
+    let registered =
+        store.range(RangeRequest::new(KeyRange::Prefix(presence::PREFIX.into()))).await;
+    for server in registered.map(|found| found.kvs).unwrap_or_default() {
+        if presence::name(&server.key).as_ref() != Some(name)
+            && let Err(error) = store.lease_revoke(server.lease).await
+        {
+            tracing::debug!(%error, "cannot unregister a former server; its lease will expire");
+        }
     }
 }
 

@@ -151,6 +151,11 @@ pub enum Stop {
          To use this host as a further server, run `skiff cleanup --data` on it and join it with a token"
     )]
     Duplicate(SocketAddr),
+    #[error(
+        "this server has been removed from the cluster: to rejoin, move store and tls out of the data directory and \
+         start it with --server and a token"
+    )]
+    Removed,
     #[error("{0}")]
     VersionSkew(String),
     #[error(

@@ -10,6 +10,7 @@ use skiff_e2e::host::Host;
 use skiff_e2e::machines::Machines;
 use skiff_e2e::store::lan::Lan;
 
+use super::recovery::{join_control_plane, start_control_plane};
 use super::servers::join;
 
 const SOON: Duration = Duration::from_secs(120);
@@ -143,4 +144,29 @@ fn two_servers_and_a_witness_survive_the_loss_of_any_one() {
     second.start_server();
     second.wait_ready();
     assert!(second.clean_up().status.success());
+}
+
+#[test]
+fn a_witness_without_its_log_or_membership_rejoins_only_with_a_token() {
+    let lan = Lan::new(3);
+    let first = start_control_plane(&lan, 0, &[]);
+    let _second = join_control_plane(&first, &lan, 1);
+    members(&first, 2);
+    let url = format!("https://{}:6443", first.host.address);
+    let token = first.skiff(&["token", "create", "--role", "witness"]).trim().to_owned();
+    let mut witness = Witness { host: Host::on(&lan, 2), dir: folder(), process: None };
+    witness.start(&url, &token);
+    for file in ["store/member", "tls/seat.json"] {
+        witness.wait_for_its_vote();
+        members(&first, 3);
+        witness.kill();
+        std::fs::remove_file(witness.dir.path().join("data").join(file)).expect("removes");
+        witness.start(&url, "");
+        assert!(!witness.process.take().expect("started").wait().expect("ends").success());
+        let log = witness.log();
+        let error = log.lines().last().unwrap_or_default();
+        assert!(error.contains(file) && error.contains("skiff token create"), "{log}");
+        witness.start(&url, &token);
+    }
+    witness.wait_for_its_vote();
 }

@@ -48,9 +48,10 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     config.check_node_ip()?;
     let member = match credentials(&args, &config).await {
         Err(error) if error.is::<Removed>() && args.join.token()?.is_some() => {
-            leave(&config, &error).await?;
+            Credentials::forget(&config.data_dir)?;
             tracing::info!("this node's certificate is revoked; rejoining with the token");
-            credentials(&args, &config).await
+            // Its pods keep running only if that succeeds.
+            credentials(&args, &config).await.map_err(|error| Removed(format!("{error:#}")).into())
         }
         member => member,
     };

@@ -55,6 +55,7 @@ pub struct Holder {
     me: Process,
     rejected_file: PathBuf,
     phase: Phase,
+    last_write: u64,
     /// When the phase `Claimed` ends, or when a reported rejection is cleared.
     deadline: Option<Instant>,
     nodes: Arc<Cache<ObjectMeta>>,
@@ -86,6 +87,7 @@ impl Holder {
             me: Process { id, address, boot_id: boot_id.trim().to_owned() },
             rejected_file: data_dir.join(REJECTED_FILE),
             phase: Phase::Starting,
+            last_write: 0,
             deadline: None,
             nodes,
             changed,
@@ -156,11 +158,11 @@ impl Holder {
             self.deadline = None;
         }
         // An objection that arrived in time counts, even if it is read late.
-        let mut action = plan::plan(&self.me, self.phase, current.as_ref());
+        let mut action = plan::plan(&self.me, self.phase, self.last_write, current.as_ref());
         if action == Action::None && self.phase != Phase::Holding && self.deadline.is_none() {
             self.phase = Phase::Holding;
             let _ = std::fs::remove_file(&self.rejected_file);
-            action = plan::plan(&self.me, self.phase, current.as_ref());
+            action = plan::plan(&self.me, self.phase, self.last_write, current.as_ref());
         }
         Ok(match action {
             Action::None
@@ -190,8 +192,9 @@ impl Holder {
     }
 
     /// Fails if the Node has changed since it was read. Returns once the cache has the new version.
-    async fn write(&self, node: &ObjectMeta, rejected: Option<Process>) -> Result<(), Status> {
-        let claim = json!(Claim { holder: self.me.clone(), rejected }).to_string();
+    async fn write(&mut self, node: &ObjectMeta, rejected: Option<Process>) -> Result<(), Status> {
+        let revision = node.resource_version.parse().unwrap_or(0);
+        let claim = json!(Claim { holder: self.me.clone(), revision, rejected }).to_string();
         let patch = json!({"metadata": {
             "resourceVersion": node.resource_version, "annotations": {ANNOTATION: claim},
         }});
@@ -199,6 +202,7 @@ impl Holder {
         self.api
             .patch(&target, Patch::Merge(patch.to_string().into()), &WriteOptions::default())
             .await?;
+        self.last_write = revision;
         let is_stale = |cached: &ObjectMeta| cached.resource_version == node.resource_version;
         while self.nodes.get("", &self.name).is_some_and(|entry| is_stale(&entry.value)) {
             self.changed.notified().await;

@@ -18,6 +18,8 @@ pub struct Process {
 pub struct Claim {
     #[serde(flatten)]
     pub holder: Process,
+    /// The Node's resourceVersion before this was written.
+    pub revision: u64,
     /// A process that recently tried to take the identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<Process>,
@@ -43,12 +45,15 @@ pub enum Action {
     Yield(Process),
 }
 
-pub fn plan(me: &Process, phase: Phase, current: Option<&Claim>) -> Action {
-    let Some(Claim { holder, rejected }) = current else {
+/// `last_write` is the `revision` of this process's last claim.
+pub fn plan(me: &Process, phase: Phase, last_write: u64, current: Option<&Claim>) -> Action {
+    let Some(Claim { holder, revision, rejected }) = current else {
         return Action::Claim { contested: false };
     };
     match phase {
         _ if holder == me => Action::None,
+        // A restore has brought back the claim of an earlier process.
+        _ if *revision < last_write => Action::Claim { contested: false },
         _ if rejected.as_ref() == Some(me) => Action::Yield(holder.clone()),
         Phase::Starting => {
             let is_same_host = holder.address == me.address && holder.boot_id == me.boot_id;
@@ -71,13 +76,13 @@ mod tests {
     }
 
     fn claim(holder: &Process, rejected: Option<&Process>) -> Claim {
-        Claim { holder: holder.clone(), rejected: rejected.cloned() }
+        Claim { holder: holder.clone(), revision: 5, rejected: rejected.cloned() }
     }
 
     #[test]
     fn a_restart_on_the_same_host_does_not_wait() {
         let before = claim(&process("a", 1), None);
-        let of = |me: Process| plan(&me, Phase::Starting, Some(&before));
+        let of = |me: Process| plan(&me, Phase::Starting, 0, Some(&before));
         assert_eq!(of(process("b", 1)), Action::Claim { contested: false });
         assert_eq!(of(process("b", 2)), Action::Claim { contested: true });
         let rebooted = Process { boot_id: "other".into(), ..process("b", 1) };
@@ -85,17 +90,24 @@ mod tests {
     }
 
     #[test]
+    fn a_restored_claim_is_not_reported_as_a_clone() {
+        let restored = claim(&process("a", 1), None);
+        let action = plan(&process("b", 1), Phase::Holding, 9, Some(&restored));
+        assert_eq!(action, Action::Claim { contested: false });
+    }
+
+    #[test]
     fn the_running_agent_keeps_its_node() {
         let (original, clone, third) = (process("a", 1), process("b", 2), process("c", 3));
         let taken = claim(&clone, None);
-        assert_eq!(plan(&original, Phase::Holding, Some(&taken)), Action::Reject(clone.clone()));
+        assert_eq!(plan(&original, Phase::Holding, 0, Some(&taken)), Action::Reject(clone.clone()));
         let defended = claim(&original, Some(&clone));
-        assert_eq!(plan(&original, Phase::Holding, Some(&defended)), Action::None);
+        assert_eq!(plan(&original, Phase::Holding, 0, Some(&defended)), Action::None);
         for (me, phase) in
             [(&clone, Phase::Claimed), (&clone, Phase::Holding), (&third, Phase::Claimed)]
         {
-            assert_eq!(plan(me, phase, Some(&defended)), Action::Yield(original.clone()));
+            assert_eq!(plan(me, phase, 0, Some(&defended)), Action::Yield(original.clone()));
         }
-        assert_eq!(plan(&third, Phase::Claimed, Some(&taken)), Action::None);
+        assert_eq!(plan(&third, Phase::Claimed, 0, Some(&taken)), Action::None);
     }
 }
