@@ -1,6 +1,9 @@
 """Benchmarks of three servers and two agents in the lab of network namespaces."""
 
 import os
+import signal
+import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -146,8 +149,44 @@ def replace() -> Figures:
         wait_for_node(lost)
 
 
+def virtual_ip() -> Figures:
+    """Kills the holder of the API's virtual IP, and waits until another server is ready at that address."""
+    address, servers = f"{NETWORK}.100", [f"server-{number}" for number in (1, 2, 3)]
+    context = ssl.create_default_context(cafile=HOSTS / "server-1/data/tls/cluster-ca.crt")
+
+    def is_ready() -> bool:
+        try:
+            with socket.create_connection((address, 6443), 0.05) as connection:
+                connection.settimeout(5)
+                with context.wrap_socket(connection, server_hostname=address) as tls:
+                    tls.sendall(b"GET /readyz HTTP/1.0\r\n\r\n")
+                    return b" 200 " in tls.recv(64)
+        except OSError:
+            return False
+
+    def holders() -> list[str]:
+        return [host for host in servers if succeeds("ip", "-n", f"lab-{host}", "address", "show", "lo", output=f" {address}/")]
+
+    Path("virtual-ip.yaml").write_text(f"api-virtual-ip: {address}\n")
+    os.environ["SKIFF_CONFIG_FILE"] = os.path.abspath("virtual-ip.yaml")
+    lab("stop", "server-1")
+    lab("start", "server-1")
+    for _ in range(5):
+        wait_for("three servers", lambda: succeeds(program("skiff"), "status", output="can tolerate 1 "))
+        time.sleep(5)
+        wait_for("one holder", lambda: len(holders()) == 1 and is_ready())
+        holder = holders()[0]
+        os.kill(int((HOSTS / holder / "pid").read_text()), signal.SIGKILL)
+        begin = time.monotonic()
+        # The killed process may still respond for a moment.
+        time.sleep(0.05)
+        yield "The API's virtual IP is ready again after a kill of its holder, ms", wait_for("the virtual IP", is_ready, begin=begin) * 1000
+        lab("start", holder)
+
+
 def measure(part: str = "all", seconds: str = "60") -> Figures:
-    parts = {"start": iter([]), "join": join(), "stream": stream(), "replace": replace(), "idle": idle(int(seconds))}
+    parts = {"start": iter([]), "join": join(), "stream": stream(), "replace": replace(), "idle": idle(int(seconds)),
+             "virtual-ip": virtual_ip()}
     require(part in [*parts, "all"], f"unknown benchmark {part}; choose one of {', '.join(parts)}, all")
     yield from up()
     for name, figures in parts.items():

@@ -25,6 +25,9 @@ const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_PROTO: u16 = 11;
 const IFA_F_NODAD: u8 = 0x02;
+const IFA_F_PERMANENT: u8 = 0x80;
+/// The index of `lo`.
+const LOOPBACK: u32 = 1;
 const NLM_F_CREATE: u16 = 0x400;
 /// Who gave an address: the kernel has 1 to 3, and 's' is nobody's.
 const GIVEN_BY_PROXY: u8 = b's';
@@ -65,7 +68,7 @@ fn connect() -> Result<Connection, ProxyError> {
 pub fn of_node() -> Result<BTreeSet<IpAddr>, ProxyError> {
     let mut own = BTreeSet::new();
     each(&mut connect()?, |address| {
-        if !address.is_given {
+        if !address.is_given && !address.expires {
             own.insert(address.ip);
         }
     })
@@ -78,6 +81,8 @@ struct Address {
     ip: IpAddr,
     /// By the proxy, for a service.
     is_given: bool,
+    /// See [`expiring`].
+    expires: bool,
 }
 
 fn each(connection: &mut Connection, mut take: impl FnMut(Address)) -> io::Result<()> {
@@ -87,7 +92,10 @@ fn each(connection: &mut Connection, mut take: impl FnMut(Address)) -> io::Resul
         let bytes = attribute(attributes, IFA_LOCAL).or(attribute(attributes, IFA_ADDRESS));
         if let (Some(link), Some(ip)) = (link, bytes.and_then(read)) {
             let is_given = attribute(attributes, IFA_PROTO) == Some(&[GIVEN_BY_PROXY][..]);
-            take(Address { link: u32::from_ne_bytes(link), ip, is_given });
+            let link = u32::from_ne_bytes(link);
+            let is_single = message[1] == if ip.is_ipv4() { 32 } else { 128 };
+            let expires = link == LOOPBACK && is_single && message[2] & IFA_F_PERMANENT == 0;
+            take(Address { link, ip, is_given, expires });
         }
     })
 }
@@ -144,16 +152,21 @@ impl ServiceAddresses {
     }
 
     fn change(&mut self, kind: u16, flags: u16, address: IpAddr) -> io::Result<()> {
-        let bytes = match address {
-            IpAddr::V4(address) => address.octets().to_vec(),
-            IpAddr::V6(address) => address.octets().to_vec(),
-        };
-        let mut attributes = Vec::new();
-        put(&mut attributes, IFA_LOCAL, &bytes);
-        put(&mut attributes, IFA_ADDRESS, &bytes);
+        let mut attributes = address_attributes(address);
         put(&mut attributes, IFA_PROTO, &[GIVEN_BY_PROXY]);
         self.connection.command(kind, flags, &header(Some(address), self.link), &attributes)
     }
+}
+
+fn address_attributes(address: IpAddr) -> Vec<u8> {
+    let bytes = match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    let mut attributes = Vec::new();
+    put(&mut attributes, IFA_LOCAL, &bytes);
+    put(&mut attributes, IFA_ADDRESS, &bytes);
+    attributes
 }
 
 /// Family, length of the prefix, flags, scope, link.
@@ -172,4 +185,57 @@ fn header(address: Option<IpAddr>, link: u32) -> Vec<u8> {
 fn read(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Single addresses on `lo` that the kernel removes unless they are renewed. They are never the node's own.
+pub mod expiring {
+    use std::time::Duration;
+
+    use super::*;
+
+    const IFA_CACHEINFO: u16 = 6;
+    const IFA_FLAGS: u16 = 8;
+    const IFA_F_NOPREFIXROUTE: u32 = 0x200;
+    const NLM_F_REPLACE: u16 = 0x100;
+
+    /// The virtual IPs that this host has now. Empty if the addresses cannot be read.
+    pub fn list() -> Vec<IpAddr> {
+        let mut found = Vec::new();
+        let listed = Connection::open(NETLINK_ROUTE).and_then(|mut connection| {
+            each(&mut connection, |address| found.extend(address.expires.then_some(address.ip)))
+        });
+        listed.map_or_else(|_| Vec::new(), |()| found)
+    }
+
+    pub fn renew(address: IpAddr, lifetime: Duration) -> io::Result<()> {
+        let valid = lifetime.as_secs() as u32 + 1;
+        // Connections to other hosts must not use it as their source. For IPv4 the scope prevents
+        // that, and for IPv6 a preferred lifetime of zero.
+        let preferred = if address.is_ipv4() { valid } else { 0 };
+        let mut header = header(Some(address), LOOPBACK);
+        header[3] = libc::RT_SCOPE_HOST;
+        let mut attributes = address_attributes(address);
+        put(
+            &mut attributes,
+            IFA_CACHEINFO,
+            &[preferred, valid, 0, 0].map(u32::to_ne_bytes).concat(),
+        );
+        let flags = u32::from(IFA_F_NODAD) | IFA_F_NOPREFIXROUTE;
+        put(&mut attributes, IFA_FLAGS, &flags.to_ne_bytes());
+        let mut connection = Connection::open(NETLINK_ROUTE)?;
+        connection.command(NEW_ADDRESS, NLM_F_CREATE | NLM_F_REPLACE, &header, &attributes)
+    }
+
+    /// Removes a virtual IP from this host. One that is gone already is fine.
+    pub fn remove(address: IpAddr) -> io::Result<()> {
+        let (header, attributes) = (header(Some(address), LOOPBACK), address_attributes(address));
+        match Connection::open(NETLINK_ROUTE)?.command(DELETE_ADDRESS, 0, &header, &attributes) {
+            Err(error)
+                if matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENXIO)) =>
+            {
+                Ok(())
+            }
+            done => done,
+        }
+    }
 }

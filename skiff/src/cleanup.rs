@@ -48,6 +48,11 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
             skiff_proxy::policy::cleanup().map(drop).map_err(Into::into)
         });
     }
+    if let Some(address) = skiff_cluster::virtual_ip::load(&config.data_dir).map(|saved| saved.ip())
+        && skiff_proxy::announcer::virtual_ip::held().contains(&address)
+    {
+        cleaning.step("virtual IP", || Ok(skiff_proxy::announcer::virtual_ip::remove(address)?));
+    }
     if config.enabled("dns") && !config.cluster_dns.is_empty() {
         cleaning.step("cluster DNS address", || {
             // The flags of an agent do not include the cluster's DNS address.

@@ -8,10 +8,13 @@ use clap::{Args, Subcommand, ValueEnum};
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
+use skiff_client::grpc::{Server, channel, dialer};
 use skiff_client::{Api, DeleteOptions, ListOptions, Target, WriteOptions};
 use skiff_cluster::token::{NAMESPACE, PREFIX, SERVER_GROUP, TYPE, Token, secret};
 use skiff_kit::pki::signing::key_hash;
 use skiff_proto::go_duration::GoDuration;
+use skiff_proto::grpc::join::ClusterRequest;
+use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::model::{EndpointSlice, Secret};
 use skiff_proto::{FieldSelector, Timestamp, resource};
 
@@ -88,7 +91,9 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
                 );
             }
             let token = Token::random(key_hash(&server.ca_pem)?)?;
-            create.run(&*api, &token).await?;
+            let virtual_ip =
+                if create.print_join_command { virtual_ip(&server).await? } else { None };
+            create.run(&*api, &token, virtual_ip).await?;
         }
         TokenVerb::List => list(&*api).await?,
         TokenVerb::Delete { tokens } => {
@@ -105,14 +110,19 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
 }
 
 impl Create {
-    async fn run(&self, api: &dyn Api, token: &Token) -> anyhow::Result<()> {
+    async fn run(
+        &self,
+        api: &dyn Api,
+        token: &Token,
+        virtual_ip: Option<String>,
+    ) -> anyhow::Result<()> {
         let ttl = self.ttl.positive().context("--ttl must not be negative")?;
         let secret = secret(token, self.role.group(), &self.description, ttl, SystemTime::now());
         let target = Target::all(&resource::SECRETS, NAMESPACE);
         let body = Bytes::from(secret.to_string());
         api.create(&target, body, &WriteOptions::default()).await.map_err(explain)?;
         if self.print_join_command {
-            let server = address(api).await?;
+            let server = address(api, virtual_ip).await?;
             let role = match self.role {
                 Role::Server => "server".to_owned(),
                 Role::Agent => "agent".to_owned(),
@@ -130,11 +140,19 @@ impl Create {
     }
 }
 
+async fn virtual_ip(server: &Server) -> anyhow::Result<Option<String>> {
+    let mut client = JoinClient::new(channel(dialer(server)?));
+    let Ok(response) = client.cluster(ClusterRequest::default()).await else { return Ok(None) };
+    let value = response.metadata().get(skiff_apiserver::join::VIRTUAL_IP_HEADER);
+    Ok(value.and_then(|value| value.to_str().ok()).map(str::to_owned))
+}
+
 /// Where other machines reach the API.
-async fn address(api: &dyn Api) -> anyhow::Result<String> {
+async fn address(api: &dyn Api, virtual_ip: Option<String>) -> anyhow::Result<String> {
     let target = Target::one(&resource::ENDPOINT_SLICES, "default", "kubernetes");
     let slice: EndpointSlice = api.get(&target).await.map_err(explain)?.parse()?;
-    let address = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).next();
+    let endpoints = slice.endpoints.iter().flat_map(|endpoint| &endpoint.addresses);
+    let address = virtual_ip.iter().chain(endpoints).next();
     let port = slice.ports.iter().map(|port| port.port).find(|port| *port > 0);
     let (address, port) = address.zip(port).context("cannot determine the API server's address: EndpointSlice default/kubernetes has no endpoint")?;
     Ok(if address.contains(':') {

@@ -116,6 +116,7 @@ async fn set_available(face: &TlsServer, name: &str, status: &str) {
 
 async fn face(ca: Arc<Ca>) -> TlsServer {
     let join = join::Config {
+        virtual_ip: tokio::sync::watch::channel(Default::default()).1,
         ca: tokio::sync::watch::channel(ca).1,
         lifetime: LEAF_LIFETIME,
         settings: Default::default(),

@@ -24,6 +24,9 @@ const FRAME_BYTES: usize = 1500;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// What this host has sent itself.
 const OUTGOING: u8 = libc::PACKET_OUTGOING;
+const NO_NEIGHBOURS: InterfaceFlags = InterfaceFlags::IFF_LOOPBACK
+    .union(InterfaceFlags::IFF_NOARP)
+    .union(InterfaceFlags::IFF_POINTOPOINT);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
@@ -35,11 +38,8 @@ pub struct Link {
 impl Link {
     /// The link on which an address would be a neighbour; else the one that has the node's own.
     pub fn of(address: IpAddr, node: IpAddr) -> io::Result<Link> {
-        let no_neighbours = InterfaceFlags::IFF_LOOPBACK
-            | InterfaceFlags::IFF_NOARP
-            | InterfaceFlags::IFF_POINTOPOINT;
         let all: Vec<_> =
-            getifaddrs()?.filter(|entry| !entry.flags.intersects(no_neighbours)).collect();
+            getifaddrs()?.filter(|entry| !entry.flags.intersects(NO_NEIGHBOURS)).collect();
         let has = |wanted: IpAddr, exactly: bool| {
             all.iter().find(|entry| {
                 let (own, mask) = (ip(entry.address.as_ref()), ip(entry.netmask.as_ref()));
@@ -64,6 +64,18 @@ impl Link {
             .filter_map(|entry| entry.address.as_ref()?.as_link_addr()?.addr());
         let mac = hardware.next().ok_or_else(missing)?;
         Ok(Link { name: name.clone(), index: if_nametoindex(name.as_str())?, mac })
+    }
+
+    /// The connected link whose network has `address` as a host address, and this host's own address there.
+    pub fn with_neighbour(address: IpAddr) -> io::Result<Option<(Link, IpAddr)>> {
+        let connected = getifaddrs()?.filter(|entry| {
+            entry.flags.contains(InterfaceFlags::IFF_RUNNING)
+                && !entry.flags.intersects(NO_NEIGHBOURS)
+        });
+        let mut networks = connected
+            .filter_map(|entry| ip(entry.address.as_ref()).zip(ip(entry.netmask.as_ref())));
+        let own = networks.find(|(own, mask)| is_host_in(address, *own, *mask));
+        own.map(|(own, _)| Ok((Link::of(address, own)?, own))).transpose()
     }
 
     /// Where the addresses of services are on another link of the node, the kernel must neither answer for them here
@@ -99,12 +111,31 @@ fn bits(address: IpAddr, mask: IpAddr) -> Option<u128> {
     }
 }
 
+/// True if `address` is in the network of `own`, and is neither its base nor its broadcast address.
+fn is_host_in(address: IpAddr, own: IpAddr, mask: IpAddr) -> bool {
+    let (Some(base), Some(mask_bits), Some(number)) =
+        (bits(own, mask), bits(mask, mask), bits(address, address))
+    else {
+        return false;
+    };
+    let is_broadcast = address.is_ipv4() && number | mask_bits == u128::from(u32::MAX);
+    mask_bits != 0 && bits(address, mask) == Some(base) && number != base && !is_broadcast
+}
+
 /// A frame of somebody else.
 #[derive(Debug)]
 pub struct Said {
     pub link: u32,
     pub from: Mac,
     pub heard: Heard,
+}
+
+impl Said {
+    /// The sender of a request for `address`.
+    pub fn asker(&self, address: IpAddr) -> (Mac, IpAddr) {
+        let unspecified = if address.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
+        (self.from, self.heard.claimed.unwrap_or(unspecified))
+    }
 }
 
 /// Hears and speaks on one link about addresses of one family. Must be made within a tokio runtime.
@@ -211,4 +242,26 @@ fn address(link: &Link, ipv4: bool, mac: Mac) -> io::Result<LinkAddr> {
     // SAFETY: it points to a whole sockaddr_ll of this length, which lives until it has been copied.
     let address = unsafe { LinkAddr::from_raw((&raw const raw).cast(), Some(length)) };
     address.ok_or_else(|| io::Error::other("invalid link-layer address"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_host_addresses_of_the_network_are_neighbours() {
+        for (address, own, mask, expected) in [
+            ("192.0.2.9", "192.0.2.1", "255.255.255.0", true),
+            ("192.0.3.9", "192.0.2.1", "255.255.255.0", false),
+            ("192.0.2.0", "192.0.2.1", "255.255.255.0", false),
+            ("192.0.2.255", "192.0.2.1", "255.255.255.0", false),
+            ("192.0.2.9", "192.0.2.1", "0.0.0.0", false),
+            ("fd01::9", "fd01::1", "ffff:ffff:ffff:ffff::", true),
+            ("fd01::9", "192.0.2.1", "255.255.255.0", false),
+        ] {
+            let found =
+                is_host_in(address.parse().unwrap(), own.parse().unwrap(), mask.parse().unwrap());
+            assert_eq!(found, expected, "{address} in {own}/{mask}");
+        }
+    }
 }

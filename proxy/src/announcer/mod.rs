@@ -15,6 +15,7 @@ pub mod frame;
 mod fuzz;
 mod link;
 pub mod table;
+pub mod virtual_ip;
 
 use std::collections::HashMap;
 use std::future::pending;
@@ -218,9 +219,7 @@ impl Announcer {
             Reaction::Nothing => {}
             Reaction::Answer(address) => {
                 let Some(ear) = self.ears.get(&(said.link, address.is_ipv4())) else { return };
-                let nobody = if address.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
-                let asker = (said.from, said.heard.claimed.unwrap_or(nobody));
-                let answer = claims(address, ear.link.mac, Some(asker));
+                let answer = claims(address, ear.link.mac, Some(said.asker(address)));
                 answer.iter().for_each(|frame| ear.say(frame));
                 if self.answer_all.get(&address).is_some_and(|until| *until > Instant::now()) {
                     self.say(address);

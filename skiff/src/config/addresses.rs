@@ -8,6 +8,7 @@ use skiff_apiserver::core::service_prefixes;
 use skiff_controllers::longest_share;
 use skiff_kit::address::is_special;
 use skiff_kit::cidr::{Cidr, Ranges};
+use skiff_proxy::announcer::virtual_ip;
 
 use super::groups::{MachineArgs, joined};
 use super::{Faults, ServerArgs, ServerConfig};
@@ -196,13 +197,16 @@ fn within(own: &[IpAddr], ranges: &Ranges) -> Vec<IpAddr> {
 
 /// By which others may reach it.
 pub fn of_machine() -> Vec<IpAddr> {
+    let mut virtual_ips = virtual_ip::held();
     let links = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let own = links.filter_map(|link| {
         let address = link.address?;
         let v4 = address.as_sockaddr_in().map(|at| IpAddr::from(at.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|at| IpAddr::from(at.ip())))
     });
-    own.filter(|ip| !is_special(*ip)).collect()
+    // Read twice, because one may come or go in between.
+    virtual_ips.extend(virtual_ip::held());
+    own.filter(|ip| !is_special(*ip) && !virtual_ips.contains(ip)).collect()
 }
 
 fn given(text: &str, faults: &mut Faults) -> Vec<IpAddr> {

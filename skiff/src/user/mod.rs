@@ -42,8 +42,8 @@ pub struct KubeconfigArgs {
     /// `skiff kubelet` and `skiff ingress` need those of their machine. Repeatable
     #[arg(long, value_name = "NAME")]
     host: Vec<String>,
-    /// URL of the API server to put in the kubeconfig [default: the URL in /etc/skiff/skiff.yaml,
-    /// otherwise https://127.0.0.1:6443]
+    /// URL of the API server to put in the kubeconfig [default: the virtual IP, otherwise the URL
+    /// in /etc/skiff/skiff.yaml, otherwise https://127.0.0.1:6443]
     #[arg(long, value_name = "URL")]
     server: Option<String>,
     /// Data directory of the server, which holds the CA key
@@ -74,7 +74,7 @@ pub fn run(global: &Global, args: KubeconfigArgs) -> anyhow::Result<i32> {
     }
     let identity = ca.issue(&request, LEAF_LIFETIME)?;
     let server = Server {
-        url: args.server.unwrap_or_else(|| local_url(&ca)),
+        url: args.server.or_else(|| virtual_url(&args.data_dir)).unwrap_or_else(|| local_url(&ca)),
         ca_pem: ca.cert_pem,
         cert_pem: identity.cert_pem,
         key_pem: identity.key_pem,
@@ -110,6 +110,19 @@ fn load_ca(tls: &Path) -> anyhow::Result<Ca> {
         }
         Ok(_) => Ok(Ca::load_or_create(tls, "cluster-ca")?),
     }
+}
+
+fn virtual_url(data_dir: &Path) -> Option<String> {
+    let address = skiff_cluster::virtual_ip::load(data_dir)?;
+    // A restored cluster may have moved to another network.
+    if skiff_proxy::announcer::virtual_ip::neighbour(address.ip()).is_none() {
+        let ip = address.ip();
+        skiff_cli::out::tell(format_args!(
+            "Warning: the virtual IP {ip} is in none of this host's networks, so the kubeconfig does not use it\n"
+        ));
+        return None;
+    }
+    Some(format!("https://{address}"))
 }
 
 /// The server's own kubeconfig has the address and port that it listens on.

@@ -40,7 +40,11 @@ impl Env {
         let service = SocketAddr::new(self.config.service_ip(), SERVICE_PORT);
         let mut own = vec![OwnPort { whose: "the Service default/kubernetes".into(), at: service }];
         let Some((address, port)) = self.config.advertise else { return own };
-        own.push(OwnPort { whose: "the API server".into(), at: SocketAddr::new(address, port) });
+        let virtual_ip =
+            self.config.join.as_ref().and_then(|join| join.virtual_ip.borrow().address);
+        for ip in [address].into_iter().chain(virtual_ip) {
+            own.push(OwnPort { whose: "the API server".into(), at: SocketAddr::new(ip, port) });
+        }
         let here: Vec<IpAddr> = nodes
             .iter()
             .map(addresses_of)
