@@ -12,8 +12,8 @@ pub struct Record {
     /// False until the first start has served the API. Until then, an empty store is expected.
     pub created: bool,
     pub external_datastore: bool,
-    /// True if `store/server.json` must exist.
-    pub joined: bool,
+    /// The ID of the cluster, if this server joined it. That store must have `server.json`.
+    pub joined: Option<u64>,
     /// The node name and API address of the last start.
     pub name: String,
     pub address: Option<SocketAddr>,

@@ -84,7 +84,7 @@ pub fn restore(request: Request<'_>) -> Result<Identity, RestoreError> {
     }
     if record.is_some() {
         Record::update(&data_dir, |record| {
-            (record.joined, record.external_datastore) = (false, false);
+            (record.joined, record.external_datastore) = (None, false);
             record.newest_epoch = identity.epoch;
         })?;
     }

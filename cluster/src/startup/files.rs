@@ -99,7 +99,7 @@ fn inspect_store(
         return Ok((state, admission));
     };
     let joined = admission.is_some();
-    if !joined && record.is_some_and(|record| record.joined && record.epoch == identity.epoch) {
+    if !joined && record.is_some_and(|record| record.joined == Some(identity.cluster_id)) {
         return Err(missing(&admission_path, FileKind::Membership));
     }
     let Identity { cluster_id, epoch, forced, .. } = identity;

@@ -19,8 +19,8 @@ use skiff_kit::pki::write_private;
 use skiff_kit::tls::client_config;
 use skiff_proto::grpc::join::ServerRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
-use skiff_store::InitialState;
 use skiff_store::kv::{KeyRange, Kv, RangeRequest};
+use skiff_store::{Identity, InitialState};
 use tokio::time::{sleep, timeout};
 
 use crate::join::{refused, retried, trusted};
@@ -330,13 +330,14 @@ impl Startup {
         decide(&observed)
     }
 
-    /// Records that the server has started with this epoch.
-    pub fn complete(&self, settings: &ServerSettings, epoch: u64) {
+    /// Records that the server has started. `member` is `None` with an external datastore.
+    pub fn complete(&self, settings: &ServerSettings, member: Option<&Identity>) {
+        let epoch = member.map_or(0, |member| member.epoch);
         save(settings, |record| {
             *record = Record {
                 created: true,
                 external_datastore: settings.external_datastore,
-                joined: self.admission.is_some(),
+                joined: self.admission.as_ref().and(member).map(|member| member.cluster_id),
                 name: settings.node_name.clone(),
                 address: Some(settings.api_address()),
                 epoch,

@@ -12,7 +12,7 @@ fn joined_server(data_dir: &Path) -> ServerSettings {
     let admission = r#"{"settings": {"cluster-domain": "lab"}, "member_id": 1, "cluster_id": 7}"#;
     write_private(&data_dir.join("store/member"), member.as_bytes()).expect("writes");
     write_private(&Admission::path(data_dir), admission.as_bytes()).expect("writes");
-    Record::update(data_dir, |record| record.joined = true).expect("writes");
+    Record::update(data_dir, |record| record.joined = Some(7)).expect("writes");
     settings
 }
 
@@ -44,7 +44,7 @@ async fn an_interrupted_first_start_is_repeated_and_a_lost_store_is_not_recreate
     Identities::load_or_create(&settings).expect("certificates");
     let again = Startup::check(&settings, Flags::default()).await.expect("starts");
     assert!(again.is_new_cluster());
-    again.complete(&settings, 0);
+    again.complete(&settings, None);
     for has_record in [true, false] {
         if !has_record {
             fs::remove_file(dir.path().join("cluster.json")).expect("removes");

@@ -89,8 +89,8 @@ pub(super) fn add_record(
             };
             initial.apply(&token, &*shared.admin_api()?, &*kv).await?;
         }
-        let epoch = shared.members.get().map_or(0, |members| members.store().identity().epoch);
-        startup.complete(&config.cluster_settings(), epoch);
+        let store = shared.members.get().map(|members| members.store());
+        startup.complete(&config.cluster_settings(), store.as_ref().map(|store| store.identity()));
         part.ready()();
         part.shutdown.cancelled().await;
         Ok(())
