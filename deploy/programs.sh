@@ -2,7 +2,7 @@
 # Prints where other people's programs are that tests and benchmarks need and Debian lacks, a line each:
 #
 #   programs.sh [helm] [kubectl] [kube-apiserver] [etcd] [prometheus] [qemu] [apparmor] [containerd-1.7] [containerd-2]
-#               [traefik] [minio] [mmdebstrap] [vagrant-libvirt] [mirror] [python-linters]
+#               [traefik] [minio] [postgres] [mmdebstrap] [vagrant-libvirt] [mirror] [python-linters]
 #
 # Each is fetched once, in a pinned version, into ~/.cache/skiff. Without micromamba, one on the PATH that is new enough
 # will do.
@@ -131,6 +131,7 @@ for name in "$@"; do
         kube-apiserver) from_conda_forge kubernetes-server=1.34.3 1.32 kube-apiserver --version ;;
         traefik) from_conda_forge traefik=3.7.1 3.7 traefik version ;;
         minio) from_conda_forge minio-server=2025.01.20.14.49.07 1.0 minio --version ;;
+        postgres) from_conda_forge postgresql=17 15.0 postgres --version ;;
         etcd) from_debian trixie etcd-server etcd-3.5 usr/bin/etcd ;;
         apparmor) from_debian bookworm apparmor apparmor sbin/apparmor_parser ;;
         containerd-1.7) from_debian trixie containerd containerd-1.7 usr/bin/containerd ;;
@@ -142,6 +143,6 @@ for name in "$@"; do
         vagrant-libvirt) vagrant_libvirt ;;
         mirror) mirror ;;
         python-linters) python_linters ;;
-        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, traefik, minio, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror, python-linters" ;;
+        *) fail "unknown program $name; expected one of helm, kubectl, kube-apiserver, traefik, minio, postgres, etcd, prometheus, qemu, apparmor, containerd-1.7, containerd-2, mmdebstrap, vagrant-libvirt, mirror, python-linters" ;;
     esac
 done

@@ -1,6 +1,7 @@
 //! All end-to-end tests, in one program. Run some of them with `./dev test FILTER`.
 
 mod access;
+mod backup;
 mod bad_input;
 mod client;
 mod config_file;

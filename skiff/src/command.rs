@@ -30,6 +30,8 @@ pub enum Command {
     Role(crate::roles::Role),
     /// Back up the cluster to a file, or restore it from one
     Snapshot(crate::snapshot::SnapshotArgs),
+    /// Back up the cluster with its local volumes, or restore them
+    Backup(crate::backup::BackupArgs),
     /// Show the health of servers and nodes, even without quorum
     Status(crate::status::StatusArgs),
     /// List the cluster's servers, or remove one permanently

@@ -1,6 +1,7 @@
 //! The one binary: cluster parts, client, and CNI plugin, by how it is called.
 
 mod agent;
+mod backup;
 mod cert;
 mod check;
 mod claims;
@@ -55,7 +56,7 @@ pub fn main() -> ExitCode {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
         Err(error) => {
             eprintln!("{}", skiff_cli::error_line(&error));
-            ExitCode::FAILURE
+            ExitCode::from(systemd::report_failure(&error))
         }
     }
 }
@@ -100,6 +101,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Store(args) => store::run(args).await.map(|()| 0),
         Command::Role(role) => roles::run(&cli.global, role).await.map(|()| 0),
         Command::Snapshot(args) => snapshot::run(args).await,
+        Command::Backup(args) => backup::run(args).await,
         Command::Status(args) => status::run(&cli.global, &args).await,
         Command::Member(args) => member::run(args).await,
         Command::Cert(args) => cert::run(&cli.global, args).await,

@@ -18,6 +18,9 @@ pub mod oidc;
 pub mod ports;
 pub mod registries;
 mod routes;
+pub mod s3;
+pub mod snapshots;
+mod virtual_ip;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -31,10 +34,7 @@ use skiff_kit::pki::LEAF_LIFETIME;
 use skiff_kubelet::shutdown::Grace;
 use skiff_proto::go_duration::GoDuration;
 use skiff_proto::model::Taint;
-use skiff_proto::schedule::Schedule;
 use skiff_store::EngineKind;
-
-use crate::server::Snapshots;
 
 use addresses::Addresses;
 pub use addresses::{Choice, of_machine as host_addresses};
@@ -77,14 +77,15 @@ pub struct ServerConfig {
     /// Of the other family.
     pub other_node_ip: Option<IpAddr>,
     pub api: SocketAddr,
+    pub api_virtual_ip: skiff_cluster::virtual_ip::plan::Flag,
     pub store_client: SocketAddr,
     /// For other servers' stores; nobody listens there while there are none.
     pub store_peer: SocketAddr,
     pub store_engine: EngineKind,
     /// An etcd cluster instead of the embedded store.
     pub datastore: Option<Datastore>,
-    /// None are saved by themselves.
-    pub snapshots: Option<Snapshots>,
+    /// `None` if the server takes none by itself.
+    pub snapshots: Option<snapshots::Snapshots>,
     pub kubelet: SocketAddr,
     pub ingress: Vec<SocketAddr>,
     pub ingress_tls: Vec<SocketAddr>,
@@ -180,23 +181,8 @@ impl ServerConfig {
             ],
             &mut faults,
         );
-        let snapshots = args.snapshots.snapshot_schedule.and_then(|text| {
-            if datastore.is_some() {
-                let why =
-                    "is for the embedded store: back up an external datastore with its own tools";
-                faults.add("snapshot-schedule", &text, why);
-            }
-            let schedule = Schedule::parse(&text);
-            let schedule =
-                schedule.map_err(|why| faults.add("snapshot-schedule", &text, &why.to_string()));
-            let keep = args.snapshots.snapshot_retention.unwrap_or(5);
-            if keep == 0 {
-                faults.add("snapshot-retention", keep, "must be at least 1");
-            }
-            let dir = args.snapshots.snapshot_dir.unwrap_or_else(|| data_dir.join("snapshots"));
-            let passphrase_file = args.snapshots.snapshot_passphrase_file;
-            Some(Snapshots { schedule: schedule.ok()?, keep, dir, passphrase_file })
-        });
+        let snapshots =
+            snapshots::checked(args.snapshots, args.s3, &data_dir, datastore.is_some(), &mut faults);
         let mut disabled = args.disable;
         let serves_dns = !disabled.iter().any(|part| part == "dns");
         let serves_ingress = !disabled.iter().any(|part| part == "ingress");
@@ -249,6 +235,7 @@ impl ServerConfig {
             shutdown_grace: faults
                 .grace(&pods.shutdown_grace_period, &pods.shutdown_grace_period_critical_pods),
             api: SocketAddr::new(bind, api.https_listen_port.unwrap_or(6443)),
+            api_virtual_ip: virtual_ip::parse(args.api_virtual_ip.as_deref(), &mut faults),
             store_engine: faults.parse("store-engine", args.store_engine, EngineKind::default()),
             store_client: SocketAddr::from((
                 Ipv4Addr::LOCALHOST,
@@ -297,6 +284,7 @@ impl ServerConfig {
             ipvs_scheduler,
             disabled,
         };
+        virtual_ip::check(&config, &mut faults);
         faults.finish()?;
         Ok(config)
     }
@@ -486,7 +474,7 @@ fn host_name() -> String {
 }
 
 /// RFC 1123 subdomain, as names of nodes are.
-fn is_subdomain(name: &str) -> bool {
+pub fn is_subdomain(name: &str) -> bool {
     let label = |l: &str| {
         !l.is_empty()
             && l.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')

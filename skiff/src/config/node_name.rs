@@ -36,6 +36,11 @@ pub(super) fn default(data_dir: &Path, faults: &mut Faults) -> String {
     stored.or(certified).unwrap_or_else(host_name)
 }
 
+/// The name with which a node last ran on this directory.
+pub fn stored(data_dir: &Path) -> Option<String> {
+    read(data_dir).ok().flatten().or_else(|| from_certificates(data_dir))
+}
+
 fn read(data_dir: &Path) -> Result<Option<String>, StoredNameError> {
     use ErrorKind::{NotADirectory, NotFound, PermissionDenied};
     let path = data_dir.join(FILE);
@@ -80,7 +85,9 @@ pub fn save(config: &ServerConfig) {
     }
     let is_whole =
         std::fs::read(config.data_dir.join(FILE)).is_ok_and(|text| text.ends_with(b"\n"));
-    if let Some(old) = stored.filter(|_| is_whole) {
+    // The first start after a restore moves the pods and volumes along.
+    let is_restored = config.data_dir.join(skiff_backup::volumes::rename::FILE).exists();
+    if let Some(old) = stored.filter(|_| is_whole && !is_restored) {
         tracing::warn!(
             "the node name has changed from {old} to {name}. The pods of {old} stop, and its \
              local volumes stay bound to it: restart with --node-name {old} to undo this, or run \

@@ -88,7 +88,10 @@ pub fn add_apiserver(
         let listener = port::take(&config, config.api, "--https-listen-port").await?;
         let tls = live_server_config(identity.clone(), node.trust.clone(), ClientAuth::Optional)?;
         let settings = core_config(&config, &node, &shared, identity, &tokens_key_pem, &part)?;
-        let core = skiff_apiserver::Core::new(shared.store()?, settings).await?;
+        let store = shared.store()?;
+        skiff_backup::volumes::rename::finish_restore(&*store, &config.data_dir, &config.node_name)
+            .await?;
+        let core = skiff_apiserver::Core::new(store, settings).await?;
         shared.core.set(core.clone()).ok();
         part.ready()();
         let api = core.as_user(authn::User::server());

@@ -1,0 +1,86 @@
+use std::fs;
+use std::process::{Command, Stdio};
+
+use skiff_e2e::cluster::{Cluster, folder, root};
+use skiff_e2e::host::Host;
+use skiff_e2e::store::lan::Lan;
+use skiff_e2e::{TIMEOUT, eventually, programs};
+
+use super::{Running, first_output, restore_on_new_host, text, wait_ready};
+
+const DATABASE: &str = r#"apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  serviceName: db
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}, annotations: {skiff.dev/backup-freeze: "true"}}
+    spec:
+      securityContext: {runAsUser: 999, runAsGroup: 999}
+      containers:
+      - name: postgres
+        image: skiff.local/postgres:1
+        env: [{name: PGDATA, value: /data/pg}]
+        readinessProbe: {exec: {command: [pg_isready]}, periodSeconds: 2, timeoutSeconds: 10}
+        volumeMounts: [{name: data, mountPath: /data}]
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 200Mi}}}
+"#;
+
+fn query(cluster: &Cluster, sql: &str) -> String {
+    first_output(cluster, "db-0", &["psql", "-Atc", sql])
+}
+
+#[test]
+#[ignore = "long: run ./dev test --release-checks"]
+fn postgres_comes_back_from_a_bucket_on_another_host() {
+    let (lan, dir) = (Lan::new(3), folder());
+    lan.add_gateway();
+    let (storage, path) = (Host::on(&lan, 2), |name: &str| dir.path().join(name));
+    let address = format!("{}:9000", storage.address);
+    fs::create_dir_all(path("minio/backups")).expect("a bucket");
+    let mut minio = storage.command(&text(&programs::path("minio")));
+    minio.args(["server", "--quiet", "--address", &address]).arg(path("minio"));
+    minio.envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", "the-secret-key")]);
+    minio.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "on")]);
+    minio.env("HOME", dir.path()).stdout(Stdio::null());
+    let _minio = Running(minio.spawn().expect("MinIO starts"));
+    fs::write(path("passphrase"), "correct horse\n").expect("writes");
+    let flags = format!(
+        "--s3-endpoint=http://{address} --s3-bucket=backups --s3-access-key=tester \
+         --s3-secret-key=the-secret-key --passphrase-file={}",
+        text(&path("passphrase"))
+    );
+    let flags: Vec<_> = flags.split(' ').map(str::to_owned).collect();
+    let mut build = Command::new("python3");
+    build.arg("-B").arg(root().join("e2e/tests/backup/postgres_image.py"));
+    build.args([programs::path("postgres"), path("postgres.tar")]);
+    assert!(build.status().expect("python3 starts").success());
+
+    let mut old = Cluster::start_on(Host::on(&lan, 0), folder(), &[]);
+    old.image(&["import", &text(&path("postgres.tar"))]);
+    old.apply(DATABASE);
+    wait_ready(&old, "db-0");
+    query(&old, "create table orders as select n, md5(n::text) from generate_series(1, 200000) n");
+    let summary = "select count(*), md5(string_agg(md5, '' order by n)) from orders";
+    let rows = query(&old, summary);
+    assert!(rows.starts_with("200000|"), "{rows}");
+    eventually("the bucket", TIMEOUT, || {
+        let listed = old.command().args(["backup", "list"]).args(&flags[..4]).output();
+        let listed = listed.expect("skiff starts");
+        if listed.status.success() { Ok(()) } else { Err(format!("{listed:?}")) }
+    });
+    let mut create = old.command();
+    create.args(["backup", "create", "nightly", "--data-dir"]).arg(old.path("data")).args(&flags);
+    assert!(create.status().expect("skiff starts").success());
+    assert!(old.skiff(&["status"]).contains("s3://backups/nightly.backup"));
+    assert!(old.clean_up().status.success() && !old.path("data").exists());
+
+    let new = restore_on_new_host(Host::on(&lan, 1), "nightly", &flags, &path("postgres.tar"));
+    assert_eq!(query(&new, summary), rows);
+    // A new pod is scheduled to the volume's new node.
+    new.skiff(&["delete", "pod", "db-0", "--grace-period=1"]);
+    assert_eq!(query(&new, summary), rows);
+}
