@@ -1,8 +1,9 @@
-//! Domain-free parts: addresses and their ranges, service graph, backoff, caught panics, tasks, PKI and TLS, connection limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
+//! Domain-free parts: addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
 
 pub mod address;
 pub mod backoff;
 pub mod cidr;
+pub mod clock;
 pub mod connections;
 pub mod cork;
 pub mod graph;

@@ -3,6 +3,7 @@
 //! Files are written whole (temp, fsync, rename), keys with mode 0600, so that a power loss
 //! never leaves half a certificate.
 
+mod generation;
 pub mod request;
 pub mod signing;
 
@@ -22,6 +23,8 @@ use time::OffsetDateTime;
 pub const CA_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// How long what it issues is valid; renewed at two thirds of it.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
+/// 2025-01-01, in seconds since 1970. A clock that shows an earlier time is wrong.
+const EARLIEST_SECONDS: u64 = 1_735_689_600;
 /// Backdated by this much, so that a member whose clock is a little behind accepts it.
 pub(crate) const BACKDATE: Duration = Duration::from_secs(300);
 
@@ -69,14 +72,16 @@ pub struct Leaf {
     pub ips: Vec<IpAddr>,
     /// True if its extended key usage includes server authentication.
     pub server_auth: bool,
+    /// The generation that the issuer gave it, if any.
+    pub generation: Option<u64>,
 }
 
 impl Leaf {
     /// Parses a certificate in DER. It does not verify the certificate.
     pub fn read(der: &[u8]) -> Result<Self, PkiError> {
-        let Facts { public_key, dns_names, ips, server_auth, .. } =
+        let Facts { public_key, dns_names, ips, server_auth, generation, .. } =
             Facts::from_der(der).map_err(|why| fault("of the peer", why))?;
-        Ok(Self { key_hash: signing::hash(&public_key), dns_names, ips, server_auth })
+        Ok(Self { key_hash: signing::hash(&public_key), dns_names, ips, server_auth, generation })
     }
 }
 
@@ -297,6 +302,7 @@ struct Facts {
     dns_names: Vec<String>,
     ips: Vec<IpAddr>,
     server_auth: bool,
+    generation: Option<u64>,
 }
 
 impl Facts {
@@ -319,6 +325,7 @@ impl Facts {
             dns_names: Vec::new(),
             ips: Vec::new(),
             server_auth: false,
+            generation: generation::of_serial_number(cert.raw_serial()),
         };
         for extension in cert.extensions() {
             match extension.parsed_extension() {
@@ -399,8 +406,10 @@ fn ca_params(name: &str, now: SystemTime) -> CertificateParams {
         KeyUsagePurpose::KeyCertSign,
         KeyUsagePurpose::CrlSign,
     ];
-    params.not_before = OffsetDateTime::from(now - BACKDATE);
-    params.not_after = OffsetDateTime::from(now + CA_LIFETIME);
+    // A CA is not renewed, so it must be valid after a wrong clock is corrected in either direction.
+    let earliest = SystemTime::UNIX_EPOCH + Duration::from_secs(EARLIEST_SECONDS);
+    params.not_before = OffsetDateTime::from(earliest);
+    params.not_after = OffsetDateTime::from(now.max(earliest) + CA_LIFETIME);
     params
 }
 
@@ -534,6 +543,15 @@ mod tests {
                 }
             }
             assert!(renewals.contains(&renewed), "{renewed} renewals with {lifetime:?}");
+        }
+    }
+
+    #[test]
+    fn a_ca_that_was_created_with_a_wrong_clock_is_valid_after_the_correction() {
+        let now = SystemTime::now();
+        for wrong in [SystemTime::UNIX_EPOCH, now + LEAF_LIFETIME] {
+            let CertificateParams { not_before, not_after, .. } = ca_params("ca", wrong);
+            assert!((not_before..not_after).contains(&OffsetDateTime::from(now)), "{wrong:?}");
         }
     }
 

@@ -32,6 +32,8 @@ pub struct SigningRequest {
     pub emails: Vec<String>,
     pub uris: Vec<String>,
     pub ips: Vec<IpAddr>,
+    /// Set by the issuer. It is read back as [`Leaf::generation`](super::Leaf::generation).
+    pub generation: Option<u64>,
     /// The subject as it came.
     subject: Vec<u8>,
     params: CertificateSigningRequestParams,
@@ -63,6 +65,7 @@ impl SigningRequest {
             emails: Vec::new(),
             uris: Vec::new(),
             ips: Vec::new(),
+            generation: None,
             subject: subject.as_raw().to_vec(),
             params,
         };
@@ -106,6 +109,8 @@ impl Ca {
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         }
         params.extended_key_usages = usage.purposes();
+        params.serial_number =
+            asked.generation.map(|n| super::generation::serial_number(n, &asked.params.public_key));
         valid_for(&mut params, lifetime, SystemTime::now());
         let signed = params.signed_by(&asked.params.public_key, &self.issuer);
         let signed = signed.map_err(|e| fault(name, e))?;

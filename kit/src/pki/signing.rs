@@ -64,6 +64,8 @@ pub struct Asked {
     pub names: Request,
     /// Tells this key from all others.
     pub key_hash: String,
+    /// Set by the issuer. It is read back as [`Leaf::generation`](super::Leaf::generation).
+    pub generation: Option<u64>,
     params: CertificateSigningRequestParams,
 }
 
@@ -96,7 +98,7 @@ impl Asked {
             }
         }
         let key = rcgen::PublicKeyData::subject_public_key_info(&params.public_key);
-        Ok(Self { names, key_hash: hash(&key), params })
+        Ok(Self { names, key_hash: hash(&key), generation: None, params })
     }
 }
 
@@ -111,6 +113,8 @@ impl Ca {
     ) -> Result<String, PkiError> {
         let mut params = leaf(names)?;
         params.extended_key_usages = usage.purposes();
+        params.serial_number =
+            asked.generation.map(|n| super::generation::serial_number(n, &asked.params.public_key));
         super::valid_for(&mut params, lifetime, SystemTime::now());
         let signed = params.signed_by(&asked.params.public_key, &self.issuer);
         Ok(self.with_chain(&signed.map_err(|e| fault(&names.common_name, e))?.pem()))
