@@ -43,6 +43,7 @@ mod run;
 mod serviceaccount;
 mod serviceaccounttoken;
 mod statefulset;
+mod stored_time;
 #[cfg(test)]
 mod testing;
 mod timers;

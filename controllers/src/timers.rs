@@ -1,5 +1,6 @@
 //! Wake-ups for keys: at most one per key, and one sleeping task for all of them. Nothing
-//! wakes while nothing is due.
+//! wakes while nothing is due. A step of the wall clock wakes all keys, because their delays may
+//! have been computed from it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use skiff_client::Queue;
+use skiff_kit::clock::Steps;
 use skiff_kit::panics;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -75,13 +77,15 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
     }
 
     async fn follow(&self) {
+        let mut steps = Steps::subscribe();
         loop {
             let next = self.state().due.first_key_value().map(|((at, _), _)| *at);
             match next {
                 None => self.earlier.notified().await,
                 Some(at) => {
                     tokio::select! {
-                        () = tokio::time::sleep_until(at) => self.ring(),
+                        () = tokio::time::sleep_until(at) => self.ring(Instant::now()),
+                        () = steps.next() => self.ring(Instant::now() + LONGEST),
                         () = self.earlier.notified() => {}
                     }
                 }
@@ -89,8 +93,8 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
         }
     }
 
-    fn ring(&self) {
-        for key in self.due() {
+    fn ring(&self, until: Instant) {
+        for key in self.due(until) {
             let rung = panics::catch(|| {
                 panics::drill("timers", &key);
                 self.queue.add(key.clone());
@@ -102,12 +106,11 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
         }
     }
 
-    fn due(&self) -> Vec<K> {
-        let now = Instant::now();
+    fn due(&self, until: Instant) -> Vec<K> {
         let mut state = self.state();
         let mut due = Vec::new();
         while let Some(entry) = state.due.first_entry() {
-            if entry.key().0 > now {
+            if entry.key().0 > until {
                 break;
             }
             let key = entry.remove();

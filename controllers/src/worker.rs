@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 use skiff_client::Queue;
 use skiff_client::queue::Counts;
+use skiff_kit::clock::Steps;
 use skiff_kit::metrics::{self, Histogram, Page};
 use skiff_kit::panics::{self, Panicked};
 use tokio::task::JoinSet;
@@ -157,10 +158,13 @@ async fn work<R: Reconcile>(controller: &R, rechecks: &Timers<R::Key>, key: R::K
         panics::drill(name, &key);
         controller.reconcile(&key).await
     };
+    let steps = Steps::subscribe();
     let outcome = panics::caught(work).await;
     match judge(name, &key, outcome) {
         Next::Done { recheck } => {
-            rechecks.set(&key, recheck);
+            // A delay that was computed before a step of the clock may be wrong.
+            let is_outdated = steps.is_pending();
+            rechecks.set(&key, recheck.map(|wait| if is_outdated { Duration::ZERO } else { wait }));
             queue.forget(&key);
         }
         Next::Never => queue.forget(&key),

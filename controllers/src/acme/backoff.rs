@@ -10,6 +10,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use skiff_proto::Timestamp;
 
+use crate::stored_time::is_in_future;
+
 const FIRST_DELAY: Duration = Duration::from_secs(5 * 60);
 const MAX_DELAY: Duration = Duration::from_secs(8 * 3600);
 /// The longest of Let's Encrypt's limits is per week.
@@ -29,6 +31,18 @@ pub struct Record {
     pub retry_at: Timestamp,
     /// Empty during an order and after a success.
     pub error: String,
+}
+
+impl Record {
+    /// A delay that is longer than any that could have been set means that the clock was set back.
+    fn blocks(&self, now: SystemTime) -> bool {
+        let longest = match self.failures {
+            _ if !self.error.is_empty() => MAX_RETRY_AFTER,
+            0 => DELAY_AFTER_SUCCESS,
+            _ => MAX_DELAY,
+        };
+        self.retry_at.system_time() > now && !is_in_future(self.retry_at, now + longest)
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -70,7 +84,7 @@ impl Records {
     /// The record that delays an order for these hosts the longest.
     pub fn blocking(&self, hosts: &BTreeSet<String>, now: SystemTime) -> Option<&Record> {
         let records = hosts.iter().filter_map(|host| self.0.get(host));
-        records.filter(|record| record.retry_at.system_time() > now).max_by_key(|r| r.retry_at)
+        records.filter(|record| record.blocks(now)).max_by_key(|record| record.retry_at)
     }
 
     /// Counts an order as failed before it starts, so that a crash loop backs off too.
@@ -109,5 +123,19 @@ impl Records {
                 record.retry_at = Timestamp::seconds(now);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_from_before_the_clock_was_set_back_does_not_block() {
+        let (hosts, now) = (BTreeSet::from(["a.test".to_owned()]), SystemTime::UNIX_EPOCH);
+        let (mut records, ahead) = (Records::default(), now + RETENTION);
+        records.begin(&hosts, ahead);
+        assert!(records.blocking(&hosts, ahead).is_some());
+        assert!(records.blocking(&hosts, now).is_none());
     }
 }

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, DeleteOptions, Target};
+use skiff_kit::clock;
 use skiff_kit::panics;
 use skiff_proto::model::{Node, Pod, PodDisruptionBudget};
 use skiff_proto::resource::{
@@ -162,10 +163,10 @@ impl Autoscaler {
 
     /// Returns when to look again though nothing happens.
     async fn look(&mut self) -> Result<Option<Duration>> {
-        let (seen, now) = (self.see().await?, SystemTime::now());
+        let (seen, now) = (self.see().await?, clock::steady());
         let uids: HashSet<&str> = seen.objects.iter().map(|object| object.uid()).collect();
         self.memory.told.retain(|uid, _| uids.contains(uid.as_str()));
-        let leaving = self.empty(&seen, now).await?;
+        let leaving = self.empty(&seen, SystemTime::now()).await?;
         let grown = self.grow(&seen, now).await;
         if leaving || grown {
             self.memory.unneeded.clear();
@@ -337,7 +338,7 @@ impl Autoscaler {
         }
         self.memory.unneeded = unneeded;
         let Some(node) = first else { return Ok(false) };
-        let since = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().to_string();
+        let since = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().to_string();
         let taint = json!({"key": LEAVING, "value": since, "effect": "NoSchedule"});
         let edit = |value: &mut Value| match value["spec"]["taints"].as_array_mut() {
             Some(taints) => taints.push(taint),

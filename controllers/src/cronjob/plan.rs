@@ -11,9 +11,12 @@ use skiff_proto::{ObjectKey, ObjectReference, Schedule, TimeZone, Timestamp};
 
 use crate::conditions;
 use crate::ownership::controller_reference;
+use crate::stored_time::{is_in_future, unless_in_future};
 
 /// More missed times than that are told, since they are rather a clock gone wrong.
 const MANY_MISSED: usize = 100;
+/// How late a Job may start while the time of the last one is in the future.
+const LOOKBACK_SECONDS: i64 = 60;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 pub struct Observed<'a> {
@@ -65,15 +68,18 @@ pub fn plan(observed: Observed<'_>) -> Plan {
     }
     plan.status.active = running;
     let succeeded = jobs.iter().filter(|job| ended(job) == Some("Complete"));
-    let completed = succeeded.filter_map(|job| job.value.status.completion_time).max();
-    plan.status.last_successful_time = completed.max(old.last_successful_time);
+    // What ran before the clock was set back counts as older than everything else.
+    let order = |time: Option<Timestamp>| (unless_in_future(time, now), time);
+    let completed = succeeded.map(|job| job.value.status.completion_time);
+    plan.status.last_successful_time =
+        completed.chain([old.last_successful_time]).max_by_key(|time| order(*time)).flatten();
     for (how, limit) in [
         ("Complete", spec.successful_jobs_history_limit),
         ("Failed", spec.failed_jobs_history_limit),
     ] {
         let kept = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         let mut history: Vec<_> = jobs.iter().filter(|job| ended(job) == Some(how)).collect();
-        history.sort_by_key(|job| Reverse((job.value.status.start_time, job.object.name())));
+        history.sort_by_key(|job| Reverse((order(job.value.status.start_time), job.object.name())));
         plan.delete.extend(history.iter().skip(kept).map(|job| job.object.key()));
     }
     if !cron_job.object.is_terminating() && !spec.suspend {
@@ -111,7 +117,12 @@ fn schedule(observed: &Observed<'_>, plan: &mut Plan, now: SystemTime) {
     let last = cron_job.value.status.last_schedule_time.or(created);
     // What lies further back than the deadline is given up.
     let deadline = spec.starting_deadline_seconds.map(|deadline| seconds.saturating_sub(deadline));
-    let from = last.map_or(seconds, |last| last.unix()).max(deadline.unwrap_or(i64::MIN));
+    let from = match last {
+        Some(last) if is_in_future(last, now) => seconds - LOOKBACK_SECONDS,
+        Some(last) => last.unix(),
+        None => seconds,
+    };
+    let from = from.max(deadline.unwrap_or(i64::MIN));
     let Some(due) = schedule.latest(from, seconds, zone) else { return };
     let mut at = from;
     let mut missed = std::iter::from_fn(|| {
@@ -259,6 +270,31 @@ mod tests {
                 "spec": {"x": 1}
             }))
         );
+    }
+
+    #[test]
+    fn the_schedule_continues_after_the_clock_is_set_back() {
+        let hourly = cron_job(json!({}));
+        let between = look(&hourly, &[], "2024-04-29T08:30:00Z");
+        assert_eq!((created(&between), between.recheck), (None, Some(Duration::from_secs(1800))));
+        let due = look(&hourly, &[], "2024-04-29T09:00:01Z");
+        assert!(due.create.is_some());
+        assert_eq!(due.status.last_schedule_time, Timestamp::parse("2024-04-29T09:00:00Z"));
+        // A short step does not repeat the last run.
+        for now in ["2024-05-01T07:50:00Z", "2024-05-01T08:00:00Z"] {
+            assert_eq!(created(&look(&hourly, &[], now)), None, "{now}");
+        }
+    }
+
+    #[test]
+    fn jobs_from_before_the_clock_was_set_back_leave_the_history_first() {
+        let jobs = [
+            job("ahead", "Complete", "2024-05-01T08:00:00Z"),
+            job("recent", "Complete", "2024-04-29T09:00:00Z"),
+        ];
+        let plan = look(&cron_job(json!({})), &jobs, "2024-04-29T09:30:00Z");
+        assert_eq!(plan.delete, [ObjectKey::new("shop", "ahead")]);
+        assert_eq!(plan.status.last_successful_time, Timestamp::parse("2024-04-29T09:00:00Z"));
     }
 
     /// After an outage the last time missed is made up for, and no other.

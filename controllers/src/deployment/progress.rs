@@ -7,6 +7,7 @@ use skiff_proto::{Condition, Timestamp};
 
 use super::plan::Rollout;
 use crate::conditions;
+use crate::stored_time::corrected;
 
 const PROGRESSING: &str = "Progressing";
 const REPLICA_FAILURE: &str = "ReplicaFailure";
@@ -141,6 +142,11 @@ pub fn conclude(rollout: &mut Rollout<'_>) {
 }
 
 fn judge(rollout: &Rollout<'_>, status: &mut DeploymentStatus) {
+    // After the clock was set back, the deadline counts from now.
+    let is_running = |c: &&mut Condition| c.type_ == PROGRESSING && c.reason != AVAILABLE;
+    if let Some(running) = status.conditions.iter_mut().find(is_running) {
+        running.last_update_time = running.last_update_time.map(|at| corrected(at, rollout.now));
+    }
     let current = conditions::find(&status.conditions, PROGRESSING).cloned();
     let was_complete = status.replicas == status.updated_replicas
         && current.as_ref().is_some_and(|c| c.reason == AVAILABLE);

@@ -286,6 +286,19 @@ fn no_rollout_leaves_its_bounds() {
 }
 
 #[test]
+fn the_progress_deadline_starts_again_when_the_clock_is_set_back() {
+    let mut world = World::rolling(4, json!(1), json!(1));
+    world.broken = vec!["v2"];
+    world.set_image("v2");
+    world.settle();
+    world.seconds -= 100_000;
+    world.step();
+    world.seconds += 601;
+    world.step();
+    assert_eq!(world.condition("Progressing").reason, "ProgressDeadlineExceeded");
+}
+
+#[test]
 fn a_broken_image_never_takes_availability_below_the_floor() {
     for (replicas, surge, unavailable, floor) in [
         (4, json!(1), json!(1), 3),

@@ -39,9 +39,10 @@ pub fn observed(
     let mut recheck = None;
     for pod in pods.iter().filter(|pod| !pod.object.is_terminating()) {
         let Some(granted) = old.disrupted_pods.get(pod.object.name()) else { continue };
+        let granted = crate::stored_time::corrected(*granted, now);
         let left = DELETION_TIMEOUT.saturating_sub(granted.elapsed_at(now));
         if !left.is_zero() {
-            disrupted.insert(pod.object.name().to_owned(), *granted);
+            disrupted.insert(pod.object.name().to_owned(), granted);
             recheck = Some(recheck.map_or(left, |soonest: Duration| soonest.min(left)));
         }
     }
@@ -148,6 +149,9 @@ mod tests {
         assert_eq!((status.current_healthy, status.disruptions_allowed), (1, 0));
         assert_eq!(status.disrupted_pods.keys().collect::<Vec<_>>(), ["granted"]);
         assert_eq!(recheck, Some(Duration::from_secs(60)));
+        let set_back = now - Duration::from_secs(3600);
+        let restarted = observed(&budget, &pods, 3, set_back).0.disrupted_pods["granted"];
+        assert_eq!(restarted, Timestamp::seconds(set_back));
         let failed = failed(&budget, "no scale", now);
         assert_eq!((failed.disruptions_allowed, &*failed.conditions[0].reason), (0, "SyncFailed"));
     }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target};
+use skiff_kit::clock;
 use skiff_proto::model::{
     CrossVersionObjectReference, HorizontalPodAutoscaler, HorizontalPodAutoscalerBehavior,
     HorizontalPodAutoscalerStatus, MetricStatus, Pod, ScalingRules,
@@ -230,7 +231,7 @@ impl AutoscalerController {
         let got = "the HPA controller was able to get the target's current scale";
         report.able(true, "SucceededGetScale", got);
         let mut history = self.remembered().get(key).cloned().unwrap_or_default().history;
-        history.begin(scale.replicas, now);
+        history.begin(scale.replicas, clock::steady());
         let bounds = Bounds { least: spec.min_replicas.unwrap_or(1), most: spec.max_replicas };
         let current = scale.replicas;
         let (desired, why, metrics) = if current == 0 && bounds.least != 0 {
@@ -253,8 +254,13 @@ impl AutoscalerController {
                     return report.status;
                 }
             };
-            let settled =
-                history.settle(spec.behavior.as_ref(), bounds, current, wanted.replicas, now);
+            let settled = history.settle(
+                spec.behavior.as_ref(),
+                bounds,
+                current,
+                wanted.replicas,
+                clock::steady(),
+            );
             report.able(true, settled.able.0, settled.able.1);
             let (limited, (reason, message)) = settled.limited;
             report.limited(limited, reason, message);
@@ -266,7 +272,7 @@ impl AutoscalerController {
         };
         report.counts(current, desired, metrics);
         if desired != current && self.rescale(of, &scale, desired, &why, &mut report).await {
-            history.scaled(current, desired, now);
+            history.scaled(current, desired, clock::steady());
         }
         self.remembered().entry(key.clone()).or_default().history = history;
         report.status

@@ -6,12 +6,15 @@ use std::time::{Duration, SystemTime};
 
 use skiff_proto::Timestamp;
 
+use crate::stored_time::unless_in_future;
+
 const FIRST: Duration = Duration::from_secs(10);
 const LONGEST: Duration = Duration::from_secs(600);
 
 /// The time left after so many failures, of which the last was then.
 pub fn left(failures: u32, last: Option<Timestamp>, now: SystemTime) -> Duration {
-    let (Some(last), Some(doublings)) = (last, failures.checked_sub(1)) else {
+    let (Some(last), Some(doublings)) = (unless_in_future(last, now), failures.checked_sub(1))
+    else {
         return Duration::ZERO;
     };
     let wait = FIRST.saturating_mul(2u32.saturating_pow(doublings)).min(LONGEST);
@@ -24,9 +27,9 @@ pub fn of_job(
     failed: impl Iterator<Item = Option<Timestamp>>,
     now: SystemTime,
 ) -> Duration {
-    let success = succeeded.max().flatten();
+    let success = succeeded.filter_map(|at| unless_in_future(at, now)).max();
     let (mut failures, mut last) = (0, None);
-    for at in failed.filter(|at| *at > success) {
+    for at in failed.map(|at| unless_in_future(at, now)).filter(|at| *at > success) {
         failures += 1;
         last = last.max(at);
     }
@@ -49,6 +52,7 @@ mod tests {
             (1, 1000, 10),
             (1, 995, 5),
             (1, 900, 0),
+            (1, 90_000, 0),
             (3, 1000, 40),
             (7, 1000, 600),
             (u32::MAX, 1000, 600),
@@ -69,5 +73,7 @@ mod tests {
         check(&[], &[990, 1000], 20);
         check(&[995], &[990, 1000], 10);
         check(&[1000], &[990, 1000], 0);
+        // The clock was set back.
+        check(&[80_000], &[90_000, 1000], 10);
     }
 }

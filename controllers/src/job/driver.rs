@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
 use skiff_client::{DeleteOptions, Propagation, Queue, Target};
+use skiff_kit::clock::Stopwatch;
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, resource};
 
@@ -44,6 +45,8 @@ pub struct JobController {
     written: Written,
     /// By the Job's uid, pods whose finalizer we took off and that the cache shows with it still.
     untracked: Mutex<HashMap<String, HashSet<String>>>,
+    /// By the Job's uid, for those with a running deadline or TTL.
+    stopwatches: Mutex<HashMap<String, Stopwatch>>,
 }
 
 impl JobController {
@@ -58,6 +61,7 @@ impl JobController {
             queue,
             written: Written::default(),
             untracked: Mutex::default(),
+            stopwatches: Mutex::default(),
         });
         let this = controller.clone();
         controller.caches.jobs.subscribe(move |change| this.job_changed(change));
@@ -70,10 +74,26 @@ impl JobController {
         self.untracked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn stopwatches(&self) -> MutexGuard<'_, HashMap<String, Stopwatch>> {
+        self.stopwatches.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`Observed::timer_now`].
+    fn timer_now(&self, job: &Entry<Job>) -> Option<SystemTime> {
+        let mut stopwatches = self.stopwatches();
+        let known = stopwatches.remove(job.object.uid());
+        let start = plan::timer_start(&job.value)?.system_time();
+        let known = known.filter(|known| known.start == start);
+        let stopwatch = known.unwrap_or_else(|| Stopwatch::new(start));
+        stopwatches.insert(job.object.uid().to_owned(), stopwatch);
+        Some(start + stopwatch.elapsed())
+    }
+
     fn job_changed(&self, change: &Change<'_, JobView>) {
         if let (Some(old), None) = (change.old, change.new) {
             self.pods.forget(old.object.uid());
             self.untracked().remove(old.object.uid());
+            self.stopwatches().remove(old.object.uid());
             self.written.forget(change.key);
         }
         self.queue.add(change.key.clone());
@@ -226,6 +246,7 @@ impl Reconcile for JobController {
             untracked: &untracked,
             settled,
             now,
+            timer_now: self.timer_now(&job).unwrap_or(now),
         };
         let Plan { actions, recheck } = plan::plan(observed);
         let activation = Activation::of(actions.len()).recheck(recheck);

@@ -148,6 +148,7 @@ impl World {
             untracked: &self.untracked.clone(),
             settled: self.pods.expectations.settled("job", self.pods.begin),
             now: self.now().system_time(),
+            timer_now: self.now().system_time(),
         };
         let planned = plan(observed);
         let is_busy = !planned.actions.is_empty();

@@ -32,6 +32,8 @@ pub struct Observed<'a> {
     /// Whether the cache shows all that was made and removed before.
     pub settled: bool,
     pub now: SystemTime,
+    /// What `now` would be if the clock had not been set since [`timer_start`].
+    pub timer_now: SystemTime,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -59,10 +61,10 @@ pub struct Plan {
 }
 
 pub fn plan(observed: Observed<'_>) -> Plan {
-    let Observed { job, settled, now, .. } = observed;
+    let Observed { job, settled, now, timer_now, .. } = observed;
     let (spec, old) = (&job.value.spec, &job.value.status);
     if let Some(end) = finished_at(old) {
-        return after_the_end(job, end, now);
+        return after_the_end(job, end, timer_now);
     }
     if spec.managed_by.as_ref().is_some_and(|manager| manager != MANAGER) {
         return Plan::default();
@@ -75,7 +77,7 @@ pub fn plan(observed: Observed<'_>) -> Plan {
     let mut recheck = None;
     let mut verdict = Verdict::said(old);
     if verdict.is_none() && settled {
-        verdict = verdict::verdict(spec, old, &members, &tally, per_index.as_ref(), now);
+        verdict = verdict::verdict(spec, old, &members, &tally, per_index.as_ref(), timer_now);
     }
     if verdict.is_some() {
         actions.extend(heads.remove_all(&members));
@@ -116,7 +118,7 @@ pub fn plan(observed: Observed<'_>) -> Plan {
         tell_end(&mut status, verdict, settled && all_counted && heads.are_none(), now);
     } else {
         // At zero it is the next look that ends the Job, which an event brings.
-        let left = verdict::time_left(spec, &status, now).filter(|left| !left.is_zero());
+        let left = verdict::time_left(spec, &status, timer_now).filter(|left| !left.is_zero());
         recheck = [recheck, left].into_iter().flatten().min();
     }
     if status != *old {
@@ -214,6 +216,14 @@ fn tell_end(status: &mut JobStatus, verdict: &Verdict, is_done: bool, now: Syste
         if verdict.end == End::Success {
             status.completion_time = Some(Timestamp::seconds(now));
         }
+    }
+}
+
+/// The time from which the Job's deadline or TTL counts, if one is running.
+pub fn timer_start(job: &Job) -> Option<Timestamp> {
+    match finished_at(&job.status) {
+        Some(end) => job.spec.ttl_seconds_after_finished.and(Some(end)),
+        None => job.spec.active_deadline_seconds.and(job.status.start_time),
     }
 }
 

@@ -67,6 +67,7 @@ fn look(job: &Entry<Job>, pods: &[Value], settled: bool) -> Plan {
         untracked: &untracked,
         settled,
         now: noon(),
+        timer_now: noon(),
     })
 }
 
@@ -286,4 +287,26 @@ fn a_job_of_ten_million_is_made_in_bursts_and_stops_while_ten_thousand_wait() {
         job(spec, json!({"succeeded": 9_999_998, "completedIndexes": "0-6,8-9999998"}));
     let indexes: Vec<_> = created(&nearly_done, &[]).iter().map(|pod| pod.index).collect();
     assert_eq!(indexes, [Some(7), Some(9_999_999)]);
+}
+
+#[test]
+fn a_step_forward_ends_neither_the_deadline_nor_the_ttl() {
+    let complete =
+        json!({"type": "Complete", "status": "True", "lastTransitionTime": "2024-05-01T11:00:00Z"});
+    for job in [
+        job(json!({"activeDeadlineSeconds": 3700}), json!({})),
+        job(json!({"ttlSecondsAfterFinished": 3700}), json!({"conditions": [complete]})),
+    ] {
+        assert_eq!(super::plan::timer_start(&job.value), Timestamp::parse("2024-05-01T11:00:00Z"));
+        let planned = plan(Observed {
+            job: &job,
+            selector: &job.value.spec.selector.compile().expect("a selector"),
+            candidates: Vec::new(),
+            untracked: &HashSet::new(),
+            settled: true,
+            now: noon() + Duration::from_secs(48 * 3600),
+            timer_now: noon(),
+        });
+        assert_eq!(planned.recheck, Some(Duration::from_secs(100)));
+    }
 }

@@ -72,8 +72,9 @@ fn wanted(set: &Entry<ReplicaSet>) -> usize {
 fn pause(pods: &[Pod], wanted: usize, now: SystemTime) -> Option<Duration> {
     let failed =
         pods.iter().filter(|pod| pod.value.phase == Phase::Failed && !pod.object.is_terminating());
-    let ages = failed
-        .filter_map(|pod| Some(pod.object.index.metadata.creation_timestamp?.elapsed_at(now)));
+    let created = failed.map(|pod| pod.object.index.metadata.creation_timestamp);
+    let ages = created
+        .filter_map(|at| Some(crate::stored_time::unless_in_future(at, now)?.elapsed_at(now)));
     let ages: Vec<Duration> = ages.filter(|age| age.as_secs() < 3600).collect();
     let doublings = ages.len().checked_div(wanted)?.checked_sub(2)?;
     let pause = Duration::from_secs((1 << doublings.min(9)).min(300));

@@ -130,6 +130,7 @@ impl VerticalAutoscalerController {
         let pods: Vec<Pod> = pods.iter().filter_map(|object| object.parse().ok()).collect();
         if !pods.is_empty() {
             let metrics = self.metrics(of.object.namespace()).await?;
+            learnt.usage.values_mut().for_each(|usage| usage.follow_clock(now));
             learnt.add(&pods, &metrics);
         }
         let recommended = recommend(&of.value, &learnt.usage);
@@ -326,7 +327,7 @@ impl Reconcile for VerticalAutoscalerController {
         let mut learnt = self.remember(key, &autoscaler).await?;
         let looked = self.look(&autoscaler, &mut learnt).await;
         let now = SystemTime::now();
-        let due = |at: SystemTime| now.duration_since(at).is_ok_and(|since| since >= CHECKPOINT);
+        let due = |at: SystemTime| !now.duration_since(at).is_ok_and(|since| since < CHECKPOINT);
         let kept = if learnt.kept.is_none_or(due) {
             learnt.kept = Some(now);
             checkpoints::write(&self.writer, &autoscaler.object, &learnt.usage, now).await

@@ -90,6 +90,11 @@ impl Histogram {
         self.total = (self.total - weight).max(0.0);
     }
 
+    /// Treats all samples as taken this much earlier.
+    pub fn move_back(&mut self, step: Duration) {
+        self.reference = self.reference.map(|reference| reference - step);
+    }
+
     fn factor(&mut self, at: SystemTime) -> f64 {
         let reference = *self.reference.get_or_insert(at);
         let exponent = half_lives(reference, at);

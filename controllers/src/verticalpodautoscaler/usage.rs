@@ -17,6 +17,8 @@ const OOM_FACTOR: f64 = 1.2;
 const OOM_BYTES: f64 = 100.0 * 1024.0 * 1024.0;
 /// How checkpoints of this form are marked.
 const VERSION: &str = "v3";
+/// Samples that are further ahead than this were taken before the clock was set back.
+const MAX_AHEAD: Duration = Duration::from_secs(600);
 const MINUTES_A_DAY: f64 = 24.0 * 60.0;
 
 #[derive(Debug, Clone)]
@@ -45,6 +47,16 @@ impl Default for Usage {
 }
 
 impl Usage {
+    /// After the clock was set back, moves the history back too, or it would outweigh new samples.
+    pub fn follow_clock(&mut self, now: SystemTime) {
+        let ahead = self.last.and_then(|last| last.duration_since(now).ok());
+        let Some(step) = ahead.filter(|ahead| *ahead > MAX_AHEAD) else { return };
+        self.cpu.move_back(step);
+        self.memory.move_back(step);
+        let peaks = self.peaks.values_mut().flat_map(|peak| [&mut peak.at, &mut peak.window_end]);
+        peaks.chain(&mut self.first).chain(&mut self.last).for_each(|time| *time -= step);
+    }
+
     /// A sample weighs as much as the container asks for: what it did with more counts more.
     pub fn add_cpu(&mut self, cores: f64, requested: f64, at: SystemTime) {
         self.cpu.add(cores, requested.max(MIN_WEIGHT), at);
@@ -144,6 +156,17 @@ mod tests {
         assert!(usage.memory.percentile(0.5) < 1.1e9, "the next day has its own");
         usage.add_memory("a", 9e9, hour(29));
         assert!(usage.memory.percentile(1.0) < 4e9, "what comes late is left out");
+    }
+
+    #[test]
+    fn samples_count_after_the_clock_is_set_back() {
+        let mut usage = Usage::default();
+        usage.add_cpu(1.0, 1.0, hour(9000));
+        usage.add_memory("a", 1e9, hour(9000));
+        usage.follow_clock(hour(0));
+        usage.add_cpu(4.0, 1.0, hour(1));
+        usage.add_memory("a", 3e9, hour(1));
+        assert!(usage.cpu.percentile(0.9) >= 4.0 && usage.memory.percentile(0.9) >= 3e9);
     }
 
     #[test]
