@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,40 @@ pub struct ManifestDir {
 pub fn create(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Fails if the directory is missing, which is no reason to remove what its manifests created.
+pub fn require(path: &Path) -> io::Result<()> {
+    match fs::metadata(path) {
+        Err(why) if why.kind() == io::ErrorKind::NotFound => Err(io::Error::other(
+            "the directory is missing, so nothing is removed. Restore it or mount its disk, or \
+             create it empty to remove everything that it defined",
+        )),
+        other => other.map(drop),
+    }
+}
+
+/// Fails if the directory was a mount point and is now an ordinary, empty one. The file `marker`
+/// exists while it is a mount point.
+pub fn require_mounted(path: &Path, marker: &Path, files: &Files) -> io::Result<()> {
+    let is_mount_point = fs::metadata(path)?.dev() != fs::metadata(path.join(".."))?.dev();
+    let updated = match (marker.exists(), is_mount_point) {
+        (true, false) if files.is_empty() => {
+            return Err(io::Error::other(format!(
+                "its disk is not mounted, so nothing is removed. Mount it, or delete {} to remove \
+                 everything that it defined",
+                marker.display()
+            )));
+        }
+        (true, false) => fs::remove_file(marker),
+        (false, true) => fs::write(marker, ""),
+        _ => Ok(()),
+    };
+    // A full disk must not keep the manifests from being applied.
+    if let Err(why) = updated {
+        tracing::warn!("cannot update {}: {why}", marker.display());
+    }
+    Ok(())
 }
 
 impl ManifestDir {
@@ -288,6 +322,22 @@ mod tests {
         assert_eq!(listing(&mut dir).await, ["a.yaml: x", "b.yml: x", "sub/c.json: x"]);
         let mut dir = ManifestDir::new(root.path(), false).expect("inotify");
         assert_eq!(listing(&mut dir).await, ["a.yaml: x", "b.yml: x"]);
+    }
+
+    #[test]
+    fn a_missing_directory_or_disk_is_an_error() {
+        let root = tempfile::tempdir().expect("a directory");
+        let (dir, marker) = (root.path().join("manifests"), root.path().join("mounted"));
+        assert!(require(&dir).is_err_and(|why| why.to_string().contains("create it empty")));
+        create(&dir).expect("a directory");
+        require(&dir).expect("it exists");
+        require_mounted(&dir, &marker, &Files::new()).expect("it never was a mount point");
+        require_mounted(Path::new("/proc"), &marker, &Files::new()).expect("a mount point");
+        let why = require_mounted(&dir, &marker, &Files::new()).expect_err("not mounted");
+        assert!(why.to_string().contains(&*marker.to_string_lossy()), "{why}");
+        let moved = Files::from([("a.yaml".to_owned(), Ok(String::new()))]);
+        require_mounted(&dir, &marker, &moved).expect("the files were moved here");
+        assert!(!marker.exists());
     }
 
     #[tokio::test]

@@ -113,3 +113,17 @@ async fn a_directory_that_is_unreadable_at_startup_stops_no_pod() {
     assert_eq!(node.runtime.configs("old").len(), 1);
     assert_eq!(node.pod(NAME).expect("it stays")["metadata"]["uid"], mirror["metadata"]["uid"]);
 }
+
+#[tokio::test]
+async fn a_missing_directory_stops_no_pod_until_it_is_created_empty() {
+    let node = Node::start().await;
+    write(&node, &manifest("old"));
+    until_mirrored(&node, "old").await;
+    let dir = node.config.static_pod_dir();
+    std::fs::rename(&dir, dir.with_extension("moved")).expect("moves");
+    node.until_event("the directory is missing").await;
+    assert_eq!(node.runtime.running(), ["old#0"]);
+
+    std::fs::create_dir(&dir).expect("a directory");
+    node.until_gone(NAME).await;
+}

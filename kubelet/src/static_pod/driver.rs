@@ -20,6 +20,7 @@ use crate::pod::pods::Pods;
 
 const INVALID: &str = "InvalidStaticPod";
 const MIRROR_FAILED: &str = "FailedMirrorPod";
+const MOUNT_MARKER: &str = "pod-manifests-mounted";
 /// How long the pods wait at startup for their last status and for the Service variables.
 const API_WAIT: Duration = Duration::from_secs(3);
 const FIRST_RETRY: Duration = Duration::from_millis(500);
@@ -46,7 +47,7 @@ async fn follow_directory(ctx: &Context, pods: &Arc<Pods>) {
     let mut backoff = Backoff::new(FIRST_RETRY, LAST_FILE_RETRY);
     let (mut watched, mut manifests) = (None, Manifests::new());
     loop {
-        let files = read(path, &mut watched).await;
+        let files = read(ctx, &mut watched).await;
         let is_readable = files.is_ok();
         let errors = match files {
             Ok(files) => parse(ctx, files, &mut manifests),
@@ -76,13 +77,27 @@ async fn follow_directory(ctx: &Context, pods: &Arc<Pods>) {
     }
 }
 
-async fn read(path: &std::path::Path, watched: &mut Option<ManifestDir>) -> io::Result<Files> {
-    manifest_dir::create(path)?;
+async fn read(ctx: &Context, watched: &mut Option<ManifestDir>) -> io::Result<Files> {
+    let path = &ctx.config.static_pod_dir();
+    // Creating the directory again would stop the pods that it defined.
+    if pod_uids(ctx).iter().any(|uid| is_static_uid(uid)) {
+        manifest_dir::require(path)?;
+    } else {
+        manifest_dir::create(path)?;
+    }
     let dir = match watched {
         Some(dir) => dir,
         None => watched.insert(ManifestDir::new(path, false)?),
     };
-    dir.read().await
+    let files = dir.read().await?;
+    manifest_dir::require_mounted(path, &ctx.config.root_dir.join(MOUNT_MARKER), &files)?;
+    Ok(files)
+}
+
+/// The pods that have a directory on this node.
+fn pod_uids(ctx: &Context) -> Vec<String> {
+    let dirs = std::fs::read_dir(ctx.config.root_dir.join("pods")).into_iter().flatten().flatten();
+    dirs.map(|dir| dir.file_name().to_string_lossy().into_owned()).collect()
 }
 
 /// Updates `manifests` and returns the errors. A file with an error keeps its last valid pod.
@@ -111,9 +126,7 @@ fn parse(ctx: &Context, files: Files, manifests: &mut Manifests) -> Vec<(&'stati
 /// general sweep for orphans needs the API server, and their successors need their ports now.
 async fn remove_leftovers(ctx: &Context, manifests: &Manifests) {
     let keep = |uid: &str| !is_static_uid(uid) || manifests.values().any(|pod| pod.uid() == uid);
-    let dirs = std::fs::read_dir(ctx.config.root_dir.join("pods")).into_iter().flatten().flatten();
-    let uids: Vec<_> = dirs.map(|dir| dir.file_name()).collect();
-    if uids.iter().any(|uid| !keep(&uid.to_string_lossy())) {
+    if pod_uids(ctx).iter().any(|uid| !keep(uid)) {
         orphans::sweep(ctx, &keep).await;
     }
 }

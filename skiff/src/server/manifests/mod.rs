@@ -80,7 +80,11 @@ impl Applier {
         let inventory_path = config.data_dir.join("manifests-applied.json");
         let inventory = Inventory::load(&inventory_path).unwrap_or_else(|why| {
             let path = inventory_path.display();
-            tracing::warn!("cannot read {path}; manifests that are gone will not be pruned: {why}");
+            tracing::warn!(
+                "cannot read {path}: {why}. Starting a new list: objects whose manifests are already gone \
+                 are not pruned, so delete them yourself. They have an annotation under {}",
+                plan::OWNER_PREFIX
+            );
             None
         });
         let inventory = inventory.unwrap_or_else(|| Inventory::new(&config.node_name));
@@ -145,12 +149,17 @@ impl Applier {
         // would prune everything.
         if self.inventory.objects.is_empty() {
             manifest_dir::create(&self.path)?;
+        } else {
+            manifest_dir::require(&self.path)?;
         }
         let dir = match &mut self.dir {
             Some(dir) => dir,
             None => self.dir.insert(ManifestDir::new(&self.path, true)?),
         };
-        dir.read().await
+        let files = dir.read().await?;
+        let marker = self.path.with_file_name("manifests-mounted");
+        manifest_dir::require_mounted(&self.path, &marker, &files)?;
+        Ok(files)
     }
 
     fn save(&mut self) -> anyhow::Result<()> {
