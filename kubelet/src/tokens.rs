@@ -3,6 +3,7 @@
 //! the pods' own volumes, and nowhere else.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -15,6 +16,8 @@ use skiff_proto::{Status, Timestamp, resource};
 const DEFAULT_SECONDS: i64 = 3600;
 /// No event tells that the API answers again.
 const RETRY: Duration = Duration::from_secs(30);
+/// The API server accepts a token that was issued this far in its future.
+const LEEWAY: Duration = Duration::from_secs(60);
 
 /// What a source of a projected volume asks for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,8 +49,27 @@ pub fn wanted(pod: &Pod) -> BTreeSet<TokenRequest> {
 #[derive(Debug, Clone)]
 pub struct Held {
     pub token: String,
-    renew_at: SystemTime,
+    /// The token is renewed when the clock leaves this span at either end.
+    fresh: Range<SystemTime>,
     pub expires_at: SystemTime,
+}
+
+impl Held {
+    fn new(token: String, expires_at: SystemTime, wanted: &TokenRequest, now: SystemTime) -> Self {
+        let requested = Duration::from_secs(wanted.seconds.unsigned_abs());
+        let wait = match expires_at.duration_since(now) {
+            // The issuer's clock was ahead, and the token stops working when that is corrected.
+            Ok(life) if life > requested + LEEWAY => LEEWAY,
+            Ok(life) => life * 4 / 5,
+            // An agent without a server may get an expired token from its cache.
+            Err(_) => RETRY,
+        };
+        Self { token, fresh: now..now + wait, expires_at }
+    }
+
+    fn renew_at(&self, now: SystemTime) -> SystemTime {
+        if now < self.fresh.start { SystemTime::UNIX_EPOCH } else { self.fresh.end }
+    }
 }
 
 pub struct Tokens {
@@ -82,21 +104,24 @@ impl Tokens {
         pod: &Pod,
         all: BTreeSet<TokenRequest>,
     ) -> Result<BTreeMap<TokenRequest, Held>, Status> {
-        let mut tokens = BTreeMap::new();
+        let (mut tokens, mut failure) = (BTreeMap::new(), None);
         for wanted in all {
             let now = SystemTime::now();
             let known = self.get(pod, &wanted);
-            let due = known.as_ref().is_none_or(|held| now >= held.renew_at.min(held.expires_at));
+            let due =
+                known.as_ref().is_none_or(|held| now >= held.renew_at(now).min(held.expires_at));
             let held = match known {
                 Some(held) if !due => held,
                 known => match (self.request(pod, &wanted).await, known) {
                     (Ok(new), _) => new,
                     (Err(why), None) => return Err(why),
                     (Err(why), Some(old)) => {
-                        let old = Held { renew_at: now + RETRY, ..old };
+                        let old = Held { fresh: now..now + RETRY, ..old };
                         if now >= old.expires_at {
+                            // The pod's other tokens need their next retry, too.
                             self.keep(pod, wanted, old);
-                            return Err(why);
+                            failure = Some(why);
+                            continue;
                         }
                         tracing::warn!(
                             pod = pod.metadata.name,
@@ -109,7 +134,7 @@ impl Tokens {
             tokens.insert(wanted.clone(), held.clone());
             self.keep(pod, wanted, held);
         }
-        Ok(tokens)
+        failure.map_or(Ok(tokens), Err)
     }
 
     fn keep(&self, pod: &Pod, wanted: TokenRequest, held: Held) {
@@ -143,15 +168,12 @@ impl Tokens {
         let expires_at = expires_at.filter(|_| !token.is_empty()).ok_or_else(|| {
             Status::internal(format!("the API server returned no token for {account}"))
         })?;
-        let now = SystemTime::now();
-        // An agent without a server may get the ended token that it has kept: asking again at once would spin.
-        let life = expires_at.duration_since(now).unwrap_or(RETRY);
-        Ok(Held { token, renew_at: now + life * 4 / 5, expires_at })
+        Ok(Held::new(token, expires_at, wanted, SystemTime::now()))
     }
 
     /// When the first of a pod's tokens is due.
     pub fn renew_at(&self, uid: &str) -> Option<SystemTime> {
-        self.lock().get(uid)?.values().map(|held| held.renew_at).min()
+        self.lock().get(uid)?.values().map(|held| held.renew_at(SystemTime::now())).min()
     }
 
     /// The pod is gone.
@@ -181,5 +203,16 @@ mod tests {
         let wanted: Vec<(String, i64)> =
             wanted(&pod).into_iter().map(|w| (w.audience, w.seconds)).collect();
         assert_eq!(wanted, [(String::new(), 3607), ("vault".to_owned(), 3600)]);
+    }
+
+    #[test]
+    fn a_token_is_renewed_when_a_clock_is_wrong() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let wanted = TokenRequest { audience: String::new(), seconds: 1000 };
+        let held = |expiry| Held::new(String::new(), at(expiry), &wanted, at(5000));
+        assert_eq!(held(6000).renew_at(at(5500)), at(5800));
+        assert!(held(6000).renew_at(at(4000)) <= at(4000), "this clock was set back");
+        assert_eq!(held(90_000).renew_at(at(5000)), at(5060), "the issuer's clock is ahead");
+        assert_eq!(held(3000).renew_at(at(5000)), at(5030), "the issuer's clock is behind");
     }
 }

@@ -183,7 +183,10 @@ async fn remove_images(ctx: &Context, target_bytes: u64) -> Result<bool, Runtime
     let candidates = {
         let (mut usage, now) = (ctx.image_gc.usage(), SystemTime::now());
         usage.observe(&images, now);
-        usage.candidates(images, &ctx.config.image_gc, now, ctx.image_gc.started.elapsed())
+        // Like a restart, a step of the clock makes the times of use meaningless.
+        let since_step = skiff_kit::clock::since_last_step().unwrap_or(Duration::MAX);
+        let uptime = ctx.image_gc.started.elapsed().min(since_step);
+        usage.candidates(images, &ctx.config.image_gc, now, uptime)
     };
     let mut failure = None;
     for plan::Candidate { image, expired } in candidates {

@@ -151,7 +151,7 @@ impl Usage {
             }
             let uses = self.last_used.iter().filter(|(reference, _)| image.matches(reference));
             let last_used = uses.map(|(_, time)| *time).fold(image.updated_at, SystemTime::max);
-            let unused_for = now.duration_since(last_used).unwrap_or_default().min(uptime);
+            let unused_for = now.duration_since(last_used).unwrap_or(uptime).min(uptime);
             let expired = policy.max_age.is_some_and(|max_age| unused_for > max_age);
             found.push((last_used, Candidate { image, expired }));
         }
@@ -243,6 +243,7 @@ mod tests {
         assert!(!expired(8600, HOUR * 9));
         assert!(expired(8601, HOUR * 9));
         assert!(!expired(99_999, HOUR));
+        assert!(!expired(1000, HOUR) && expired(1000, HOUR * 2), "the clock was set back");
     }
 
     #[test]

@@ -175,7 +175,16 @@ pub fn should_start(
 
 /// When it may start: not before its back-off is over. A new image owes nothing to the old one, nor
 /// does a container that gets other amounts.
-pub fn not_before(containers: &[ContainerState], exit: &Exit, container: &Container) -> SystemTime {
+pub fn not_before(
+    containers: &[ContainerState],
+    exit: &Exit,
+    container: &Container,
+    now: SystemTime,
+) -> SystemTime {
+    // The clock was set back.
+    if exit.finished_at > now {
+        return now;
+    }
     let ended = containers.iter().find(|c| c.id == exit.id);
     let other = ended.is_some_and(|ended| {
         let image = ended.annotations.get(IMAGE_ANNOTATION);
@@ -398,7 +407,8 @@ impl Planner<'_> {
 
     fn start(&self, container: &Container) -> Option<Action> {
         let exit = self.exit(&container.name);
-        let backoff_ends = exit.as_ref().map(|e| not_before(self.input.containers, e, container));
+        let backoff_ends =
+            exit.as_ref().map(|e| not_before(self.input.containers, e, container, self.input.now));
         let retry = self.input.retries.get(&container.name).copied();
         let wait = backoff_ends.into_iter().chain(retry).max();
         if let Some(at) = wait.filter(|at| *at > self.input.now) {

@@ -345,6 +345,19 @@ fn a_deadline_is_waited_for_and_then_kept() {
 }
 
 #[test]
+fn a_restart_does_not_wait_for_a_clock_that_was_set_back() {
+    let mut ended = exited("a", 0, 1, 0, 40);
+    let container = &simple("Always").spec.containers[0];
+    let wait = |ended: &ContainerState| {
+        let exit = crate::pod::history::Exit::of(ended, "").expect("an exit");
+        crate::pod::plan::not_before(&[], &exit, container, at(NOW))
+    };
+    assert_eq!(wait(&ended), at(NOW + 40));
+    (ended.started_at, ended.finished_at) = (None, Some(at(NOW + 90_000)));
+    assert_eq!(wait(&ended), at(NOW));
+}
+
+#[test]
 fn a_finished_pod_stays_finished() {
     let mut look = Look::new(simple("Never"), vec![exited("a", 0, 0, 5, 0)]);
     look.pod.status.phase = "Succeeded".into();

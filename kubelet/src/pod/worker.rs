@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use skiff_kit::backoff::Backoff;
+use skiff_kit::clock::{Steps, Stopwatch};
 use skiff_proto::model::Pod;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -85,6 +86,8 @@ pub struct Memory {
     pub history: History,
     pub waiting: BTreeMap<String, Waiting>,
     pub retries: BTreeMap<String, SystemTime>,
+    /// The time since the pod's start, for `activeDeadlineSeconds`.
+    pub active: Option<Stopwatch>,
     /// Termination messages by container id.
     pub messages: BTreeMap<String, String>,
     pub pod_ips: Vec<IpAddr>,
@@ -157,6 +160,7 @@ impl Worker {
     async fn work(&self) {
         let mut updates = self.handle.desired.subscribe();
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+        let mut steps = Steps::subscribe();
         // Before any other wait: after a restart, garbage collection starts right away.
         let pod = updates.borrow().pod.clone();
         Box::pin(async move { self.protect_images(&pod).await }).await;
@@ -182,6 +186,7 @@ impl Worker {
                 () = self.handle.wake.notified() => {}
                 _ = updates.changed() => {}
                 () = sleep_until(wait) => {}
+                () = steps.next() => self.memory().retries.clear(),
             }
         }
     }
@@ -303,6 +308,9 @@ impl Worker {
         let results = self.prober.results();
         let out_of_range = self.is_out_of_range(observed);
         let mut memory = self.memory();
+        let begun = self.writer.last().start_time.map(|start| {
+            now - memory.active.get_or_insert_with(|| Stopwatch::new(start.system_time())).elapsed()
+        });
         let actions = plan::plan(&plan::Input {
             pod,
             sandboxes: &observed.sandboxes,
@@ -312,7 +320,7 @@ impl Worker {
             retries: &memory.retries,
             ended: memory.failed.is_some() || is_over(&self.writer),
             out_of_range,
-            begun: self.writer.last().start_time.map(|t| t.system_time()),
+            begun,
             now,
         });
         let deadline = Action::KillPod { why: plan::KillPod::DeadlineExceeded };
@@ -429,7 +437,7 @@ impl Worker {
                 container,
                 Some(&exit),
             );
-            let waits = plan::not_before(&observed.containers, &exit, container) > now;
+            let waits = plan::not_before(&observed.containers, &exit, container, now) > now;
             if !starts || !waits || memory.announced.get(name) == Some(&exit.attempt) {
                 continue;
             }

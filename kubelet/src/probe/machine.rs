@@ -47,7 +47,7 @@ impl Machine {
     /// finds, is asked somewhere within one period (`jitter` in 0..1), so that not all are
     /// asked at once.
     pub fn first_ask(&self, started_at: SystemTime, now: SystemTime, jitter: f64) -> SystemTime {
-        let due = started_at + self.initial_delay;
+        let due = started_at.min(now) + self.initial_delay;
         if due + self.period < now { now + self.period.mul_f64(jitter) } else { due.max(now) }
     }
 
@@ -137,5 +137,6 @@ mod tests {
         assert_eq!(probe.first_ask(start, start, 0.5), start + secs(5));
         assert_eq!(probe.first_ask(start, start + secs(7), 0.5), start + secs(7));
         assert_eq!(probe.first_ask(start, start + secs(900), 0.5), start + secs(905));
+        assert_eq!(probe.first_ask(start + secs(900), start, 0.5), start + secs(5), "set back");
     }
 }

@@ -139,6 +139,8 @@ fn condition(status: &PodStatus, input: &Input<'_>, type_: &str, verdict: Verdic
     let since = known
         .filter(|c| c.status == word)
         .and_then(|c| c.last_transition_time)
+        // After the clock was set back, `minReadySeconds` would otherwise wait for the old time.
+        .filter(|since| since.system_time() <= input.now)
         .unwrap_or_else(|| Timestamp::seconds(input.now));
     Condition {
         type_: type_.into(),

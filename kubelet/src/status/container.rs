@@ -177,7 +177,7 @@ fn restart_wait(input: &Input<'_>, container: &Container, exit: &Exit) -> Option
     if input.anew().forgives(input.containers, exit) {
         return Some(Waiting::new(RESTARTING_ALL, "all containers of the pod are restarted"));
     }
-    let until = plan::not_before(input.containers, exit, container);
+    let until = plan::not_before(input.containers, exit, container, input.now);
     if until > input.now {
         return Some(crash_loop(input, container, exit));
     }

@@ -370,6 +370,9 @@ fn transition_times_move_only_with_the_status() {
     };
     assert_eq!(since(&changed, "Ready"), Some(Timestamp::seconds(at(100))));
     assert_eq!(since(&changed, "Initialized"), since(&first, "Initialized"));
+    // The clock is set back.
+    (look.previous, look.now) = (changed, at(50));
+    assert_eq!(since(&look.status(), "Ready"), Some(Timestamp::seconds(at(50))));
 }
 
 #[test]
