@@ -54,6 +54,8 @@ impl Default for FlowLimits {
 pub struct Config {
     /// Where cluster IPs come from; a Service that says nothing of families has the first.
     pub service_cidr: Ranges,
+    /// The pod CIDR, which no ServiceCIDR may overlap.
+    pub cluster_cidr: Option<Ranges>,
     /// First and last node port.
     pub node_port_range: (u16, u16),
     /// Where other machines and pods reach this server; without it, `default/kubernetes` is not made.
@@ -104,6 +106,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             service_cidr: Cidr::v4([10, 43, 0, 0], 16).into(),
+            cluster_cidr: None,
             node_port_range: (30000, 32767),
             advertise: None,
             servers: None,

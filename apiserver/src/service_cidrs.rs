@@ -26,7 +26,7 @@ pub struct ServiceCidrs {
 /// What allocation needs of a ServiceCIDR object.
 #[derive(Debug)]
 pub struct Stored {
-    cidrs: Vec<Cidr>,
+    pub cidrs: Vec<Cidr>,
     pub is_terminating: bool,
 }
 

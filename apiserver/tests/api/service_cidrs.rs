@@ -39,6 +39,19 @@ fn reservation(ip: &str) -> Value {
 }
 
 #[tokio::test]
+async fn a_range_must_not_overlap_the_pod_cidr() {
+    let cluster_cidr = Some("10.42.0.0/16".parse().unwrap());
+    let server = Server::with(Config { cluster_cidr, ..Config::default() }).await;
+    for cidr in ["10.42.5.0/24", "10.40.0.0/14"] {
+        let object = json!({"apiVersion": API_VERSION, "kind": "ServiceCIDR",
+            "metadata": {"name": "more"}, "spec": {"cidrs": [cidr]}});
+        let rejected = server.create(&SERVICE_CIDRS, "", object).await.unwrap_err();
+        assert!(rejected.message.contains("overlaps the pod CIDR 10.42.0.0/16"), "{rejected}");
+    }
+    add_range(&server, "more", "10.44.0.0/16").await;
+}
+
+#[tokio::test]
 async fn an_added_range_is_used_once_the_first_is_full() {
     let server = Server::with(config("10.43.0.0/28")).await;
     for host in 1..14 {

@@ -14,6 +14,7 @@ mod reserved_ports;
 mod role_escalation;
 mod runtime_class;
 mod service_account;
+mod service_cidr;
 mod storage_class;
 mod vertical_autoscaler;
 
@@ -49,6 +50,7 @@ static PLUGINS: &[&dyn BuiltinPlugin] = &[
     &certificates::Certificates,
     &own_ports::OwnPorts,
     &ip_address::ServiceAddresses,
+    &service_cidr::PodCidrOverlap,
 ];
 
 pub(super) fn plugins(
