@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use skiff_kit::backoff::Backoff;
+use skiff_kit::clock;
 use skiff_kit::pki::{self, Ca, Identity, PkiError, Request, load_or_create_key};
 use skiff_kit::tls::{Live, TlsError, Trust};
 use skiff_store::PeerTls;
@@ -15,7 +16,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock;
 use crate::settings::ServerSettings;
 
 /// As upstream names the group that may do everything.
@@ -169,7 +169,7 @@ impl LiveCertificates {
                         let wait = backoff.next();
                         tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                         count_failure();
-                        tokio::time::sleep(wait).await;
+                        clock::sleep_or_step(wait).await;
                         due = true;
                     }
                 }
@@ -208,7 +208,8 @@ fn warn_of_clock(authority: &Ca) {
 }
 
 fn apiserver(config: &ServerSettings) -> Request {
-    let (dns_names, ips) = config.api_names.clone();
+    let (dns_names, mut ips) = config.api_names.clone();
+    ips.extend(crate::virtual_ip::load(&config.data_dir).map(|address| address.ip()));
     Request {
         common_name: skiff_proto::API_SERVER_NAME.into(),
         organization: None,

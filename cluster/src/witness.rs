@@ -14,7 +14,7 @@ use skiff_client::dial::Dialer;
 use skiff_client::grpc::Channel;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::signing::{Key, key_hash};
-use skiff_kit::pki::{Identity, Request, expires_at, renew_at, write_private};
+use skiff_kit::pki::{Identity, Request, expires_at, write_private};
 use skiff_kit::tls::{Live, Trust};
 use skiff_proto::Status;
 use skiff_proto::grpc::join::ServerRequest;
@@ -30,6 +30,10 @@ const SEAT: &str = "seat.json";
 const KEY: &str = "witness.key";
 const REJOIN: &str =
     "Start it with --token and a new token from `skiff token create --role witness`";
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}: to join again, start it with a token and an empty --data-dir")]
+pub struct Excluded(&'static str);
 
 pub struct WitnessSettings {
     pub data_dir: PathBuf,
@@ -148,11 +152,10 @@ impl Witness {
     /// Renews the certificates, and returns when this witness must stop.
     pub async fn run(self, store: &Store) -> anyhow::Error {
         let dir = self.data_dir.join("tls");
-        let rejoin = "to join again, start it with a token and an empty --data-dir";
         tokio::select! {
             Err(error) = keep_fresh(&self.servers, &dir, self.seat, &self.key, &self.shown) => error,
-            () = store.removed() => anyhow!("this witness has been removed from the cluster: {rejoin}"),
-            () = superseded(store) => anyhow!("a restore or a recovery has replaced this witness's cluster: {rejoin}"),
+            () = store.removed() => Excluded("this witness has been removed from the cluster").into(),
+            () = superseded(store) => Excluded("a restore or a recovery has replaced this witness's cluster").into(),
         }
     }
 }
@@ -292,9 +295,8 @@ async fn keep_fresh(
     let api = skiff_client::grpc::channel(dialer);
     let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
     loop {
-        let due = renew_at(seat.file("client.crt")?)?.min(renew_at(seat.file("peer.crt")?)?);
         tokio::select! {
-            () = renew::due(due) => {}
+            () = renew::due(seat.file("client.crt")?) => {}
             _ = others_trusted(&api, seat.file("ca.crt")?) => {}
         }
         match renewed(&api, &seat, key).await {
@@ -310,7 +312,7 @@ async fn keep_fresh(
                 seat.check_expiry().map_err(|expired| anyhow!("{expired}. {REJOIN}"))?;
                 let wait = backoff.next();
                 tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
-                tokio::time::sleep(wait).await;
+                skiff_kit::clock::sleep_or_step(wait).await;
             }
         }
     }

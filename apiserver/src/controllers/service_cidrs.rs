@@ -138,6 +138,10 @@ fn plan(objects: &[Value], in_use: &[IpAddr], now: SystemTime) -> Vec<Action> {
                 let blocked = with_condition(object, ready("False", "Terminating", why));
                 return Some(blocked.map_or(Action::WaitForServices, Action::UpdateStatus));
             }
+            // The clock was set back.
+            Some(deleted) if deleted.system_time() > now + 6 * DELETION_GRACE => {
+                finalizers.retain(|finalizer| finalizer != FINALIZER);
+            }
             Some(deleted) => match DELETION_GRACE.saturating_sub(deleted.elapsed_at(now)) {
                 Duration::ZERO => finalizers.retain(|finalizer| finalizer != FINALIZER),
                 left => return Some(Action::Wait(left)),

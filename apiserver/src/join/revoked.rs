@@ -1,6 +1,10 @@
 //! Certificates that count no longer although they have not ended: all that a user had until a certain time. One key a
 //! user in the store, so that all servers know. The Node of a machine that joined takes the machine's with it, in the
 //! transaction that deletes it.
+//!
+//! A certificate that the API server signs has a generation: the time of its user's last revocation. Each revocation
+//! has a later time than the one before, so these certificates are judged correctly whatever the clocks showed. Other
+//! certificates are judged by their time of issue.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,6 +28,8 @@ use super::token::refused;
 use crate::storage::{KeyWrite, error};
 
 const PREFIX: &str = "/skiff/revoked/";
+/// How long issuing waits for this server's clock to pass a revocation.
+const MAX_WAIT_SECONDS: i64 = 60;
 
 /// Until when the certificates of whom do not count, in seconds since 1970.
 type List = HashMap<String, i64>;
@@ -54,7 +60,10 @@ impl Shown {
     }
 
     fn is_revoked(&self, list: &List) -> bool {
-        list.get(&self.user).is_some_and(|until| self.made <= *until)
+        list.get(&self.user).is_some_and(|until| match self.leaf.generation {
+            Some(generation) => generation < until.unsigned_abs(),
+            None => self.made <= *until,
+        })
     }
 }
 
@@ -81,6 +90,10 @@ impl Revoked {
                 "the certificate of node {node} is revoked: to join again, start that machine with a token (skiff \
                  token create)"
             ),
+            None if is_ahead(&list, user, seconds(SystemTime::now())) => format!(
+                "the certificates of {user} were revoked while the clock was ahead: use another user name, or a \
+                 CertificateSigningRequest"
+            ),
             None => {
                 format!(
                     "the certificate of {user} is revoked: create a new one with `skiff kubeconfig`"
@@ -98,15 +111,15 @@ impl Revoked {
         }
     }
 
-    /// Whether a certificate that is made now would count: not within the second of its revocation, and by this
-    /// server's clock, which may be behind that of the one that revoked.
-    pub fn may_issue(&self, user: &str) -> bool {
-        self.list.borrow().get(user).is_none_or(|until| *until < seconds(SystemTime::now()))
+    /// The generation of a certificate that is signed now. `None` means that it is too early: servers of earlier
+    /// releases would reject a certificate from the second of the revocation.
+    pub fn generation(&self, user: &str) -> Option<u64> {
+        generation(&self.list.borrow(), user, seconds(SystemTime::now()))
     }
 
     /// All that the user has now.
     pub async fn revoke(&self, user: &str) -> Result<(), Status> {
-        let (key, value) = record(user);
+        let (key, value) = self.record(user);
         let put = PutRequest {
             key,
             value,
@@ -118,23 +131,39 @@ impl Revoked {
         let put = TxnRequest { success: vec![Op::Put(put)], ..TxnRequest::default() };
         self.kv.txn(put).await.map(drop).map_err(error::status)
     }
-}
 
-/// What is to be written together with the deletion of a Node.
-pub fn with_deletion(object: &Value) -> Option<KeyWrite> {
-    let metadata = &object["metadata"];
-    // Only machines that joined have certificates that the cluster made for their Node.
-    let joined = metadata["annotations"].get(MACHINE_KEY).is_some();
-    if !joined {
-        return None;
+    /// What is to be written together with the deletion of a Node.
+    pub fn with_deletion(&self, node: &Value) -> Option<KeyWrite> {
+        let (key, value) = self.record(&user_of_joined(node)?);
+        Some(KeyWrite::Put(key, value))
     }
-    let (key, value) = record(&format!("system:node:{}", metadata["name"].as_str()?));
-    Some(KeyWrite::Put(key, value))
+
+    fn record(&self, user: &str) -> (Bytes, Bytes) {
+        let now = SystemTime::now();
+        let time = Timestamp::from_unix(next_revocation(&self.list.borrow(), user, seconds(now)));
+        let time = time.unwrap_or_else(|| Timestamp::seconds(now));
+        (Bytes::from(format!("{PREFIX}{user}")), Bytes::from(time.to_string()))
+    }
 }
 
-fn record(user: &str) -> (Bytes, Bytes) {
-    let now = Timestamp::seconds(SystemTime::now()).to_string();
-    (Bytes::from(format!("{PREFIX}{user}")), Bytes::from(now))
+/// Only machines that joined have certificates that the cluster made for their Node.
+fn user_of_joined(node: &Value) -> Option<String> {
+    let metadata = &node["metadata"];
+    metadata["annotations"].get(MACHINE_KEY)?;
+    Some(format!("system:node:{}", metadata["name"].as_str()?))
+}
+
+fn is_ahead(list: &List, user: &str, now: i64) -> bool {
+    list.get(user).is_some_and(|until| *until > now + MAX_WAIT_SECONDS)
+}
+
+fn generation(list: &List, user: &str, now: i64) -> Option<u64> {
+    let Some(until) = list.get(user) else { return Some(0) };
+    (*until < now || is_ahead(list, user, now)).then(|| until.unsigned_abs())
+}
+
+fn next_revocation(list: &List, user: &str, now: i64) -> i64 {
+    list.get(user).filter(|until| **until > now).map_or(now, |until| until + 1)
 }
 
 async fn keep(kv: Arc<dyn Kv>, tell: watch::Sender<Arc<List>>) {
@@ -173,8 +202,16 @@ async fn read(kv: &dyn Kv) -> Result<List, KvError> {
     let found = kv.range(RangeRequest::new(KeyRange::Prefix(PREFIX.into()))).await?;
     let entry = |kv: &skiff_store::kv::KeyValue| {
         let user = std::str::from_utf8(&kv.key).ok()?.strip_prefix(PREFIX)?;
-        let until = Timestamp::parse(std::str::from_utf8(&kv.value).ok()?)?;
-        Some((user.to_owned(), seconds(until.system_time())))
+        let until = std::str::from_utf8(&kv.value).ok().and_then(Timestamp::parse);
+        if until.is_none() {
+            tracing::error!(
+                user,
+                "the time of a revocation cannot be read, so all of the user's certificates are \
+                 rejected: run `skiff cert revoke` for the user again"
+            );
+        }
+        let until = until.map_or_else(SystemTime::now, |until| until.system_time());
+        Some((user.to_owned(), seconds(until)))
     };
     Ok(found.kvs.iter().filter_map(entry).collect())
 }
@@ -202,8 +239,21 @@ mod tests {
     fn a_machine_that_joined_goes_with_its_node() {
         let joined =
             serde_json::json!({"metadata": {"name": "n2", "annotations": {MACHINE_KEY: "k"}}});
-        let Some(KeyWrite::Put(key, _)) = with_deletion(&joined) else { panic!("written") };
-        assert_eq!(key, "/skiff/revoked/system:node:n2");
-        assert_eq!(with_deletion(&serde_json::json!({"metadata": {"name": "n1"}})), None);
+        assert_eq!(user_of_joined(&joined).as_deref(), Some("system:node:n2"));
+        assert_eq!(user_of_joined(&serde_json::json!({"metadata": {"name": "n1"}})), None);
+    }
+
+    #[test]
+    fn a_revocation_covers_exactly_the_earlier_certificates_whatever_the_clock_showed() {
+        let (mut list, mut issued) = (List::new(), Vec::new());
+        for now in [900_000, 1000, 2000, 950_000, 500] {
+            let leaf = Leaf { generation: generation(&list, "alice", now), ..Leaf::default() };
+            assert!(leaf.generation.is_some(), "at {now}");
+            let shown = Shown { user: "alice".into(), made: now, not_after: UNIX_EPOCH, leaf };
+            assert!(!shown.is_revoked(&list), "at {now}");
+            issued.push(shown);
+            list.insert("alice".into(), next_revocation(&list, "alice", now - 100));
+            assert!(issued.iter().all(|shown| shown.is_revoked(&list)), "at {now}");
+        }
     }
 }

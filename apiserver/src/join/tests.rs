@@ -17,6 +17,7 @@ async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
         ca: watch::channel(Arc::new(ca)).1,
         lifetime: Duration::from_secs(3600),
         reserved: Default::default(),
+        virtual_ip: watch::channel(Default::default()).1,
         servers: None,
         authorities: None,
         settings: BTreeMap::from([("cluster-cidr".into(), "10.42.0.0/16".into())]),
@@ -143,6 +144,7 @@ async fn a_revoked_machine_keeps_its_place_for_another_key() {
     handler.revoke_all(Some(&User::server()), "system:node:n1").await.expect("revokes");
     let der = CertificateDer::from_pem_slice(joined.client_pem.as_bytes()).expect("PEM");
     let shown = revoked::Shown::read(&der).expect("reads");
+    assert_eq!(shown.leaf.generation, Some(0));
     while handler.revoked.check(&shown).is_ok() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

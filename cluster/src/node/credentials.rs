@@ -24,7 +24,7 @@ pub struct Credentials {
     data_dir: PathBuf,
     pub ca_pem: String,
     key_pem: String,
-    client_pem: String,
+    pub(super) client_pem: String,
     serving_pem: String,
     pub settings: BTreeMap<String, String>,
 }
@@ -184,11 +184,6 @@ impl Credentials {
     /// By which the cluster knows this machine.
     pub fn key_hash(&self) -> anyhow::Result<String> {
         Ok(key_hash(&self.client_pem)?)
-    }
-
-    /// The earlier end of two thirds of a life.
-    pub fn renew_at(&self) -> anyhow::Result<SystemTime> {
-        Ok(pki::renew_at(&self.client_pem)?.min(pki::renew_at(&self.serving_pem)?))
     }
 
     pub fn has_expired(&self) -> anyhow::Result<bool> {

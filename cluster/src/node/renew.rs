@@ -2,7 +2,7 @@
 //! authority: the node asks for them as itself.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -12,7 +12,8 @@ use serde_json::json;
 use skiff_client::grpc::Channel;
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_kit::backoff::Backoff;
-use skiff_kit::pki::{certificates, signing::key_hash};
+use skiff_kit::clock;
+use skiff_kit::pki::{self, certificates, signing::key_hash};
 use skiff_kit::tls::{Live, TlsError, Trust, live};
 use skiff_proto::grpc::join::TrustedRequest;
 use skiff_proto::grpc::join::join_client::JoinClient;
@@ -22,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
 use crate::certificates::RotateSignal;
-use crate::clock;
 
 /// To a machine whose clock is far ahead every certificate looks old. It asks no more often than this.
 const LEAST_BETWEEN_RENEWALS: Duration = Duration::from_secs(20);
@@ -57,13 +57,13 @@ pub async fn forever(
     shutdown: CancellationToken,
 ) {
     let work = async {
-        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
+        let mut backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
         // While two authorities are trusted the cluster waits to hear that this node has certificates of the new one.
         let mut due = certificates(&member.ca_pem).count() > 1;
         let mut asked = RotateSignal::listen();
         loop {
             tokio::select! {
-                () = self::due(member.renew_at().unwrap_or_else(|_| SystemTime::now())), if !due => {}
+                () = self::due(&member.client_pem), if !due => {}
                 () = asked.received(), if !due => {}
                 _ = others_trusted(&server.channel, &member.ca_pem), if !due => {}
                 else => {}
@@ -78,7 +78,7 @@ pub async fn forever(
                     let wait = backoff.next();
                     tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
                     count_failure();
-                    tokio::time::sleep(wait).await;
+                    clock::sleep_or_step(wait).await;
                     due = true;
                 }
             }
@@ -87,9 +87,13 @@ pub async fn forever(
     shutdown.run_until_cancelled(work).await;
 }
 
-/// Returns when a certificate that another machine has issued is to be renewed.
-pub async fn due(renew_at: SystemTime) {
-    tokio::join!(clock::until(renew_at), tokio::time::sleep(LEAST_BETWEEN_RENEWALS));
+/// Returns when a certificate that another machine has issued is to be renewed: it is old, or it is
+/// not valid yet because a clock was ahead.
+pub async fn due(cert_pem: &str) {
+    tokio::time::sleep(LEAST_BETWEEN_RENEWALS).await;
+    if let Ok(fresh) = pki::fresh_during(cert_pem) {
+        clock::until_outside(fresh).await;
+    }
 }
 
 /// Returns whom the cluster believes when these are not the same authorities any more.

@@ -43,7 +43,8 @@ struct Issued {
     /// By this one.
     ca: Arc<Ca>,
     identity: Arc<Live>,
-    renew_at: SystemTime,
+    /// From the start of its validity until it is renewed.
+    fresh: std::ops::Range<SystemTime>,
 }
 
 impl fmt::Debug for Authority {
@@ -67,7 +68,7 @@ impl Authority {
         let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
         let ca = self.ca.borrow().clone();
         let good = |known: &&Issued| {
-            SystemTime::now() < known.renew_at && known.ca.cert_pem == ca.cert_pem
+            known.fresh.contains(&SystemTime::now()) && known.ca.cert_pem == ca.cert_pem
         };
         if let Some(known) = issued.get(host).filter(good) {
             return Some(known.identity.clone());
@@ -95,8 +96,8 @@ impl Authority {
             request.dns_names.push(host.to_owned());
         }
         let identity = ca.issue(&request, ca.leaf_lifetime)?;
-        let renew_at = pki::renew_at(&identity.cert_pem)?;
-        Ok(Issued { ca, identity: Live::new(&identity)?, renew_at })
+        let fresh = pki::fresh_during(&identity.cert_pem)?;
+        Ok(Issued { ca, identity: Live::new(&identity)?, fresh })
     }
 
     fn forget(&self, host: &str) {

@@ -82,7 +82,7 @@ impl Signer {
             check(signer, &asked, &usages, &reserved)?;
             Ok(asked)
         });
-        let asked = match signed {
+        let mut asked = match signed {
             Ok(asked) => asked,
             Err(why) => {
                 let now = now();
@@ -93,7 +93,8 @@ impl Signer {
                 return Ok(());
             }
         };
-        if !self.revoked.may_issue(&asked.common_name) {
+        asked.generation = self.revoked.generation(&asked.common_name);
+        if asked.generation.is_none() {
             let why = format!("certificates of {} were revoked just now", asked.common_name);
             return Err(Status::unavailable(why));
         }

@@ -22,7 +22,7 @@ use skiff_proto::{Resource, Status, Timestamp};
 use super::allocation::Allocator;
 use super::allocation::service::Addresses;
 use crate::config::Config;
-use crate::join::revoked::{self, Revoked};
+use crate::join::revoked::Revoked;
 use crate::service_cidrs::ServiceCidrs;
 use crate::storage::{KeyWrite, Storage};
 
@@ -97,11 +97,11 @@ impl KindHooks {
         service_cidrs: Arc<ServiceCidrs>,
         revoked: Arc<Revoked>,
     ) -> Self {
-        let signer = certificates::Signer { join: config.join.clone(), revoked };
+        let signer = certificates::Signer { join: config.join.clone(), revoked: revoked.clone() };
         Self(vec![
             (PODS, Box::new(pod::Pods)),
             (SERVICES, Box::new(Services(Addresses::new(config, service_cidrs)))),
-            (NODES, Box::new(Nodes)),
+            (NODES, Box::new(Nodes(revoked))),
             (NAMESPACES, Box::new(namespace::Namespaces)),
             (PERSISTENT_VOLUMES, Box::new(persistent_volume::PersistentVolumes)),
             (CERTIFICATE_SIGNING_REQUESTS, Box::new(signer)),
@@ -130,12 +130,12 @@ impl Hooks for Services {
     }
 }
 
-struct Nodes;
+struct Nodes(Arc<Revoked>);
 
 impl Hooks for Nodes {
     /// Revokes the node's certificates.
     fn write_on_removal(&self, node: &Value) -> Option<KeyWrite> {
-        revoked::with_deletion(node)
+        self.0.with_deletion(node)
     }
 }
 

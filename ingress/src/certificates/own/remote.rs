@@ -55,7 +55,8 @@ struct Certificate {
     identity: Arc<Live>,
     /// The cluster's CA bundle at the time of the request.
     ca_pem: String,
-    renew_at: SystemTime,
+    /// From the start of its validity until it is renewed.
+    fresh: std::ops::Range<SystemTime>,
     expires_at: SystemTime,
 }
 
@@ -117,8 +118,8 @@ impl Remote {
         let mut hosts = self.hosts();
         let state = hosts.entry(host.to_owned()).or_insert_with(Host::new);
         let usable = state.unexpired().filter(|certificate| certificate.ca_pem == ca_pem);
-        let renew_at = usable.map(|certificate| certificate.renew_at);
-        if renew_at.is_none_or(|renew_at| renew_at <= SystemTime::now()) && state.retry_at <= now {
+        let is_fresh = usable.map(|certificate| certificate.fresh.contains(&SystemTime::now()));
+        if is_fresh != Some(true) && state.retry_at <= now {
             let (running, done) = watch::channel(());
             (state.request, state.retry_at) = (Some((now, done)), now + REQUEST_TIMEOUT);
             let (this, host) = (self.clone(), host.to_owned());
@@ -128,7 +129,7 @@ impl Remote {
                 drop(running);
             });
         }
-        state.request.clone().filter(|_| renew_at.is_none())
+        state.request.clone().filter(|_| is_fresh.is_none())
     }
 
     async fn request(&self, host: &str, ca_pem: String) -> Result<Certificate, RequestError> {
@@ -138,7 +139,7 @@ impl Remote {
         let cert_pem = (self.signer)(host.to_owned(), csr).await?;
         Ok(Certificate {
             ca_pem,
-            renew_at: pki::renew_at(&cert_pem)?,
+            fresh: pki::fresh_during(&cert_pem)?,
             expires_at: pki::expires_at(&cert_pem)?,
             identity: Live::new(&Identity { cert_pem, key_pem: key.serialize_pem() })?,
         })
@@ -256,7 +257,7 @@ mod tests {
         // A renewal delays no client, and the old certificate is used until it expires.
         sleep(Duration::from_secs(120)).await;
         agent.set_server(Server::Hangs);
-        agent.change_certificate(|certificate| certificate.renew_at = SystemTime::UNIX_EPOCH);
+        agent.change_certificate(|certificate| certificate.fresh.end = SystemTime::UNIX_EPOCH);
         agent.handshake(HOST, zero, 3).await;
         sleep(REQUEST_TIMEOUT).await;
         assert!(agent.remote.issues_for(HOST));
