@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use skiff_client::grpc::{channel, dialer};
 use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::grpc::join::join_client::JoinClient;
-use skiff_proto::grpc::join::{CheckWritesRequest, Server, ServersRequest};
+use skiff_proto::grpc::join::{CheckWritesRequest, ClusterRequest, Server, ServersRequest};
 use skiff_proto::model::Node;
 use skiff_proto::{Status, resource};
 
@@ -35,6 +35,28 @@ pub async fn nodes(api: &dyn Api) -> Result<Vec<Node>, Status> {
     let options = ListOptions { resource_version: "0".into(), ..ListOptions::default() };
     let nodes = api.list(&Target::all(&resource::NODES, ""), &options).await?;
     Ok(nodes.items.iter().filter_map(|node| node.parse().ok()).collect())
+}
+
+/// The nodes that have not renewed their Lease since the cluster was restored or recovered. Their
+/// status is still the old one.
+pub async fn silent_since_restore(global: &Global, api: &dyn Api) -> anyhow::Result<Vec<String>> {
+    let (server, _) = connect::server(global)?;
+    let cluster =
+        JoinClient::new(channel(dialer(&server)?)).cluster(ClusterRequest::default()).await;
+    // Revisions continue from the epoch, unless the restore was told otherwise.
+    let epoch = cluster.map_err(Status::from)?.into_inner().epoch.unwrap_or_default().number;
+    if epoch == 0 {
+        return Ok(Vec::new());
+    }
+    let is_older = |version: &str| version.parse().is_ok_and(|revision: u64| revision < epoch);
+    let leases = api
+        .list(&Target::all(&resource::LEASES, "kube-node-lease"), &ListOptions::default())
+        .await?;
+    let silent = leases
+        .items
+        .iter()
+        .filter(|lease| is_older(lease.resource_version()) && !is_older(&leases.resource_version));
+    Ok(silent.map(|lease| lease.name().to_owned()).collect())
 }
 
 /// Each machine and its version, as far as this user may know.

@@ -267,6 +267,12 @@ pub trait Api: Send + Sync + 'static {
     async fn list(&self, target: &Target, options: &ListOptions) -> Result<List>;
     async fn watch(&self, target: &Target, options: &WatchOptions) -> Result<WatchStream>;
 
+    /// A number that changes whenever earlier resourceVersions may have lost their meaning, as when
+    /// the server may have been reverted to a VM snapshot. Watchers then list again.
+    fn history_id(&self) -> u64 {
+        0
+    }
+
     /// `json` is the object; with a subresource (`binding`, `eviction`) its own body.
     async fn create(&self, target: &Target, json: Bytes, options: &WriteOptions)
     -> Result<Written>;

@@ -26,6 +26,8 @@ pub struct Watcher {
     target: Target,
     selection: ListOptions,
     resource_version: Option<String>,
+    /// The API's `history_id` at the last list.
+    history_id: u64,
     stream: Option<WatchStream>,
     backoff: Backoff,
     is_optional: bool,
@@ -38,7 +40,17 @@ impl Watcher {
     pub fn new(api: Arc<dyn Api>, target: Target, selection: ListOptions) -> Self {
         let backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(10));
         let (resource_version, stream, is_optional, is_missing) = Default::default();
-        Self { api, target, selection, resource_version, stream, backoff, is_optional, is_missing }
+        Self {
+            api,
+            target,
+            selection,
+            resource_version,
+            history_id: 0,
+            stream,
+            backoff,
+            is_optional,
+            is_missing,
+        }
     }
 
     /// If `is_optional`, the collection is empty while the server does not serve its resource.
@@ -85,6 +97,7 @@ impl Watcher {
             panics::drill("watch", &self.target.resource);
             let list = self.api.list(&self.target, &self.selection).await?;
             self.resource_version = Some(list.resource_version);
+            self.history_id = self.api.history_id();
             return Ok(Some(Step::Listed(list.items)));
         };
         let stream = match &mut self.stream {
@@ -97,7 +110,12 @@ impl Watcher {
                     allow_bookmarks: true,
                     ..WatchOptions::default()
                 };
-                self.stream.insert(self.api.watch(&self.target, &options).await?)
+                let stream = self.api.watch(&self.target, &options).await?;
+                if self.api.history_id() != self.history_id {
+                    self.list_again();
+                    return Ok(None);
+                }
+                self.stream.insert(stream)
             }
         };
         let Some(event) = stream.next().await.transpose()? else {

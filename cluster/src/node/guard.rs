@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -68,6 +69,7 @@ pub struct Guard {
     /// Where the epoch is saved. Without it, the epoch is kept until the process ends.
     data_dir: Option<PathBuf>,
     known: Mutex<Option<Epoch>>,
+    connections: Arc<AtomicU64>,
 }
 
 impl Guard {
@@ -83,7 +85,11 @@ impl Guard {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(source) => return Err(DamagedEpoch { path, source }),
         };
-        Ok(Arc::new(Self { data_dir: Some(data_dir.to_owned()), known: Mutex::new(known) }))
+        Ok(Arc::new(Self {
+            data_dir: Some(data_dir.to_owned()),
+            known: Mutex::new(known),
+            ..Self::default()
+        }))
     }
 
     /// A channel whose connections go only to servers of the current cluster.
@@ -91,8 +97,17 @@ impl Guard {
         let guard = self.clone();
         channel_over(move || {
             let (guard, dialer) = (guard.clone(), dialer.clone());
-            async move { guard.dial(&dialer).await }
+            async move {
+                let link = guard.dial(&dialer).await?;
+                guard.connections.fetch_add(1, Ordering::Relaxed);
+                Ok(link)
+            }
         })
+    }
+
+    /// Counts the connections that `channel` has made.
+    pub fn connections(&self) -> Arc<AtomicU64> {
+        self.connections.clone()
     }
 
     /// Checks a server on one connection, and returns a second connection to it.

@@ -8,6 +8,7 @@ mod shelf;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -85,13 +86,24 @@ pub fn discard_pods(data_dir: &Path) {
 pub struct OfflineCache {
     api: Arc<dyn Api>,
     shelf: Arc<Shelf>,
+    connections: Arc<AtomicU64>,
 }
 
 impl OfflineCache {
     pub fn new(api: Arc<dyn Api>, data_dir: &Path) -> Arc<Self> {
+        Self::with_connections(api, data_dir, Arc::default())
+    }
+
+    /// `connections` counts those of `api`. Each new one makes watchers list again: a server that was
+    /// reverted to a copy of its disk has the same epoch, and uses resourceVersions a second time.
+    pub fn with_connections(
+        api: Arc<dyn Api>,
+        data_dir: &Path,
+        connections: Arc<AtomicU64>,
+    ) -> Arc<Self> {
         let shelf = Shelf::new(data_dir.join(DIRECTORY), Cipher::new(data_dir));
         shelf.encrypt_old_files();
-        Arc::new(Self { api, shelf: Arc::new(shelf) })
+        Arc::new(Self { api, shelf: Arc::new(shelf), connections })
     }
 
     /// Writes what changes until `shutdown`, and then what is left.
@@ -132,6 +144,10 @@ fn of_token(target: &Target, request: &[u8]) -> Option<String> {
 impl Api for OfflineCache {
     async fn version(&self) -> Result<VersionInfo> {
         self.api.version().await
+    }
+
+    fn history_id(&self) -> u64 {
+        self.connections.load(Ordering::Relaxed)
     }
 
     async fn discover(&self) -> Result<Vec<ResourceInfo>> {
@@ -268,6 +284,7 @@ impl Api for OfflineCache {
 mod tests {
     use serde_json::json;
     use skiff_client::testing::FakeApi;
+    use skiff_client::watcher::{Step, Watcher};
     use skiff_proto::{FieldSelector, Status};
 
     use super::*;
@@ -335,6 +352,21 @@ mod tests {
         assert_eq!(list().await.expect("succeeds"), online);
         std::fs::remove_dir_all(dir.path().join("encryption")).expect("succeeds");
         assert!(list().await.expect_err("fails").is_unavailable());
+    }
+
+    #[tokio::test]
+    async fn a_watch_does_not_resume_on_a_new_connection() {
+        let (dir, api) = (tempfile::tempdir().expect("a directory"), FakeApi::new());
+        let connections = Arc::new(AtomicU64::new(1));
+        let cache = OfflineCache::with_connections(api.clone(), dir.path(), connections.clone());
+        let mut watcher =
+            Watcher::new(cache, Target::all(&resource::PODS, ""), ListOptions::default());
+        assert!(matches!(watcher.next().await, Step::Listed(_)));
+        api.put(&resource::PODS, pod("a"));
+        connections.store(2, Ordering::Relaxed);
+        assert!(matches!(watcher.next().await, Step::Listed(pods) if pods.len() == 1));
+        api.put(&resource::PODS, pod("b"));
+        assert!(matches!(watcher.next().await, Step::Event(_)));
     }
 
     #[tokio::test]

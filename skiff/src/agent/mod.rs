@@ -121,7 +121,12 @@ async fn run_as(
     let channel = guard.channel(dialer.clone());
     dialer.learn(&servers::read(&config.data_dir));
     let (links, calls) = mpsc::channel(WAITING_CALLS);
-    let callers = tunnels::Servers { given: args.servers(), learned: dialer.learned(), tls, guard };
+    let callers = tunnels::Servers {
+        given: args.servers(),
+        learned: dialer.learned(),
+        tls,
+        guard: guard.clone(),
+    };
     let signer = ingress::signer(channel.clone());
     let node = NodeIdentity {
         trust: trust.clone(),
@@ -134,7 +139,7 @@ async fn run_as(
     let (api, data_dir) = (GrpcApi::on(channel.clone()), config.data_dir.clone());
     let mut holder = Holder::new(api.clone(), &data_dir, &config.node_name, config.node_ip)?;
     holder.acquire().await?;
-    let kept = OfflineCache::new(api.clone(), &config.data_dir);
+    let kept = OfflineCache::with_connections(api.clone(), &config.data_dir, guard.connections());
     let shared = Shared::remote(kept.clone(), Default::default()).with_calls(calls);
     let shared = shared.with_address(Tracker::new(args.server.clone()));
     let wiring = Wiring { config: config.clone(), node: Arc::new(node), shared: Arc::new(shared) };
