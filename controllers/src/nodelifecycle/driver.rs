@@ -260,10 +260,10 @@ impl NodeLifecycleController {
         for action in actions {
             match action {
                 Action::SetConditions(conditions) => {
-                    let grace = self.grace_of(latest.name());
-                    tracing::warn!(node = latest.name(), ?grace, "node stopped sending heartbeats");
                     let edit = |value: &mut Value| merge_conditions(value, &conditions);
                     latest = self.writer.update_status(&resource::NODES, &latest, edit).await?;
+                    let grace = self.grace_of(latest.name());
+                    tracing::warn!(node = latest.name(), ?grace, "node stopped sending heartbeats");
                     let message = format!("Node {} status is now: NodeNotReady", latest.name());
                     self.recorder.normal(&reference(&latest), "NodeNotReady", message);
                 }
