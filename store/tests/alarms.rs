@@ -176,6 +176,7 @@ async fn full_disks_are_told_of_and_refuse_only_what_cannot_be_kept() {
     disks[second].empty();
     disks[third].empty();
     wait_alarms(&members, &[own(first)]).await;
+    eventually("another leader", async || leader(&members).await != first).await;
     for member in &members {
         put(&member.store, "k1", "2").await;
     }

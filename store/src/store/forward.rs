@@ -131,8 +131,7 @@ impl Inner {
     /// As the leader: appends commands as one entry, and waits until it is applied.
     pub async fn write_here(&self, proposal: Proposal, deadline: Instant) -> Forwarded<Applied> {
         if let Err(error) = self.check_room(&proposal) {
-            // Boxed, to keep the future of every other write small.
-            if matches!(error, KvError::NoSpace { .. }) && Box::pin(self.hand_over()).await {
+            if matches!(error, KvError::NoSpace { .. }) && self.expects_successor() {
                 return Forwarded::NotLeader;
             }
             return Forwarded::Failed(error);

@@ -4,6 +4,7 @@
 //! it only delays its own campaigns: it may have the only complete log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -21,35 +22,51 @@ impl Inner {
         Duration::from_millis(self.config.election_timeout_ms)
     }
 
-    /// Returns false if this member leads and no other can take over.
-    pub(super) async fn hand_over(&self) -> bool {
-        let _one_at_a_time = self.handing_over.lock().await;
+    /// True if a write that finds no space here should be sent to the next leader. It does not wait
+    /// for the transfer: a follower gives up on a forwarded write when the leader changes.
+    pub(super) fn expects_successor(&self) -> bool {
         if !self.raft.is_leader() {
             return true;
         }
-        let Some(successor) = self.successor().await else { return false };
+        let expects = self.is_full()
+            && !self.no_successor.load(Ordering::Relaxed)
+            && !self.candidates().is_empty();
+        if expects {
+            self.health_changed.notify_one();
+        }
+        expects
+    }
+
+    async fn hand_over(&self) {
+        let successor = self.successor().await;
+        self.no_successor.store(successor.is_none(), Ordering::Relaxed);
+        let Some(successor) = successor else { return };
         tracing::warn!(
             to = successor.node.name,
             "transferring leadership, because this member's disk is full or stalled, or its data differs"
         );
-        if self.raft.trigger().transfer_leader(successor.id).await.is_err() {
-            return false;
+        if self.raft.trigger().transfer_leader(successor.id).await.is_ok() {
+            let moved = self.leadership.moved(self.identity.member_id);
+            let _ = timeout(self.election_timeout(), moved).await;
         }
-        let _ =
-            timeout(self.election_timeout(), self.leadership.moved(self.identity.member_id)).await;
-        true
     }
 
-    /// Of the voters that can lead, the one with the newest log.
-    async fn successor(&self) -> Option<Member> {
+    /// The other voters that have data and have not reported a full disk.
+    fn candidates(&self) -> Vec<Member> {
         let mut voters = self.members();
-        // A witness has no client URLs. Older releases report a full disk only with an alarm.
+        // A witness has no client URLs.
         voters.retain(|member| {
             member.id != self.identity.member_id
                 && !member.is_learner
                 && !member.node.client_urls.is_empty()
                 && !self.has_space_alarm(member.id)
         });
+        voters
+    }
+
+    /// Of the candidates that can lead, the one with the newest log.
+    async fn successor(&self) -> Option<Member> {
+        let voters = self.candidates();
         let limit = Duration::from_millis(self.config.leader_lease_ms());
         let (_, own_index) = self.log_end();
         let can_lead = |said: &Said| {
@@ -79,6 +96,8 @@ pub(super) async fn run(inner: Arc<Inner>) {
         inner.defer_elections(is_unfit && others_may_win);
         if is_unfit && current == Some(me) {
             inner.hand_over().await;
+        } else {
+            inner.no_successor.store(false, Ordering::Relaxed);
         }
         tokio::select! {
             biased;

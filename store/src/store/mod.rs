@@ -28,7 +28,7 @@ mod witness;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 
 use openraft::Raft;
@@ -143,8 +143,8 @@ pub(crate) struct Inner {
     agreement: Mutex<Agreement>,
     /// Notified when this member may have become unable to lead.
     health_changed: tokio::sync::Notify,
-    /// Held during a leadership transfer.
-    handing_over: tokio::sync::Mutex<()>,
+    /// The last attempt to hand over leadership found no member that could take it.
+    no_successor: AtomicBool,
 }
 
 skiff_proto::thread_safe!(Inner {
@@ -168,7 +168,7 @@ skiff_proto::thread_safe!(Inner {
     voting,
     agreement,
     health_changed,
-    handing_over
+    no_successor
 });
 
 impl Inner {

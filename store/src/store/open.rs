@@ -129,7 +129,7 @@ impl Store {
                 epoch_proof: Default::default(),
                 agreement: Mutex::default(),
                 health_changed: Default::default(),
-                handing_over: Default::default(),
+                no_successor: Default::default(),
             };
             bootstrap(&inner).await?;
             leadership::refresh(&inner);

@@ -169,8 +169,9 @@ fn a_leader_with_a_full_disk_hands_over(seed: u64) {
     cluster.run_for(1_500);
     let full = until_led(&mut cluster, None);
     cluster.inflict(Fault::FullDisk { member: full, ms: 60_000 });
-    for at in 0..3 {
-        let at = (full + at) % 3;
+    // The seed decides which member gets the first write.
+    for offset in 0..3 {
+        let at = (full + seed as At + offset) % 3;
         assert!(write(&mut cluster, at, "a/1", &format!("through {at}")).is_some());
     }
     let successor = until_led(&mut cluster, Some(full));
