@@ -90,6 +90,9 @@ impl Credentials {
         let (key_pem, _) = read(dir, KEY, |_| Key::load_or_create(&dir.join(KEY)))?;
         let (client_pem, _) = read(dir, CLIENT, key_hash)?;
         let identity = Identity { cert_pem: client_pem.clone(), key_pem: key_pem.clone() };
+        // After a removal, a rejected join leaves a new key beside the old certificate.
+        skiff_kit::tls::Live::new(&identity)
+            .map_err(|error| Damage { path: dir.join(CLIENT), reason: error.to_string() })?;
         let settings = read(dir, SETTINGS, |text| serde_json::from_str(text));
         Ok(match (read(dir, SERVING, key_hash), settings) {
             (Ok((serving_pem, _)), Ok((_, settings))) => Stored::Complete(Box::new(Self {
@@ -250,9 +253,12 @@ mod tests {
     fn working_credentials_are_kept_and_each_damaged_file_is_named() {
         let dir = tempfile::tempdir().expect("a folder");
         let ca = pki::Ca::load_or_create(dir.path(), "cluster-ca").expect("an authority");
+        let node = Request { common_name: "system:node:n1".into(), ..Request::default() };
+        let identity = ca.issue(&node, 48 * HOUR).expect("issues");
+        let key = dir.path().join("agent").join(KEY);
+        pki::write_private(&key, identity.key_pem.as_bytes()).expect("writes");
         let answer = || {
-            let node = Request { common_name: "system:node:n1".into(), ..Request::default() };
-            let pem = ca.issue(&node, 48 * HOUR).expect("issues").cert_pem;
+            let pem = identity.cert_pem.clone();
             NodeResponse {
                 ca_pem: ca.cert_pem.clone(),
                 client_pem: pem.clone(),
@@ -288,5 +294,9 @@ mod tests {
             }
             std::fs::write(&path, whole).expect("writes");
         }
+
+        Credentials::forget(dir.path()).expect("forgets");
+        Key::load_or_create(&key).expect("the key of a join that is rejected");
+        assert!(matches!(Credentials::load(dir.path()), Stored::Damaged(_)), "a token must work");
     }
 }
