@@ -9,6 +9,7 @@
 #   install.sh --bench                      and the programs that the benchmarks measure skiff beside
 #   install.sh --server [FLAGS]             and `skiff server FLAGS` as a service that comes back with the host
 #   install.sh --agent --server URL ...     the same for `skiff agent`; a token may be in $SKIFF_TOKEN instead
+#   install.sh --store --witness ...        the same for a witness, `skiff store --witness`
 #   install.sh --uninstall [--data]         takes the service away; with --data also what it has kept
 #
 # The program is $SKIFF_BINARY, or the one built here, or the one beside this script. A further call with other flags
@@ -22,6 +23,7 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 program=/usr/local/bin/skiff
 unit=/etc/systemd/system/skiff.service
+drop=$unit.d
 conf=/etc/skiff
 
 fail() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
@@ -180,12 +182,21 @@ start() { # ROLE SECONDS
         echo "skiff $1 is running. See: systemctl status skiff, journalctl -u skiff"
     else
         journalctl --unit skiff.service --lines 20 --no-pager --output cat >&2 || true
-        fail "skiff $1 failed or was not ready within $2 s; its log is above. The service keeps trying to start."
+        fail "skiff $1 failed or was not ready within $2 s; its log is above. See also: systemctl status skiff"
+    fi
+}
+
+drop_in() { # FILE yes|no
+    if [ "$2" = yes ]; then
+        put "$drop/$1" 644 <"$here/systemd/$1"
+    elif [ -e "$drop/$1" ]; then
+        rm -f "$drop/$1"
+        changed=yes
     fi
 }
 
 service() { # ROLE FLAGS
-    local role=$1 token=${SKIFF_TOKEN:-} args=() file drop=/etc/systemd/system/skiff.service.d alone=no
+    local role=$1 token=${SKIFF_TOKEN:-} args=() file alone=no
     local package=${SKIFF_PACKAGE:-} wait=${SKIFF_WAIT:-300} proxies binary=
     shift
     while [ $# -gt 0 ]; do
@@ -217,12 +228,12 @@ service() { # ROLE FLAGS
         binary=$(binary)
         check_binary "$binary"
         check_flags "$(realpath "$binary")" "$role" "${args[@]}"
-        [ ! -e "$conf/config.yaml" ] || [[ " ${args[*]} " == *" --config "* ]] ||
+        [ ! -e "$conf/config.yaml" ] || [ "$role" = store ] || [[ " ${args[*]} " == *" --config "* ]] ||
             echo "install.sh: warning: the service ignores $conf/config.yaml unless you pass --config $conf/config.yaml" >&2
     elif [ -n "${SKIFF_BINARY:-}" ] || [ -e "$here/skiff" ]; then
         fail "skiff is installed as a package: upgrade it with a .deb file, or first run: sudo apt-get remove skiff"
     fi
-    runtime_packages
+    [ "$role" = store ] || runtime_packages
     mkdir -p "$conf" "$drop"
     if [ -n "$package" ]; then
         install_package "$package"
@@ -246,12 +257,9 @@ service() { # ROLE FLAGS
     fi
     [ ! -e "$conf/token" ] || [[ " ${args[*]} " == *" --token-file $conf/token "* ]] || args+=(--token-file "$conf/token")
     put "$conf/service.env" 644 <<<"SKIFF_ARGS=$role ${args[*]}"
-    if [ "$alone" = yes ]; then
-        put "$drop/control-plane.conf" 644 <"$here/systemd/control-plane.conf"
-    elif [ -e "$drop/control-plane.conf" ]; then
-        rm -f "$drop/control-plane.conf"
-        changed=yes
-    fi
+    drop_in control-plane.conf "$alone"
+    [[ " ${args[*]} " == *" --api-virtual-ip"[\ =]* ]] || alone=no
+    drop_in virtual-ip.conf "$alone"
     modprobe -a overlay br_netfilter 2>/dev/null || true
     systemctl daemon-reload
     systemctl enable --quiet skiff.service
@@ -279,12 +287,16 @@ uninstall() {
         esac
     done
     systemctl disable --quiet --now skiff.service 2>/dev/null || true
-    if [ -x "$program" ]; then
+    if grep -qs '^SKIFF_ARGS=store ' "$conf/service.env"; then
+        # A witness has no containers or network setup.
+        [ "${#data[@]}" -eq 0 ] || ! grep -qE -- '--data-dir[ =]/var/lib/skiff-witness( |$)' "$conf/service.env" ||
+            rm -rf /var/lib/skiff-witness
+    elif [ -x "$program" ]; then
         "$program" cleanup "${data[@]}" "${flags[@]}" || fail "cleanup failed; fix the errors above and run this command again"
     elif [ "${#data[@]}" -gt 0 ] && [ -e /var/lib/skiff ]; then
         fail "skiff is not installed, so nothing was deleted: remove /var/lib/skiff and $conf yourself"
     fi
-    rm -rf "$unit" /etc/systemd/system/skiff.service.d /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
+    rm -rf "$unit" "$drop" /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
     # With the data it knows the cluster without a token.
     [ "${#data[@]}" -eq 0 ] || rm -f "$conf/token" "$conf/proxy.env"
     rmdir "$conf" 2>/dev/null || true
@@ -293,7 +305,7 @@ uninstall() {
 }
 
 case "${1:-}" in
-    --server | --agent) role=${1#--}; shift; service "$role" "$@"; exit ;;
+    --server | --agent | --store) role=${1#--}; shift; service "$role" "$@"; exit ;;
     --uninstall) uninstall "${2:-}"; exit ;;
 esac
 [ $# -gt 0 ] || { runtime_packages; exit; }
@@ -306,7 +318,7 @@ for arg in "$@"; do
         --demo) wanted+=("${build[@]}" "${page[@]}" busybox-static curl python3) ;;
         --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
         --test) wanted+=("${build[@]}" "${test[@]}") programs+=(etcd) ;;
-        --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" wrk) programs+=(qemu kubectl kube-apiserver) ;;
+        --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" lz4 wrk) programs+=(qemu kubectl kube-apiserver) ;;
         *) echo "install.sh: unknown argument $arg; see the usage at the top of this file" >&2; exit 2 ;;
     esac
 done

@@ -25,6 +25,9 @@
 # More names for the API server's certificate.
 #tls-san: [cluster.example.com]
 
+# One address for the API, which moves between the servers.
+#api-virtual-ip: 192.0.2.100
+
 # The address ranges of pods and Services. Set them before the first start.
 #cluster-cidr: 10.42.0.0/16
 #service-cidr: 10.43.0.0/16
@@ -32,7 +35,7 @@
 # Addresses for LoadBalancer Services. The default is the nodes' own addresses.
 #load-balancer-pool: [192.0.2.240-192.0.2.250]
 
-# Back up the cluster periodically.
+# When to save snapshots of the cluster. The default is twice a day.
 #snapshot-schedule: "@daily"
 
 # Encrypt Secrets at rest.

@@ -8,10 +8,18 @@ use std::pin::Pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use skiff_cluster::node::holder::Duplicate;
+use skiff_cluster::startup::plan::Stop;
+use skiff_cluster::virtual_ip::InUse;
+use skiff_cluster::witness::Excluded;
+
 /// Does what the process is for, in a small way; an error is an answer, too.
 pub type Alive = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+
+/// `EX_CONFIG`, which the unit lists in `RestartPreventExitStatus`.
+const DO_NOT_RESTART: u8 = 78;
 
 struct Manager {
     socket: SocketAddr,
@@ -61,6 +69,22 @@ pub fn tell(state: &str) {
     }
 }
 
+/// Shows the error in `systemctl status`, and returns the exit code. Without a service manager, that is always 1.
+pub fn report_failure(error: &anyhow::Error) -> u8 {
+    tell(&format!("STATUS={}", format!("{error:#}").replace('\n', " ")));
+    if MANAGER.get().is_some() && needs_administrator(error) { DO_NOT_RESTART } else { 1 }
+}
+
+/// True if another start cannot succeed, or must not: a clone would take over when its original reboots.
+fn needs_administrator(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        // It ends when the other servers are upgraded.
+        Some(Stop::VersionSkew(_)) => false,
+        Some(_) => true,
+        None => error.is::<Duplicate>() || error.is::<Excluded>() || error.is::<InUse>(),
+    }
+}
+
 /// Whether the host's service manager is about to end everything, and not this process alone. Its own socket answers
 /// that until the end.
 pub async fn host_goes_down() -> bool {
@@ -92,5 +116,18 @@ pub async fn keep_telling(alive: Alive) {
                  does not recover"
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_that_may_pass_are_retried() {
+        let of_store = |stop: Stop| anyhow::Error::from(stop).context("store");
+        assert!(needs_administrator(&of_store(Stop::Superseded { epoch: 1 })));
+        assert!(!needs_administrator(&of_store(Stop::VersionSkew(String::new()))));
+        assert!(!needs_administrator(&anyhow::anyhow!("the port is in use")));
     }
 }

@@ -143,6 +143,19 @@ fn the_package_installs_upgrades_and_purges() {
     );
     assert!(check.contains("unknown key tls-sans: did you mean tls-san?"), "{check}");
 
+    // An error that needs the administrator is shown, and not retried.
+    let status = server.sh(
+        "systemctl stop skiff && mv /var/lib/skiff/store /var/store && ! systemctl start skiff && \
+         systemctl show -p ActiveState -p StatusText skiff",
+    );
+    assert!(status.contains("=failed") && status.contains("store is missing"), "{status}");
+    server.sh(
+        "mv -T /var/store /var/lib/skiff/store && \
+         sed -i '/^SKIFF_ARGS=/s/$/ --force-new-cluster/' /etc/skiff/service.env && systemctl restart skiff && \
+         grep -q force-new-cluster /proc/$(systemctl show -P MainPID skiff)/cmdline && \
+         sed -i 's/ --force-new-cluster//' /etc/skiff/service.env",
+    );
+
     let token = server.sh("skiff token create");
     let join = format!(
         "SKIFF_PACKAGE=$(ls /opt/skiff_1.0_*.deb) /opt/deploy/install.sh --agent \

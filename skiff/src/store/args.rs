@@ -58,6 +58,9 @@ pub struct StoreArgs {
     /// Join token from `skiff token create --role witness`, needed only for the first start
     #[arg(long, requires = "server")]
     pub token: Option<String>,
+    /// Read the join token from this file, which keeps it out of the process list
+    #[arg(long, value_name = "FILE", requires = "server", conflicts_with = "token")]
+    pub token_file: Option<PathBuf>,
     /// URLs to listen on for clients. Plain HTTP is allowed only on loopback
     #[arg(
         long,

@@ -8,6 +8,7 @@ use skiff_store::serve_peers;
 use tokio_util::sync::CancellationToken;
 
 use super::{StoreArgs, answers};
+use crate::config::groups::JoinArgs;
 use crate::port::bind;
 
 pub async fn run(args: &StoreArgs) -> anyhow::Result<()> {
@@ -15,7 +16,8 @@ pub async fn run(args: &StoreArgs) -> anyhow::Result<()> {
         data_dir: args.data_dir.clone(),
         name: args.name.clone(),
         servers: args.server.clone(),
-        token: args.token.clone(),
+        token: JoinArgs { token: args.token.clone(), token_file: args.token_file.clone() }
+            .token()?,
         peer_url: args.initial_advertise_peer_urls.first().cloned(),
     };
     let mut witness = Witness::load_or_join(settings).await?;
