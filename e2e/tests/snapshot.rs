@@ -2,8 +2,12 @@
 //! revisions, and what the old cluster issued is still good.
 
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 use skiff_e2e::cluster::{Cluster, binary, folder};
+use skiff_e2e::eventually;
 use skiff_e2e::host::Host;
 
 fn output(mut command: std::process::Command) -> (bool, String) {
@@ -43,6 +47,8 @@ fn a_cluster_is_restored_on_another_host() {
     assert!(said.contains("Snapshot saved at") && said.contains("cluster-ca.key"), "{said}");
     let mode = std::fs::metadata(&file).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "keys are in it");
+    let status = old.skiff(&["status"]);
+    assert!(status.contains(&format!("a snapshot, on node-1 at {file}")), "{status}");
     let status = good(snapshot(&old.host, &["status", &file, "-o", "json"]));
     assert!(status.contains("\"store-ca.crt\""), "{status}");
     old.skiff(&["delete", "namespace", "kept", "--wait=false"]);
@@ -70,55 +76,95 @@ fn a_cluster_is_restored_on_another_host() {
     good(output(command));
 }
 
-/// Saved by the clock, encrypted; the newest stay, and one of them becomes a cluster.
+/// A MinIO server on the host's loopback, with the bucket `backups`.
+struct Minio(std::process::Child);
+
+impl Minio {
+    fn start(host: &Host, dir: &Path) -> Self {
+        std::fs::create_dir_all(dir.join("minio/backups")).expect("a bucket");
+        let mut command = host.command(skiff_e2e::programs::path("minio").to_str().expect("UTF-8"));
+        command.args(["server", "--quiet", "--address", "127.0.0.1:9000"]).arg(dir.join("minio"));
+        command.envs([("MINIO_ROOT_USER", "tester"), ("MINIO_ROOT_PASSWORD", "the-secret-key")]);
+        command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off"), ("MINIO_CI_CD", "on")]);
+        Self(command.env("HOME", dir).stdout(Stdio::null()).spawn().expect("MinIO starts"))
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[track_caller]
+fn wait_for_status(cluster: &Cluster, wanted: &str, unwanted: &str) {
+    eventually(wanted, Duration::from_secs(120), || {
+        let status = cluster.skiff(&["status"]);
+        (status.contains(wanted) && !status.contains(unwanted)).then_some(()).ok_or(status)
+    });
+}
+
 #[test]
-fn snapshots_by_the_clock_are_restored_with_their_passphrase() {
-    let dir = tempfile::tempdir().expect("a folder");
+fn snapshots_go_to_a_bucket_and_come_back() {
+    let (host, dir) = (Host::new("bucket"), folder());
     let path = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path("passphrase"), "correct horse\n").expect("writes");
     std::fs::write(path("other"), "battery staple\n").expect("writes");
-    let (saved, passphrase) = (path("saved"), path("passphrase"));
-    let flags =
-        ["--disable-agent", "--snapshot-schedule", "@every 1s", "--snapshot-retention", "2"];
-    let where_to = ["--snapshot-dir", &saved, "--snapshot-passphrase-file", &passphrase];
-    let old = Cluster::start_with("clock", &[&flags[..], &where_to].concat());
-    old.skiff(&["create", "namespace", "kept"]);
-    let files = || {
-        let entries = std::fs::read_dir(&saved).map_err(|error| error.to_string())?;
-        let names = entries.flatten().map(|entry| entry.file_name().into_string());
-        let mut names: Vec<String> =
-            names.flatten().filter(|name| name.ends_with(".skiff")).collect();
-        names.sort();
-        Ok::<_, String>(names)
+    let config = format!(
+        "{{snapshot-schedule: '@every 1s', snapshot-retention: 1, snapshot-passphrase-file: {}, etcd-s3: true, \
+         etcd-s3-endpoint: 'http://127.0.0.1:9000', s3-bucket: backups, s3-folder: lab, s3-access-key: tester, \
+         s3-secret-key-file: {}}}",
+        path("passphrase"),
+        path("secret")
+    );
+    std::fs::write(path("config.yaml"), config).expect("writes");
+    let _minio = Minio::start(&host, dir.path());
+    let flags = ["--disable-agent", "--config", &path("config.yaml")].map(str::to_owned);
+    let old = Cluster::start_on(host, folder(), &flags);
+    let data = old.path("data").display().to_string();
+    let run = |args: &[&str]| {
+        let mut command = old.command();
+        command
+            .env("SKIFF_CONFIG_FILE", path("config.yaml"))
+            .arg("snapshot")
+            .args(args)
+            .arg("--s3");
+        output(command)
     };
-    let limit = std::time::Duration::from_secs(30);
-    let first = std::cell::RefCell::new(None::<String>);
-    skiff_e2e::eventually("the first snapshots to go again", limit, || {
-        let names = files()?;
-        let mut first = first.borrow_mut();
-        if first.is_none() {
-            *first = names.first().cloned();
-        }
-        match &*first {
-            Some(first) if names.len() == 2 && !names.contains(first) => Ok(()),
-            _ => Err(format!("{names:?}")),
-        }
-    });
-    let newest = files().expect("a folder").pop().expect("two");
-    let file = path("newest");
-    std::fs::copy(dir.path().join("saved").join(newest), &file).expect("copies");
-    let (done, said) = snapshot(&old.host, &["status", &file]);
-    assert!(!done && said.contains("is encrypted: set --passphrase-file"), "{said}");
-    let (done, said) = snapshot(&old.host, &["status", &file, "--passphrase-file", &path("other")]);
-    assert!(!done && said.contains("wrong passphrase"), "{said}");
-    let host = Host::new("clocked");
+    wait_for_status(&old, "are failing, first", "s3://");
+    std::fs::write(path("secret"), "the-secret-key\n").expect("writes");
+    wait_for_status(&old, "off the host at s3://backups/lab/node-1_", "failing");
+
+    old.skiff(&["create", "namespace", "kept"]);
+    for _ in 0..2 {
+        good(run(&["save", "--data-dir", &data]));
+    }
+    let pruned = good(run(&["prune", "--snapshot-retention", "1", "--data-dir", &data]));
+    assert_eq!(pruned.matches("_manual.skiff").count(), 1, "{pruned}");
+    let list = good(run(&["list"]));
+    let name =
+        list.split_whitespace().find(|word| word.ends_with("_manual.skiff")).expect("one is left");
+
     let restored = folder();
-    let place = restored.path().join("data").display().to_string();
-    let restore = ["restore", &file, "--data-dir", &place, "--passphrase-file", &passphrase];
-    good(snapshot(&host, &restore));
-    let new = Cluster::start_on(host, restored, &["--disable-agent".to_owned()]);
-    let namespaces = new.skiff(&["get", "namespaces", "--no-headers"]);
-    assert!(namespaces.contains("kept"), "{namespaces}");
+    let place = restored.path().join("data");
+    std::fs::create_dir(&place).expect("creates");
+    std::fs::write(place.join("node-name"), "node-1\n").expect("writes");
+    let restore = ["restore", name, "--data-dir", place.to_str().expect("UTF-8")];
+    let (done, said) = run(&[&restore[..], &["--passphrase-file", &path("other")]].concat());
+    assert!(!done && said.contains("wrong passphrase"), "{said}");
+    assert_eq!(std::fs::read_dir(&place).expect("lists").count(), 1);
+    good(run(&restore));
+    let member = std::fs::read_to_string(place.join("store/member")).expect("reads");
+    assert!(member.contains("\"node-1\""), "{member}");
+    good(run(&["delete", name, "--data-dir", &data]));
+    assert!(!good(run(&["list"])).contains(name) && !old.skiff(&["status"]).contains(name));
+    assert!(!old.log().contains("the-secret-key"));
+
+    let new =
+        Cluster::start_on(Host::new("from-bucket"), restored, &["--disable-agent".to_owned()]);
+    assert!(new.skiff(&["get", "namespaces"]).contains("kept"));
+    wait_for_status(&new, "Last backup: none recorded.", "s3://");
 }
 
 #[test]
@@ -137,6 +183,17 @@ fn what_cannot_be_restored_is_one_clear_error() {
     std::fs::write(path("text"), "hello").expect("writes");
     check(&["status", &path("text")], &[&path("text"), "not a snapshot of this store"]);
     check(&["status", &path("nothing")], &[&path("nothing"), "open"]);
+    std::fs::write(path("sealed"), "SKIFFEN1").expect("writes");
+    check(&["status", &path("sealed")], &["is encrypted: set --passphrase-file"]);
+    check(&["status", &path("sealed"), "--passphrase-file", &path("text")], &["truncated"]);
+    let bucket = [
+        "--s3-endpoint=http://127.0.0.1:1",
+        "--s3-bucket=b",
+        "--s3-access-key=a",
+        "--s3-secret-key=s",
+    ];
+    let save = ["save", "--store-only", "--endpoints=http://127.0.0.1:1"];
+    check(&[&save[..], &bucket].concat(), &["an upload must be encrypted"]);
     let data = path("data");
     check(&["restore", &path("text"), "--data-dir", &data], &["not a snapshot"]);
     check(&["save", &path("new"), "--data-dir", &data], &["--data-dir", &data]);

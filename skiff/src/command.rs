@@ -28,7 +28,7 @@ pub enum Command {
     Store(crate::store::StoreArgs),
     #[command(flatten)]
     Role(crate::roles::Role),
-    /// Back up the cluster to a file, or restore it from one
+    /// Save, list and restore snapshots of the cluster
     Snapshot(crate::snapshot::SnapshotArgs),
     /// Back up the cluster with its local volumes, or restore them
     Backup(crate::backup::BackupArgs),

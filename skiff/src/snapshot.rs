@@ -1,74 +1,75 @@
-//! `skiff snapshot`: the whole cluster in one verified file, and a new cluster from it.
-//!
-//! Beside the store's snapshot the file has all of the server's `<data-dir>/tls`, so that a
-//! restored cluster is known by the same authorities and old certificates go on to work. So
-//! the file opens the cluster to whoever reads it: it is written with mode 0600, and encrypted if there is a passphrase.
+//! `skiff snapshot`: saves, lists, deletes and restores snapshots, in a directory or a bucket.
 
-mod encryption_keys;
-mod sealed;
-
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
+use skiff_backup::sealed::Passphrase;
+use skiff_backup::snapshot::name::{Name, Reason};
+use skiff_backup::snapshot::{self, RestoreRequest, Source, retention};
+use skiff_backup::status::{self, Entry, Kind};
+use skiff_backup::target::Target;
 use skiff_cli::out::print;
-use skiff_cluster::encryption::files::KeyDirectory;
-use skiff_cluster::restore;
-use skiff_proto::Timestamp;
-use skiff_store::remote::{Saved, save};
-use skiff_store::snapshot::{Kept, backup::is_bare};
-use skiff_store::{Config, InitialMember, SnapshotStatus, Store};
+use skiff_cli::table;
+use skiff_proto::{Timestamp, duration};
+use skiff_store::{Config, InitialMember, SnapshotStatus};
+use tokio::task::spawn_blocking;
 
+use crate::config::s3::{S3Args, server_file};
+use crate::config::{DATA_DIR, ServerArgs, node_name, snapshots};
 use crate::store_client::StoreClientArgs;
-
-const DATA_DIR: &str = "/var/lib/skiff";
-/// Of all that a server keeps beside its store; certificates are a few KiB.
-const MAX_KEPT_BYTES: u64 = 1 << 20;
-const STALE: &str = "quorum is lost, so the snapshot may be stale: it contains this server's data, and other servers may have newer \
-     writes";
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
     #[command(subcommand)]
-    command: SnapshotCommand,
+    command: Box<SnapshotCommand>,
 }
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Save a running store and the cluster's CAs and keys to a file
+    /// Save a running store and the cluster's CAs and keys to a file or a bucket
     Save(SaveArgs),
     /// Create the data directory of a new cluster from a snapshot
     Restore(RestoreArgs),
     /// Verify a snapshot and summarize its contents
     Status(StatusArgs),
+    /// List the snapshots in the snapshot directory or a bucket
+    #[command(alias = "ls")]
+    List(PlaceArgs),
+    /// Delete all but the newest snapshots of each server and cluster ID
+    Prune(PruneArgs),
+    /// Delete snapshots from the snapshot directory or a bucket
+    Delete(DeleteArgs),
 }
 
 #[derive(Debug, Args)]
 struct SaveArgs {
-    /// Snapshot file to write
-    file: PathBuf,
+    /// Snapshot file to write, or its name in the bucket [default: a new name in the snapshot
+    /// directory or the bucket]
+    file: Option<PathBuf>,
     #[command(flatten)]
     store: StoreClientArgs,
     /// Leave out the CAs and keys. Use it for a standalone `skiff store`, or if keys must not leave
     /// the host
     #[arg(long)]
     store_only: bool,
-    /// Encrypt the snapshot with the passphrase in this file
+    /// Encrypt the snapshot with the passphrase in this file [default: with --s3, the server's]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 #[derive(Debug, Args)]
 struct RestoreArgs {
-    /// Snapshot file to read
-    file: PathBuf,
     /// Data directory of the new server, or of `skiff store` with --store-only
     #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Name of this store member
-    #[arg(long, default_value = "default")]
-    name: String,
+    /// Name of this store member [default: the node name in the data directory, otherwise default]
+    #[arg(long)]
+    name: Option<String>,
     /// Comma-separated members of the new cluster [default: only this member]
     #[arg(long, value_delimiter = ',', value_name = "NAME=URL")]
     initial_cluster: Vec<String>,
@@ -84,8 +85,8 @@ struct RestoreArgs {
         value_name = "URL"
     )]
     initial_advertise_peer_urls: Vec<String>,
-    /// Advance the revision by this much, past any that clients saw after the snapshot [default:
-    /// past those of all earlier restores and at least 1000000000, or 0 with --store-only]
+    /// Advance the revision by this much [default: past those of all earlier restores and at least
+    /// 1000000000, or 0 with --store-only]
     #[arg(long, value_name = "NUMBER")]
     bump_revision: Option<u64>,
     /// With --store-only, mark earlier revisions as compacted so that watchers list again. A full
@@ -95,207 +96,233 @@ struct RestoreArgs {
     /// Restore only the store, directly into --data-dir
     #[arg(long)]
     store_only: bool,
-    /// Decrypt the snapshot with the passphrase in this file
-    #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    input: InputArgs,
 }
 
 #[derive(Debug, Args)]
 struct StatusArgs {
-    /// Snapshot file to read
-    file: PathBuf,
     /// Set to `json` for JSON output
     #[arg(short, long, value_name = "FORMAT")]
     output: Option<String>,
-    /// Decrypt the snapshot with the passphrase in this file
+    #[command(flatten)]
+    input: InputArgs,
+}
+
+#[derive(Debug, Args)]
+struct InputArgs {
+    /// Snapshot file to read, or its name in the bucket
+    file: PathBuf,
+    /// Decrypt the snapshot with the passphrase in this file [default: with --s3, the server's]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    #[command(flatten)]
+    s3: S3Args,
+}
+
+#[derive(Debug, Args)]
+struct PlaceArgs {
+    /// Data directory of the server
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Directory of the snapshots [default: that in the server's configuration file, otherwise
+    /// <data-dir>/snapshots]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["s3", "s3_bucket"])]
+    snapshot_dir: Option<PathBuf>,
+    #[command(flatten)]
+    s3: S3Args,
+}
+
+#[derive(Debug, Args)]
+struct PruneArgs {
+    /// Number of scheduled, manual and upgrade snapshots to keep, each
+    #[arg(long, value_name = "NUMBER")]
+    snapshot_retention: NonZeroUsize,
+    #[command(flatten)]
+    place: PlaceArgs,
+}
+
+#[derive(Debug, Args)]
+struct DeleteArgs {
+    /// Names that `skiff snapshot list` shows
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    #[command(flatten)]
+    place: PlaceArgs,
 }
 
 pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
-    match args.command {
-        SnapshotCommand::Save(args) => run_save(args).await?,
-        SnapshotCommand::Restore(args) => tokio::task::spawn_blocking(|| restore(args)).await??,
-        SnapshotCommand::Status(args) => status(&args)?,
+    match *args.command {
+        SnapshotCommand::Save(args) => save(args).await?,
+        SnapshotCommand::Restore(args) => spawn_blocking(|| restore(args)).await??,
+        SnapshotCommand::Status(args) => spawn_blocking(|| show_status(args)).await??,
+        SnapshotCommand::List(place) => spawn_blocking(move || list(&place)).await??,
+        SnapshotCommand::Prune(PruneArgs { snapshot_retention, place }) => {
+            delete(place, move |stored| {
+                let names = stored.iter().filter_map(|name| Name::parse(name)).collect();
+                Ok(retention::pruned(names, snapshot_retention.get())
+                    .iter()
+                    .map(Name::to_string)
+                    .collect())
+            })
+            .await?;
+        }
+        SnapshotCommand::Delete(DeleteArgs { names, place }) => {
+            delete(place, move |stored| match names.iter().find(|name| !stored.contains(name)) {
+                Some(name) => {
+                    bail!("there is no snapshot {name}: `skiff snapshot list` shows the names")
+                }
+                None => Ok(stored.into_iter().filter(|name| names.contains(name)).collect()),
+            })
+            .await?;
+        }
     }
     Ok(0)
 }
 
-async fn run_save(args: SaveArgs) -> anyhow::Result<()> {
-    let (file, warnings) = (args.file.clone(), omitted_keys_warnings(&args));
-    let Saved { status, may_be_stale } = save_as(args).await?;
-    for warning in warnings {
-        eprintln!("Warning: {warning}");
+/// The bucket, or else the snapshot directory.
+fn place(s3: &S3Args, dir: Option<PathBuf>, data_dir: &Path) -> anyhow::Result<Target> {
+    if let Some(bucket) = s3.target()? {
+        return Ok(bucket);
     }
-    if may_be_stale {
-        eprintln!("Warning: {STALE}");
-    }
-    print(format_args!("Snapshot saved at {}\n", file.display()));
-    print(format_args!("{}\n", summary(&status)));
-    Ok(())
-}
-
-/// All of the server with this folder, whose store answers there.
-pub async fn save_server(
-    data_dir: &Path,
-    store: String,
-    file: &Path,
-    passphrase_file: Option<PathBuf>,
-) -> anyhow::Result<()> {
-    let args = SaveArgs {
-        file: file.to_owned(),
-        store: StoreClientArgs {
-            data_dir: data_dir.to_owned(),
-            endpoints: vec![store],
-            ..Default::default()
-        },
-        store_only: false,
-        passphrase_file,
+    let configured = || {
+        let ServerArgs { folders, snapshots, .. } = server_file()?;
+        let is_same_server = folders.data_dir.as_deref().unwrap_or(Path::new(DATA_DIR)) == data_dir;
+        anyhow::Ok(snapshots.snapshot_dir.filter(|_| is_same_server))
     };
-    for warning in omitted_keys_warnings(&args) {
-        tracing::warn!(file = %file.display(), "{warning}");
-    }
-    if save_as(args).await?.may_be_stale {
-        tracing::warn!(file = %file.display(), "{STALE}");
-    }
-    Ok(())
+    let dir = if dir.is_some() { dir } else { configured()? };
+    Ok(Target::Directory(snapshots::directory(dir, data_dir)))
 }
 
-/// Tells the user about the Secrets encryption keys that the snapshot will not contain.
-fn omitted_keys_warnings(args: &SaveArgs) -> Vec<String> {
-    let directory = KeyDirectory::new(&args.store.data_dir);
-    encryption_keys::warnings(&directory, !args.store_only && args.passphrase_file.is_some())
-}
-
-async fn save_as(args: SaveArgs) -> anyhow::Result<Saved> {
-    let (data_dir, mut kept) = (&args.store.data_dir, Vec::new());
-    if !args.store_only {
-        kept = keep(&data_dir.join("tls"))?;
-    }
-    let options = args.store.options()?;
-    let created = Timestamp::seconds(SystemTime::now()).to_string();
-    let Some(passphrase) = &args.passphrase_file else {
-        return Ok(save(&options, &args.file, created, &kept).await?);
-    };
-    let passphrase = sealed::passphrase(passphrase)?;
-    // Beside the store's own data there is nothing to hide from.
-    let beside = args.file.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = if data_dir.is_dir() { data_dir } else { beside.unwrap_or(Path::new(".")) };
-    let plain = Removed(dir.join(format!(".snapshot-{}", std::process::id())));
-    let keys = KeyDirectory::new(data_dir);
-    let key_ids = keys.ids();
-    if !args.store_only && !key_ids.is_empty() {
-        let (keys, passphrase) = (KeyDirectory::new(data_dir), passphrase.clone());
-        let pack = move || encryption_keys::pack(&keys, &passphrase);
-        kept.push(tokio::task::spawn_blocking(pack).await??);
-    }
-    let saved = save(&options, &plain.0, created, &kept).await?;
-    if keys.ids() != key_ids {
-        bail!("the Secrets encryption key changed during the snapshot: save it again");
-    }
-    let file = args.file.clone();
-    tokio::task::spawn_blocking(move || sealed::close(&plain.0, &file, &passphrase)).await??;
-    Ok(saved)
-}
-
-/// A file that goes again.
-struct Removed(PathBuf);
-
-impl Drop for Removed {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
-/// Where there is room for a backup that has to be decrypted.
-fn room(dir: &Path) -> &Path {
-    dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."))
-}
-
-/// The server's certificates and keys.
-fn keep(dir: &Path) -> anyhow::Result<Vec<Kept>> {
-    let say = || {
-        format!(
-            "read {}: set --data-dir to the server's data directory, or use --store-only",
-            dir.display()
-        )
-    };
-    let mut kept = Vec::new();
-    for entry in std::fs::read_dir(dir).with_context(say)? {
-        let entry = entry.with_context(say)?;
-        let metadata = entry.metadata().with_context(say)?;
-        let Ok(name) = entry.file_name().into_string() else { continue };
-        if !metadata.is_file() || !is_bare(&name) {
-            continue;
-        }
-        if metadata.len() > MAX_KEPT_BYTES {
-            bail!(
-                "{} is too large for a certificate or key ({} bytes): move it out of that directory",
-                entry.path().display(),
-                metadata.len()
-            );
-        }
-        let content = std::fs::read(entry.path()).with_context(say)?;
-        kept.push(Kept { name, content });
-    }
-    kept.sort_by(|a, b| a.name.cmp(&b.name));
-    if kept.is_empty() {
-        bail!(
-            "no certificates found in {}: set --data-dir to the server's data directory, or use --store-only",
-            dir.display()
+/// Where a file is, and its name there. A file in the bucket may be given by its location, as `skiff status` shows it.
+fn locate(file: &Path, s3: &S3Args) -> anyhow::Result<(Target, String)> {
+    let text = file.to_string_lossy();
+    let Some(bucket) = s3.target()? else {
+        ensure!(
+            !text.starts_with("s3://"),
+            "{text} is in a bucket: set --s3, or --s3-bucket and the other S3 flags"
         );
+        return Ok(Target::of_file(file)?);
+    };
+    let name = text.strip_prefix(&bucket.to_string()).unwrap_or(&text).to_owned();
+    ensure!(
+        !name.contains('/'),
+        "{text} is not a name in {bucket}: set --s3-bucket and --s3-folder to its location"
+    );
+    Ok((bucket, name))
+}
+
+fn passphrase(flag: Option<PathBuf>, s3: &S3Args) -> anyhow::Result<Option<Passphrase>> {
+    Ok(s3.passphrase_file(flag)?.as_deref().map(Passphrase::read).transpose()?)
+}
+
+async fn save(args: SaveArgs) -> anyhow::Result<()> {
+    let SaveArgs { file, store, store_only, passphrase_file, s3 } = args;
+    let (target, name) = match &file {
+        Some(file) => locate(file, &s3).map(|(target, name)| (target, Some(name)))?,
+        None => (place(&s3, None, &store.data_dir)?, None),
+    };
+    let (data_dir, passphrase) = (store.data_dir.clone(), passphrase(passphrase_file, &s3)?);
+    ensure!(
+        store_only || data_dir.join("tls").is_dir(),
+        "{} has no tls directory: set --data-dir to the server's data directory, or use --store-only",
+        data_dir.display()
+    );
+    let source = Source { data_dir: data_dir.clone(), store: store.options()?, store_only };
+    let node = node_name::stored(&data_dir).unwrap_or_else(|| "store".to_owned());
+    let name = |status: &SnapshotStatus| {
+        name.clone().unwrap_or_else(|| Name::new(&node, Reason::Manual, status).to_string())
+    };
+    let saved = snapshot::save(&source, &target, &name, passphrase.as_ref()).await?;
+    saved.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+    // Without the keys, the file alone cannot restore the cluster.
+    if !store_only && !saved.may_be_stale {
+        let entry =
+            Entry::new(Kind::Manual, &node, Some(saved.status.cluster_id), &target, &saved.name);
+        let recorded = async { status::record(&*status::local_api(&data_dir).await?, entry).await };
+        if let Err(error) = recorded.await {
+            eprintln!("Warning: `skiff status` will not show this snapshot: {error}");
+        }
     }
-    Ok(kept)
+    print(format_args!("Snapshot saved at {}\n", target.location(&saved.name)));
+    print(format_args!("{}\n", summary(&saved.status)));
+    Ok(())
+}
+
+fn open(input: InputArgs, temporary_dir: &Path) -> anyhow::Result<snapshot::Opened> {
+    let (target, name) = locate(&input.file, &input.s3)?;
+    let passphrase = passphrase(input.passphrase_file, &input.s3)?;
+    Ok(snapshot::open(&target, &name, passphrase.as_ref(), temporary_dir)?)
 }
 
 fn restore(args: RestoreArgs) -> anyhow::Result<()> {
-    let file = sealed::open(&args.file, args.passphrase_file.as_deref(), room(&args.data_dir))?;
-    // Read to its end first: nothing is touched for a file that is not whole.
-    let status = Store::snapshot_status(&file.path)?;
-    let store_dir = match args.store_only {
-        true => args.data_dir.clone(),
-        false => args.data_dir.join("store"),
-    };
-    let mut config = Config::new(&args.name, &store_dir);
-    config.peer_urls = args.initial_advertise_peer_urls;
-    config.cluster_token = args.initial_cluster_token;
-    config.initial_cluster = members(&args.initial_cluster)?;
-    config.validate()?;
-    let tls = args.data_dir.join("tls");
-    if !args.store_only {
-        if status.files.is_empty() {
-            bail!(
-                "{} contains only the store, without the cluster's certificates: restore it with --store-only, or \
-                 copy the old cluster's certificates to {} and restore with --store-only --data-dir {}",
-                args.file.display(),
-                tls.display(),
-                store_dir.display()
-            );
-        }
-        restore::check_target(&args.data_dir)?;
-    }
-    if let (false, Some(passphrase)) = (args.store_only, &args.passphrase_file) {
-        let keys = KeyDirectory::new(&args.data_dir);
-        encryption_keys::unpack(&status.files, &sealed::passphrase(passphrase)?, &keys)?;
-    }
-    let mut tls_files = status.files.clone();
-    tls_files.retain(|file| file.name != encryption_keys::FILE);
-    let identity = restore::restore(restore::Request {
-        snapshot: &file.path,
-        status: &status,
-        store: config,
-        tls_files: (!args.store_only).then_some(&tls_files),
-        bump_revision: args.bump_revision,
-        mark_compacted: args.mark_compacted,
-    })?;
+    let RestoreArgs { data_dir, store_only, bump_revision, mark_compacted, .. } = args;
+    let store_dir = if store_only { data_dir.clone() } else { data_dir.join("store") };
+    let name = args.name.or_else(|| node_name::stored(&data_dir));
+    let mut store = Config::new(name.as_deref().unwrap_or("default"), &store_dir);
+    store.peer_urls = args.initial_advertise_peer_urls;
+    store.cluster_token = args.initial_cluster_token;
+    store.initial_cluster = members(&args.initial_cluster)?;
+    let opened = open(args.input, &data_dir)?;
+    let restored =
+        opened.restore(RestoreRequest { store, store_only, bump_revision, mark_compacted })?;
+    restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     print(format_args!(
         "Restored revision {} to {} as member {:x} of cluster {:x}\n",
-        status.revision,
-        args.data_dir.display(),
-        identity.member_id,
-        identity.cluster_id
+        opened.status.revision,
+        data_dir.display(),
+        restored.identity.member_id,
+        restored.identity.cluster_id
     ));
     Ok(())
+}
+
+fn list(args: &PlaceArgs) -> anyhow::Result<()> {
+    let target = place(&args.s3, args.snapshot_dir.clone(), &args.data_dir)?;
+    let mut entries: Vec<_> =
+        target.list()?.into_iter().map(|entry| (Name::parse(&entry.name), entry)).collect();
+    // A restore raises the revision, so the newest snapshot is last, whatever the clocks showed.
+    entries.sort_by_key(|(name, entry)| (name.as_ref().map(|name| name.revision), entry.modified));
+    let row = |(name, entry): (Option<Name>, skiff_backup::target::Entry)| {
+        let time = name.and_then(|name| Timestamp::from_unix(name.time));
+        let age = time.unwrap_or(Timestamp::seconds(entry.modified)).elapsed_at(SystemTime::now());
+        vec![entry.name, format!("{}Ki", entry.bytes.div_ceil(1024)), duration::human(age)]
+    };
+    let rows: Vec<_> = entries.into_iter().map(row).collect();
+    match rows.is_empty() {
+        true => eprintln!("No snapshots found in {target}"),
+        false => print(format_args!("{}", table::layout(&["NAME", "SIZE", "AGE"], &rows, true))),
+    }
+    Ok(())
+}
+
+/// Deletes the files that `choose` selects from the names of all.
+async fn delete(
+    args: PlaceArgs,
+    choose: impl FnOnce(Vec<String>) -> anyhow::Result<Vec<String>> + Send + 'static,
+) -> anyhow::Result<()> {
+    let target = place(&args.s3, args.snapshot_dir, &args.data_dir)?.absolute();
+    let work = move || {
+        let names = choose(target.list()?.into_iter().map(|entry| entry.name).collect())?;
+        let mut deleted = Vec::new();
+        let result = names.iter().try_for_each(|name| {
+            target.delete(name)?;
+            print(format_args!("Deleted {}\n", target.location(name)));
+            deleted.push(target.location(name));
+            anyhow::Ok(())
+        });
+        anyhow::Ok((deleted, result))
+    };
+    let (deleted, result) = spawn_blocking(work).await??;
+    // The command also works on a host without a server.
+    if !deleted.is_empty()
+        && let Some(node) = node_name::stored(&args.data_dir)
+        && let Ok(api) = status::local_api(&args.data_dir).await
+        && let Err(error) = status::forget(&*api, &node, &deleted).await
+    {
+        eprintln!("Warning: `skiff status` may still show a deleted snapshot: {error}");
+    }
+    result
 }
 
 /// `NAME=URL` each; a name that comes again has another URL.
@@ -315,10 +342,8 @@ fn members(given: &[String]) -> anyhow::Result<Vec<InitialMember>> {
     Ok(members)
 }
 
-fn status(args: &StatusArgs) -> anyhow::Result<()> {
-    let room = std::env::temp_dir();
-    let file = sealed::open(&args.file, args.passphrase_file.as_deref(), &room)?;
-    let status = Store::snapshot_status(&file.path)?;
+fn show_status(args: StatusArgs) -> anyhow::Result<()> {
+    let status = open(args.input, &std::env::temp_dir())?.status;
     match args.output.as_deref() {
         None => print(format_args!("{}\n", summary(&status))),
         Some("json") => {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use skiff_apiserver::storage::encryption::Key;
+pub use skiff_apiserver::storage::encryption::{KEY_BYTES, Key, key_id};
 use skiff_kit::pki::write_private;
 use skiff_kit::text::{self, Format};
 

@@ -8,9 +8,15 @@ use skiff_e2e::cluster::{Cluster, binary};
 
 use super::{recorded, run, unpack};
 
-/// Without controllers and a scheduler, nothing changes the stored objects.
+/// Without controllers and a scheduler, nothing changes the stored objects. The samples have no private keys.
 pub fn start(engine: &str, prepare: impl FnOnce(&Path)) -> Cluster {
-    let flags = ["--disable-agent", "--disable=controllers,scheduler", "--store-engine", engine];
+    let flags = [
+        "--disable-agent",
+        "--disable=controllers,scheduler",
+        "--regenerate-missing-keys",
+        "--store-engine",
+        engine,
+    ];
     Cluster::start_in("released", &flags, |dir| prepare(&dir.join("data")))
 }
 
@@ -74,6 +80,9 @@ fn data_directories_open(engine: &str) {
             ca = create_throwaway_cas(data);
         });
         assert_complete(&cluster, &archive.with_file_name(format!("{engine}.json")));
+        let snapshots = std::fs::read_dir(cluster.path("data/snapshots")).unwrap();
+        let names = snapshots.map(|file| file.unwrap().file_name().into_string().unwrap());
+        assert_eq!(names.filter(|name| name.ends_with("_upgrade.skiff")).count(), 1);
         let published = "jsonpath={.clusters[0].cluster.certificate-authority-data}";
         let published = cluster.skiff(&["config", "view", "--raw", "-o", published]);
         let decode = format!("echo {published} | base64 -d");
@@ -91,7 +100,8 @@ fn data_directories_of_sled_open() {
     data_directories_open("sled");
 }
 
-pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) {
+/// Returns the warnings.
+pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) -> String {
     let mut restore = Command::new(binary());
     restore.args(["snapshot", "restore", "--data-dir"]).arg(data).arg(snapshot);
     if let Some(passphrase) = passphrase {
@@ -99,14 +109,18 @@ pub fn restore(snapshot: &Path, data: &Path, passphrase: Option<&str>) {
         std::fs::write(&file, passphrase).unwrap();
         restore.arg("--passphrase-file").arg(file);
     }
-    run(&mut restore);
+    let output = restore.output().unwrap();
+    let warnings = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{warnings}");
     let restored = std::fs::read_to_string(data.join("tls/placeholder.txt")).unwrap();
     assert_eq!(restored, "restored with the snapshot\n");
+    warnings
 }
 
 fn snapshots_restore(name: &str, passphrase: Option<&str>) {
     for snapshot in recorded(name) {
-        let cluster = start("segments", |data| restore(&snapshot, data, passphrase));
+        let cluster =
+            start("segments", |data| assert_eq!(restore(&snapshot, data, passphrase), ""));
         assert_complete(&cluster, &snapshot.with_file_name("segments.json"));
     }
 }

@@ -24,7 +24,8 @@ fn assert_opens_only_with_key(sample: &Path, prepare: impl FnOnce(&Path)) {
     let (host, dir) = (Host::new("released-key"), folder());
     let data = dir.path().join("data");
     prepare(&data);
-    let flags = ["--disable-agent", "--disable=controllers,scheduler"].map(String::from);
+    let flags = ["--disable-agent", "--disable=controllers,scheduler", "--regenerate-missing-keys"]
+        .map(String::from);
     let mut server = host.command("timeout");
     server.arg("180").arg(binary()).arg("server").args(&flags);
     server.args(["--node-name", "node-1", "--node-ip", &host.address]);
@@ -55,14 +56,18 @@ fn data_directories_open_only_with_their_key() {
 #[test]
 fn plain_snapshots_open_only_with_their_key() {
     for snapshot in recorded("secrets-snapshot.skiff") {
-        assert_opens_only_with_key(&snapshot, |data| restore(&snapshot, data, None));
+        assert_opens_only_with_key(&snapshot, |data| {
+            let warnings = restore(&snapshot, data, None);
+            assert!(warnings.contains("but not their encryption keys"), "{warnings}");
+        });
     }
 }
 
 #[test]
 fn snapshots_with_a_passphrase_contain_their_key() {
     for snapshot in recorded("secrets-encrypted.skiff") {
-        let cluster = start("segments", |data| restore(&snapshot, data, Some("released\n")));
+        let cluster =
+            start("segments", |data| assert_eq!(restore(&snapshot, data, Some("released\n")), ""));
         assert_readable_and_encrypted(&cluster, &snapshot);
     }
 }

@@ -11,10 +11,11 @@ use super::audit::AuditArgs;
 use super::encryption::EncryptionArgs;
 use super::groups::{
     ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, JoinArgs, ListenArgs,
-    MachineArgs, Over, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs, SnapshotArgs,
-    joined, over,
+    MachineArgs, Over, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs, joined, over,
 };
 use super::oidc::OidcArgs;
+use super::s3::S3Args;
+use super::snapshots::SnapshotArgs;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
@@ -47,6 +48,10 @@ pub struct ServerArgs {
     pub listen: ListenArgs,
     #[command(flatten)]
     pub api: ApiArgs,
+    /// Unused IP address on the servers' network at which one server with a quorum serves the API.
+    /// Set it on any server, and all use it. `none` removes it
+    #[arg(long, value_name = "IP", help_heading = "API server")]
+    pub api_virtual_ip: Option<String>,
     #[command(flatten)]
     pub oidc: OidcArgs,
     #[command(flatten)]
@@ -66,6 +71,8 @@ pub struct ServerArgs {
     pub store_engine: Option<String>,
     #[command(flatten)]
     pub snapshots: SnapshotArgs,
+    #[command(flatten)]
+    pub s3: S3Args,
     #[command(flatten)]
     pub datastore: DatastoreArgs,
     #[command(flatten)]
@@ -99,8 +106,8 @@ pub struct ServerArgs {
     #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
 }
-over!(ServerArgs: config server join force_new_cluster regenerate_missing_keys machine folders towards listen api oidc audit encryption
-    store_listen_port store_peer_port store_engine snapshots datastore pod_range shares backend services
+over!(ServerArgs: config server join force_new_cluster regenerate_missing_keys machine folders towards listen api api_virtual_ip oidc audit encryption
+    store_listen_port store_peer_port store_engine snapshots s3 datastore pod_range shares backend services
     load_balancer_pool pods rules edge acme groups disable disable_agent);
 
 impl ServerArgs {

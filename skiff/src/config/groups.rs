@@ -332,22 +332,3 @@ pub struct GroupArgs {
     pub scale_down_delay_after_add: Option<String>,
 }
 over!(GroupArgs: node_group node_group_command scale_down_unneeded_time scale_down_delay_after_add);
-
-#[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Snapshots")]
-pub struct SnapshotArgs {
-    /// Save snapshots on this schedule, in UTC, such as `0 */12 * * *`, `@daily` or `@every 6h`.
-    /// Without it, no snapshots are saved automatically
-    #[arg(long, value_name = "CRON")]
-    pub snapshot_schedule: Option<String>,
-    /// Number of scheduled snapshots to keep [default: 5]
-    #[arg(long, value_name = "NUMBER")]
-    pub snapshot_retention: Option<usize>,
-    /// Directory for scheduled snapshots [default: <data-dir>/snapshots]
-    #[arg(long, value_name = "DIR")]
-    pub snapshot_dir: Option<PathBuf>,
-    /// Encrypt scheduled snapshots with the passphrase in this file
-    #[arg(long, value_name = "FILE")]
-    pub snapshot_passphrase_file: Option<PathBuf>,
-}
-over!(SnapshotArgs: snapshot_schedule snapshot_retention snapshot_dir snapshot_passphrase_file);

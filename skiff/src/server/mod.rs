@@ -64,7 +64,6 @@ use crate::config::{ServerArgs, ServerConfig, node_name};
 use crate::systemd::{self, Alive};
 use crate::{kubeconfig, port};
 pub use end::stop_on_signal;
-pub use snapshots::Snapshots;
 
 /// What parts leave for those that need them. A part reads only what a part that it needs
 /// has written before it became ready.
@@ -348,9 +347,7 @@ async fn run_with(config: ServerConfig, mut claims: Claims, start: Start) -> any
                 start.startup.clone(),
             );
             cluster::add_member_removal(&mut graph, wiring.clone());
-            if let Some(snapshots) = config.snapshots.clone() {
-                snapshots::add(&mut graph, wiring.clone(), snapshots);
-            }
+            snapshots::add(&mut graph, wiring.clone());
         }
     }
     cluster::add_presence(&mut graph, wiring.clone(), Told { leading, terms, servers, several });

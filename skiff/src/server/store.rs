@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use skiff_backup::volumes::rename::finish_restore;
 use skiff_cluster::certificates::LiveCertificates;
 use skiff_cluster::datastore;
 use skiff_cluster::epoch::Signer;
@@ -28,6 +29,7 @@ pub(super) fn add_store(
         let peers = certificates.store_peers.clone();
         let mut settings = settings(&config, peers.clone());
         startup.configure(&mut settings)?;
+        let had_data = skiff_backup::schedule::has_data(&config.data_dir);
         let store = Store::open(settings).await?;
         let tls = live_server_config(
             certificates.store_server,
@@ -53,13 +55,26 @@ pub(super) fn add_store(
         let api_tls =
             live_server_config(certificates.apiserver, certificates.cluster, ClientAuth::Optional)?;
         let waiting_api = WaitingApi { address: config.api, tls: Arc::new(api_tls) };
-        let supervised = startup.supervise(&members, waiting_api, part.ready());
+        let (quorum, has_quorum) = tokio::sync::oneshot::channel();
+        let on_quorum = Box::new(move || quorum.send(()).unwrap_or_default());
+        let supervised = startup.supervise(&members, waiting_api, on_quorum);
+        let ready = part.ready();
+        // No other component starts before this snapshot is complete.
+        let started = async {
+            if has_quorum.await.is_ok() {
+                super::snapshots::before_upgrade(&config, store.clone(), had_data).await;
+                finish_restore(&*store, &config.data_dir, &config.node_name).await?;
+                ready();
+            }
+            std::future::pending::<anyhow::Result<()>>().await
+        };
         let serving =
             skiff_store::etcd::serve(store.clone(), listener, Some(Arc::new(tls)), part.shutdown);
         let served = tokio::select! {
             served = serving => served.map_err(anyhow::Error::from),
             () = store.removed() => Err(skiff_cluster::startup::plan::Stop::Removed.into()),
             error = supervised => Err(error),
+            failed = started => failed,
         };
         drop(members);
         store.shutdown().await;

@@ -1,0 +1,78 @@
+//! When to save, and whether a snapshot fits. Pure. Times are Unix seconds.
+
+use skiff_proto::schedule::Schedule;
+use skiff_proto::time_zone::TimeZone;
+
+/// Keeps snapshots out of the way of a start.
+pub const START_DELAY_SECONDS: i64 = 10;
+/// The longest wait for a cluster's first snapshot, and for one that replaces a snapshot from the future.
+const CATCH_UP_SECONDS: i64 = 600;
+const MAX_RESERVE_BYTES: u64 = 1 << 30;
+
+/// What is known at a start about the last snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Previous {
+    None,
+    Current,
+    /// It was deleted, or the destination or the passphrase has changed.
+    Unusable,
+}
+
+fn after(schedule: &Schedule, time: i64) -> i64 {
+    schedule.after(time, &TimeZone::UTC).unwrap_or(i64::MAX)
+}
+
+/// The next scheduled time. `last` is the time of the last snapshot, or else when the schedule began.
+pub fn next_save(schedule: &Schedule, last: i64, now: i64) -> i64 {
+    let limit = if last > now { now + CATCH_UP_SECONDS } else { i64::MAX };
+    after(schedule, now).min(limit)
+}
+
+/// Like `next_save`, at a start. It makes up for a time that passed while the server was off.
+pub fn first_save(schedule: &Schedule, previous: Previous, last: i64, now: i64) -> i64 {
+    let due = match previous {
+        Previous::None => after(schedule, last).min(last + CATCH_UP_SECONDS),
+        Previous::Current => after(schedule, last),
+        Previous::Unusable => now,
+    };
+    due.max(now + START_DELAY_SECONDS).min(next_save(schedule, last, now))
+}
+
+/// The free space that a snapshot needs. It leaves 5% of the file system or 1 GiB, whichever is less.
+pub fn required_bytes(snapshot_bytes: u64, total_bytes: u64) -> u64 {
+    snapshot_bytes + (total_bytes / 20).min(MAX_RESERVE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3600;
+
+    #[test]
+    fn a_start_makes_up_for_what_was_missed() {
+        for (schedule, previous, last, now, expected) in [
+            ("0 */12 * * *", Previous::Current, HOUR, 9 * HOUR, 12 * HOUR),
+            ("0 */12 * * *", Previous::Current, HOUR, 13 * HOUR, 13 * HOUR + 10),
+            ("0 */12 * * *", Previous::Unusable, HOUR, 2 * HOUR, 2 * HOUR + 10),
+            ("0 */12 * * *", Previous::None, HOUR, HOUR, HOUR + 600),
+            ("0 */12 * * *", Previous::None, HOUR, 2 * HOUR, 2 * HOUR + 10),
+            ("0 */12 * * *", Previous::Current, 50 * HOUR, HOUR, HOUR + 600),
+            ("@every 6h", Previous::Current, HOUR, 5 * HOUR, 7 * HOUR),
+            ("@every 1s", Previous::None, HOUR, HOUR, HOUR + 1),
+        ] {
+            let parsed = Schedule::parse(schedule).expect("valid");
+            assert_eq!(
+                first_save(&parsed, previous, last, now),
+                expected,
+                "{schedule} {last} {now}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_schedule_resumes_after_the_clock_is_set_back() {
+        let next = |text| next_save(&Schedule::parse(text).expect("valid"), 50 * HOUR, HOUR);
+        assert_eq!((next("@every 15s"), next("@daily")), (HOUR + 15, HOUR + 600));
+    }
+}

@@ -1,0 +1,129 @@
+//! Verifies a snapshot, and restores it. Everything here blocks.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use skiff_cluster::encryption::files::KeyDirectory;
+use skiff_cluster::restore;
+use skiff_store::{Config, Identity, OpenError, SnapshotStatus, Store};
+
+use super::state::State;
+use super::{SnapshotError, encryption_keys};
+use crate::sealed::{self, Decryptor, Passphrase};
+use crate::target::Target;
+
+/// A snapshot that has been read to its end.
+pub struct Opened {
+    pub status: SnapshotStatus,
+    location: String,
+    /// Of the unencrypted file.
+    path: PathBuf,
+    passphrase: Option<Passphrase>,
+    _temporary: Option<File>,
+}
+
+pub struct RestoreRequest {
+    /// The new member. Its `data_dir` is the store's directory: `<data-dir>/store`, unless `store_only` is set.
+    pub store: Config,
+    pub store_only: bool,
+    pub bump_revision: Option<u64>,
+    pub mark_compacted: bool,
+}
+
+pub struct Restored {
+    pub identity: Identity,
+    pub warnings: Vec<String>,
+}
+
+/// An encrypted or remote snapshot is copied to an unnamed file in `temporary_dir`, or in its closest existing parent.
+pub fn open(
+    target: &Target,
+    name: &str,
+    passphrase: Option<&Passphrase>,
+    temporary_dir: &Path,
+) -> Result<Opened, SnapshotError> {
+    let location = target.location(name);
+    let (is_encrypted, mut input) = sealed::detect(target.open(name)?)?;
+    let temporary = match (is_encrypted, passphrase, target) {
+        (true, None, _) => return Err(SnapshotError::NoPassphrase(location)),
+        (true, Some(passphrase), _) => {
+            let failed = |cause| SnapshotError::Decrypt { location: location.clone(), cause };
+            let mut input = Decryptor::new(input, passphrase).map_err(failed)?;
+            let copied = copy_to_temporary(&mut input, temporary_dir)?;
+            Some(copied.map_err(|error| failed(error.into()))?)
+        }
+        (false, _, Target::Bucket(_)) => Some(copy_to_temporary(&mut input, temporary_dir)??),
+        (false, _, Target::Directory(_)) => None,
+    };
+    let path = PathBuf::from(match &temporary {
+        Some(file) => format!("/proc/self/fd/{}", file.as_raw_fd()),
+        None => location.clone(),
+    });
+    let status = Store::snapshot_status(&path).map_err(|error| match error {
+        OpenError::Backup { source, .. } => OpenError::Backup { path: (&location).into(), source },
+        error => error,
+    })?;
+    Ok(Opened { status, location, path, passphrase: passphrase.cloned(), _temporary: temporary })
+}
+
+/// The inner error is the input's.
+fn copy_to_temporary(input: &mut dyn Read, dir: &Path) -> Result<io::Result<File>, SnapshotError> {
+    let dir = dir.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("."));
+    let failed = |cause| SnapshotError::Temporary { dir: dir.to_owned(), cause };
+    let random = skiff_kit::tls::random_text(12).map_err(io::Error::other)?;
+    let path = dir.join(format!(".snapshot-{random}"));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+    let mut file = file.map_err(failed)?;
+    std::fs::remove_file(&path).map_err(failed)?;
+    let mut input = BufReader::with_capacity(64 << 10, input);
+    loop {
+        let chunk = match input.fill_buf() {
+            Ok([]) => return Ok(Ok(file)),
+            Ok(chunk) => chunk,
+            Err(error) => return Ok(Err(error)),
+        };
+        file.write_all(chunk).map_err(failed)?;
+        let length = chunk.len();
+        input.consume(length);
+    }
+}
+
+impl Opened {
+    /// Creates the data directory of a new cluster. It never overwrites a store or certificates.
+    pub fn restore(&self, request: RestoreRequest) -> Result<Restored, SnapshotError> {
+        let RestoreRequest { store, store_only, bump_revision, mark_compacted } = request;
+        let data_dir = store.data_dir.parent().map(Path::to_owned).unwrap_or_default();
+        let (keys, mut files) = (KeyDirectory::new(&data_dir), self.status.files.clone());
+        store.validate().map_err(OpenError::from)?;
+        if !store_only {
+            if files.is_empty() {
+                return Err(SnapshotError::StoreOnly { location: self.location.clone(), data_dir });
+            }
+            restore::check_target(&data_dir)?;
+            if let Some(passphrase) = &self.passphrase {
+                encryption_keys::unpack(&files, passphrase, &keys)?;
+            }
+        }
+        files.retain(|file| file.name != encryption_keys::FILE);
+        // The keys of a standalone store's Secrets are with its API servers.
+        let is_for_server = store.data_dir.ends_with("store");
+        let warning = is_for_server.then(|| encryption_keys::restore_warning(&self.path, &keys));
+        let warnings = warning.transpose()?.flatten().into_iter().collect();
+        let identity = restore::restore(restore::Request {
+            snapshot: &self.path,
+            status: &self.status,
+            store,
+            tls_files: (!store_only).then_some(&files),
+            bump_revision,
+            mark_compacted,
+        })?;
+        if !store_only {
+            // This snapshot already has the data from before any upgrade.
+            State::starting_now().save(&data_dir);
+        }
+        Ok(Restored { identity, warnings })
+    }
+}
