@@ -3,6 +3,7 @@
 
 #![allow(clippy::result_large_err)]
 
+pub mod backups;
 pub mod columns;
 pub mod describe;
 pub mod drain;

@@ -20,6 +20,7 @@ use crate::rights;
 use crate::socket::Socket;
 
 const INTERVAL: Duration = Duration::from_secs(3);
+const BACKUPS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The user, kinds and namespaces. The page shows an error of this view as a lost connection.
 pub async fn send(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
@@ -79,15 +80,22 @@ fn kinds(served: &[ResourceInfo]) -> Vec<Value> {
     listable.filter(|info| seen.insert(info.resource.group_resource())).map(kind).collect()
 }
 
+pub async fn send_backups(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
+    loop {
+        socket.send(within(POLL_TIMEOUT, skiff_inspect::backups::read(&*cluster.api)).await?).await;
+        sleep(BACKUPS_INTERVAL).await;
+    }
+}
+
 pub async fn send_servers(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
     let dialer = dialer(&cluster.settings.server).map_err(Status::internal)?;
     let mut client = JoinClient::new(channel(dialer));
     loop {
         let request = async { client.servers(ServersRequest {}).await.map_err(Status::from) };
         let servers = within(POLL_TIMEOUT, request).await?.into_inner().servers;
-        let row = |server: &Server| json!({"name": server.name, "version": server.version, "state": quorum::state(server)});
+        let row = |server: &Server| json!({"name": server.name, "version": server.version, "state": quorum::state(server), "healthy": quorum::is_healthy(server)});
         let rows: Vec<Value> = servers.iter().map(row).collect();
-        let has_quorum = quorum::spare(&servers).is_some();
+        let has_quorum = quorum::has_quorum(&servers);
         socket.send(json!({"servers": rows, "hasQuorum": has_quorum, "verdict": quorum::verdict(&servers)})).await;
         sleep(INTERVAL).await;
     }

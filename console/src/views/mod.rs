@@ -34,6 +34,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum View {
     Cluster,
     Servers,
+    Backups,
     Certificates,
     NodeUsage,
     Traffic,
@@ -75,6 +76,7 @@ async fn send(cluster: &Cluster, view: &View, socket: &mut Socket) -> Result<(),
     match view {
         View::Cluster => cluster::send(cluster, socket).await,
         View::Servers => cluster::send_servers(cluster, socket).await,
+        View::Backups => cluster::send_backups(cluster, socket).await,
         View::Certificates => ingress::send_certificates(cluster, socket).await,
         View::Traffic => ingress::send_traffic(cluster, socket).await,
         View::NodeUsage => usage::send_nodes(cluster, socket).await,

@@ -32,6 +32,7 @@ suite("views", {
     await sees(page, "No problems found.");
     await sees(page.getByRole("region", { name: "Nodes" }), /Memory \d.* of \d/);
     await sees(page.getByRole("region", { name: "Servers" }), "leader");
+    await sees(page.getByRole("region", { name: "Backups" }), "Last backup");
     const [key, cert] = [`${tmpdir()}/tls.key`, `${tmpdir()}/tls.crt`];
     const subject = ["-subj", "/CN=soon.test", "-addext", "subjectAltName=DNS:soon.test", "-days", "5"];
     execFileSync(

@@ -26,6 +26,8 @@ type Summary = {
 
 type Certificate = { name: string; expires: number; fix: string };
 
+type Backups = { backups: string[]; failures: string[] };
+
 const MAX_NODES = 8;
 const EXPIRY_WARNING_DAYS = 30;
 
@@ -179,9 +181,9 @@ function ServerList({ servers, hasQuorum, verdict }: Servers): JSX.Element {
       note={<Badge tone={hasQuorum ? "ready" : "failing"}>{hasQuorum ? "Quorum" : "No quorum"}</Badge>}
     >
       <ul class="rows">
-        {servers.map(({ name, version, state }) => (
+        {servers.map(({ name, version, state, healthy }) => (
           <li key={name} class="server">
-            <Dot state={state === "unreachable" ? "failing" : "ready"} />
+            <Dot state={healthy ? "ready" : "failing"} />
             <div>
               {name} <span class="muted small">{version}</span>
             </div>
@@ -189,6 +191,22 @@ function ServerList({ servers, hasQuorum, verdict }: Servers): JSX.Element {
           </li>
         ))}
         <li class="muted verdict">{verdict}</li>
+      </ul>
+    </Panel>
+  );
+}
+
+function BackupList(): JSX.Element | null {
+  const data = useView<Backups>({ view: "backups" }).data;
+  if (!data) return null;
+  return (
+    <Panel title="Backups" note={data.failures.length > 0 && <Badge tone="failing">Failing</Badge>}>
+      <ul class="rows">
+        {[...data.failures, ...data.backups].map((line) => (
+          <li key={line} class="backup">
+            {line}
+          </li>
+        ))}
       </ul>
     </Panel>
   );
@@ -209,6 +227,7 @@ export function Overview({ servers }: { servers?: Servers }): JSX.Element {
             <div>
               <Nodes nodes={summary.nodes} />
               {servers?.hasQuorum && <ServerList {...servers} />}
+              <BackupList />
             </div>
             <Panel title="Recent warnings">
               <Events events={summary.warnings} withObject />

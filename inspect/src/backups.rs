@@ -1,0 +1,124 @@
+//! Describes the last backups, from the ConfigMap that `backup/src/status.rs` writes.
+
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use skiff_client::{Api, Target};
+use skiff_proto::{Status, Timestamp, duration, resource};
+
+/// Clocks of different hosts may differ by this much before a time counts as being in the future.
+const CLOCK_SKEW_SECONDS: i64 = 120;
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Summary {
+    pub backups: Vec<String>,
+    /// One for each server whose schedule fails.
+    pub failures: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Entry {
+    kind: String,
+    node: String,
+    time: String,
+    location: String,
+    off_host: bool,
+    error: String,
+}
+
+pub async fn read(api: &dyn Api) -> Result<Summary, Status> {
+    let target = Target::one(&resource::CONFIG_MAPS, "kube-system", "skiff-backups");
+    let config_map = match api.get(&target).await {
+        Ok(object) => serde_json::from_slice(&object.json.bytes()).map_err(Status::internal)?,
+        Err(status) if status.is_not_found() => Value::Null,
+        Err(status) => return Err(status),
+    };
+    Ok(summarize(&config_map, SystemTime::now()))
+}
+
+fn summarize(config_map: &Value, now: SystemTime) -> Summary {
+    let texts = config_map["data"].as_object().into_iter().flat_map(|data| data.values());
+    let entries = texts.filter_map(|text| serde_json::from_str::<Entry>(text.as_str()?).ok());
+    let (failures, mut backups): (Vec<_>, Vec<_>) =
+        entries.partition(|entry| entry.kind == "failure");
+    let limit = Timestamp::seconds(now).unix() + CLOCK_SKEW_SECONDS;
+    let time = |entry: &Entry| Timestamp::parse(&entry.time).filter(|time| time.unix() <= limit);
+    backups.sort_by_key(|entry| (time(entry).map(|time| time.unix()), entry.off_host));
+
+    let ago = |entry: &Entry| match time(entry) {
+        Some(time) => format!("{} ago", duration::human(time.elapsed_at(now))),
+        None => format!("{} (in the future by this clock)", entry.time),
+    };
+    let line = |title: &str, entry: Option<&Entry>| {
+        let Some(entry) = entry else { return format!("{title}: none recorded.") };
+        let what = if entry.kind == "volumes" { "with volumes" } else { "a snapshot" };
+        let place =
+            if entry.off_host { "off the host".to_owned() } else { format!("on {}", entry.node) };
+        format!("{title}: {}, {what}, {place} at {}", ago(entry), entry.location)
+    };
+    let last = |matches: fn(&Entry) -> bool| backups.iter().rfind(|entry| matches(entry));
+    let (newest, volumes) = (backups.last(), last(|entry| entry.kind == "volumes"));
+    let mut lines = vec![line("Last backup", newest)];
+    if newest.is_some_and(|entry| !entry.off_host) {
+        lines.push(line("Last backup off the host", last(|entry| entry.off_host)));
+    }
+    if volumes.is_some() && newest.is_some_and(|entry| entry.kind != "volumes") {
+        lines.push(line("Last backup of volumes", volumes));
+    }
+    let failure = |entry: &Entry| {
+        format!(
+            "Scheduled snapshots on {} are failing, first {}: {}",
+            entry.node,
+            ago(entry),
+            entry.error
+        )
+    };
+    let printable = |text: String| text.replace(char::is_control, " ");
+    Summary {
+        backups: lines.into_iter().map(printable).collect(),
+        failures: failures.iter().map(failure).map(printable).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(entries: &[(&str, u32, bool)], expected: &[&str]) {
+        let entry = |(index, (kind, hour, off_host)): (usize, &(&str, u32, bool))| {
+            let time = format!("2026-01-31T{hour:02}:00:00Z");
+            let entry = json!({
+                "kind": kind, "node": "n1", "time": time, "location": "L", "offHost": off_host, "error": "full\n",
+            });
+            (index.to_string(), entry.to_string().into())
+        };
+        let data: serde_json::Map<_, _> = entries.iter().enumerate().map(entry).collect();
+        let noon = Timestamp::parse("2026-01-31T12:00:00Z").expect("a time").system_time();
+        let Summary { backups, failures } = summarize(&json!({"data": data}), noon);
+        assert_eq!([backups, failures].concat(), expected);
+    }
+
+    #[test]
+    fn a_failure_is_no_backup() {
+        let failing = "Scheduled snapshots on n1 are failing, first 4h ago: full ";
+        check(&[("failure", 8, false)], &["Last backup: none recorded.", failing]);
+    }
+
+    #[test]
+    fn the_newest_backup_does_not_hide_what_it_lacks() {
+        let uploaded = "Last backup: 4h ago, a snapshot, off the host at L";
+        check(&[("scheduled", 8, true), ("scheduled", 8, false)], &[uploaded]);
+        check(
+            &[("manual", 23, false), ("scheduled", 8, false), ("volumes", 2, false)],
+            &[
+                "Last backup: 4h ago, a snapshot, on n1 at L",
+                "Last backup off the host: none recorded.",
+                "Last backup of volumes: 10h ago, with volumes, on n1 at L",
+            ],
+        );
+    }
+}
