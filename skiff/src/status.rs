@@ -5,7 +5,8 @@ use clap::Args;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
-use skiff_inspect::quorum::{spare, state, verdict};
+use skiff_cluster::node::holder::rejected_address;
+use skiff_inspect::quorum::{data_differs, has_quorum, state, verdict};
 use skiff_proto::grpc::join::Server;
 use skiff_proto::model::Node;
 use skiff_proto::status::reason;
@@ -15,14 +16,15 @@ use crate::server::firewall;
 #[derive(Debug, Args)]
 pub struct StatusArgs {}
 
-/// 1: nothing can be written.
+/// Returns 1 if nothing can be written, or if the servers' data differs.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
         Err(status) if status.is(reason::NOT_FOUND) => None,
         Err(status) => return Err(explain(status)),
     };
-    let has_quorum = servers.as_ref().is_none_or(|servers| spare(servers).is_some());
+    let has_quorum = servers.as_deref().is_none_or(has_quorum);
+    let data_differs = servers.as_deref().is_some_and(data_differs);
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
         let header = ["SERVER", "PEER URL", "VERSION", "STATE"];
@@ -33,16 +35,29 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         print(format_args!("The store rejects writes: {error}\n"));
     }
     let writes = has_quorum && write_error.is_none();
+    if !writes {
+        // A server that started without a quorum serves nothing else.
+        print(format_args!(
+            "Node status is unknown: nodes cannot report it until writes resume.\n"
+        ));
+        return Ok(1);
+    }
     let (api, _) = connect::api(global).await?;
     match machines::nodes(&*api).await {
-        Ok(_) if !writes => print(format_args!(
-            "Node status is unknown: nodes cannot report it until writes resume.\n"
-        )),
         Ok(nodes) => {
-            print(format_args!("{}\n", of_nodes(&nodes)));
+            // A user who may not read Leases sees the stored conditions.
+            let silent = machines::silent_since_restore(global, &*api).await.unwrap_or_default();
+            print(format_args!("{}\n", of_nodes(&nodes, &silent)));
             for node @ Node { metadata, .. } in &nodes {
                 for condition in pressures(node) {
                     print(format_args!("Node {} has {condition}.\n", metadata.name));
+                }
+                if let Some(address) = rejected_address(node) {
+                    print(format_args!(
+                        "Node {}: rejected a clone of its agent at {address}. Empty the clone's data \
+                         directory, and join it with another name.\n",
+                        metadata.name
+                    ));
                 }
                 if let Some(warning) = metadata.annotations.get(firewall::ANNOTATION) {
                     // A node can write anything here.
@@ -53,21 +68,33 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         }
         Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
     }
-    Ok(i32::from(!writes))
+    match skiff_inspect::backups::read(&*api).await {
+        Ok(summary) => {
+            print(format_args!("{}\n", [summary.backups, summary.failures].concat().join("\n")))
+        }
+        Err(status) => print(format_args!("Cannot read the record of backups: {status}\n")),
+    }
+    Ok(i32::from(data_differs))
 }
 
 fn row(server: &Server) -> Vec<String> {
     let or = |text: &str, none: &str| if text.is_empty() { none } else { text }.to_owned();
     let name = or(&server.name, "<never started>");
-    vec![name, server.address.clone(), or(&server.version, "<unknown>"), state(server).to_owned()]
+    vec![name, server.address.clone(), or(&server.version, "<unknown>"), state(server)]
 }
 
-fn of_nodes(nodes: &[Node]) -> String {
+/// `silent` names the nodes whose status predates a restore.
+fn of_nodes(nodes: &[Node], silent: &[String]) -> String {
     let is_ready = |node: &Node| {
         node.status.conditions.iter().any(|known| known.type_ == "Ready" && known.status == "True")
     };
-    let missing: Vec<_> = nodes.iter().filter(|node| !is_ready(node)).collect();
-    let names: Vec<_> = missing.iter().map(|node| node.metadata.name.as_str()).collect();
+    let describe = |node: &Node| match (&node.metadata.name, is_ready(node)) {
+        (name, false) => Some(name.clone()),
+        (name, true) => {
+            silent.contains(name).then(|| format!("{name} (no report since the restore)"))
+        }
+    };
+    let names: Vec<_> = nodes.iter().filter_map(describe).collect();
     match (names.len(), nodes.len()) {
         (_, 0) => "The cluster has no nodes.".to_owned(),
         (0, 1) => "The node is Ready.".to_owned(),

@@ -21,12 +21,15 @@ use skiff_kit::pki::signing::{Asked, Key, Usage, key_hash};
 use skiff_kit::pki::{Ca, PkiError, Request};
 use skiff_kit::version;
 use skiff_proto::Status;
-use skiff_proto::grpc::join::{Epoch, Server, ServerResponse};
+use skiff_proto::grpc::join::{Epoch, Server, ServerResponse, server};
 use skiff_store::kv::{
     Alarm, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op,
     PutRequest, RangeRequest, Revision, TxnRequest,
 };
-use skiff_store::{Member, MemberError, PeerTls, Store, WitnessCertificate, serve_peers};
+use skiff_store::{
+    Agreement, Member, MemberError, MemberReport, PeerTls, Problem, Store, WitnessCertificate,
+    serve_peers,
+};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
@@ -84,6 +87,35 @@ pub(crate) fn address_of(peer_url: &str) -> Option<IpAddr> {
 /// A member that has started and serves no clients.
 fn is_witness(member: &Member) -> bool {
     !member.node.name.is_empty() && member.node.client_urls.is_empty()
+}
+
+/// `leader` is the one that this member follows, or 0. Without one, a member's own claim counts.
+fn describe(report: MemberReport, leader: u64) -> Server {
+    let MemberReport { member, response, problem, checked, agreement } = report;
+    let health = response.as_ref().ok().and_then(|said| said.health);
+    let claims_to_lead = checked && health.is_some_and(|health| health.leads);
+    let problem = match problem {
+        None => server::Problem::Unspecified,
+        Some(Problem::OtherCluster) => server::Problem::OtherCluster,
+        Some(Problem::OtherMember) => server::Problem::OtherMember,
+        Some(Problem::DataDiffers) => server::Problem::DataDiffers,
+        Some(Problem::DiskFull) => server::Problem::DiskFull,
+        Some(Problem::DiskStalled) => server::Problem::DiskStalled,
+        Some(Problem::Reverted) => server::Problem::Reverted,
+        Some(Problem::Behind) => server::Problem::Behind,
+    };
+    Server {
+        leads: if leader == 0 { claims_to_lead } else { member.id == leader },
+        votes: !member.is_learner,
+        witness: is_witness(&member),
+        name: member.node.name,
+        address: member.node.peer_urls.join(","),
+        answers: response.is_ok(),
+        version: response.map(|said| version::told(&said.version).to_owned()).unwrap_or_default(),
+        problem: problem.into(),
+        checked,
+        compared: agreement != Agreement::Unknown,
+    }
 }
 
 impl Members {
@@ -397,19 +429,10 @@ impl Servers for Members {
     }
 
     async fn seen(&self) -> Vec<Server> {
-        let asked = self.store.ask_members().await;
+        let reports = self.store.check_members().await;
         let leader = self.store.status().leader;
-        let seen = asked.into_iter().map(|(member, said)| Server {
-            leads: member.id == leader,
-            votes: !member.is_learner,
-            witness: is_witness(&member),
-            name: member.node.name,
-            address: member.node.peer_urls.join(","),
-            answers: said.is_ok(),
-            version: said.map(|said| version::told(&said.version).to_owned()).unwrap_or_default(),
-            ..Server::default()
-        });
-        let mut seen: Vec<Server> = seen.collect();
+        let mut seen: Vec<Server> =
+            reports.into_iter().map(|report| describe(report, leader)).collect();
         seen.sort_by(|a, b| a.name.cmp(&b.name));
         seen
     }

@@ -31,7 +31,7 @@ export type Cluster = {
 };
 
 export type Servers = {
-  servers: { name: string; version: string; state: string }[];
+  servers: { name: string; version: string; state: string; healthy: boolean }[];
   hasQuorum: boolean;
   verdict: string;
 };

@@ -15,6 +15,12 @@ pub(super) fn checks(shared: &Shared) -> Vec<ReadinessCheck> {
         passes: Arc::new(move || lost.borrow().is_none()),
     }];
     if let Some(members) = shared.members.get().cloned() {
+        let store = members.store();
+        checks.push(ReadinessCheck {
+            name: "store-data",
+            failure: "this server's data differs from the other servers'",
+            passes: Arc::new(move || store.is_data_trusted()),
+        });
         checks.push(ReadinessCheck {
             name: "store-space",
             failure: "the store has no space left for writes",
