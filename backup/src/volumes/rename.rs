@@ -43,6 +43,10 @@ pub fn finish_restore<'a>(
         if old.trim() != node {
             rename(store, old.trim(), node).await?;
         }
+        // The controllers would wait for up to a minute until the old servers' registrations expire.
+        let range = KeyRange::Prefix(skiff_cluster::presence::PREFIX.into());
+        let success = vec![Op::Delete(DeleteRequest { range, prev_kv: false })];
+        store.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
         Ok(std::fs::remove_file(data_dir.join(FILE))?)
     })
 }

@@ -145,6 +145,7 @@ fn volumes_of_all_nodes_come_back_by_claim_and_on_a_new_host() {
         &machines.server.path("images/demo-web-1.tar"),
     );
     assert_eq!(first_output(&new, "near", &["cat", "/data/file"]), "near\n");
+    assert!(!new.log().contains("on standby"), "the old server still counts");
     assert_eq!(new.skiff(&["get", "nodes", "-o", "name"]), "node/new\nnode/node-2\n");
     assert_eq!(fs::read_to_string(new.path("data/manifests/notes.txt")).expect("reads"), "kept");
 }

@@ -88,10 +88,7 @@ pub fn add_apiserver(
         let listener = port::take(&config, config.api, "--https-listen-port").await?;
         let tls = live_server_config(identity.clone(), node.trust.clone(), ClientAuth::Optional)?;
         let settings = core_config(&config, &node, &shared, identity, &tokens_key_pem, &part)?;
-        let store = shared.store()?;
-        skiff_backup::volumes::rename::finish_restore(&*store, &config.data_dir, &config.node_name)
-            .await?;
-        let core = skiff_apiserver::Core::new(store, settings).await?;
+        let core = skiff_apiserver::Core::new(shared.store()?, settings).await?;
         shared.core.set(core.clone()).ok();
         part.ready()();
         let api = core.as_user(authn::User::server());
@@ -320,7 +317,7 @@ fn add_dns(graph: &mut Graph, wiring: Wiring) {
 fn add_containerd(graph: &mut Graph, wiring: Wiring) {
     let Wiring { config, shared, .. } = wiring;
     graph.add("containerd", &[], move |part| async move {
-        use skiff_kubelet::containerd_supervisor::{Config, Supervisor};
+        use skiff_kubelet::containerd_supervisor::{Config, Supervisor, has_records, reset};
         protect_from_oom_killer(std::process::id());
         if let Some(address) = &config.containerd_address {
             images::take_in(&config, address).await;
@@ -331,6 +328,10 @@ fn add_containerd(graph: &mut Graph, wiring: Wiring) {
         }
         let settings =
             Config::new(config.data_dir.join("containerd"), config.run_dir.join("containerd"));
+        if !has_records(&settings.root)? {
+            reset(&settings, &config.run_dir).await?;
+            images::forget_imports(&config);
+        }
         let started = when_there_is_space(&config.data_dir, "containerd", || {
             Supervisor::start(settings.clone())
         });
