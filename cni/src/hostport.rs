@@ -192,6 +192,12 @@ impl HostPorts {
         fs::remove_file(&path).map_err(failed("remove the host ports", &path))
     }
 
+    /// True if the holder's file is there and complete.
+    pub fn has(&self, holder: &Holder) -> bool {
+        fs::read(self.path(holder))
+            .is_ok_and(|text| serde_json::from_slice::<Mapped>(&text).is_ok())
+    }
+
     /// Who maps ports.
     pub fn holders(&self) -> Result<Vec<Holder>, CniError> {
         let named = |path: PathBuf| {

@@ -31,6 +31,7 @@ pub mod remove;
 mod repair;
 pub mod reply;
 pub mod request;
+mod restore;
 mod source_check;
 mod verb;
 
@@ -43,6 +44,7 @@ pub use conf::DEFAULT_DATA_DIR;
 pub use error::CniError;
 pub use remove::{Removed, remove_network};
 pub use repair::repair_rules;
+pub use restore::restore;
 
 /// The name a conflist gives as `type`; a link of this name to the `skiff` binary lies in the CNI binary folder.
 pub const PLUGIN_TYPE: &str = "skiff-bridge";

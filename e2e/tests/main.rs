@@ -36,6 +36,7 @@ mod names;
 mod node;
 mod node_abuse;
 mod node_addons;
+mod node_files;
 mod operator;
 mod panics;
 mod python;

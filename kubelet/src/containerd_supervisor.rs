@@ -2,7 +2,9 @@
 //! killed, so that the next skiff takes it over with all its containers.
 
 mod config_file;
+mod integrity;
 mod process;
+mod reset;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,8 +15,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use self::config_file::render;
+pub use self::integrity::{Damaged, has_records};
 use self::process::Running;
 pub(crate) use self::process::end_process;
+pub use self::reset::{reset, shims};
 
 /// From the start of the program to its answer; a slow disk takes its time.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,6 +65,8 @@ impl Config {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SupervisorError {
+    #[error(transparent)]
+    Damaged(#[from] Damaged),
     #[error("{operation} {path}: {source}")]
     Io { operation: &'static str, path: String, source: std::io::Error },
     #[error("start {binary}: {why}; on Debian: apt-get install containerd runc")]
@@ -88,6 +94,7 @@ impl Supervisor {
                 std::fs::create_dir_all(dir)
                     .map_err(|source| io_error("create the directory", dir, source))?;
             }
+            has_records(&config.root)?;
             let running = match take_over(&config).await {
                 Some(running) => running,
                 None => launch(&config).await?,
@@ -146,6 +153,9 @@ async fn take_over(config: &Config) -> Option<Running> {
 }
 
 async fn launch(config: &Config) -> Result<Running, SupervisorError> {
+    if !has_records(&config.root)? && !shims(config).is_empty() {
+        return Err(Damaged::records(&config.root).into());
+    }
     let file = config.file();
     let text = render(config);
     // As it is already, it needs no room on a disk that has none.

@@ -93,6 +93,22 @@ fn in_namespace(path: &Path, command: &[&str]) -> String {
 }
 
 #[tokio::test]
+async fn a_lost_result_does_not_disconnect_or_leak_a_network() {
+    if !in_own_network() {
+        return;
+    }
+    let lab = Lab::new(Some(BRIDGE));
+    let before = lab.cni.set_up(&pod("a"), "box-a", &plain()).await.expect("a network");
+    let result = lab.dir.path().join("cache/results/box-a.json");
+    std::fs::write(&result, "").expect("truncated");
+    let after = lab.cni.set_up(&pod("a"), "box-a", &plain()).await.expect("the same network");
+    assert_eq!(after.ips, before.ips);
+    std::fs::remove_file(&result).expect("the result was cached again");
+    lab.cni.tear_down(&pod("a"), "box-a").await.expect("removed");
+    assert_eq!(lab.leases(), [""; 0]);
+}
+
+#[tokio::test]
 async fn debians_bridge_gives_and_takes_addresses() {
     if !in_own_network() {
         return;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use futures_util::future::join_all;
+use skiff_kubelet::containerd_supervisor::{self, Supervisor, SupervisorError};
 use skiff_kubelet::ports::Runtime as _;
-use skiff_kubelet::{containerd_supervisor, volume};
+use skiff_kubelet::volume;
 
 use crate::claims::Claims;
 use crate::config::{KUBECONFIG, ServerArgs, ServerConfig};
@@ -121,15 +122,53 @@ pub async fn pods(config: &ServerConfig, grace: Duration) -> anyhow::Result<()> 
         config.data_dir.join("containerd"),
         config.run_dir.join("containerd"),
     );
-    if config.containerd_address.is_none() && !own.root.exists() {
+    if let Some(address) = &config.containerd_address {
+        return remove_pods(config, address, grace).await;
+    }
+    if !own.root.exists() && !own.state.exists() && !config.data_dir.join("kubelet").exists() {
         return Ok(());
     }
-    let supervisor = match &config.containerd_address {
-        Some(_) => None,
-        None => Some(containerd_supervisor::Supervisor::start(own.clone()).await?),
-    };
-    let address = config.containerd_address.clone().unwrap_or_else(|| own.socket());
-    let runtime = Arc::new(parts::connect_containerd(config, &address).await?);
+    if containerd_supervisor::has_records(&own.root) == Ok(true) {
+        match remove_own_pods(config, &own, grace).await {
+            Err(error) if needs_reset(&error, &own) => tracing::warn!("{error:#}"),
+            removed => return removed,
+        }
+    }
+    // containerd has lost its records or fails on them, so its containers are killed directly. An
+    // empty containerd in the run directory serves the rest of the cleanup.
+    containerd_supervisor::reset(&own, &config.run_dir).await?;
+    let empty = containerd_supervisor::Config { root: own.state.join("empty"), ..own };
+    remove_own_pods(config, &empty, grace).await
+}
+
+fn needs_reset(error: &anyhow::Error, own: &containerd_supervisor::Config) -> bool {
+    match error.downcast_ref::<SupervisorError>() {
+        Some(error) => matches!(error, SupervisorError::Ended { .. }),
+        None => !containerd_supervisor::shims(own).is_empty(),
+    }
+}
+
+async fn remove_own_pods(
+    config: &ServerConfig,
+    own: &containerd_supervisor::Config,
+    grace: Duration,
+) -> anyhow::Result<()> {
+    let supervisor = Supervisor::start(own.clone()).await?;
+    let removed = remove_pods(config, &own.socket(), grace).await;
+    supervisor.stop().await;
+    removed?;
+    // containerd only logs a failure to unmount a deleted task's root file system, and a killed
+    // shim leaves it mounted too.
+    volume::mounts::unmount_below(&own.state.join("io.containerd.runtime.v2.task"))
+        .context("unmount the root file systems that containerd left behind")
+}
+
+async fn remove_pods(
+    config: &ServerConfig,
+    address: &std::path::Path,
+    grace: Duration,
+) -> anyhow::Result<()> {
+    let runtime = Arc::new(parts::connect_containerd(config, address).await?);
     if !grace.is_zero() {
         let (_, containers) = runtime.state().await?;
         // A container that fails to stop is killed or reported below.
@@ -137,18 +176,7 @@ pub async fn pods(config: &ServerConfig, grace: Duration) -> anyhow::Result<()> 
             .await;
     }
     let cni = Arc::new(skiff_kubelet::network::Cni::new(parts::network_config(config)));
-    let removed =
-        skiff_kubelet::remove_everything(runtime, cni, &parts::kubelet_config(config)).await;
-    if let Some(supervisor) = supervisor {
-        supervisor.stop().await;
-        // containerd only logs a failure to unmount a deleted task's root file system, and a
-        // killed shim leaves it mounted too.
-        if removed.is_ok() {
-            volume::mounts::unmount_below(&own.state.join("io.containerd.runtime.v2.task"))
-                .context("unmount the root file systems that containerd left behind")?;
-        }
-    }
-    Ok(removed?)
+    Ok(skiff_kubelet::remove_everything(runtime, cni, &parts::kubelet_config(config)).await?)
 }
 
 fn remove_dir(dir: &std::path::Path) -> anyhow::Result<()> {

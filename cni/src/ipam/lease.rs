@@ -183,6 +183,24 @@ impl LeaseStore {
         ))
     }
 
+    /// Returns which of the addresses on the holder's interface is its lease. If none is, it gets the first one whose
+    /// file is missing or truncated. A container may have added addresses itself, so another's lease is never taken.
+    pub fn restore(&self, found: &[IpAddr], holder: &Holder) -> Result<Option<IpAddr>, CniError> {
+        let mut lost = None;
+        for &address in found {
+            let theirs = self.holder(address)?.unwrap_or_else(Holder::unknown);
+            if theirs == *holder {
+                return Ok(Some(address));
+            }
+            let is_truncated = match theirs.ifname.is_empty() {
+                true => holder.container.starts_with(&theirs.container),
+                false => theirs.container == holder.container,
+            };
+            lost = lost.or(is_truncated.then_some(address));
+        }
+        lost.map(|address| self.write(address, holder).map(|()| address)).transpose()
+    }
+
     /// Frees what the holder has; nothing is fine too. Returns what was freed.
     pub fn release(&self, holder: &Holder) -> Result<Vec<IpAddr>, CniError> {
         let leases = self.leases()?;
@@ -276,6 +294,23 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Cni
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_or_truncated_lease_is_restored_but_not_taken_from_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = LeaseStore::open(dir.path(), "net").unwrap();
+        let ours = Holder { container: "box-1".into(), ifname: "eth0".into() };
+        let (taken, lost) = (IpAddr::from([10, 0, 0, 2]), IpAddr::from([10, 0, 0, 3]));
+        fs::write(store.path(taken), "box\r\neth0").unwrap();
+        assert_eq!(store.restore(&[taken], &ours).unwrap(), None);
+        assert_eq!(store.restore(&[taken, lost], &ours).unwrap(), Some(lost));
+        let text = fs::read(store.path(lost)).unwrap();
+        for length in 0..=text.len() {
+            fs::write(store.path(lost), &text[..length]).unwrap();
+            assert_eq!(store.restore(&[taken, lost], &ours).unwrap(), Some(lost));
+            assert_eq!(store.holder(lost).unwrap().as_ref(), Some(&ours), "{length} bytes");
+        }
+    }
     use crate::ipam::range::RangeSet;
 
     fn conf(subnet: &str, requested: &[&str]) -> IpamConf {

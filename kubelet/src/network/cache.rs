@@ -53,7 +53,7 @@ impl Cache {
         Cache { dir: dir.join("results"), left: dir.join("left") }
     }
 
-    /// A file that cannot be read is as none: plugins take a removal without a result.
+    /// `None` if the file is missing or damaged.
     pub fn read(&self, sandbox: &str) -> Option<Entry> {
         parse(sandbox, &self.path(sandbox))
     }

@@ -11,6 +11,7 @@ mod error;
 mod exec;
 mod netns;
 mod plan;
+mod restore;
 mod result;
 mod watch;
 
@@ -68,6 +69,8 @@ pub struct BuiltIn {
     /// What a configuration names as `type`.
     pub kind: &'static str,
     pub answer: Answer,
+    /// Takes the ADD call of a connected pod, and rebuilds the plugin's lost files for it.
+    pub restore: Answer,
 }
 
 /// Answers one call as a program would: environment and standard input in, its result or its error out.
@@ -81,11 +84,17 @@ pub struct Cni {
     conf_watch: ConfWatch,
     /// The configuration with which what was set aside has been tried last.
     left_tried_with: tokio::sync::Mutex<String>,
+    leases_restored: tokio::sync::OnceCell<()>,
 }
 
 impl Cni {
     pub fn new(config: Config) -> Cni {
-        Cni { config, conf_watch: ConfWatch::default(), left_tried_with: Default::default() }
+        Cni {
+            config,
+            conf_watch: ConfWatch::default(),
+            left_tried_with: Default::default(),
+            leases_restored: Default::default(),
+        }
     }
 
     fn attachment(&self, pod: &PodRef, sandbox: &str, wanted: &CapabilityArgs) -> Attachment {
@@ -224,18 +233,28 @@ impl Network for Cni {
         let attachment = self.attachment(pod, sandbox, wanted);
         let path = attachment.namespace_path.clone();
         let cache = self.cache();
-        let noted = cache.read(sandbox);
+        let not_ready = |why: &dyn fmt::Display| NetworkError::NotReady(why.to_string());
+        let load_conf = || conf::load(&self.config.conf_dir).map_err(|why| not_ready(&why));
+        let mut noted = cache.read(sandbox);
+        if noted.is_none() {
+            noted = self.restore_result(&load_conf()?, &attachment).await.map_err(failed)?;
+        }
         // A network that is there needs no configuration. Each pod asks for its own after a restart.
         if let Some(entry) = noted.as_ref().filter(|_| netns::is_pinned(&path))
             && let Ok(ips) = result::addresses(&entry.result, self.config.prefers_ipv6)
         {
+            if let Ok(conf) = Conf::parse(&entry.conf)
+                && let Err(why) = self.restore_plugin_files(&conf, &attachment).await
+            {
+                tracing::warn!(%pod, "failed to check the pod's lease and host ports: {why}");
+            }
             return Ok(PodNetwork { namespace_path: path, ips });
         }
-        let not_ready = |why: &dyn fmt::Display| NetworkError::NotReady(why.to_string());
-        let conf = conf::load(&self.config.conf_dir).map_err(|why| not_ready(&why))?;
+        let conf = load_conf()?;
         if let Some(why) = self.missing_plugin(&conf) {
             return Err(not_ready(&why));
         }
+        self.restore_leases(&conf).await.map_err(failed)?;
         if noted.is_some() {
             // The namespace went with the last boot: what the plugins keep elsewhere goes first.
             self.tear_down(pod, sandbox).await?;
@@ -290,6 +309,10 @@ impl Network for Cni {
             }
             .map_err(AttachError::io("remove the cached result"))
             .map_err(failed)?;
+        } else {
+            self.detach_uncached(pod, sandbox).await;
+            let removed = cache.remove(sandbox);
+            removed.map_err(AttachError::io("remove the damaged cached result")).map_err(failed)?;
         }
         let removed = netns::remove(&self.namespace_path(sandbox));
         removed.map_err(AttachError::io("remove the network namespace")).map_err(failed)

@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use nix::errno::Errno;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{FsType, statfs};
@@ -31,6 +32,28 @@ pub(super) async fn make(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
         let _ = sender.send(make_here(&path, ids));
     })?;
     receiver.await.map_err(io::Error::other)?
+}
+
+/// The addresses of an interface in a namespace, with their prefix lengths. Omits link-local IPv6.
+pub(super) async fn addresses(path: &Path, interface: &'static str) -> io::Result<Vec<String>> {
+    let namespace = File::open(path)?;
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().name("netns".to_owned()).spawn(move || {
+        let all = setns(namespace, CloneFlags::CLONE_NEWNET).and_then(|()| getifaddrs());
+        let _ = sender.send(all.map(|all| {
+            all.filter(|entry| entry.interface_name == interface).filter_map(cidr).collect()
+        }));
+    })?;
+    Ok(receiver.await.map_err(io::Error::other)??)
+}
+
+fn cidr(entry: InterfaceAddress) -> Option<String> {
+    let (address, mask) = (entry.address?, entry.netmask?);
+    if let (Some(address), Some(mask)) = (address.as_sockaddr_in(), mask.as_sockaddr_in()) {
+        return Some(format!("{}/{}", address.ip(), mask.ip().to_bits().count_ones()));
+    }
+    let (address, mask) = (address.as_sockaddr_in6()?.ip(), mask.as_sockaddr_in6()?.ip());
+    (!address.is_unicast_link_local()).then(|| format!("{address}/{}", mask.to_bits().count_ones()))
 }
 
 fn make_here(path: &Path, ids: Option<IdRange>) -> io::Result<()> {

@@ -29,6 +29,7 @@ impl Worker {
         let verdict = if began {
             let found = resize::as_it_runs(pod, &observed.containers);
             self.ctx.admission.take_up(&Arc::new(found));
+            self.restore_etc_files(pod);
             Ok(())
         } else {
             let labels = self.node_labels(pod).await;

@@ -10,7 +10,7 @@ use skiff_kit::backoff::Backoff;
 
 use super::context::{Context, network_key};
 use super::pods::Pods;
-use super::prepare::{NETWORK_NOTE, POD_NOTE};
+use super::prepare::{POD_NOTE, noted_network};
 use super::terminate::remove_files;
 use super::volumes::release_images;
 use crate::cgroup::Cgroups;
@@ -204,7 +204,7 @@ async fn sweep_folder(
     let note: serde_json::Value = serde_json::from_slice(&note).unwrap_or_default();
     let text = |field: &str| note[field].as_str().unwrap_or_default().to_owned();
     let pod = PodRef { namespace: text("namespace"), name: text("name"), uid: uid.to_owned() };
-    if let Ok(key) = tokio::fs::read_to_string(dir.join(NETWORK_NOTE)).await {
+    if let Some(key) = noted_network(dir, uid).await {
         network.tear_down(&pod, &key).await?;
     }
     release_images(runtime, dir, uid).await;

@@ -2,6 +2,7 @@
 //! again, and what is known of its Services and secrets.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use skiff_proto::model::{Pod, Secret, Service};
@@ -15,9 +16,16 @@ use crate::image::keyring;
 use crate::objects::{Kind, Reference};
 
 /// The key of a network that was asked for; written before it is made.
-pub const NETWORK_NOTE: &str = "network";
+const NETWORK_NOTE: &str = "network";
 /// Namespace, name and cgroup of the pod that a folder belongs to.
 pub const POD_NOTE: &str = "pod.json";
+
+/// The key in the pod's directory, unless the file is missing or damaged.
+pub async fn noted_network(pod_dir: &Path, uid: &str) -> Option<String> {
+    let key = tokio::fs::read_to_string(pod_dir.join(NETWORK_NOTE)).await.ok()?;
+    let attempt = key.strip_prefix(uid)?.strip_prefix('-')?;
+    attempt.parse::<u32>().is_ok().then_some(key)
+}
 
 impl Worker {
     pub fn facts(&self, pod: &Pod) -> Facts {
@@ -101,6 +109,13 @@ impl Worker {
 
     /// Written before the network is made: what this names may exist.
     pub async fn note_network(&self, key: &str) -> Result<(), SyncError> {
+        // If containerd has lost the previous sandbox, only this file still names its network.
+        let uid = &self.pod_ref.uid;
+        let previous = noted_network(&self.ctx.config.pod_dir(uid), uid).await;
+        if let Some(previous) = previous.filter(|previous| previous != key) {
+            let removed = self.ctx.network.tear_down(&self.pod_ref, &previous).await;
+            removed.map_err(SyncError::Network)?;
+        }
         self.write_note(NETWORK_NOTE, key).await
     }
 
@@ -119,5 +134,20 @@ impl Worker {
             what: path.display().to_string(),
             why,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_damaged_network_file_names_no_network() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for text in ["", "ui", "uid-", "\0\0\0\0\0", "uid-3"] {
+            std::fs::write(dir.path().join(NETWORK_NOTE), text).expect("a file");
+            let expected = (text == "uid-3").then_some(text);
+            assert_eq!(noted_network(dir.path(), "uid").await.as_deref(), expected);
+        }
     }
 }

@@ -288,6 +288,25 @@ impl Worker {
         }
     }
 
+    /// Completes truncated files in place, so that running containers see them. A pod's own edits stay.
+    pub fn restore_etc_files(&self, pod: &Pod) {
+        let dir = self.ctx.config.pod_dir(&self.pod_ref.uid);
+        let truncated = |name: &str| {
+            let found = bounded::read(&dir.join(name), NOTE_MAX_BYTES).ok();
+            found.filter(|bytes| !bytes.ends_with(b"\n"))
+        };
+        if SANDBOX_FILES.into_iter().chain(["hosts"]).all(|name| truncated(name).is_none()) {
+            return;
+        }
+        for (name, _, text) in self.etc_files(pod, &self.facts(pod)) {
+            if truncated(name).is_some_and(|start| text.as_bytes().starts_with(&start))
+                && let Err(why) = std::fs::write(dir.join(name), text)
+            {
+                tracing::warn!(pod = %self.pod_ref, "failed to restore the pod's {name} file: {why}");
+            }
+        }
+    }
+
     /// File names below the pod's folder, where containers see them, and what they hold.
     fn etc_files(&self, pod: &Pod, facts: &Facts) -> Vec<(&'static str, &'static str, String)> {
         let config = &self.ctx.config;

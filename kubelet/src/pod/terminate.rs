@@ -256,8 +256,8 @@ impl Worker {
 
     /// Takes down a network that was made but never got its sandbox.
     async fn sweep_network(&self) -> Result<(), SyncError> {
-        let note = self.ctx.config.pod_dir(&self.pod_ref.uid).join(super::prepare::NETWORK_NOTE);
-        let Ok(key) = tokio::fs::read_to_string(note).await else { return Ok(()) };
+        let (uid, dir) = (&self.pod_ref.uid, self.ctx.config.pod_dir(&self.pod_ref.uid));
+        let Some(key) = super::prepare::noted_network(&dir, uid).await else { return Ok(()) };
         self.ctx.network.tear_down(&self.pod_ref, &key).await.map_err(SyncError::Network)
     }
 

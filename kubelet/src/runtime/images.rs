@@ -99,7 +99,13 @@ impl Images {
 
     pub async fn get(&self, reference: &str) -> Result<Option<Image>, RuntimeError> {
         let Some(record) = self.find(reference).await? else { return Ok(None) };
-        let described = self.describe(&record).await;
+        let described = self.describe(&record).await.map_err(|status| match status.code() {
+            tonic::Code::NotFound | tonic::Code::DataLoss => {
+                let fix = "remove the image with `skiff image remove`, and pull or import it again";
+                Status::new(status.code(), format!("{}; {fix}", status.message()))
+            }
+            _ => status,
+        });
         let image = described.map_err(|status| self.failed("read image", reference, &status))?;
         Ok(Some(image))
     }

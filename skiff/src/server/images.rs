@@ -24,8 +24,7 @@ pub async fn take_in(config: &ServerConfig, containerd: &Path) {
     if archives.is_empty() {
         return;
     }
-    // Beside the images themselves: who removes these has them read again.
-    let note = config.data_dir.join("containerd").join("archives");
+    let note = imported_file(config);
     let before: Known =
         std::fs::read_to_string(&note).unwrap_or_default().lines().map(str::to_owned).collect();
     if archives.iter().all(|(_, mark)| before.contains(mark)) {
@@ -61,6 +60,17 @@ pub async fn take_in(config: &ServerConfig, containerd: &Path) {
     if let Err(error) = written.and_then(|()| std::fs::write(&note, text)) {
         tracing::warn!(%error, "cannot record which archives were imported; they will be imported again at the next start");
     }
+}
+
+/// Makes the next `take_in` import every archive, for a containerd that has no images.
+pub fn forget_imports(config: &ServerConfig) {
+    // It may not exist.
+    let _ = std::fs::remove_file(imported_file(config));
+}
+
+/// In containerd's directory, so that it is deleted together with the images.
+fn imported_file(config: &ServerConfig) -> PathBuf {
+    config.data_dir.join("containerd").join("archives")
 }
 
 fn archives(dir: &Path) -> Vec<(PathBuf, String)> {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::{Value, json};
+use skiff_cni::CniError;
 use skiff_cni::addr::Cidr;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
-use skiff_kubelet::network::BuiltIn;
+use skiff_kubelet::network::{BuiltIn, Environment};
 use skiff_proxy::monitor::Monitor;
 use tokio_util::sync::CancellationToken;
 
@@ -44,17 +45,26 @@ impl Paths {
 pub fn built_in() -> BuiltIn {
     BuiltIn {
         kind: skiff_cni::PLUGIN_TYPE,
-        answer: |environment, input| {
-            let of = |name: &str| {
-                let found = environment.iter().find(|(key, _)| *key == name);
-                found.map(|(_, value)| value.clone())
-            };
-            skiff_cni::answer(&of, input).map_err(|error| {
-                let version = skiff_cni::request::answer_version(input);
-                skiff_cni::reply::render_error(&error, &version)
-            })
+        answer: |environment, input| call(skiff_cni::answer, environment, input),
+        restore: |environment, input| {
+            call(|of, input| skiff_cni::restore(of, input).map(|()| None), environment, input)
         },
     }
+}
+
+fn call(
+    plugin: impl Fn(&dyn Fn(&str) -> Option<String>, &[u8]) -> Result<Option<Value>, CniError>,
+    environment: &Environment,
+    input: &[u8],
+) -> Result<Option<Value>, Value> {
+    let of = |name: &str| {
+        let found = environment.iter().find(|(key, _)| *key == name);
+        found.map(|(_, value)| value.clone())
+    };
+    plugin(&of, input).map_err(|error| {
+        let version = skiff_cni::request::answer_version(input);
+        skiff_cni::reply::render_error(&error, &version)
+    })
 }
 
 /// Makes the folders and the plugin. The configuration may be there from before, and serves until the Node object
