@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use super::lab::{Credentials, Lab, TIMEOUT};
 
 /// The number of operations in [`Probe::run`].
-pub const COUNT: usize = 44;
+pub const COUNT: usize = 45;
 pub const WITNESS_HOST: usize = 1;
 const NEW_NODE_HOST: usize = 2;
 const NEW_MEMBER_HOST: usize = 3;
@@ -59,6 +59,10 @@ impl Probe<'_> {
             ("REST", "list Secrets") => rest("/api/v1/secrets"),
             ("REST", "`nodes/proxy`") => rest("/api/v1/nodes/node-1/proxy/healthz"),
             ("REST", "`nodes/images`") => self.import(&format!("{api}/api/v1/nodes/node-1/images")),
+            ("REST", "`nodes/volumes`") => {
+                let url = format!("{api}/api/v1/nodes/node-1/volumes?release=none");
+                http(lab.curl(0, who, &url, &["-X", "POST"]))
+            }
             ("REST", "update another node's status") => {
                 let patch = r#"{"status": {"phase": "Terminated"}}"#;
                 http(lab.patch_node(who, "node-1/status?dryRun=All", patch))
