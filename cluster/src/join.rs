@@ -185,8 +185,32 @@ pub fn towards(servers: &[String]) -> Option<IpAddr> {
         let any: IpAddr = if server.is_ipv4() { [0u8; 4].into() } else { [0u8; 16].into() };
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect(server).ok()?;
-        socket.local_addr().ok().map(|address| address.ip())
+        let source = socket.local_addr().ok()?.ip();
+        // This host may hold the virtual IP that the URL names, which is never its own address.
+        Some(if source == server.ip() {
+            own_address_near(source).unwrap_or(source)
+        } else {
+            source
+        })
     })
+}
+
+/// The closest address of an interface other than `lo` whose network contains `address`.
+fn own_address_near(address: IpAddr) -> Option<IpAddr> {
+    let ip = |storage: Option<nix::sys::socket::SockaddrStorage>| {
+        let v4 = storage?.as_sockaddr_in().map(|at| IpAddr::from(at.ip()));
+        v4.or(storage?.as_sockaddr_in6().map(|at| IpAddr::from(at.ip())))
+    };
+    let interfaces = nix::ifaddrs::getifaddrs().ok()?.filter(|entry| entry.interface_name != "lo");
+    let near = interfaces.filter_map(|entry| {
+        let prefix = match ip(entry.netmask)? {
+            IpAddr::V4(mask) => mask.to_bits().count_ones(),
+            IpAddr::V6(mask) => mask.to_bits().count_ones(),
+        };
+        let own = ip(entry.address)?;
+        skiff_kit::cidr::Cidr::containing(own, prefix as u8)?.contains(address).then_some(own)
+    });
+    near.min_by_key(|own| *own != address)
 }
 
 /// `HOST:PORT` of a URL.
