@@ -254,7 +254,7 @@ mod tests {
         ] {
             let plan = parsed(line).expect("a plan");
             assert_eq!((plan.parts, plan.health.port()), (parts, port), "{line}");
-            assert!(HEALTH_PORTS.contains(&port), "{line}");
+            assert!(HEALTH_PORTS.contains(&(parts[0], port)), "{line}");
             assert!(parts.iter().all(|part| plan.config.enabled(part)), "{line}");
             assert!(!plan.config.enabled("apiserver") && plan.config.ingress_status.is_empty());
         }
