@@ -179,11 +179,14 @@ impl S3Args {
         );
         let timeout = match &self.s3_timeout {
             None => TIMEOUT,
-            Some(text) => {
-                text.parse::<GoDuration>().ok().and_then(GoDuration::positive).with_context(
-                    || format!("--s3-timeout {text} is not a positive duration, such as 5m"),
-                )?
-            }
+            Some(text) => text
+                .parse::<GoDuration>()
+                .ok()
+                .and_then(GoDuration::positive)
+                .filter(|timeout| !timeout.is_zero())
+                .with_context(|| {
+                    format!("--s3-timeout {text} is not a positive duration, such as 5m")
+                })?,
         };
 
         let endpoint = match self.s3_endpoint.as_deref() {
