@@ -14,7 +14,9 @@ pub const STEP: u64 = 1_000_000_000;
 pub fn next(now: SystemTime, known: impl IntoIterator<Item = u64>) -> u64 {
     let elapsed = now.duration_since(UNIX_EPOCH + ORIGIN).unwrap_or_default();
     let by_clock = u64::try_from(elapsed.as_micros()).unwrap_or(0);
-    known.into_iter().max().unwrap_or(0).saturating_add(STEP).max(by_clock)
+    // A step beyond a correct clock would outrank the next restore on another host.
+    let known = known.into_iter().max().unwrap_or(0);
+    if by_clock > known.max(STEP) { by_clock } else { known.saturating_add(STEP) }
 }
 
 /// A cluster ID that no earlier cluster had.
@@ -56,7 +58,9 @@ mod tests {
         let now = UNIX_EPOCH + ORIGIN + Duration::from_secs(86_400);
         let first = next(now, [500]);
         assert_eq!(first, 86_400_000_000);
-        assert_eq!(next(now + Duration::from_secs(1), [500]), first + 1_000_000);
+        let on_the_same_host = next(now + Duration::from_secs(1), [500, first]);
+        assert!(on_the_same_host > first);
+        assert!(next(now + Duration::from_secs(2), [500]) > on_the_same_host);
     }
 
     #[test]

@@ -27,6 +27,12 @@ fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("cluster.json")
 }
 
+/// An empty file in the store's directory, which says that the store belongs to the keys in `tls`.
+/// It shows their loss even if the record is lost with them.
+pub fn keys_marker(data_dir: &Path) -> PathBuf {
+    data_dir.join("store/has-keys")
+}
+
 impl Record {
     /// `None` if the file is missing or damaged.
     pub fn load(data_dir: &Path) -> Option<Self> {

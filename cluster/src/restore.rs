@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use skiff_kit::pki::{PkiError, write_private};
+use skiff_kit::pki::{PkiError, load_or_create_key, write_private};
 use skiff_store::snapshot::Kept;
 use skiff_store::{Config, Identity, OpenError, RestoreOptions, SnapshotStatus, Store};
 
 use crate::epoch;
-use crate::record::Record;
+use crate::record::{Record, keys_marker};
 
 /// The server issues this one again. Its name must not become the name of the restored node.
 const KUBELET_CERTIFICATE: &str = "kubelet.crt";
@@ -44,25 +44,49 @@ pub enum RestoreError {
 
 /// Fails if a full restore would overwrite something. An empty directory, such as a mount point, is fine.
 pub fn check_target(data_dir: &Path) -> Result<(), RestoreError> {
-    let has_files = |name: &str| {
-        let mut entries = std::fs::read_dir(data_dir.join(name)).into_iter().flatten().flatten();
-        entries.any(|entry| entry.file_name() != "lost+found")
-    };
-    match has_files("store") || has_files("tls") {
-        true => Err(RestoreError::NotEmpty(data_dir.to_owned())),
-        false => Ok(()),
+    match entries(data_dir).is_empty() {
+        true => Ok(()),
+        false => Err(RestoreError::NotEmpty(data_dir.to_owned())),
     }
 }
 
-/// Blocks.
+/// The contents of `store` and `tls`.
+fn entries(data_dir: &Path) -> Vec<PathBuf> {
+    let directories =
+        ["store", "tls"].into_iter().flat_map(|name| std::fs::read_dir(data_dir.join(name)));
+    let paths = directories.flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| !path.ends_with("lost+found")).collect()
+}
+
+/// After a failure, a full restore removes what it has written. Blocks.
 pub fn restore(request: Request<'_>) -> Result<Identity, RestoreError> {
-    let Request { snapshot, status, mut store, tls_files, bump_revision, mark_compacted } = request;
-    let data_dir = store.data_dir.parent().map(Path::to_owned).unwrap_or_default();
-    let (is_full, revision) = (tls_files.is_some(), status.revision.unsigned_abs());
-    if is_full {
-        check_target(&data_dir)?;
+    let data_dir = request.store.data_dir.parent().map(Path::to_owned).unwrap_or_default();
+    if request.tls_files.is_none() {
+        return write(request, &data_dir);
     }
-    let record = Record::load(&data_dir).filter(|_| store.data_dir.ends_with("store"));
+    check_target(&data_dir)?;
+    write(request, &data_dir).inspect_err(|error| {
+        // Another process has taken the directory in the meantime.
+        if matches!(
+            error,
+            RestoreError::Store(OpenError::Locked { .. } | OpenError::NotEmpty { .. })
+        ) {
+            return;
+        }
+        for path in entries(&data_dir) {
+            let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+        }
+    })
+}
+
+fn write(request: Request<'_>, data_dir: &Path) -> Result<Identity, RestoreError> {
+    let Request { snapshot, status, mut store, tls_files, bump_revision, mark_compacted } = request;
+    let revision = status.revision.unsigned_abs();
+    let is_in_data_dir = store.data_dir.ends_with("store");
+    let record = Record::load(data_dir).filter(|_| is_in_data_dir);
+    // A standalone store keeps etcd's behavior.
+    let is_server =
+        tls_files.is_some() || record.is_some() || is_in_data_dir && data_dir.join("tls").exists();
     if store.initial_cluster.len() > 1 {
         // Each member is restored separately, and all must arrive at the same values.
         store.epoch = revision.saturating_add(epoch::STEP);
@@ -71,19 +95,28 @@ pub fn restore(request: Request<'_>) -> Result<Identity, RestoreError> {
         store.epoch = epoch::next(SystemTime::now(), [revision].into_iter().chain(newest));
         store.cluster_id = Some(epoch::random_cluster_id().map_err(RestoreError::Random)?);
     }
-    let default_bump = if is_full { store.epoch - revision } else { 0 };
+    let default_bump = if is_server { store.epoch - revision } else { 0 };
     let options = RestoreOptions {
         bump_revision: bump_revision.unwrap_or(default_bump),
-        mark_compacted: mark_compacted || is_full,
+        mark_compacted: mark_compacted || is_server,
     };
+    let has_ca = tls_files.unwrap_or_default().iter().any(|file| file.name == "cluster-ca.key");
+    if has_ca {
+        // First, so that an interrupted restore does not start with new CAs.
+        write_private(&keys_marker(data_dir), b"")?;
+    }
     let identity = Store::restore_with(snapshot, &store, options)?;
     for file in tls_files.unwrap_or_default() {
         if file.name != KUBELET_CERTIFICATE {
             write_private(&data_dir.join("tls").join(&file.name), &file.content)?;
         }
     }
+    if has_ca {
+        // Snapshots of release 936b530 lack it.
+        load_or_create_key(&data_dir.join("tls"), "service-account")?;
+    }
     if record.is_some() {
-        Record::update(&data_dir, |record| {
+        Record::update(data_dir, |record| {
             (record.joined, record.external_datastore) = (None, false);
             record.newest_epoch = identity.epoch;
         })?;

@@ -174,6 +174,12 @@ fn load(dir: &Path, store: &Path) -> anyhow::Result<Option<Seat>> {
         "{} is missing: remove this witness with `skiff member remove`",
         key.display()
     );
+    Shown::new(&seat, &Key::load_or_create(&key)?).with_context(|| {
+        format!(
+            "{} is not this witness's key: remove the witness with `skiff member remove`",
+            key.display()
+        )
+    })?;
     // Without its log, it must not vote as the member that it was.
     anyhow::ensure!(seat.is_new || member.exists(), "{} is missing", member.display());
     seat.check_expiry()?;

@@ -82,7 +82,11 @@ async fn wait(kv: &dyn Kv, timeout: Duration) -> anyhow::Result<()> {
                 "timed out while {progress}. The servers continue: check their logs and `skiff secrets-encrypt status`"
             );
         };
-        changed?;
+        // A member that falls behind the rotation's compaction ends its watches.
+        if changed.is_err() {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            changes = Changes::watch(kv).await?;
+        }
         last = progress;
     }
     Ok(())

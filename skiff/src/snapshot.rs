@@ -85,8 +85,8 @@ struct RestoreArgs {
         value_name = "URL"
     )]
     initial_advertise_peer_urls: Vec<String>,
-    /// Advance the revision by this much [default: past those of all earlier restores and at least
-    /// 1000000000, or 0 with --store-only]
+    /// Advance the revision by this much [default: past those of all earlier restores, or 0 for
+    /// a standalone store]
     #[arg(long, value_name = "NUMBER")]
     bump_revision: Option<u64>,
     /// With --store-only, mark earlier revisions as compacted so that watchers list again. A full

@@ -143,8 +143,7 @@ impl Create {
 async fn virtual_ip(server: &Server) -> anyhow::Result<Option<String>> {
     let mut client = JoinClient::new(channel(dialer(server)?));
     let Ok(response) = client.cluster(ClusterRequest::default()).await else { return Ok(None) };
-    let value = response.metadata().get(skiff_apiserver::join::VIRTUAL_IP_HEADER);
-    Ok(value.and_then(|value| value.to_str().ok()).map(str::to_owned))
+    Ok(Some(response.into_inner().virtual_ip).filter(|address| !address.is_empty()))
 }
 
 /// Where other machines reach the API.

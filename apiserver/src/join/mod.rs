@@ -73,9 +73,6 @@ pub struct VirtualIp {
     pub is_announced: bool,
 }
 
-/// The response metadata in which `Cluster` names a virtual IP that is announced.
-pub const VIRTUAL_IP_HEADER: &str = "skiff-virtual-ip";
-
 impl Config {
     /// What no node may call itself: whoever calls an API server by that would reach the node.
     pub fn reserved(&self) -> (Vec<String>, Vec<IpAddr>) {
@@ -199,14 +196,11 @@ impl Join for JoinHandler {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let ca_pem = self.config.ca.borrow().cert_pem.clone();
         let version = skiff_kit::version::own().to_owned();
-        let mut response =
-            Response::new(ClusterResponse { ca_pem, now: now.as_secs() as i64, version, epoch });
         let VirtualIp { address, is_announced } = *self.config.virtual_ip.borrow();
         let announced = address.filter(|_| is_announced);
-        if let Some(value) = announced.and_then(|address| address.to_string().parse().ok()) {
-            response.metadata_mut().insert(VIRTUAL_IP_HEADER, value);
-        }
-        Ok(response)
+        let virtual_ip = announced.map(|address| address.to_string()).unwrap_or_default();
+        let now = now.as_secs() as i64;
+        Ok(Response::new(ClusterResponse { ca_pem, now, version, epoch, virtual_ip }))
     }
 
     async fn node(

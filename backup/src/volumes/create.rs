@@ -143,7 +143,13 @@ impl Job<'_> {
             volume.node() == self.request.node && meta.annotations.contains_key(FOLDER_MADE);
         let path =
             volume.directory().map(|name| self.request.source.data_dir.join("volumes").join(name));
-        if let Some(path) = path.ok().filter(|path| is_here && path.is_dir()) {
+        // The kubelet records which volume a directory was made for, and handles all other cases.
+        let is_own = |path: &std::path::Path| {
+            let records = self.request.source.data_dir.join("kubelet/folders");
+            let owner = std::fs::read(records.join(path.file_name().unwrap_or_default()));
+            owner.is_ok_and(|owner| owner == meta.name.as_bytes())
+        };
+        if let Some(path) = path.ok().filter(|path| is_here && path.is_dir() && is_own(path)) {
             return self.store(&part, estimate, |output| skiff_archive::pack(&path, output));
         }
         match self.cluster.read(volume.node(), &meta.name)? {

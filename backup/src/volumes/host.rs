@@ -48,7 +48,8 @@ pub fn restore_host(
         return Err(backup.corrupt(SNAPSHOT));
     }
     progress.finish();
-    let staged = stage(&backup, &directories, progress)?;
+    // The cluster comes last, so that it never starts without its volumes.
+    stage(&backup, &directories, progress)?.commit()?;
 
     let store = Config::new(&node, data_dir.join("store"));
     let request =
@@ -58,7 +59,6 @@ pub fn restore_host(
         write_private(&data_dir.join(file), format!("{name}\n").as_bytes())
             .map_err(std::io::Error::other)?;
     }
-    staged.commit()?;
     Ok(node)
 }
 

@@ -18,6 +18,8 @@ const CLIENT: &str = "client.crt";
 const SERVING: &str = "serving.crt";
 /// The hashes of the authorities that the cluster had before.
 const PAST: &str = "past-authorities";
+/// Exists while pods of a removed node may still be running.
+const FORGOTTEN: &str = "removed";
 const SETTINGS: &str = "settings.json";
 
 pub struct Credentials {
@@ -85,6 +87,11 @@ impl Credentials {
         Self::load_joined(data_dir, &dir).unwrap_or_else(Stored::Damaged)
     }
 
+    /// True from `forget` until the machine has joined again.
+    pub fn is_forgotten(data_dir: &Path) -> bool {
+        data_dir.join("agent").join(FORGOTTEN).exists()
+    }
+
     fn load_joined(data_dir: &Path, dir: &Path) -> Result<Stored, Damage> {
         let (ca_pem, ca_hash) = read(dir, CA, key_hash)?;
         let (key_pem, _) = read(dir, KEY, |_| Key::load_or_create(&dir.join(KEY)))?;
@@ -148,6 +155,7 @@ impl Credentials {
         ] {
             pki::write_private(&dir.join(name), text.as_bytes())?;
         }
+        let _ = std::fs::remove_file(dir.join(FORGOTTEN));
         Ok(member)
     }
 
@@ -162,6 +170,7 @@ impl Credentials {
 
     /// The next start joins anew, with another key.
     pub fn forget(data_dir: &Path) -> anyhow::Result<()> {
+        pki::write_private(&data_dir.join("agent").join(FORGOTTEN), b"")?;
         let files = [SETTINGS, KEY, PAST].map(|name| data_dir.join("agent").join(name));
         for path in files.into_iter().chain([data_dir.join(super::guard::FILE)]) {
             match std::fs::remove_file(&path) {

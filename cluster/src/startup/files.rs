@@ -12,7 +12,7 @@ use skiff_kit::pki::{Ca, certificates};
 use skiff_store::Identity;
 
 use super::plan::{Damage, Disk, FileKind, StoreState};
-use crate::record::Record;
+use crate::record::{Record, keys_marker};
 use crate::settings::ServerSettings;
 
 /// `store/server.json`: what a server received when it joined. It is lost together with the log,
@@ -76,8 +76,18 @@ pub(super) fn inspect(
             (StoreState::Admitted, None)
         }),
     };
-    let keys = [check_ca(&tls, "cluster-ca"), check_ca(&tls, "store-ca"), check_token_key(&tls)];
-    damage.extend(keys.into_iter().filter_map(Result::err));
+    // Release 936b530 had no service account key, and a store may have been restored without any keys.
+    let had_keys = record.is_some_and(|record| record.created)
+        || admission.is_some()
+        || keys_marker(data_dir).exists();
+    let keys = [
+        (check_ca(&tls, "cluster-ca"), had_keys || has_certificates),
+        (check_ca(&tls, "store-ca"), had_keys || has_certificates),
+        (check_token_key(&tls), had_keys),
+    ];
+    for (checked, is_required) in keys {
+        damage.extend(checked.err().filter(|found| is_required || found.error.is_some()));
+    }
     let newest_epoch = record.map_or(0, |record| record.newest_epoch);
     (Disk { has_run, was_external, newest_epoch, store, damaged: damage }, admission)
 }

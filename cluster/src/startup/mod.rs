@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::join::{refused, retried, trusted};
 use crate::members::{Members, address_of, machine_key};
-use crate::record::Record;
+use crate::record::{Record, keys_marker};
 use crate::settings::{SHARED_FILES, ServerSettings};
 use crate::token::Token;
 use crate::{epoch, presence};
@@ -122,6 +122,12 @@ impl Startup {
             Ok(response.map_err(|status| refused(status.into()))?.into_inner())
         })
         .await?;
+        let epoch = response.epoch.map_or(0, |epoch| epoch.number);
+        anyhow::ensure!(
+            epoch >= self.observed.disk.newest_epoch,
+            "{servers} is older than a restored cluster that this server has seen. Set --server to a server of that \
+             cluster, or run `skiff cleanup --data` to join this one"
+        );
         for name in SHARED_FILES {
             let text = response.files.get(name);
             let text = text.with_context(|| format!("the server did not send {name}"))?;
@@ -131,7 +137,7 @@ impl Startup {
             settings: response.settings.into_iter().collect(),
             cluster_id: response.cluster_id,
             member_id: response.member_id,
-            epoch: response.epoch.map_or(0, |epoch| epoch.number),
+            epoch,
         };
         Record::update(data_dir, |record| *record = Record::default())?;
         // Written last. Without it, the next start joins again and replaces this member.
@@ -333,6 +339,13 @@ impl Startup {
     /// Records that the server has started. `member` is `None` with an external datastore.
     pub fn complete(&self, settings: &ServerSettings, member: Option<&Identity>) {
         let epoch = member.map_or(0, |member| member.epoch);
+        let marker = keys_marker(&settings.data_dir);
+        if member.is_some()
+            && !marker.exists()
+            && let Err(error) = write_private(&marker, b"")
+        {
+            tracing::debug!("the next start tries again: {error}");
+        }
         save(settings, |record| {
             *record = Record {
                 created: true,
@@ -382,6 +395,11 @@ async fn find_duplicate(
     name: &str,
     addresses: impl IntoIterator<Item = SocketAddr>,
 ) -> Option<SocketAddr> {
+    // A name that --tls-san adds is in the certificates of the other servers too.
+    let listed = settings.api_names.0.iter().filter(|listed| *listed == name).count();
+    if listed > usize::from(name == settings.node_name) {
+        return None;
+    }
     let is_own =
         |ip: IpAddr| ip == settings.node_ip || is_special(ip) || UdpSocket::bind((ip, 0)).is_ok();
     let addresses: Vec<_> = addresses.into_iter().filter(|address| !is_own(address.ip())).collect();

@@ -53,3 +53,18 @@ async fn an_interrupted_first_start_is_repeated_and_a_lost_store_is_not_recreate
         assert_eq!(error.downcast_ref(), Some(&Stop::StoreMissing(dir.path().join("store"))));
     }
 }
+
+#[tokio::test]
+async fn a_key_is_required_only_if_the_store_ever_had_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = joined_server(dir.path());
+    let starts = async || Startup::check(&settings, Flags::default()).await.is_ok();
+    for file in ["cluster.json", "store/server.json", "tls/service-account.key"] {
+        fs::remove_file(dir.path().join(file)).expect("removes");
+    }
+    assert!(starts().await, "the data directory of release 936b530");
+    fs::remove_dir_all(dir.path().join("tls")).expect("removes");
+    assert!(starts().await, "a store that was restored without keys");
+    fs::write(keys_marker(dir.path()), "").expect("writes");
+    assert!(!starts().await, "everything but the store is lost");
+}

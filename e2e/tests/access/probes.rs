@@ -78,7 +78,9 @@ impl Probe<'_> {
             ("gRPC", "list pods") => self.list("pods"),
             ("gRPC", "list Secrets") => self.list("secrets"),
             ("Join", "read the CA certificate") => self.call(&api, async |channel| {
-                JoinClient::new(channel).cluster(who.join_request(join::ClusterRequest::default())).await
+                JoinClient::new(channel)
+                    .cluster(who.join_request(join::ClusterRequest::default()))
+                    .await
             }),
             ("Join", "list servers") => self.call(&api, async |channel| {
                 JoinClient::new(channel).servers(who.request(join::ServersRequest {})).await

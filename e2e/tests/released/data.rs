@@ -8,15 +8,9 @@ use skiff_e2e::cluster::{Cluster, binary};
 
 use super::{recorded, run, unpack};
 
-/// Without controllers and a scheduler, nothing changes the stored objects. The samples have no private keys.
+/// Without controllers and a scheduler, nothing changes the stored objects.
 pub fn start(engine: &str, prepare: impl FnOnce(&Path)) -> Cluster {
-    let flags = [
-        "--disable-agent",
-        "--disable=controllers,scheduler",
-        "--regenerate-missing-keys",
-        "--store-engine",
-        engine,
-    ];
+    let flags = ["--disable-agent", "--disable=controllers,scheduler", "--store-engine", engine];
     Cluster::start_in("released", &flags, |dir| prepare(&dir.join("data")))
 }
 

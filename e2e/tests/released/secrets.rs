@@ -24,8 +24,7 @@ fn assert_opens_only_with_key(sample: &Path, prepare: impl FnOnce(&Path)) {
     let (host, dir) = (Host::new("released-key"), folder());
     let data = dir.path().join("data");
     prepare(&data);
-    let flags = ["--disable-agent", "--disable=controllers,scheduler", "--regenerate-missing-keys"]
-        .map(String::from);
+    let flags = ["--disable-agent", "--disable=controllers,scheduler"].map(String::from);
     let mut server = host.command("timeout");
     server.arg("180").arg(binary()).arg("server").args(&flags);
     server.args(["--node-name", "node-1", "--node-ip", &host.address]);

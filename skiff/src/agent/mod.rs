@@ -50,11 +50,15 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
         Err(error) if error.is::<Removed>() && args.join.token()?.is_some() => {
             Credentials::forget(&config.data_dir)?;
             tracing::info!("this node's certificate is revoked; rejoining with the token");
-            // Its pods keep running only if that succeeds.
-            credentials(&args, &config).await.map_err(|error| Removed(format!("{error:#}")).into())
+            credentials(&args, &config).await
         }
         member => member,
     };
+    // The pods of a removed node keep running only if it joins again.
+    let member = member.map_err(|error| match Credentials::is_forgotten(&config.data_dir) {
+        true => Removed(format!("{error:#}")).into(),
+        false => error,
+    });
     let outcome = match member {
         Ok((member, guard)) => run_as(member, guard, &args, &claims).await,
         Err(error) => Err(error),
@@ -94,7 +98,7 @@ async fn leave(config: &ServerConfig, reason: &anyhow::Error) -> anyhow::Result<
     let stopped = cleanup::pods(config, STOP_GRACE).await;
     stopped
         .map_err(|error| error.context(format!("{reason}, and its pods could not be stopped")))?;
-    // Last, so that an interrupted stop is repeated. The old key may be in other hands.
+    // The old key may be in other hands.
     if reason.is::<Removed>() {
         Credentials::forget(&config.data_dir)?;
     }

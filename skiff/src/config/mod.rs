@@ -181,8 +181,13 @@ impl ServerConfig {
             ],
             &mut faults,
         );
-        let snapshots =
-            snapshots::checked(args.snapshots, args.s3, &data_dir, datastore.is_some(), &mut faults);
+        let snapshots = snapshots::checked(
+            args.snapshots,
+            args.s3,
+            &data_dir,
+            datastore.is_some(),
+            &mut faults,
+        );
         let mut disabled = args.disable;
         let serves_dns = !disabled.iter().any(|part| part == "dns");
         let serves_ingress = !disabled.iter().any(|part| part == "ingress");

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use plan::{Action, Claim, Phase, Process};
 
 const ANNOTATION: &str = "skiff.io/agent-process";
-/// Exists after a rejection. The agent then starts no pods from its offline cache.
+/// Has the original's address after a rejection. Otherwise a clone that boots first would replace it.
 const REJECTED_FILE: &str = "agent/duplicate";
 /// How long a running agent has to object to a claim.
 const OBJECTION_TIME: Duration = Duration::from_secs(2);
@@ -33,11 +33,14 @@ const REPORT_TIME: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "another machine is already running as node {name}, at {address}, so this data directory is a copy of its disk. \
-     To add this host as a further node, run `skiff cleanup --data` on it, and join it with a token under another name"
+     To add this host as a further node, run `skiff cleanup --data` on it, and join it with a token under another name. \
+     If it replaces that machine, stop that one and delete {}",
+    file.display()
 )]
 pub struct Duplicate {
     name: String,
-    address: IpAddr,
+    address: String,
+    file: PathBuf,
 }
 
 /// The address of a second agent that recently tried to run as this node.
@@ -97,17 +100,12 @@ impl Holder {
 
     /// Returns when this agent may start pods: it holds the identity, or no server can tell.
     pub async fn acquire(&mut self) -> Result<(), Duplicate> {
-        if self.rejected_file.exists() {
-            tracing::info!(
-                "waiting for a server, because another machine was running as this node"
-            );
-            self.nodes.synced().await;
-        } else {
-            let node = Target::one(&resource::NODES, "", &self.name);
-            if !timeout(SERVER_TIMEOUT, self.api.get(&node)).await.is_ok_and(|found| found.is_ok())
-            {
-                return Ok(());
-            }
+        if let Ok(address) = std::fs::read_to_string(&self.rejected_file) {
+            return Err(self.duplicate(address));
+        }
+        let node = Target::one(&resource::NODES, "", &self.name);
+        if !timeout(SERVER_TIMEOUT, self.api.get(&node)).await.is_ok_and(|found| found.is_ok()) {
+            return Ok(());
         }
         // A cluster that cannot write must not keep pods from starting.
         let held = self.run_until(|holder| {
@@ -161,7 +159,6 @@ impl Holder {
         let mut action = plan::plan(&self.me, self.phase, self.last_write, current.as_ref());
         if action == Action::None && self.phase != Phase::Holding && self.deadline.is_none() {
             self.phase = Phase::Holding;
-            let _ = std::fs::remove_file(&self.rejected_file);
             action = plan::plan(&self.me, self.phase, self.last_write, current.as_ref());
         }
         Ok(match action {
@@ -183,10 +180,11 @@ impl Holder {
                 self.report(node, &other);
             }),
             Action::Yield(holder) => {
-                if let Err(error) = write_private(&self.rejected_file, b"") {
+                let address = holder.address.to_string();
+                if let Err(error) = write_private(&self.rejected_file, address.as_bytes()) {
                     tracing::warn!("cannot record that this agent is a duplicate: {error}");
                 }
-                return Err(Duplicate { name: self.name.clone(), address: holder.address });
+                return Err(self.duplicate(address));
             }
         })
     }
@@ -209,6 +207,10 @@ impl Holder {
         }
         self.changed.notify_one();
         Ok(())
+    }
+
+    fn duplicate(&self, address: String) -> Duplicate {
+        Duplicate { name: self.name.clone(), address, file: self.rejected_file.clone() }
     }
 
     fn report(&self, node: &ObjectMeta, other: &Process) {
@@ -239,7 +241,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_clone_is_rejected_while_the_original_runs_and_accepted_afterwards() {
+    async fn a_clone_is_rejected_until_the_user_chooses_it() {
         let (api, dir) = (FakeApi::new(), tempfile::tempdir().expect("a directory"));
         api.put(
             &resource::NODES,
@@ -258,15 +260,15 @@ mod tests {
         let original = tokio::spawn(original.hold());
 
         let rejected = agent(2).acquire().await.expect_err("a clone");
-        assert_eq!(rejected.address, IpAddr::from([10, 0, 0, 1]));
+        assert_eq!(rejected.address, "10.0.0.1");
         assert_eq!(reported().await, Some([10, 0, 0, 2].into()));
-        assert!(dir.path().join("2").join(REJECTED_FILE).exists());
         tokio::time::sleep(2 * REPORT_TIME).await;
         assert_eq!(reported().await, None);
         assert!(!original.is_finished());
 
         original.abort();
+        agent(2).acquire().await.expect_err("the original may only be rebooting");
+        std::fs::remove_file(rejected.file).expect("removes");
         agent(2).acquire().await.expect("the only one");
-        assert!(!dir.path().join("2").join(REJECTED_FILE).exists());
     }
 }
