@@ -310,7 +310,7 @@ legacy_remove_cluster() { # OWNS_DATA
     local path
     clean_up
     if [ "$1" = yes ]; then
-        for path in "$data"/{store,tls,containerd,kubelet,cni,runtime,encryption,node-name,manifests-applied.json} "$data"/volumes/pvc-*; do
+        for path in "$data"/{store,tls,containerd,kubelet,cni,runtime,encryption,node-name,{cluster,snapshots,manifests-applied}.json} "$data"/volumes/pvc-*; do
             ! legacy_created "$path" || rm -rf --one-file-system "$path"
         done
         ! legacy_created "$KUBECONFIG" || rm "$KUBECONFIG"

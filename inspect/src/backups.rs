@@ -54,9 +54,12 @@ fn summarize(config_map: &Value, now: SystemTime) -> Summary {
     let line = |title: &str, entry: Option<&Entry>| {
         let Some(entry) = entry else { return format!("{title}: none recorded.") };
         let what = if entry.kind == "volumes" { "with volumes" } else { "a snapshot" };
-        let place =
-            if entry.off_host { "off the host".to_owned() } else { format!("on {}", entry.node) };
-        format!("{title}: {}, {what}, {place} at {}", ago(entry), entry.location)
+        let place = match entry.off_host {
+            true if title.ends_with("off the host") => String::new(),
+            true => "off the host ".to_owned(),
+            false => format!("on {} ", entry.node),
+        };
+        format!("{title}: {}, {what}, {place}at {}", ago(entry), entry.location)
     };
     let last = |matches: fn(&Entry) -> bool| backups.iter().rfind(|entry| matches(entry));
     let (newest, volumes) = (backups.last(), last(|entry| entry.kind == "volumes"));

@@ -74,8 +74,9 @@ fn tolerance(servers: &[Server]) -> String {
     if surplus(servers, is_present).is_none() {
         return format!(
             "Quorum is lost: writes fail and reads may be stale. Running pods and their traffic are not \
-             affected.\nStart {down}. If they are permanently lost, stop skiff on the remaining server and \
-             restart it without them:\n  skiff server --force-new-cluster\nThis discards any writes that only the \
+             affected.\nStart {down}. If they are permanently lost, take a snapshot on the remaining server, and \
+             restart it once with this flag besides its others (in /etc/skiff/service.env, if it is a service):\n  \
+             skiff server --force-new-cluster\nThis discards any writes that only the \
              lost servers had."
         );
     }

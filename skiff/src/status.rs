@@ -54,8 +54,8 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
                 }
                 if let Some(address) = rejected_address(node) {
                     print(format_args!(
-                        "Node {}: rejected a clone of its agent at {address}. Empty the clone's data \
-                         directory, and join it with another name.\n",
+                        "Node {}: rejected a clone of its agent at {address} in the last ten minutes. If \
+                         that host is still a copy, reset it and join it with another name.\n",
                         metadata.name
                     ));
                 }
@@ -90,9 +90,9 @@ fn of_nodes(nodes: &[Node], silent: &[String]) -> String {
     };
     let describe = |node: &Node| match (&node.metadata.name, is_ready(node)) {
         (name, false) => Some(name.clone()),
-        (name, true) => {
-            silent.contains(name).then(|| format!("{name} (no report since the restore)"))
-        }
+        (name, true) => silent
+            .contains(name)
+            .then(|| format!("{name} (no report since the restore or recovery)")),
     };
     let names: Vec<_> = nodes.iter().filter_map(describe).collect();
     match (names.len(), nodes.len()) {

@@ -127,9 +127,7 @@ fn check_ca(dir: &Path, name: &str) -> Result<(), Damage> {
     let cert = read(&cert_path, KIND)?.ok_or_else(|| missing(&cert_path, KIND))?;
     let first = certificates(&cert).next().unwrap_or_default();
     key_hash(&first).map_err(|error| damaged(&cert_path, KIND, error))?;
-    // A new key would not match the certificate, so a missing one counts as damage.
-    let no_key = || damaged(&cert_path, KIND, format!("{} is missing", key_path.display()));
-    let key = read(&key_path, KIND)?.ok_or_else(no_key)?;
+    let key = read(&key_path, KIND)?.ok_or_else(|| missing(&key_path, KIND))?;
     Ca::from_pem(name, cert, &key).map(drop).map_err(|error| damaged(&key_path, KIND, error))
 }
 

@@ -119,8 +119,8 @@ pub enum Stop {
     #[error(
         "{} is missing or empty, but a server has run in this data directory. Nothing was changed. If it is on \
          another disk, mount that. If the data is lost, start this server with --server and a token to rejoin the \
-         other servers, or restore a snapshot with `skiff snapshot restore`. To create an empty cluster instead, run \
-         `skiff cleanup --data`",
+         other servers, or move tls out of the data directory and run `skiff snapshot restore`. `skiff cleanup --data` \
+         starts over, and deletes all local volumes and snapshots",
         .0.display()
     )]
     StoreMissing(PathBuf),
@@ -179,7 +179,7 @@ fn describe(Damage { path, kind, error }: &Damage) -> String {
     let remedy = match kind {
         FileKind::SharedKey => {
             "Copy it from another server, or from a snapshot that you restore into a \
-             temporary directory. If it is permanently lost, remove it and start once with \
+             temporary directory. If it is permanently lost, remove what is left of it, including both files of a CA, and start once with \
              --regenerate-missing-keys, which invalidates the credentials that it signed"
                 .to_owned()
         }

@@ -1,14 +1,17 @@
-//! PersistentVolumeClaims that are not bound.
+//! PersistentVolumeClaims that are not bound, or whose data is lost.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skiff_proto::resource::{PERSISTENT_VOLUMES, STORAGE_CLASSES};
+use skiff_proto::resource::{PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
 
 use super::{Facts, Finding};
-use crate::fields::{name, namespace, text, time};
+use crate::fields::{last_seen, name, namespace, text, time};
 
 const PROVISIONING_GRACE: Duration = Duration::from_secs(120);
+/// The longest time between two repetitions of an Event.
+const EVENT_REPEAT: Duration = Duration::from_secs(420);
+pub const LOST_DATA: &str = "has lost its data";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
@@ -20,7 +23,7 @@ pub fn missing(namespace: &str, name: &str) -> Finding {
 pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
     let volume = text(claim, &["spec", "volumeName"]);
     match text(claim, &["status", "phase"]) {
-        "Bound" => None,
+        "Bound" => lost_data(facts, claim),
         "Lost" => {
             Some(Finding::new(claim, format!("has lost its volume {volume}")).fix(
                 "Create the PersistentVolume again, or delete the claim and create a new one.",
@@ -29,6 +32,24 @@ pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
         _ if volume.is_empty() => Some(unprovisioned(facts, claim)),
         _ => Some(named_volume(facts, claim, volume)),
     }
+}
+
+/// Only the kubelet knows that a volume's directory is gone. It repeats its Event while a pod waits.
+fn lost_data(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
+    let event =
+        facts.objects.events(claim).into_iter().find(|event| event["reason"] == "VolumeLost")?;
+    let is_current = last_seen(event)?.elapsed_at(facts.now) <= EVENT_REPEAT;
+    let mut pods = facts.objects.list(&PODS, namespace(claim));
+    let is_in_use = pods.any(|pod| {
+        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+        super::pod::claims(pod).any(|used| used == name(claim))
+            && containers.any(|container| container["state"]["running"].is_object())
+    });
+    (is_current && !is_in_use).then(|| {
+        Finding::new(claim, LOST_DATA)
+            .evidence([text(event, &["message"])])
+            .fix("Mount the disk that has the volume, or restore it with `skiff backup restore --claim`.")
+    })
 }
 
 fn named_volume(facts: Facts<'_>, claim: &Value, volume: &str) -> Finding {

@@ -105,7 +105,8 @@ impl Container<'_> {
                 let volume = events
                     .event(self.pod, &["FailedMount", "FailedAttachVolume", "FailedMapVolume"]);
                 // The Events outlive the problem. Images are pulled after the volumes are mounted.
-                let is_mounted = events.event(self.pod, &["Pulling", "Pulled"]).is_some();
+                let is_mounted = events.event(self.pod, &["Pulling", "Pulled"]).is_some()
+                    && claims.iter().all(|claim| claim.summary != super::claim::LOST_DATA);
                 let has_sandbox = self.pod["status"]["podIP"].is_string();
                 if !is_mounted && (volume.is_some() || !claims.is_empty()) {
                     let fix = volume

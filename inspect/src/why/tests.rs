@@ -273,3 +273,18 @@ fn a_route_is_explained_by_its_conditions_its_gateway_or_its_backends() {
     let chain = format!("!edge has a route with a problem > {chain}");
     check(&gateway(SERVED, SERVED), &others, 5, &chain);
 }
+
+#[test]
+fn a_pod_from_a_snapshot_names_the_claim_whose_data_is_lost() {
+    let claim = object("PersistentVolumeClaim", "data", json!({"status": {"phase": "Bound"}}));
+    let mut pod = unready_pod(json!({}), json!({}));
+    pod["spec"]["volumes"] = json!([{"persistentVolumeClaim": {"claimName": "data"}}]);
+    pod["status"]["containerStatuses"][0]["state"] =
+        json!({"waiting": {"reason": "ContainerCreating"}});
+    let mut lost = event("data", "VolumeLost", "the volume's directory is missing");
+    lost.1["lastTimestamp"] = START.into();
+    let others =
+        [(PERSISTENT_VOLUME_CLAIMS, claim.clone()), lost, event("web", "Pulled", "pulled")];
+    check(&claim, &others, 60, "!data has lost its data");
+    check(&pod, &others, 60, "!web cannot mount a volume > !data has lost its data");
+}

@@ -94,6 +94,7 @@ async fn credentials(
 /// Stops this host's pods, because the cluster runs them elsewhere.
 async fn leave(config: &ServerConfig, reason: &anyhow::Error) -> anyhow::Result<()> {
     tracing::warn!("stopping this host's pods: {reason:#}");
+    crate::systemd::tell("STATUS=stopping this host's pods");
     crate::systemd::tell(&format!("EXTEND_TIMEOUT_USEC={}", (2 * STOP_GRACE).as_micros()));
     let stopped = cleanup::pods(config, STOP_GRACE).await;
     stopped

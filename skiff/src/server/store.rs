@@ -7,6 +7,7 @@ use skiff_cluster::certificates::LiveCertificates;
 use skiff_cluster::datastore;
 use skiff_cluster::epoch::Signer;
 use skiff_cluster::members::{BindPeerPort, Members};
+use skiff_cluster::startup::plan::Stop;
 use skiff_cluster::startup::{Startup, WaitingApi};
 use skiff_kit::graph::Graph;
 use skiff_kit::tls::{ClientAuth, live_server_config};
@@ -30,7 +31,10 @@ pub(super) fn add_store(
         let mut settings = settings(&config, peers.clone());
         startup.configure(&mut settings)?;
         let had_data = skiff_backup::schedule::has_data(&config.data_dir);
-        let store = Store::open(settings).await?;
+        let store = match Store::open(settings).await {
+            Err(skiff_store::OpenError::Removed { .. }) => return Err(Stop::Removed.into()),
+            opened => opened?,
+        };
         let tls = live_server_config(
             certificates.store_server,
             peers.trust.clone(),
@@ -72,7 +76,7 @@ pub(super) fn add_store(
             skiff_store::etcd::serve(store.clone(), listener, Some(Arc::new(tls)), part.shutdown);
         let served = tokio::select! {
             served = serving => served.map_err(anyhow::Error::from),
-            () = store.removed() => Err(skiff_cluster::startup::plan::Stop::Removed.into()),
+            () = store.removed() => Err(Stop::Removed.into()),
             error = supervised => Err(error),
             failed = started => failed,
         };
