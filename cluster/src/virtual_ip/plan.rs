@@ -5,7 +5,7 @@ use std::net::IpAddr;
 /// The value of `--api-virtual-ip` on one server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flag {
-    /// Use what the other servers have set.
+    /// Use what the store has, even if this server set it: a restored server may lack the flag.
     Unset,
     /// Remove what any server has set.
     None,
@@ -61,7 +61,7 @@ pub enum Change {
 /// What a server writes when it starts, so that its flag takes effect.
 pub fn changes(view: &View, server: &str, flag: Flag) -> Vec<Change> {
     let is_outdated = |entry: &&Entry| match flag {
-        Flag::Unset => entry.server == server,
+        Flag::Unset => false,
         Flag::None => true,
         Flag::Address(address) => entry.server != server && entry.address != address,
     };
@@ -148,7 +148,7 @@ mod tests {
             ("s1", Flag::Address(ip(10)), vec![]),
             ("s3", Flag::Unset, vec![]),
             ("s3", Flag::Address(ip(10)), vec![Change::Set(ip(10))]),
-            ("s1", Flag::Unset, vec![delete("s1")]),
+            ("s1", Flag::Unset, vec![]),
             ("s1", Flag::Address(ip(11)), vec![delete("s2"), Change::Set(ip(11))]),
             ("s3", Flag::None, vec![delete("s1"), delete("s2")]),
         ] {

@@ -70,6 +70,10 @@ fn one_server_with_a_quorum_holds_the_virtual_ip() {
     };
 
     let paused = holder(&servers, None);
+    let [data, snapshot] =
+        ["data", "snapshot"].map(|name| servers[1].path(name).display().to_string());
+    servers[1].skiff(&["snapshot", "save", &snapshot, "--data-dir", &data]);
+
     let pid = Pid::from_raw(servers[paused].server_pid() as i32);
     kill(pid, Signal::SIGSTOP).expect("pauses");
     holder(&servers, Some(paused));
@@ -86,4 +90,12 @@ fn one_server_with_a_quorum_holds_the_virtual_ip() {
     });
     lan.heal();
     holder(&servers, Some(killed));
+
+    // The restored certificate already has the address, and the server that set it has lost its flag.
+    servers.iter_mut().for_each(Cluster::kill_server);
+    std::fs::remove_dir_all(&data).expect("removes the data directory");
+    servers[1].skiff(&["snapshot", "restore", &snapshot, "--data-dir", &data]);
+    servers[1].extra = ["--disable-agent", "--node-name", "node-2"].map(str::to_owned).into();
+    servers[1].start_server();
+    assert_eq!(holder(&servers, None), 1);
 }

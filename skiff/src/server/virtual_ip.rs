@@ -12,6 +12,7 @@ use skiff_cluster::virtual_ip::plan::{self, Change, Store, View};
 use skiff_cluster::virtual_ip::{self, HOLD_TIME, InUse, RENEW_INTERVAL, Registry};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::graph::Graph;
+use skiff_kit::pki;
 use skiff_kit::tls::Live;
 use skiff_proto::model::Node;
 use skiff_proto::resource;
@@ -36,7 +37,6 @@ pub(super) fn add(graph: &mut Graph, wiring: Wiring, certificate: Arc<Live>, ren
             wiring,
             certificate,
             renew,
-            outdated_certificate: None,
             announcer: None,
             obstacle: None,
             ready: Some(part.ready()),
@@ -58,8 +58,6 @@ struct Holder {
     saved: Option<SocketAddr>,
     certificate: Arc<Live>,
     renew: Arc<Notify>,
-    /// The certificate from before the address changed, until it is replaced.
-    outdated_certificate: Option<String>,
     /// Present while this server can hold the saved address.
     announcer: Option<VirtualIp>,
     /// Why it cannot, as last logged.
@@ -180,19 +178,18 @@ impl Holder {
                 );
             }
             self.announcer = None;
-            self.outdated_certificate = Some(self.certificate.pem().cert_pem);
             self.renew.notify_one();
         }
         self.saved = wanted;
         Ok(())
     }
 
+    /// Opens the announcer once the API server's certificate is valid for the address.
     fn prepare(&mut self) -> anyhow::Result<()> {
-        self.outdated_certificate.take_if(|outdated| *outdated != self.certificate.pem().cert_pem);
         self.announcer.take_if(|announcer| !announcer.is_connected());
         if let Some(address) = self.saved.map(|saved| saved.ip())
             && self.announcer.is_none()
-            && self.outdated_certificate.is_none()
+            && pki::names(&self.certificate.pem().cert_pem)?.ips.contains(&address)
         {
             if let Some(conflict) = self.wiring.config.virtual_ip_conflict(address) {
                 bail!("it {conflict}");
