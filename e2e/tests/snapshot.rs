@@ -51,6 +51,7 @@ fn a_cluster_is_restored_on_another_host() {
     assert!(status.contains(&format!("a snapshot, on node-1 at {file}")), "{status}");
     let status = good(snapshot(&old.host, &["status", &file, "-o", "json"]));
     assert!(status.contains("\"store-ca.crt\""), "{status}");
+    check_snapshot_directory(&old, dir.path(), &file);
     old.skiff(&["delete", "namespace", "kept", "--wait=false"]);
 
     let host = Host::new("restore");
@@ -74,6 +75,39 @@ fn a_cluster_is_restored_on_another_host() {
     let mut command = new.host.command(binary().to_str().expect("UTF-8"));
     command.env("KUBECONFIG", old.path("kubeconfig")).args(["-n", "kept", "get", "secret", "s"]);
     good(output(command));
+}
+
+/// The commands use the server's directory and passphrase, and leave the parts of volume backups alone.
+fn check_snapshot_directory(cluster: &Cluster, dir: &Path, plain: &str) {
+    let path = |name: &str| dir.join(name).display().to_string();
+    let config = format!("snapshot-passphrase-file: {}", path("passphrase"));
+    std::fs::write(path("config.yaml"), config).expect("writes");
+    std::fs::write(path("passphrase"), "correct horse").expect("writes");
+    let run = |args: &[&str]| {
+        let mut command = cluster.command();
+        command.env("SKIFF_CONFIG_FILE", path("config.yaml")).arg("snapshot").args(args);
+        command.arg("--data-dir").arg(cluster.path("data"));
+        output(command)
+    };
+    let fails = |args: &[&str], expected: &str| {
+        let (done, said) = run(args);
+        assert!(!done && said.contains(expected), "{said}");
+    };
+    let is_encrypted = |file: &Path| std::fs::read(file).expect("reads").starts_with(b"SKIFFEN1");
+    good(run(&["save"]));
+    good(run(&["save", &path("named")]));
+    let snapshots = cluster.path("data/snapshots");
+    let whole = std::fs::read(plain).expect("reads");
+    std::fs::write(snapshots.join("one.snapshot"), &whole[..whole.len() / 2]).expect("writes");
+    let list = good(run(&["list"]));
+    assert!(!list.contains("one.snapshot"), "{list}");
+    let name =
+        list.split_whitespace().find(|word| word.ends_with("_manual.skiff")).expect("listed");
+    assert!(is_encrypted(&snapshots.join(name)) && !is_encrypted(&dir.join("named")));
+    good(run(&["status", name]));
+    fails(&["delete", "one.snapshot"], "a part of backup one");
+    fails(&["status", "one.snapshot"], "one.snapshot is truncated");
+    fails(&["list", "--s3"], "configuration file");
 }
 
 /// A MinIO server on the host's loopback, with the bucket `backups`.

@@ -14,7 +14,7 @@ use skiff_backup::snapshot::Source;
 use skiff_backup::status;
 use skiff_backup::target::Target;
 use skiff_backup::volumes::{
-    self, BackupError, Cluster, CreateRequest, HostRequest, Progress, Repository, Summary,
+    self, BackupError, Cluster, CreateRequest, HostRequest, Listed, Progress, Repository, Summary,
     format_bytes,
 };
 use skiff_cli::out::{print, tell};
@@ -25,6 +25,7 @@ use tokio::task::spawn_blocking;
 
 use crate::config::s3::S3Args;
 use crate::config::{DATA_DIR, is_subdomain, node_name};
+use crate::snapshot::bucket;
 use crate::store_client::StoreClientArgs;
 
 const TERMINAL_REFRESH: Duration = Duration::from_millis(200);
@@ -41,9 +42,11 @@ pub struct BackupArgs {
 enum BackupCommand {
     /// Back up the cluster and the skiff-local volumes of all nodes
     Create(CreateArgs),
-    /// List the complete backups, with the newest last
+    /// List the finished backups, with the newest last
     #[command(alias = "ls")]
     List(PlaceArgs),
+    /// Read and check every part of a backup, without restoring it
+    Verify(VerifyArgs),
     /// Restore a backup on a new server, or one claim in a running cluster
     Restore(RestoreArgs),
     /// Delete backups, also unfinished ones
@@ -71,6 +74,17 @@ struct CreateArgs {
     passphrase_file: Option<PathBuf>,
     #[command(flatten)]
     store: StoreClientArgs,
+    #[command(flatten)]
+    place: PlaceArgs,
+}
+
+#[derive(Debug, Args)]
+struct VerifyArgs {
+    /// A name that `skiff backup list` shows
+    name: String,
+    /// Decrypt the backup with the passphrase in this file [default: with --s3, the server's]
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
     #[command(flatten)]
     place: PlaceArgs,
 }
@@ -115,6 +129,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<i32> {
     match *args.command {
         BackupCommand::Create(args) => create(args).await?,
         BackupCommand::List(place) => spawn_blocking(move || list(&place)).await??,
+        BackupCommand::Verify(args) => verify(args).await?,
         BackupCommand::Restore(args) => restore(args).await?,
         BackupCommand::Delete(args) => delete(args).await?,
     }
@@ -123,7 +138,7 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<i32> {
 
 impl PlaceArgs {
     fn target(&self) -> anyhow::Result<Target> {
-        let target = self.s3.target()?.or_else(|| self.dir.clone().map(Target::Directory));
+        let target = bucket(&self.s3)?.or_else(|| self.dir.clone().map(Target::Directory));
         Ok(target.context("set --dir, --s3 or --s3-bucket to the place of the backups")?.absolute())
     }
 
@@ -168,17 +183,29 @@ fn list(place: &PlaceArgs) -> anyhow::Result<()> {
     let repository = Repository { target: place.target()?, passphrase: None };
     let listing = repository.list()?;
     listing.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-    let row = |(name, summary, bytes): (String, Summary, u64)| {
+    let row = |Listed { name, summary, bytes, missing_parts }| {
+        let status = match missing_parts {
+            0 => "Complete".to_owned(),
+            missing => format!("Damaged ({missing} of {} parts missing)", summary.parts),
+        };
         let (volumes, encrypted) = (count_volumes(&summary), summary.encrypted.to_string());
-        let cells = [name, summary.created, summary.node, volumes, format_bytes(bytes), encrypted];
+        let cells =
+            [name, summary.created, summary.node, volumes, format_bytes(bytes), encrypted, status];
         cells.map(|cell| cell.replace(char::is_control, " ")).to_vec()
     };
-    let rows: Vec<_> = listing.complete.into_iter().map(row).collect();
-    let header = ["NAME", "CREATED", "NODE", "VOLUMES", "SIZE", "ENCRYPTED"];
+    let rows: Vec<_> = listing.finished.into_iter().map(row).collect();
+    let header = ["NAME", "CREATED", "NODE", "VOLUMES", "SIZE", "ENCRYPTED", "STATUS"];
     match rows.is_empty() {
         true => eprintln!("No backups found in {}", repository.target),
         false => print(format_args!("{}", table::layout(&header, &rows, true))),
     }
+    Ok(())
+}
+
+async fn verify(args: VerifyArgs) -> anyhow::Result<()> {
+    let (repository, name) = (args.place.repository(args.passphrase_file)?, args.name.clone());
+    with_progress(move |progress| volumes::verify(&repository, &name, progress)).await?;
+    print(format_args!("Backup {} verified: all checksums match\n", args.name));
     Ok(())
 }
 

@@ -8,9 +8,10 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use skiff_backup::sealed::Passphrase;
 use skiff_backup::snapshot::name::{Name, Reason};
-use skiff_backup::snapshot::{self, RestoreRequest, Source, retention};
+use skiff_backup::snapshot::{self, RestoreRequest, SnapshotError, Source, retention};
 use skiff_backup::status::{self, Entry, Kind};
-use skiff_backup::target::Target;
+use skiff_backup::target::{self, Target};
+use skiff_backup::volumes::backup_of;
 use skiff_cli::out::print;
 use skiff_cli::table;
 use skiff_proto::{Timestamp, duration};
@@ -55,7 +56,8 @@ struct SaveArgs {
     /// the host
     #[arg(long)]
     store_only: bool,
-    /// Encrypt the snapshot with the passphrase in this file [default: with --s3, the server's]
+    /// Encrypt the snapshot with the passphrase in this file [default: with --s3 or without FILE,
+    /// the server's]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     #[command(flatten)]
@@ -105,15 +107,18 @@ struct StatusArgs {
     /// Set to `json` for JSON output
     #[arg(short, long, value_name = "FORMAT")]
     output: Option<String>,
+    /// Data directory of the server, for a snapshot that is given by its name
+    #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
+    data_dir: PathBuf,
     #[command(flatten)]
     input: InputArgs,
 }
 
 #[derive(Debug, Args)]
 struct InputArgs {
-    /// Snapshot file to read, or its name in the bucket
+    /// Snapshot file to read, or a name that `skiff snapshot list` shows
     file: PathBuf,
-    /// Decrypt the snapshot with the passphrase in this file [default: with --s3, the server's]
+    /// Decrypt the snapshot with the passphrase in this file [default: the server's]
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     #[command(flatten)]
@@ -168,6 +173,7 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
             .await?;
         }
         SnapshotCommand::Delete(DeleteArgs { names, place }) => {
+            names.iter().try_for_each(|name| reject_backup_part(name))?;
             delete(place, move |stored| match names.iter().find(|name| !stored.contains(name)) {
                 Some(name) => {
                     bail!("there is no snapshot {name}: `skiff snapshot list` shows the names")
@@ -180,9 +186,33 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
     Ok(0)
 }
 
+/// The bucket of a command, or `None` if it has no S3 flag.
+pub fn bucket(s3: &S3Args) -> anyhow::Result<Option<Target>> {
+    ensure!(
+        !s3.s3 || s3.s3_bucket.is_some() || server_file()?.s3.s3_bucket.is_some(),
+        "--s3 needs a bucket: set s3-bucket and the other S3 keys in the server's configuration file \
+         (/etc/skiff/config.yaml, or $SKIFF_CONFIG_FILE), or set --s3-bucket"
+    );
+    s3.target()
+}
+
+/// The files of a target, except the parts of volume backups.
+fn stored_snapshots(target: &Target) -> anyhow::Result<impl Iterator<Item = target::Entry>> {
+    Ok(target.list()?.into_iter().filter(|entry| backup_of(&entry.name).is_none()))
+}
+
+fn reject_backup_part(name: &str) -> anyhow::Result<()> {
+    match backup_of(name) {
+        Some(backup) => bail!(
+            "the name {name} is reserved for a part of backup {backup}: use `skiff backup` to manage it"
+        ),
+        None => Ok(()),
+    }
+}
+
 /// The bucket, or else the snapshot directory.
 fn place(s3: &S3Args, dir: Option<PathBuf>, data_dir: &Path) -> anyhow::Result<Target> {
-    if let Some(bucket) = s3.target()? {
+    if let Some(bucket) = bucket(s3)? {
         return Ok(bucket);
     }
     let configured = || {
@@ -197,7 +227,7 @@ fn place(s3: &S3Args, dir: Option<PathBuf>, data_dir: &Path) -> anyhow::Result<T
 /// Where a file is, and its name there. A file in the bucket may be given by its location, as `skiff status` shows it.
 fn locate(file: &Path, s3: &S3Args) -> anyhow::Result<(Target, String)> {
     let text = file.to_string_lossy();
-    let Some(bucket) = s3.target()? else {
+    let Some(bucket) = bucket(s3)? else {
         ensure!(
             !text.starts_with("s3://"),
             "{text} is in a bucket: set --s3, or --s3-bucket and the other S3 flags"
@@ -212,8 +242,23 @@ fn locate(file: &Path, s3: &S3Args) -> anyhow::Result<(Target, String)> {
     Ok((bucket, name))
 }
 
-fn passphrase(flag: Option<PathBuf>, s3: &S3Args) -> anyhow::Result<Option<Passphrase>> {
-    Ok(s3.passphrase_file(flag)?.as_deref().map(Passphrase::read).transpose()?)
+/// A bare name that is not in the working directory may be in the snapshot directory.
+fn locate_existing(file: &Path, s3: &S3Args, data_dir: &Path) -> anyhow::Result<(Target, String)> {
+    let (given, name) = locate(file, s3)?;
+    if !s3.is_set() && file.as_os_str() == name.as_str() && !file.exists() {
+        // The data directory of a restore need not be that of this host's server.
+        for data_dir in [data_dir, Path::new(DATA_DIR)] {
+            let target = place(s3, None, data_dir)?;
+            if Path::new(&target.location(&name)).exists() {
+                return Ok((target, name));
+            }
+        }
+    }
+    Ok((given, name))
+}
+
+fn read_passphrase(file: Option<PathBuf>) -> anyhow::Result<Option<Passphrase>> {
+    Ok(file.as_deref().map(Passphrase::read).transpose()?)
 }
 
 async fn save(args: SaveArgs) -> anyhow::Result<()> {
@@ -222,7 +267,14 @@ async fn save(args: SaveArgs) -> anyhow::Result<()> {
         Some(file) => locate(file, &s3).map(|(target, name)| (target, Some(name)))?,
         None => (place(&s3, None, &store.data_dir)?, None),
     };
-    let (data_dir, passphrase) = (store.data_dir.clone(), passphrase(passphrase_file, &s3)?);
+    if let (Target::Bucket(_), Some(name)) = (&target, &name) {
+        reject_backup_part(name)?;
+    }
+    let passphrase_file = match passphrase_file {
+        None if file.is_none() => server_file()?.snapshots.snapshot_passphrase_file,
+        flag => s3.passphrase_file(flag)?,
+    };
+    let (data_dir, passphrase) = (store.data_dir.clone(), read_passphrase(passphrase_file)?);
     ensure!(
         store_only || data_dir.join("tls").is_dir(),
         "{} has no tls directory: set --data-dir to the server's data directory, or use --store-only",
@@ -249,10 +301,24 @@ async fn save(args: SaveArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn open(input: InputArgs, temporary_dir: &Path) -> anyhow::Result<snapshot::Opened> {
-    let (target, name) = locate(&input.file, &input.s3)?;
-    let passphrase = passphrase(input.passphrase_file, &input.s3)?;
-    Ok(snapshot::open(&target, &name, passphrase.as_ref(), temporary_dir)?)
+fn open(
+    input: InputArgs,
+    data_dir: &Path,
+    temporary_dir: &Path,
+) -> anyhow::Result<snapshot::Opened> {
+    let (target, name) = locate_existing(&input.file, &input.s3, data_dir)?;
+    let passphrase = read_passphrase(input.s3.passphrase_file(input.passphrase_file)?)?;
+    match snapshot::open(&target, &name, passphrase.as_ref(), temporary_dir) {
+        // An unencrypted file must open even if the configuration or its passphrase is lost.
+        Err(error @ SnapshotError::NoPassphrase(_)) => {
+            let configured =
+                server_file().ok().and_then(|file| file.snapshots.snapshot_passphrase_file);
+            let file = configured.ok_or(error)?;
+            snapshot::open(&target, &name, Some(&Passphrase::read(&file)?), temporary_dir)
+                .with_context(|| format!("use the server's passphrase in {}", file.display()))
+        }
+        opened => Ok(opened?),
+    }
 }
 
 fn restore(args: RestoreArgs) -> anyhow::Result<()> {
@@ -263,7 +329,7 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     store.peer_urls = args.initial_advertise_peer_urls;
     store.cluster_token = args.initial_cluster_token;
     store.initial_cluster = members(&args.initial_cluster)?;
-    let opened = open(args.input, &data_dir)?;
+    let opened = open(args.input, &data_dir, &data_dir)?;
     let restored =
         opened.restore(RestoreRequest { store, store_only, bump_revision, mark_compacted })?;
     restored.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
@@ -280,10 +346,10 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
 fn list(args: &PlaceArgs) -> anyhow::Result<()> {
     let target = place(&args.s3, args.snapshot_dir.clone(), &args.data_dir)?;
     let mut entries: Vec<_> =
-        target.list()?.into_iter().map(|entry| (Name::parse(&entry.name), entry)).collect();
+        stored_snapshots(&target)?.map(|entry| (Name::parse(&entry.name), entry)).collect();
     // A restore raises the revision, so the newest snapshot is last, whatever the clocks showed.
     entries.sort_by_key(|(name, entry)| (name.as_ref().map(|name| name.revision), entry.modified));
-    let row = |(name, entry): (Option<Name>, skiff_backup::target::Entry)| {
+    let row = |(name, entry): (Option<Name>, target::Entry)| {
         let time = name.and_then(|name| Timestamp::from_unix(name.time));
         let age = time.unwrap_or(Timestamp::seconds(entry.modified)).elapsed_at(SystemTime::now());
         vec![entry.name, format!("{}Ki", entry.bytes.div_ceil(1024)), duration::human(age)]
@@ -303,7 +369,7 @@ async fn delete(
 ) -> anyhow::Result<()> {
     let target = place(&args.s3, args.snapshot_dir, &args.data_dir)?.absolute();
     let work = move || {
-        let names = choose(target.list()?.into_iter().map(|entry| entry.name).collect())?;
+        let names = choose(stored_snapshots(&target)?.map(|entry| entry.name).collect())?;
         let mut deleted = Vec::new();
         let result = names.iter().try_for_each(|name| {
             target.delete(name)?;
@@ -343,7 +409,7 @@ fn members(given: &[String]) -> anyhow::Result<Vec<InitialMember>> {
 }
 
 fn show_status(args: StatusArgs) -> anyhow::Result<()> {
-    let status = open(args.input, &std::env::temp_dir())?.status;
+    let status = open(args.input, &args.data_dir, &std::env::temp_dir())?.status;
     match args.output.as_deref() {
         None => print(format_args!("{}\n", summary(&status))),
         Some("json") => {

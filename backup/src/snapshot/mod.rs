@@ -25,6 +25,8 @@ pub enum SnapshotError {
     UploadNotEncrypted,
     #[error("{0} is encrypted: set --passphrase-file")]
     NoPassphrase(String),
+    #[error("{0} is truncated: copy it again, or use another snapshot")]
+    Truncated(String),
     #[error("decrypt {location}: {cause}")]
     Decrypt { location: String, cause: SealedError },
     #[error(

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use skiff_cluster::encryption::files::KeyDirectory;
 use skiff_cluster::restore;
+use skiff_store::snapshot::format;
 use skiff_store::{Config, Identity, OpenError, SnapshotStatus, Store};
 
 use super::state::State;
@@ -63,8 +64,15 @@ pub fn open(
         None => location.clone(),
     });
     let status = Store::snapshot_status(&path).map_err(|error| match error {
-        OpenError::Backup { source, .. } => OpenError::Backup { path: (&location).into(), source },
-        error => error,
+        OpenError::Backup { source: format::SnapshotError::Io { source, .. }, .. }
+            if source.kind() == io::ErrorKind::UnexpectedEof =>
+        {
+            SnapshotError::Truncated(location.clone())
+        }
+        OpenError::Backup { source, .. } => {
+            OpenError::Backup { path: (&location).into(), source }.into()
+        }
+        error => error.into(),
     })?;
     Ok(Opened { status, location, path, passphrase: passphrase.cloned(), _temporary: temporary })
 }

@@ -10,9 +10,9 @@ use skiff_kit::pki::write_private;
 use skiff_store::Config;
 
 use super::plan::{Data, Index};
-use super::repository::{Backup, MANIFESTS, SNAPSHOT, volume_part};
+use super::repository::{Backup, MANIFESTS, volume_part};
 use super::{BackupError, Progress, Repository, format_bytes, rename};
-use crate::snapshot::{self, RestoreRequest, SnapshotError};
+use crate::snapshot::{RestoreRequest, SnapshotError};
 
 /// The kubelet uses the same name, and removes the directory when it starts.
 const STAGING_DIR: &str = ".restoring";
@@ -40,14 +40,7 @@ pub fn restore_host(
         return Err(BackupError::NodeExists(node));
     }
     let directories = directories(&index, request, progress)?;
-    progress.begin("Snapshot of the cluster".to_owned());
-    let Repository { target, passphrase } = repository;
-    let snapshot = snapshot::open(target, &backup.file(SNAPSHOT), passphrase.as_ref(), data_dir)?;
-    if (snapshot.status.cluster_id, snapshot.status.revision) != (index.cluster_id, index.revision)
-    {
-        return Err(backup.corrupt(SNAPSHOT));
-    }
-    progress.finish();
+    let snapshot = backup.open_snapshot(&index, data_dir, progress)?;
     // The cluster comes last, so that it never starts without its volumes.
     stage(&backup, &directories, progress)?.commit()?;
 

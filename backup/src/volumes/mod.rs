@@ -12,6 +12,7 @@ pub mod rename;
 mod repository;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,8 @@ pub use self::cluster::Cluster;
 pub use self::create::{CreateRequest, create};
 pub use self::host::{HostRequest, restore_host};
 pub use self::progress::{Progress, format_bytes};
-pub use self::repository::{Listing, Repository, Summary};
+pub use self::repository::{Listed, Listing, Repository, Summary, backup_of};
+pub use self::verify::verify;
 use crate::sealed::SealedError;
 use crate::snapshot::SnapshotError;
 use crate::target::TargetError;
@@ -42,7 +44,7 @@ pub enum BackupError {
     NotEncrypted,
     #[error("decrypt {0}: {1}")]
     Decrypt(String, SealedError),
-    #[error("{0} is corrupt, or belongs to another backup")]
+    #[error("{0} is truncated or corrupt, or belongs to another backup")]
     Corrupt(String),
     #[error("{0} was written by a newer release of skiff: use that release")]
     Newer(String),
@@ -50,6 +52,8 @@ pub enum BackupError {
     Incomplete(String, Box<Self>),
     #[error("restore {0}: {1}")]
     Restore(String, Box<Self>),
+    #[error("verify {0}: {1}")]
+    Verify(String, Box<Self>),
     #[error("node {0}: {1}")]
     Node(String, String),
     #[error("pod {0}: {1}")]

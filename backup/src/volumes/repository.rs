@@ -12,12 +12,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::BackupError;
-use super::plan::Index;
-use crate::sealed::{Decryptor, Encryptor, Passphrase};
+use super::plan::{Data, Index};
+use super::{BackupError, Progress};
+use crate::sealed::{Decryptor, Encryptor, Passphrase, SealedError};
+use crate::snapshot::{self, SnapshotError};
 use crate::target::Target;
 
 pub const VERSION: u32 = 1;
@@ -46,12 +48,22 @@ pub struct Summary {
     pub encrypted: bool,
     pub volumes: usize,
     pub skipped_volumes: usize,
+    /// The number of files, including this one.
+    pub parts: usize,
+}
+
+#[derive(Debug)]
+pub struct Listed {
+    pub name: String,
+    pub summary: Summary,
+    pub bytes: u64,
+    pub missing_parts: usize,
 }
 
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// Names, summaries and sizes, oldest first.
-    pub complete: Vec<(String, Summary, u64)>,
+    /// Oldest first.
+    pub finished: Vec<Listed>,
     pub warnings: Vec<String>,
 }
 
@@ -67,7 +79,7 @@ pub fn volume_part(number: usize) -> String {
 }
 
 /// The name of the backup that a file belongs to.
-fn backup_of(file: &str) -> Option<&str> {
+pub fn backup_of(file: &str) -> Option<&str> {
     let (name, part) = file.rsplit_once('.')?;
     let is_volume = part.strip_prefix(VOLUME_PREFIX).is_some_and(|n| n.parse::<usize>().is_ok());
     (is_volume || [SNAPSHOT, MANIFESTS, INDEX, SUMMARY].contains(&part)).then_some(name)
@@ -75,24 +87,29 @@ fn backup_of(file: &str) -> Option<&str> {
 
 impl Repository {
     pub fn list(&self) -> Result<Listing, BackupError> {
-        let (files, mut sizes) = (self.target.list()?, BTreeMap::<_, u64>::new());
+        let (files, mut sizes) = (self.target.list()?, BTreeMap::<_, (usize, u64)>::new());
         for file in &files {
             if let Some(name) = backup_of(&file.name) {
-                *sizes.entry(name).or_default() += file.bytes;
+                let (parts, bytes) = sizes.entry(name).or_default();
+                *parts += 1;
+                *bytes += file.bytes;
             }
         }
         let names: BTreeSet<_> = files.iter().map(|file| file.name.as_str()).collect();
         let mut listing = Listing::default();
-        for (name, bytes) in sizes {
+        for (name, (parts, bytes)) in sizes {
             match names.contains(&*format!("{name}.{SUMMARY}")).then(|| self.summary(name)) {
-                Some(Ok(summary)) => listing.complete.push((name.to_owned(), summary, bytes)),
+                Some(Ok(summary)) => {
+                    let missing_parts = summary.parts.saturating_sub(parts);
+                    listing.finished.push(Listed { name: name.to_owned(), summary, bytes, missing_parts });
+                }
                 Some(Err(error)) => listing.warnings.push(error.to_string()),
                 None => listing.warnings.push(format!(
                     "{name} is unfinished: unless it is still running, remove it with `skiff backup delete`"
                 )),
             }
         }
-        listing.complete.sort_by(|a, b| a.1.created.cmp(&b.1.created));
+        listing.finished.sort_by(|a, b| a.summary.created.cmp(&b.summary.created));
         Ok(listing)
     }
 
@@ -196,7 +213,11 @@ impl Backup<'_> {
         let (Repository { target, passphrase }, file) = (self.repository, self.file(part));
         let mut input: Box<dyn Read> = Box::new(target.open(&file)?);
         if let Some(passphrase) = passphrase {
-            let failed = |error| BackupError::Decrypt(target.location(&file), error);
+            let failed = |error| match error {
+                // The passphrase has already opened the index.
+                SealedError::WrongPassphrase if part != INDEX => self.corrupt(part),
+                error => BackupError::Decrypt(target.location(&file), error),
+            };
             input = Box::new(Decryptor::new(input, passphrase).map_err(failed)?);
         }
         let (expected, mut found) = (self.first_line(part), Vec::new());
@@ -204,11 +225,37 @@ impl Backup<'_> {
         if found == expected { Ok(input) } else { Err(self.corrupt(part)) }
     }
 
+    /// Verifies the snapshot, and that it is this backup's.
+    pub fn open_snapshot(
+        &self,
+        index: &Index,
+        temporary_dir: &Path,
+        progress: &Progress,
+    ) -> Result<snapshot::Opened, BackupError> {
+        progress.begin("Snapshot of the cluster".to_owned());
+        let Repository { target, passphrase } = self.repository;
+        let opened =
+            snapshot::open(target, &self.file(SNAPSHOT), passphrase.as_ref(), temporary_dir);
+        let opened = opened.map_err(|error| match error {
+            SnapshotError::Decrypt { cause: SealedError::WrongPassphrase, .. } => {
+                self.corrupt(SNAPSHOT)
+            }
+            error => error.into(),
+        })?;
+        if (opened.status.cluster_id, opened.status.revision) != (index.cluster_id, index.revision)
+        {
+            return Err(self.corrupt(SNAPSHOT));
+        }
+        progress.finish();
+        Ok(opened)
+    }
+
     /// Makes the backup visible.
     pub fn commit(&self, index: &Index, created: String) -> Result<Summary, BackupError> {
         let json = serde_json::to_vec(index).map_err(std::io::Error::from)?;
         self.write(INDEX, 0, |output| Ok(output.write_all(&json)?))?;
         let skipped_volumes = index.volumes.iter().filter(|v| v.skipped().is_some()).count();
+        let archives = index.volumes.iter().filter(|v| matches!(v.data, Data::Archive { .. }));
         let summary = Summary {
             version: VERSION,
             id: self.id.clone(),
@@ -217,6 +264,9 @@ impl Backup<'_> {
             encrypted: self.repository.passphrase.is_some(),
             volumes: index.volumes.len() - skipped_volumes,
             skipped_volumes,
+            parts: [SNAPSHOT, INDEX, SUMMARY].len()
+                + archives.count()
+                + usize::from(index.has_manifests),
         };
         let mut file = self.repository.target.create(&self.summary_file(), 0)?;
         serde_json::to_writer_pretty(&mut file, &summary).map_err(std::io::Error::from)?;

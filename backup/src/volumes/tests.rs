@@ -4,7 +4,8 @@ use std::path::Path;
 use super::host::{directories, stage};
 use super::plan::tests::volume;
 use super::plan::{Data, Index, Volume};
-use super::repository::volume_part;
+use super::repository::{SNAPSHOT, volume_part};
+use super::verify::verify_archives;
 use super::{BackupError, HostRequest, Progress, Repository};
 use crate::sealed::Passphrase;
 use crate::target::Target;
@@ -16,11 +17,12 @@ fn repository(dir: &Path, passphrase: Option<&str>) -> Repository {
     }
 }
 
-/// A backup without a snapshot. Each volume has a file with the name of its claim.
+/// A backup with an empty snapshot. Each volume has a file with the name of its claim.
 fn save(repository: &Repository, name: &str, claims: &[&str]) {
     let (backup, source) =
         (repository.begin(name).expect("begins"), tempfile::tempdir().expect("a directory"));
     let mut index = Index { node: "server".into(), ..Index::default() };
+    backup.write(SNAPSHOT, 0, |_| Ok(())).expect("writes");
     for (number, claim) in claims.iter().enumerate() {
         fs::write(source.path().join("file"), claim).expect("writes");
         let pack =
@@ -55,7 +57,7 @@ fn a_backup_is_listed_only_when_it_is_complete() {
     save(&repository, "a.b", &["data"]);
     repository.begin("a").expect("begins").write("volume-0", 0, |_| Ok(())).expect("writes");
     let listing = repository.list().expect("lists");
-    assert!(matches!(&listing.complete[..], [(name, ..)] if name == "a.b"), "{listing:?}");
+    assert!(matches!(&listing.finished[..], [one] if one.name == "a.b"), "{listing:?}");
     assert!(listing.warnings[0].starts_with("a is unfinished"), "{listing:?}");
     fails(repository.open("a").map(drop), "has no backup named a");
     fails(repository.begin("a.b").map(drop), "already has a backup");
@@ -104,5 +106,30 @@ fn an_encrypted_backup_needs_its_passphrase() {
     fails(restore("sealed", None), "set --passphrase-file");
     fails(restore("sealed", Some("wrong")), "wrong passphrase");
     fails(restore("plain", Some("right")), "not encrypted");
+    let part = dir.path().join("backups/sealed.volume-0");
+    let whole = fs::read(&part).expect("reads");
+    fs::write(&part, &whole[..whole.len() - 1]).expect("writes");
+    fails(restore("sealed", Some("right")), "sealed.volume-0 is truncated or corrupt");
+    fs::write(&part, whole).expect("writes");
     restore("sealed", Some("right")).expect("restores");
+}
+
+#[test]
+fn damaged_and_missing_parts_are_found_without_a_restore() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (repository, part) =
+        (repository(dir.path(), None), dir.path().join("backups/one.volume-1"));
+    save(&repository, "one", &["a", "b"]);
+    let (backup, index) = repository.open("one").expect("opens");
+    let verify = || verify_archives(&backup, &index, &Progress::new(|_| {}));
+    let missing = || repository.list().expect("lists").finished[0].missing_parts;
+    verify().expect("verifies");
+    assert_eq!(missing(), 0);
+
+    let whole = fs::read(&part).expect("reads");
+    fs::write(&part, &whole[..whole.len() - 1]).expect("writes");
+    fails(verify(), "the archive is truncated");
+    fs::remove_file(&part).expect("removes");
+    fails(verify(), "one.volume-1");
+    assert_eq!(missing(), 1);
 }

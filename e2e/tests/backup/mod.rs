@@ -112,6 +112,9 @@ fn volumes_of_all_nodes_come_back_by_claim_and_on_a_new_host() {
     backup(cluster, "create one").expect("succeeds");
     assert_eq!(shell(cluster, "far", "cat /data/hooks; echo later >/data/file"), "pre\npost\n");
     fails(cluster, "create one", "already has a backup");
+    let verified =
+        cluster.skiff(&["backup", "verify", "one", "--dir", &text(&cluster.path("backups"))]);
+    assert!(verified.contains("all checksums match"), "{verified}");
 
     fails(cluster, "restore one --claim default/far", "a pod is using the volume");
     cluster.skiff(&["delete", "pod/far", "pvc/far"]);
