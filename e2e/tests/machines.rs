@@ -11,6 +11,7 @@ mod encryption;
 mod faults;
 mod firewall;
 mod lab;
+mod linearizability;
 mod nat;
 mod node_name;
 mod own_token;

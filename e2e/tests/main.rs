@@ -23,6 +23,7 @@ mod eviction;
 mod examples;
 mod gateway;
 mod helm;
+mod history;
 mod images;
 mod install;
 mod jobs;

@@ -27,7 +27,7 @@ pub struct Lab {
 
 impl Lab {
     /// In a copy of `deploy`, so that a lab of this folder's user stays as it is.
-    fn new() -> Self {
+    pub fn new() -> Self {
         let is_free = |number| {
             let network = format!("198.19.{number}.0/24");
             let routes = Command::new("ip").args(["route", "show", "root", &network]).output();
