@@ -97,11 +97,10 @@ impl Network {
         loop {
             let delivery = {
                 let mut wire = self.wire();
-                let Some(entry) = wire.queue.first_entry() else { return };
-                if entry.key().0 > now_ms {
+                if wire.next_due_ms().is_none_or(|due_ms| due_ms > now_ms) {
                     return;
                 }
-                entry.remove()
+                wire.queue.pop_first().expect("one is due").1
             };
             match delivery {
                 Delivery::Answer { reply, answer } => {
@@ -175,6 +174,10 @@ fn granted_term(answer: Bytes, term: u64) -> u64 {
 }
 
 impl Wire {
+    pub fn next_due_ms(&self) -> Option<u64> {
+        self.queue.first_key_value().map(|((due_ms, _), _)| *due_ms)
+    }
+
     /// When a message arrives; `None`: never.
     fn arrival(&mut self, from: At, to: At, bytes: usize) -> Option<u64> {
         let link = self.links[from][to];

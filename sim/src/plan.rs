@@ -1,0 +1,210 @@
+//! The description of one run. A plan stays valid when any of its steps are removed.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Plan {
+    /// Decides names, UIDs, delays and which requests a fault hits.
+    pub seed: u64,
+    pub servers: usize,
+    pub nodes: usize,
+    /// Controllers and scheduler run on two hosts of their own, and elect a leader with Leases.
+    pub standalone: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bug: Option<Bug>,
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    pub fn new(steps: Vec<Step>) -> Self {
+        Self { seed: 0, servers: 1, nodes: 3, standalone: false, bug: None, steps }
+    }
+
+    /// The same operations without faults. Their result does not depend on timing.
+    pub fn reference(&self) -> Self {
+        let operations = self.steps.iter().filter(|step| matches!(step, Step::Run(_)));
+        Self { nodes: self.nodes, ..Self::new(operations.cloned().collect()) }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Step {
+    /// The user retries it until it succeeds.
+    Run(Operation),
+    Wait {
+        ms: u64,
+    },
+    /// Starts a fault, which lasts this long while the next steps run.
+    Inject {
+        fault: Fault,
+        ms: u64,
+    },
+    Snapshot,
+    /// Restores the snapshot on all servers. The user then repeats the lost operations.
+    Restore,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Operation {
+    /// Creates, scales or updates.
+    Apply(Spec),
+    Delete(Spec, Cascade),
+    Recreate(Spec, Cascade),
+    DeletePod {
+        namespace: char,
+        index: usize,
+    },
+    /// Drains the first `nodes` nodes for a few seconds, and uncordons them.
+    Drain {
+        nodes: usize,
+    },
+    DeleteNamespace(char),
+    DeleteCrd,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Spec {
+    pub namespace: char,
+    pub app: App,
+    pub replicas: u64,
+    pub version: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum App {
+    /// A Deployment with a NodePort Service and a disruption budget.
+    Web,
+    /// A Deployment of which a node has capacity for one pod.
+    Large,
+    /// A Deployment with a ReadWriteOncePod claim.
+    Exclusive,
+    /// A StatefulSet that keeps its claims.
+    Ordered,
+    /// A StatefulSet that deletes its claims.
+    Parallel,
+    Daemon,
+    Job,
+    Cron,
+    /// Several NodePort Services, from small ranges.
+    Services,
+    Quota,
+    /// A CRD, a custom object, and a ConfigMap that it owns.
+    Custom,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Cascade {
+    Background,
+    Foreground,
+    Orphan,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Host {
+    Server(usize),
+    /// Runs the standalone controllers and scheduler.
+    Manager(usize),
+    Node(usize),
+    User,
+    /// In a fault: the host whose controllers lead when it starts.
+    Leader,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Component {
+    Controllers,
+    Scheduler,
+    Kubelet,
+    /// As a client of the store.
+    ApiServer,
+    User,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum Fault {
+    Writes {
+        of: Component,
+        effect: WriteEffect,
+        percent: u64,
+    },
+    /// The component's watches of a resource deliver nothing until the fault ends.
+    WatchLag {
+        of: Component,
+        resource: String,
+        then: WatchEnd,
+    },
+    /// The same for a server's watch cache. Remote clients move to that server.
+    CacheLag {
+        server: usize,
+        then: WatchEnd,
+    },
+    Crash(Host),
+    PowerLoss(Host),
+    /// The process that makes the nth write from now crashes before it sees the response.
+    CrashAfterWrite(u64),
+    Pause(Host),
+    Partition(Host),
+    FullDisk {
+        server: usize,
+    },
+    /// The clock is corrected when the fault ends.
+    ClockStep {
+        host: Host,
+        seconds: i64,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum WriteEffect {
+    Rejected,
+    ResponseLost,
+    /// It times out, and is applied this much later.
+    Late {
+        ms: u64,
+    },
+    Slow {
+        ms: u64,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum WatchEnd {
+    Resume,
+    Close,
+    Expire,
+}
+
+/// Planted in the wrappers of `Api` and `Kv`, to show that the checks can fail.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, clap::ValueEnum)]
+pub enum Bug {
+    /// A leader's writes are accepted after its term
+    NoFencing,
+    /// Deletes have no UID precondition
+    NoUidPrecondition,
+    /// Controllers forget the pods that they have just created
+    IgnoredExpectations,
+    /// The garbage collector does not find an owner that its cache lacks
+    StaleOwnerRead,
+    /// The volume controller does not find a claim that its cache lacks
+    StaleClaimRead,
+    /// The watch cache resumes one revision too late
+    DroppedWatchEvent,
+    /// A claim loses its finalizer while a pod uses it
+    EarlyFinalizerRemoval,
+    /// The Job controller ignores a failure to remove a pod's finalizer
+    DoubleCounting,
+    /// Cluster IPs and node ports are not recorded
+    UnrecordedAllocation,
+    /// Admission does not charge quotas
+    UnchargedQuota,
+    /// Evictions do not charge budgets
+    UnchargedBudget,
+    /// The scheduler forgets the pods that it has just bound
+    ForgottenBinding,
+    /// Controllers delete pods without a grace period
+    ForcedDeletion,
+    /// A CronJob's Jobs have random names
+    RandomJobName,
+    /// Controllers do not retry a failed delete
+    NoRetry,
+}
