@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value;
-use skiff_client::cache::{Change, Entry};
-use skiff_proto::{Model, Object, ObjectKey};
-use tokio::time::Instant;
+use serde_json::{Value, json};
+use skiff_client::cache::Entry;
+use skiff_proto::{Model, Object};
 
+use crate::caches::Expectations;
 use crate::caches::pod::{self, Pod};
-use crate::podcontrol::Expectations;
 
 pub fn object(json: &Value) -> Arc<Object> {
     Arc::new(Object::from_json(Bytes::from(json.to_string())).expect("an object"))
@@ -30,13 +29,12 @@ pub fn pod(json: Value) -> Pod {
 
 /// The pods of one owner, in the namespace `shop`: as the server has them, and as a controller knows them.
 pub struct LatePods {
-    owner_kind: &'static str,
+    owner: Arc<Object>,
     pub now: BTreeMap<String, Value>,
     /// What the controller has not heard of yet.
     pub news: VecDeque<News>,
     pub known: BTreeMap<String, Pod>,
-    pub expectations: Expectations,
-    pub begin: Instant,
+    expectations: Expectations,
 }
 
 pub struct News {
@@ -51,13 +49,26 @@ pub struct News {
 impl LatePods {
     pub fn of(owner_kind: &'static str) -> Self {
         Self {
-            owner_kind,
+            owner: object(&json!({"kind": owner_kind, "metadata": {"name": "owner"}})),
             now: BTreeMap::new(),
             news: VecDeque::new(),
             known: BTreeMap::new(),
             expectations: Expectations::default(),
-            begin: Instant::now(),
         }
+    }
+
+    pub fn settled(&self) -> bool {
+        let known: Vec<Pod> = self.known.values().cloned().collect();
+        self.expectations.fulfill(&self.owner, &known)
+    }
+
+    pub fn create(&mut self, name: &str, pod: Value) {
+        self.expectations.wrote(&self.owner, &object(&pod));
+        self.change(name, Some(pod), true);
+    }
+
+    pub fn expect_deletion(&self, name: &str) {
+        self.expectations.deleted(&self.owner, &self.known[name].object);
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -85,9 +96,9 @@ impl LatePods {
             Some(pod) => self.known.insert(name.clone(), pod.clone()),
             None => self.known.remove(&name),
         };
-        let key = ObjectKey::new("shop", &*name);
-        let change = Change { key: &key, old: old.as_ref(), new: new.as_ref() };
-        self.expectations.observe(&change, self.owner_kind);
+        if let Some(old) = old.filter(|_| is_gone) {
+            self.expectations.removed(&self.owner.key(), old.object.uid());
+        }
         Some((name, new))
     }
 

@@ -60,6 +60,11 @@ impl Activation {
     pub fn recheck(self, after: impl Into<Option<Duration>>) -> Self {
         Self { recheck: after.into(), ..self }
     }
+
+    /// Keeps an earlier recheck.
+    pub fn at_latest(self, after: Option<Duration>) -> Self {
+        self.recheck(self.recheck.into_iter().chain(after).min())
+    }
 }
 
 impl Display for Activation {

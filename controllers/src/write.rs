@@ -257,7 +257,7 @@ fn lenient() -> WriteOptions {
     WriteOptions { field_validation: FieldValidation::Ignore, ..WriteOptions::default() }
 }
 
-fn failed(operation: &'static str, target: &Target, status: Status) -> Failure {
+pub fn failed(operation: &'static str, target: &Target, status: Status) -> Failure {
     let object = ObjectKey::new(&*target.namespace, &*target.name).to_string();
     let resource = target.resource.clone();
     Failure::Api { operation, resource, object, status: Box::new(status) }

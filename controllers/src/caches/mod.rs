@@ -1,5 +1,6 @@
 //! The caches that all controllers share: one watch a resource, however many read it.
 
+mod expectations;
 pub mod pod;
 pub mod selectors;
 pub mod store;
@@ -27,6 +28,7 @@ use crate::job::{self, JobView};
 use crate::loadbalancer::ANNOUNCERS;
 use crate::serviceaccount::ROOT_CA;
 use crate::serviceaccounttoken;
+pub use expectations::{CACHE_TIMEOUT, Expectations};
 pub use pod::{Pod, PodView};
 pub use store::Store;
 pub use workload::{Workload, compact};

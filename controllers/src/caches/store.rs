@@ -6,10 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use skiff_client::cache::{Builder, Cache, Change, Entry};
-use skiff_client::{Api, Queue};
+use skiff_client::{Api, ListOptions, Queue, Target};
 use skiff_kit::panics;
-use skiff_proto::{Object, ObjectKey, Resource};
+use skiff_proto::{FieldSelector, Object, ObjectKey, Resource};
 use tokio_util::sync::CancellationToken;
+
+use crate::write::{Failure, failed};
 
 type Project<T> = fn(&Arc<Object>) -> Result<T, serde_json::Error>;
 type Handler<T> = Box<dyn Fn(&Change<'_, T>) + Send + Sync>;
@@ -23,6 +25,7 @@ pub struct Store<T> {
     index: Index,
     handlers: Mutex<Vec<Handler<T>>>,
     cache: OnceLock<Arc<Cache<T>>>,
+    api: OnceLock<Arc<dyn Api>>,
     /// The highest resourceVersion handed to listeners.
     seen_revision: AtomicU64,
     is_on_demand: bool,
@@ -45,6 +48,7 @@ impl<T: Send + Sync + 'static> Store<T> {
             index: Index::default(),
             handlers: Mutex::default(),
             cache: OnceLock::new(),
+            api: OnceLock::new(),
             seen_revision: AtomicU64::new(0),
             is_on_demand: false,
             deferred: Mutex::default(),
@@ -84,13 +88,16 @@ impl<T: Send + Sync + 'static> Store<T> {
         let queue = queue.clone();
         self.subscribe(move |change| {
             let (old, new) = (change.old, change.new);
-            if new.map(|entry| spec(&entry.value)) != old.map(|entry| spec(&entry.value)) {
+            if removed(change).is_some()
+                || new.map(|entry| spec(&entry.value)) != old.map(|entry| spec(&entry.value))
+            {
                 queue.add(change.key.clone());
             }
         });
     }
 
     pub fn start(self: &Arc<Self>, api: &Arc<dyn Api>, shutdown: &CancellationToken) {
+        self.api.get_or_init(|| api.clone());
         if !self.is_on_demand {
             return self.watch(api, shutdown);
         }
@@ -130,6 +137,15 @@ impl<T: Send + Sync + 'static> Store<T> {
 
     pub fn get(&self, key: &ObjectKey) -> Option<Entry<T>> {
         self.cache.get()?.get_key(key)
+    }
+
+    /// Reads an object from the server. It uses a list, which the cache's account may always do.
+    pub async fn fetch(&self, key: &ObjectKey) -> Result<Option<Arc<Object>>, Failure> {
+        let api = self.api.get().expect("caches start before controllers");
+        let all = Target::all(&self.resource, &key.namespace);
+        let fields = FieldSelector::equal("metadata.name", &key.name);
+        let list = api.list(&all, &ListOptions { fields, ..ListOptions::default() }).await;
+        Ok(list.map_err(|status| failed("list", &all, status))?.items.pop())
     }
 
     /// Every object: for the kinds of which there are few.
@@ -202,6 +218,11 @@ impl Index {
     }
 }
 
+/// The object that a change removes. After a relist, another one may have taken its name.
+pub fn removed<'a, T>(change: &Change<'a, T>) -> Option<&'a Entry<T>> {
+    change.old.filter(|old| change.new.is_none_or(|new| new.object.uid() != old.object.uid()))
+}
+
 /// The resourceVersion as the number it is: the store's revision.
 pub fn revision_of(object: &Object) -> u64 {
     object.resource_version().parse().unwrap_or(0)
@@ -216,11 +237,6 @@ impl Written {
     pub fn remember(&self, key: &ObjectKey, object: &Object) {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         written.insert(key.clone(), revision_of(object));
-    }
-
-    /// The object is gone.
-    pub fn forget(&self, key: &ObjectKey) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
     }
 
     /// Whether this is the object as it was written last: its event tells nothing.

@@ -13,8 +13,7 @@ use skiff_proto::{ObjectKey, resource};
 use super::plan::{self, Observed, Plan};
 use super::zones;
 use crate::caches::pod::controller_of;
-use crate::caches::store::Written;
-use crate::caches::{Caches, read, term};
+use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, read, term};
 use crate::context::Context;
 use crate::job::whole;
 use crate::worker::{Activation, Reconcile};
@@ -26,7 +25,7 @@ pub struct CronJobController {
     queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
     /// The time of the last Job must be seen before the next is made.
-    written: Written,
+    written: Expectations,
 }
 
 impl CronJobController {
@@ -36,15 +35,10 @@ impl CronJobController {
             caches: context.caches.clone(),
             queue: Queue::new(),
             recorder: context.recorder("cronjob-controller"),
-            written: Written::default(),
+            written: Expectations::default(),
         });
         let this = controller.clone();
-        controller.caches.cron_jobs.subscribe(move |change| {
-            if change.new.is_none() {
-                this.written.forget(change.key);
-            }
-            this.queue.add(change.key.clone());
-        });
+        controller.caches.cron_jobs.subscribe(move |change| this.queue.add(change.key.clone()));
         let this = controller.clone();
         controller.caches.jobs.subscribe(move |change| {
             // Only its beginning and its end matter.
@@ -139,7 +133,7 @@ impl CronJobController {
         let write = |value: &mut Value| value["status"] = json!(status);
         let cron_jobs = &resource::CRON_JOBS;
         let written = self.writer.update_status(cron_jobs, &cron_job.object, write).await?;
-        self.written.remember(&cron_job.object.key(), &written);
+        self.written.wrote(&cron_job.object, &written);
         Ok(())
     }
 }
@@ -157,11 +151,12 @@ impl Reconcile for CronJobController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(cron_job) = self.caches.cron_jobs.get(key) else {
+            self.written.forget(key);
             return Ok(Activation::default());
         };
-        // The event of our own write brings the key back.
-        if self.written.is_behind(key, &self.caches.cron_jobs) {
-            return Ok(Activation::default());
+        let cached = std::slice::from_ref(&cron_job);
+        if !self.written.settled(&cron_job.object, cached, &self.caches.cron_jobs).await? {
+            return Ok(Activation::default().recheck(self.written.recheck(key)));
         }
         let Some(cron_job) = read::<CronJob, _>(&cron_job) else {
             return Ok(Activation::default());
@@ -192,7 +187,14 @@ impl Reconcile for CronJobController {
                 status.active.push(plan::reference(&job));
             }
         }
+        // If the cache never shows an active Job, no event reports its end.
+        let is_cached = status.active.iter().all(|active| {
+            let job = self.caches.jobs.get(&ObjectKey::new(&*key.namespace, &*active.name));
+            job.is_some_and(|job| job.object.uid() == active.uid)
+        });
         self.report(&cron_job, status).await?;
-        Ok(Activation::of(actions).recheck(recheck))
+        Ok(Activation::of(actions)
+            .recheck(recheck)
+            .at_latest((!is_cached).then_some(CACHE_TIMEOUT)))
     }
 }

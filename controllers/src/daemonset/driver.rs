@@ -17,6 +17,7 @@ use super::plan::{self, Action, Observed, Plan};
 use super::pod::new_daemon_pod;
 use crate::adoption;
 use crate::caches::pod::{PodView, controller_of};
+use crate::caches::store::removed;
 use crate::caches::workload::keeps_spec;
 use crate::caches::{Caches, Unread, Workload, read};
 use crate::context::Context;
@@ -73,8 +74,7 @@ impl DaemonSetController {
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
-        if let (Some(old), None) = (change.old, change.new) {
-            self.pods.forget(old.object.uid());
+        if let Some(old) = removed(change) {
             self.failed().remove(old.object.uid());
         }
         match keeps_spec(change) {
@@ -109,7 +109,7 @@ impl DaemonSetController {
     }
 
     fn revision_gone(&self, change: &Change<'_, Unread>) {
-        let (Some(old), None) = (change.old, change.new) else { return };
+        let Some(old) = removed(change) else { return };
         if let Some(owner) = controller_of(&old.object).filter(|o| o.kind == "DaemonSet") {
             self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
         }
@@ -186,16 +186,17 @@ impl DaemonSetController {
         set: &Entry<DaemonSet>,
         selector: &Selector,
         revisions: &[Revision],
-        settled: bool,
     ) -> Result<Activation> {
         let hash = revisions.last().map(hash_of).unwrap_or_default();
         let uid = set.object.uid();
         let nodes = self.caches.nodes.list();
         self.pace.scanned(&set.object.key(), nodes.len());
+        let candidates = adoption::candidates(&self.caches.pods, &set.object);
+        let settled = self.pods.settled(&set.object, &candidates).await?;
         let observed = Observed {
             set,
             selector,
-            candidates: adoption::candidates(&self.caches.pods, &set.object),
+            candidates,
             nodes: &nodes,
             hash,
             settled,
@@ -212,7 +213,7 @@ impl DaemonSetController {
             revisions.iter().filter(in_use).map(|r| r.object.name()).collect();
         let limit = set.value.spec.revision_history_limit;
         self.revisions.truncate(revisions, &live, limit).await?;
-        Ok(activation)
+        Ok(activation.at_latest(self.pods.expectations.recheck(&set.object.key())))
     }
 }
 
@@ -241,8 +242,10 @@ impl Reconcile for DaemonSetController {
         // What belongs to one that is being removed is the garbage collector's.
         let set = self.caches.daemon_sets.get(key).filter(|set| !set.object.is_terminating());
         let set = set.as_ref().and_then(read::<DaemonSet, _>);
-        let Some(set) = set else { return Ok(Activation::default()) };
-        let settled = self.pods.settled(set.object.uid());
+        let Some(set) = set else {
+            self.pods.expectations.forget(key);
+            return Ok(Activation::default());
+        };
         let spec = &set.value.spec;
         let selector = spec
             .selector
@@ -251,7 +254,7 @@ impl Reconcile for DaemonSetController {
         let collisions = set.value.status.collision_count;
         let history = self.revisions.history(&set.object, &selector, &spec.template, collisions);
         match history.await? {
-            History::Known(revisions) => self.advance(&set, &selector, &revisions, settled).await,
+            History::Known(revisions) => self.advance(&set, &selector, &revisions).await,
             History::Collision(next) => {
                 let mut status = set.value.status.clone();
                 status.collision_count = Some(next);

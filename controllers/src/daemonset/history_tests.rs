@@ -122,7 +122,7 @@ impl World {
             candidates: self.pods.known.values().cloned().collect(),
             nodes: &nodes,
             hash: &hash,
-            settled: self.pods.expectations.settled("set", self.pods.begin),
+            settled: self.pods.settled(),
             pause: &|_| Duration::ZERO,
             now: SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000),
         };
@@ -148,10 +148,8 @@ impl World {
         hash: &str,
         nodes: &[String],
     ) {
-        self.pods.expectations.expect_creations("set", nodes.len(), self.pods.begin);
         for node in nodes {
             if faults && random.below(8) == 0 {
-                self.pods.expectations.created("set", 1);
                 continue;
             }
             let others = self.on(node).filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
@@ -164,19 +162,17 @@ impl World {
             pod["metadata"]["name"] = name.clone().into();
             pod["metadata"]["uid"] = name.clone().into();
             pod["status"] = json!({"phase": "Pending"});
-            self.pods.change(&name, Some(pod), true);
+            self.pods.create(&name, pod);
         }
     }
 
     fn delete(&mut self, random: &mut Random, faults: bool, keys: &[ObjectKey]) {
         self.check_budget(keys);
-        let uids: Vec<String> = keys.iter().map(|key| key.name.clone()).collect();
-        self.pods.expectations.expect_deletions("set", uids, self.pods.begin);
         for key in keys {
             if !self.pods.now.contains_key(&key.name) || (faults && random.below(8) == 0) {
-                self.pods.expectations.deleted("set", &key.name);
                 continue;
             }
+            self.pods.expect_deletion(&key.name);
             self.pods.remove(&key.name, true);
         }
     }

@@ -16,8 +16,9 @@ use super::set::REVISION;
 use super::sizes::is_recreate;
 use crate::adoption;
 use crate::caches::pod::{Pod, PodView, controller_of};
-use crate::caches::{Caches, Workload, read, term};
+use crate::caches::{Caches, Expectations, Workload, read, term};
 use crate::context::Context;
+use crate::ownership::{Claim, Owner};
 use crate::podcontrol::template;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Failure, Result, Writer, set_meta};
@@ -27,6 +28,8 @@ pub struct DeploymentController {
     caches: Arc<Caches>,
     queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
+    /// A rollout keeps its bounds only if each plan sees the sizes that the last one wrote.
+    written: Expectations,
 }
 
 impl DeploymentController {
@@ -35,6 +38,7 @@ impl DeploymentController {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
+            written: Expectations::default(),
             recorder: context.recorder("deployment-controller"),
         });
         let this = controller.clone();
@@ -154,7 +158,8 @@ impl DeploymentController {
         let about = &deployment.object;
         let created = self.writer.create(&resource::REPLICA_SETS, about.namespace(), object).await;
         let failure = match created {
-            Ok(_) => {
+            Ok(set) => {
+                self.written.wrote(about, &set);
                 if replicas > 0 {
                     let message = format!("Scaled up replica set {name} from 0 to {replicas}");
                     self.recorder.normal(&reference(about), "ScalingReplicaSet", message);
@@ -194,9 +199,12 @@ impl DeploymentController {
             object: taken.key().to_string(),
             error,
         })?;
-        let ours = controller_of(&taken).is_some_and(|owner| owner.uid == about.uid());
+        let selector = deployment.value.spec.selector.compile().unwrap_or_default();
+        let owner = Owner { uid: about.uid(), selector: &selector, terminating: false };
+        let ours = owner.claim(&taken) != Claim::Foreign;
         let wanted = &deployment.value.spec.template;
         if ours && template::equal_but_hash(&value.spec.template, wanted) {
+            self.written.wrote(about, &taken);
             return Err(Failure::Waiting(format!(
                 "replica set {} to appear in the cache",
                 taken.key()
@@ -223,7 +231,8 @@ impl DeploymentController {
                 set_meta(value, "annotations", key, text);
             }
         };
-        self.writer.update(&resource::REPLICA_SETS, &set.object, edit).await?;
+        let written = self.writer.update(&resource::REPLICA_SETS, &set.object, edit).await?;
+        self.written.wrote(deployment, &written);
         if update.from != update.to {
             let direction = if update.to > update.from { "up" } else { "down" };
             let SetUpdate { name, from, to, .. } = &update;
@@ -248,6 +257,7 @@ impl Reconcile for DeploymentController {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let deployment = self.caches.deployments.get(key);
         let Some(deployment) = deployment.as_ref().and_then(read::<Deployment, _>) else {
+            self.written.forget(key);
             return Ok(Activation::default());
         };
         let selector = deployment
@@ -257,6 +267,10 @@ impl Reconcile for DeploymentController {
             .compile()
             .map_err(|error| Failure::Selector { object: key.clone(), error })?;
         let candidates = adoption::candidates(&self.caches.replica_sets, &deployment.object);
+        if !self.written.settled(&deployment.object, &candidates, &self.caches.replica_sets).await?
+        {
+            return Ok(Activation::default().recheck(self.written.recheck(key)));
+        }
         let candidates: Vec<Entry<ReplicaSet>> = candidates.iter().filter_map(read).collect();
         let running_sets = self.running_sets(&deployment, &candidates);
         let observed = Observed {
@@ -269,6 +283,6 @@ impl Reconcile for DeploymentController {
         let Plan { actions, recheck } = plan::plan(observed);
         let activation = Activation::of(actions.len()).recheck(recheck);
         self.execute(&deployment, actions).await?;
-        Ok(activation)
+        Ok(activation.at_latest(self.written.recheck(key)))
     }
 }

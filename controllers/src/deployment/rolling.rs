@@ -19,10 +19,11 @@ pub fn new_size(rollout: &Rollout<'_>, current: i32) -> i32 {
 
 /// Grows or shrinks the new set; true if it changed.
 pub fn resize_new(rollout: &mut Rollout<'_>) -> bool {
-    let Some(current) = rollout.new.as_ref().map(|set| set.replicas) else { return false };
-    let wanted = rollout.sizes.replicas;
+    let Some(new) = &rollout.new else { return false };
+    let (current, wanted) = (new.replicas, rollout.sizes.replicas);
     let size = if current >= wanted { wanted } else { new_size(rollout, current) };
-    if size == current {
+    // Growing before the status shows the last scale-down would count deleted pods as available.
+    if size == current || (size > current && new.status.available_replicas > current) {
         return false;
     }
     if let Some(new) = &mut rollout.new {
@@ -40,7 +41,7 @@ pub fn shrink_old(rollout: &mut Rollout<'_>) -> bool {
         return false;
     }
     let Some(new) = &rollout.new else { return false };
-    let new_unavailable = new.replicas.saturating_sub(new.status.available_replicas);
+    let new_unavailable = new.replicas.saturating_sub(new.available());
     // New pods that are not available yet count against what may go.
     let may_go = old
         .saturating_add(new.replicas)
@@ -51,7 +52,7 @@ pub fn shrink_old(rollout: &mut Rollout<'_>) -> bool {
     }
     let before = old;
     let all = rollout.old.iter().chain(&rollout.new);
-    let available = all.map(|set| set.status.available_replicas).fold(0, i32::saturating_add);
+    let available = all.map(Set::available).fold(0, i32::saturating_add);
     shrink_unhealthy(&mut rollout.old, may_go, &sizes);
     shrink_oldest(&mut rollout.old, available.saturating_sub(sizes.min_available()), &sizes);
     set::replicas(&rollout.old) != before

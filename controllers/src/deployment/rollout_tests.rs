@@ -388,6 +388,19 @@ fn revisions_count_up_and_a_rollback_takes_its_set_again() {
 }
 
 #[test]
+fn a_rollback_does_not_count_pods_that_are_being_deleted() {
+    let mut world = World::rolling(1, json!(1), json!(0));
+    world.set_image("v2");
+    world.step();
+    while world.pods_move() {}
+    assert_eq!(world.step(), ["v1 1 -> 0"]);
+    world.set_image("v1");
+    assert_eq!(world.step(), Vec::<String>::new());
+    world.pods_move();
+    assert_eq!(world.step(), ["v1 0 -> 1"]);
+}
+
+#[test]
 fn old_sets_beyond_the_limit_are_removed() {
     let mut world = World::rolling(1, json!(1), json!(0));
     world.edit(|spec| spec["revisionHistoryLimit"] = 1.into());

@@ -104,6 +104,11 @@ impl Set {
         }
     }
 
+    /// After a scale-down, the status still counts the pods that are about to be deleted.
+    pub fn available(&self) -> i32 {
+        self.status.available_replicas.min(self.replicas)
+    }
+
     pub fn revision(&self) -> i64 {
         self.number(REVISION).unwrap_or(0)
     }

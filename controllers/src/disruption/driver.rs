@@ -113,6 +113,26 @@ impl DisruptionController {
         Ok(scale["spec"]["replicas"].as_i64().and_then(|n| n.try_into().ok()).unwrap_or(0))
     }
 
+    /// An eviction times out only if its pod is still there, which a stale cache cannot show.
+    async fn confirm_timeouts(
+        &self,
+        old: &PodDisruptionBudgetStatus,
+        new: &PodDisruptionBudgetStatus,
+        pods: &[Pod],
+    ) -> Result<()> {
+        for pod in pods.iter().map(|pod| &pod.object).filter(|pod| !pod.is_terminating()) {
+            if old.disrupted_pods.contains_key(pod.name())
+                && !new.disrupted_pods.contains_key(pod.name())
+            {
+                let live = self.caches.pods.fetch(&pod.key()).await?;
+                if live.is_none_or(|live| live.uid() != pod.uid() || live.is_terminating()) {
+                    return Err(Failure::Waiting(format!("pod {} to leave the cache", pod.key())));
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn report(
         &self,
         budget: &Entry<PodDisruptionBudget>,
@@ -167,6 +187,7 @@ impl Reconcile for DisruptionController {
         match expected {
             Ok(expected) => {
                 let (status, recheck) = plan::observed(&budget, &pods, expected, now);
+                self.confirm_timeouts(&budget.value.status, &status, &pods).await?;
                 self.report(&budget, status).await?;
                 Ok(Activation::default().recheck(recheck))
             }

@@ -19,9 +19,9 @@ use super::template::new_pod;
 use super::tracking::untrack;
 use super::view::{JobView, whole};
 use crate::adoption;
-use crate::caches::Caches;
 use crate::caches::pod::PodView;
-use crate::caches::store::Written;
+use crate::caches::store::removed;
+use crate::caches::{Caches, Expectations};
 use crate::context::Context;
 use crate::pace::Pace;
 use crate::podcontrol::PodControl;
@@ -43,7 +43,7 @@ pub struct JobController {
     pace: Pace,
     paced: Arc<Timers<ObjectKey>>,
     /// Counters are only ever raised from the status that was written last.
-    written: Written,
+    written: Expectations,
     /// By the Job's uid, pods whose finalizer we took off and that the cache shows with it still.
     untracked: Mutex<HashMap<String, HashSet<String>>>,
     /// By the Job's uid, for those with a running deadline or TTL.
@@ -61,7 +61,7 @@ impl JobController {
             pace: Pace::new(EACH, LONGEST),
             paced: Timers::new(&queue),
             queue,
-            written: Written::default(),
+            written: Expectations::default(),
             untracked: Mutex::default(),
             stopwatches: Mutex::default(),
         });
@@ -92,11 +92,9 @@ impl JobController {
     }
 
     fn job_changed(&self, change: &Change<'_, JobView>) {
-        if let (Some(old), None) = (change.old, change.new) {
-            self.pods.forget(old.object.uid());
+        if let Some(old) = removed(change) {
             self.untracked().remove(old.object.uid());
             self.stopwatches().remove(old.object.uid());
-            self.written.forget(change.key);
         }
         self.queue.add(change.key.clone());
     }
@@ -190,7 +188,7 @@ impl JobController {
         let written = self.writer.update_status(&resource::JOBS, &job.object, write).await?;
         let key = job.object.key();
         self.pace.wrote(&key, pods);
-        self.written.remember(&key, &written);
+        self.written.wrote(&job.object, &written);
         let about = reference(&job.object);
         for (is_warning, reason, message) in plan::events(&job.value.status, &status) {
             match is_warning {
@@ -225,10 +223,14 @@ impl Reconcile for JobController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
-        let Some(job) = self.caches.jobs.get(key) else { return Ok(Activation::default()) };
-        // The event of our own write brings the key back.
-        if self.written.is_behind(key, &self.caches.jobs) {
+        let Some(job) = self.caches.jobs.get(key) else {
+            self.written.forget(key);
+            self.pods.expectations.forget(key);
             return Ok(Activation::default());
+        };
+        if !self.written.settled(&job.object, std::slice::from_ref(&job), &self.caches.jobs).await?
+        {
+            return Ok(Activation::default().recheck(self.written.recheck(key)));
         }
         let job = whole(&job).map_err(|error| Failure::Json {
             resource: resource::JOBS,
@@ -238,11 +240,11 @@ impl Reconcile for JobController {
         let selector = &job.value.spec.selector;
         let selector =
             selector.compile().map_err(|error| Failure::Selector { object: key.clone(), error })?;
-        // Both before the pods are read: an event in between is then seen twice, not lost.
-        let settled = self.pods.settled(job.object.uid());
+        // Before the pods are read: an event in between is then seen twice, not lost.
         let untracked = self.untracked().get(job.object.uid()).cloned().unwrap_or_default();
         let candidates = adoption::candidates(&self.caches.pods, &job.object);
         self.pace.scanned(key, candidates.len());
+        let settled = self.pods.settled(&job.object, &candidates).await?;
         let now = SystemTime::now();
         let observed = Observed {
             job: &job,
@@ -256,6 +258,6 @@ impl Reconcile for JobController {
         let Plan { actions, recheck } = plan::plan(observed);
         let activation = Activation::of(actions.len()).recheck(recheck);
         self.execute(&job, actions).await?;
-        Ok(activation)
+        Ok(activation.at_latest(self.pods.expectations.recheck(key)))
     }
 }

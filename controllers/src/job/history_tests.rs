@@ -146,7 +146,7 @@ impl World {
             selector: &job.value.spec.selector.compile().expect("a selector"),
             candidates: self.pods.known.values().cloned().collect(),
             untracked: &self.untracked.clone(),
-            settled: self.pods.expectations.settled("job", self.pods.begin),
+            settled: self.pods.settled(),
             now: self.now().system_time(),
             timer_now: self.now().system_time(),
         };
@@ -172,7 +172,6 @@ impl World {
         dies()?;
         match action {
             Action::Create(pods) => {
-                self.pods.expectations.expect_creations("job", pods.len(), self.pods.begin);
                 for new in pods {
                     dies()?;
                     self.create(job, &new);
@@ -210,7 +209,7 @@ impl World {
         pod["metadata"]["uid"] = name.clone().into();
         pod["metadata"]["creationTimestamp"] = self.now().to_string().into();
         pod["status"] = json!({"phase": "Pending"});
-        self.change(&name, pod);
+        self.pods.create(&name, pod);
     }
 
     fn delete(
@@ -218,13 +217,9 @@ impl World {
         pods: &[ObjectKey],
         mut dies: impl FnMut() -> Result<(), Killed>,
     ) -> Result<(), Killed> {
-        let uids: Vec<String> = pods.iter().map(|key| key.name.clone()).collect();
-        self.pods.expectations.expect_deletions("job", uids, self.pods.begin);
         for key in pods {
             dies()?;
-            if !self.pods.now.contains_key(&key.name) {
-                self.pods.expectations.deleted("job", &key.name);
-            }
+            self.pods.expect_deletion(&key.name);
             self.remove(&key.name);
         }
         Ok(())

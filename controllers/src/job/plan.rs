@@ -214,7 +214,8 @@ fn tell_end(status: &mut JobStatus, verdict: &Verdict, is_done: bool, now: Syste
     if is_done {
         tell(status, ended, "True", why, now);
         if verdict.end == End::Success {
-            status.completion_time = Some(Timestamp::seconds(now));
+            // The API rejects an end before the start, even if the clock was set back.
+            status.completion_time = Some(Timestamp::seconds(now)).max(status.start_time);
         }
     }
 }

@@ -10,6 +10,7 @@ use skiff_proto::{Object, ObjectKey, resource};
 use super::facts::{TRACKING, is_tracked};
 use super::view::JobView;
 use crate::caches::pod::{PodView, controller_of};
+use crate::caches::store::removed;
 use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
@@ -64,8 +65,7 @@ impl StrayPods {
     }
 
     fn job_changed(&self, change: &Change<'_, JobView>) {
-        let Some(job) = change.old.filter(|_| change.new.is_none_or(|job| job.value.finished))
-        else {
+        let Some(job) = removed(change).or(change.new.filter(|job| job.value.finished)) else {
             return;
         };
         let pods = self.caches.pods.by(&term::owner(job.object.uid()));

@@ -1,7 +1,7 @@
 //! Writes the pods of one kind of owner. Upstream's reasons and texts.
 
 use std::borrow::Borrow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde_json::Value;
@@ -9,12 +9,11 @@ use skiff_client::cache::Change;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Target};
 use skiff_proto::{Object, ObjectKey, Resource, Status, resource};
-use tokio::time::Instant;
 
-use super::expectations::Expectations;
 use crate::adoption;
-use crate::caches::Caches;
-use crate::caches::pod::{Pod, PodView};
+use crate::caches::pod::{Pod, PodView, controller_of};
+use crate::caches::store::removed;
+use crate::caches::{Caches, Expectations};
 use crate::context::Context;
 use crate::write::{Result, Writer};
 
@@ -38,7 +37,7 @@ pub struct PodControl {
     owner_kind: &'static str,
     pub recorder: Recorder,
     telling: fn(&Told<'_>) -> String,
-    expectations: Mutex<Expectations>,
+    pub expectations: Expectations,
 }
 
 fn told(told: &Told<'_>) -> String {
@@ -65,7 +64,7 @@ impl PodControl {
             owner_kind,
             recorder: context.recorder(component),
             telling: told,
-            expectations: Mutex::default(),
+            expectations: Expectations::default(),
         }
     }
 
@@ -74,26 +73,25 @@ impl PodControl {
         Self { telling, ..self }
     }
 
-    fn expectations(&self) -> MutexGuard<'_, Expectations> {
-        self.expectations.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether the cache shows all that was created and removed for an owner. Ask before the
-    /// cache is read: an event in between is then seen by the cache, not lost.
-    pub fn settled(&self, owner_uid: &str) -> bool {
-        self.expectations().settled(owner_uid, Instant::now())
-    }
-
-    /// The owner is gone.
-    pub fn forget(&self, owner_uid: &str) {
-        self.expectations().forget(owner_uid);
+    /// True if `candidates` show all the pods that were created and deleted for an owner.
+    pub async fn settled(&self, owner: &Object, candidates: &[Pod]) -> Result<bool> {
+        self.expectations.settled(owner, candidates, &self.caches.pods).await
     }
 
     /// Notes what a pod's event fulfils. Returns the owners to wake: the one before and the one
     /// after the change.
     pub fn observe(&self, change: &Change<'_, PodView>) -> Vec<ObjectKey> {
-        let names = self.expectations().observe(change, self.owner_kind);
-        names.into_iter().map(|name| ObjectKey::new(&*change.key.namespace, name)).collect()
+        let owner = |pod: &Pod| {
+            let owner = controller_of(&pod.object).filter(|owner| owner.kind == self.owner_kind)?;
+            Some(ObjectKey::new(&*change.key.namespace, &*owner.name))
+        };
+        let (before, after) = (change.old.and_then(owner), change.new.and_then(owner));
+        if let (Some(owner), Some(pod)) = (&before, removed(change)) {
+            self.expectations.removed(owner, pod.object.uid());
+        }
+        let mut owners: Vec<ObjectKey> = before.into_iter().chain(after).collect();
+        owners.dedup();
+        owners
     }
 
     pub async fn adopt(&self, owner: &Object, pod: &ObjectKey) -> Result<()> {
@@ -113,18 +111,11 @@ impl PodControl {
         owner: &Object,
         mut pods: impl ExactSizeIterator<Item = P>,
     ) -> Result<()> {
-        let uid = owner.uid();
-        self.expectations().expect_creations(uid, pods.len(), Instant::now());
         let mut size = FIRST_BATCH;
         while pods.len() > 0 {
             let batch: Vec<P> = pods.by_ref().take(size).collect();
             let creations = batch.iter().map(|pod| self.create_one(owner, pod.borrow()));
-            let failed = join_all(creations).await.into_iter().find_map(Result::err);
-            if let Some(failure) = failed {
-                // What was not tried will not appear.
-                self.expectations().created(uid, pods.len());
-                return Err(failure);
-            }
+            join_all(creations).await.into_iter().collect::<Result<()>>()?;
             size *= 2;
         }
         Ok(())
@@ -133,11 +124,11 @@ impl PodControl {
     async fn create_one(&self, owner: &Object, pod: &Value) -> Result<()> {
         match self.writer.create(&resource::PODS, owner.namespace(), pod).await {
             Ok(pod) => {
+                self.expectations.wrote(owner, &pod);
                 self.tell(owner, "create", pod.name(), None);
                 Ok(())
             }
             Err(failure) => {
-                self.expectations().created(owner.uid(), 1);
                 // A name that is taken is only the cache being late, most times.
                 let told = failure.status().filter(|status| !status.is_already_exists());
                 if let (false, Some(status)) = (failure.is_namespace_terminating(), told) {
@@ -163,8 +154,6 @@ impl PodControl {
     /// Removes pods all at once. Returns the first failure, when all were tried.
     pub async fn delete(&self, owner: &Object, pods: &[ObjectKey]) -> Result<()> {
         let pods: Vec<Pod> = pods.iter().filter_map(|key| self.caches.pods.get(key)).collect();
-        let uids = pods.iter().map(|pod| pod.object.uid().to_owned());
-        self.expectations().expect_deletions(owner.uid(), uids, Instant::now());
         let deletions = pods.iter().map(|pod| self.delete_one(owner, pod));
         join_all(deletions).await.into_iter().collect()
     }
@@ -173,8 +162,8 @@ impl PodControl {
         let (name, uid) = (pod.object.name(), pod.object.uid());
         let target = Target::of(&resource::PODS, &pod.object);
         let deleted = self.writer.delete(&target, uid, DeleteOptions::default()).await;
-        if !matches!(deleted, Ok(Some(_))) {
-            self.expectations().deleted(owner.uid(), uid);
+        if deleted.is_ok() {
+            self.expectations.deleted(owner, &pod.object);
         }
         match deleted {
             Ok(Some(_)) => self.tell(owner, "delete", name, None),

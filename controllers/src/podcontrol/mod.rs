@@ -3,11 +3,8 @@
 
 mod claim;
 mod control;
-mod expectations;
 pub mod template;
 
 pub use claim::{Claimed, claim};
 pub use control::{PodControl, Told};
-#[cfg(test)]
-pub use expectations::Expectations;
 pub use template::new_pod;

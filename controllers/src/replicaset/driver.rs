@@ -96,9 +96,6 @@ impl ReplicaSetController {
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
-        if let (Some(old), None) = (change.old, change.new) {
-            self.pods.forget(old.object.uid());
-        }
         match keeps_spec(change) {
             // Otherwise each status write would start the next one at once.
             true => self.pace.wake(change.key.clone(), &self.queue, &self.paced),
@@ -187,8 +184,10 @@ impl Reconcile for ReplicaSetController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let set = self.sets.get(key).and_then(|set| read_as(&set, self.parse));
-        let Some(set) = set else { return Ok(Activation::default()) };
-        let settled = self.pods.settled(set.object.uid());
+        let Some(set) = set else {
+            self.pods.expectations.forget(key);
+            return Ok(Activation::default());
+        };
         let selector = set
             .value
             .spec
@@ -198,12 +197,14 @@ impl Reconcile for ReplicaSetController {
         let now = SystemTime::now();
         let candidates = adoption::candidates(&self.caches.pods, &set.object);
         self.pace.scanned(key, candidates.len());
+        let settled = self.pods.settled(&set.object, &candidates).await?;
         let observed = Observed { set: &set, selector: &selector, candidates, settled, now };
         let Plan { actions, mut status, recheck } = plan::plan(observed, || self.related(&set));
         let activation = Activation::of(actions.len()).recheck(recheck);
         let moves = |action: &Action| matches!(action, Action::Create(_) | Action::Delete(_));
         let moved = actions.iter().any(moves);
         let outcome = self.execute(&set, actions).await;
+        let activation = activation.at_latest(self.pods.expectations.recheck(key));
         if moved && outcome.is_ok() {
             // The pods' own events bring the next look, whose status counts them.
             return Ok(activation);

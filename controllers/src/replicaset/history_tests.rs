@@ -50,7 +50,7 @@ impl World {
             set: &set,
             selector: &Selector::parse("app=web").expect("parses"),
             candidates: self.pods.known.values().cloned().collect(),
-            settled: self.pods.expectations.settled("set", self.pods.begin),
+            settled: self.pods.settled(),
             now: SystemTime::UNIX_EPOCH,
         };
         for action in plan(observed, Vec::new).actions {
@@ -63,10 +63,8 @@ impl World {
     }
 
     fn create(&mut self, count: usize, fails: &mut dyn FnMut() -> bool) {
-        self.pods.expectations.expect_creations("set", count, self.pods.begin);
         for _ in 0..count {
             if fails() {
-                self.pods.expectations.created("set", 1);
                 continue;
             }
             assert!(self.active() < self.wanted, "a pod too many");
@@ -75,19 +73,18 @@ impl World {
             let pod = json!({"status": {"phase": "Pending"}, "metadata": {
                 "name": name, "namespace": "shop", "uid": name, "labels": {"app": "web"},
                 "ownerReferences": [{"kind": "ReplicaSet", "name": "web", "uid": "set", "controller": true}]}});
-            self.pods.change(&name, Some(pod), true);
+            self.pods.create(&name, pod);
         }
     }
 
     /// A pod's uid is its name.
     fn delete(&mut self, keys: &[ObjectKey], fails: &mut dyn FnMut() -> bool) {
         let names: Vec<String> = keys.iter().map(|key| key.name.to_string()).collect();
-        self.pods.expectations.expect_deletions("set", names.clone(), self.pods.begin);
         for name in names {
             if !self.pods.now.contains_key(&name) || fails() {
-                self.pods.expectations.deleted("set", &name);
                 continue;
             }
+            self.pods.expect_deletion(&name);
             self.pods.remove(&name, true);
             let unheard = self.pods.news.iter().filter(|news| !news.own).count();
             assert!(self.active() + unheard >= self.wanted, "{name} was needed");

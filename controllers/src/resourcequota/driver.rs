@@ -36,7 +36,7 @@ pub struct QuotaController {
     writer: Writer,
     caches: Arc<Caches>,
     feed: Arc<Feed>,
-    /// Namespaces.
+    /// Namespaces. An empty name stands for all that have a quota.
     queue: Arc<Queue<ObjectKey>>,
     /// For pods that do not come to their end.
     overdue: Arc<Timers<ObjectKey>>,
@@ -137,7 +137,7 @@ fn begins_to_end(change: &Change<'_, PodView>) -> Option<SystemTime> {
 
 fn has_ended(change: &Change<'_, PodView>) -> bool {
     let over = |pod: &Entry<PodView>| matches!(pod.value.phase, Phase::Succeeded | Phase::Failed);
-    change.new.is_some_and(over) && change.old.is_some_and(|old| !over(old))
+    change.new.is_some_and(over) && !change.old.is_some_and(over)
 }
 
 /// A change of a pod's spec can move it to another scope. Its later updates count too, because
@@ -171,6 +171,9 @@ impl Reconcile for QuotaController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
+        if key.name.is_empty() {
+            self.caches.quotas.list().iter().for_each(|quota| self.look_at(&quota.object.key()));
+        }
         if self.caches.quotas.by(&term::namespace(&key.name)).is_empty() {
             return Ok(Activation::default());
         }

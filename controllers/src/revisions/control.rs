@@ -11,7 +11,6 @@ use skiff_proto::{Object, Resource, Selector, resource};
 use super::plan::{self, Revision, Step};
 use crate::adoption;
 use crate::caches::Caches;
-use crate::caches::pod::controller_of;
 use crate::context::Context;
 use crate::ownership::{Claim, Owner};
 use crate::write::{Failure, Result, Writer};
@@ -60,7 +59,7 @@ impl RevisionControl {
                 revisions.push(read(newest)?);
             }
             Step::Create { name, object } => {
-                match self.create(owner, template, &name, &object).await? {
+                match self.create(owner, selector, template, &name, &object).await? {
                     Some(newest) => revisions.push(newest),
                     None => {
                         let next = collision_count.unwrap_or(0).saturating_add(1);
@@ -97,6 +96,7 @@ impl RevisionControl {
     async fn create(
         &self,
         owner: &Object,
+        selector: &Selector,
         template: &Value,
         name: &str,
         object: &Value,
@@ -108,8 +108,12 @@ impl RevisionControl {
             }
             created => return read(created?).map(Some),
         };
-        // Our own, which the cache does not show yet?
-        let ours = controller_of(&taken).is_some_and(|by| by.uid == owner.uid());
+        // The cache may not show yet that it is ours, or an orphan to adopt.
+        let claim = Owner { uid: owner.uid(), selector, terminating: false }.claim(&taken);
+        if claim == Claim::Adopt {
+            adoption::adopt(&self.writer, (&self.owners, owner), (REVISIONS, &*taken)).await?;
+        }
+        let ours = claim != Claim::Foreign;
         let taken = read(taken)?;
         Ok((ours && plan::says(&taken, template)).then_some(taken))
     }

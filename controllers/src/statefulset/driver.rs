@@ -9,7 +9,7 @@ use skiff_client::Queue;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
 use skiff_proto::model::{PersistentVolumeClaim, StatefulSet, StatefulSetStatus};
-use skiff_proto::{ObjectKey, Selector, Status, resource};
+use skiff_proto::{Object, ObjectKey, Selector, Status, resource};
 
 use super::members::Members;
 use super::plan::{self, Action, NewMember, Observed, Plan, Revisions};
@@ -17,7 +17,8 @@ use super::retention::Member;
 use super::{claims, pod, retention};
 use crate::adoption;
 use crate::caches::pod::{Pod, PodView, controller_of};
-use crate::caches::{Caches, Unread, Workload, read, term};
+use crate::caches::store::removed;
+use crate::caches::{Caches, Unread, read, term};
 use crate::context::Context;
 use crate::podcontrol::{PodControl, Told};
 use crate::revisions::{History, Revision, RevisionControl, template_of};
@@ -44,21 +45,14 @@ impl StatefulSetController {
             queue: Queue::new(),
         });
         let this = controller.clone();
-        controller.caches.stateful_sets.subscribe(move |change| this.set_changed(change));
+        controller.caches.stateful_sets.subscribe(move |change| this.queue.add(change.key.clone()));
         let this = controller.clone();
         controller.caches.pods.subscribe(move |change| this.pod_changed(change));
         let this = controller.clone();
         controller.caches.controller_revisions.subscribe(move |change| this.revision_gone(change));
         let this = controller.clone();
-        controller.caches.claims.subscribe(move |change| this.claim_gone(change));
+        controller.caches.claims.subscribe(move |change| this.claim_changed(change));
         controller
-    }
-
-    fn set_changed(&self, change: &Change<'_, Workload>) {
-        if let (Some(old), None) = (change.old, change.new) {
-            self.pods.forget(old.object.uid());
-        }
-        self.queue.add(change.key.clone());
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
@@ -73,7 +67,7 @@ impl StatefulSetController {
     }
 
     fn revision_gone(&self, change: &Change<'_, Unread>) {
-        let (Some(old), None) = (change.old, change.new) else { return };
+        let Some(old) = removed(change) else { return };
         if let Some(owner) = controller_of(&old.object).filter(|o| o.kind == "StatefulSet") {
             self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
         }
@@ -113,13 +107,17 @@ impl StatefulSetController {
         for claim in claims::of_member(set, ordinal) {
             let name = claim["metadata"]["name"].as_str().unwrap_or_default();
             let key = ObjectKey::new(owner.namespace(), name);
-            match self.caches.claims.get(&key) {
-                Some(known)
-                    if known.object.is_terminating()
-                        || retention::is_stale(&known.object, &pod, uid) =>
-                {
-                    return Err(Failure::Waiting(format!("the old claim {key} to be deleted")));
-                }
+            let is_old = |claim: &Object| {
+                claim.is_terminating() || retention::is_stale(claim, owner, &pod, uid)
+            };
+            let waiting = || Failure::Waiting(format!("the old claim {key} to be deleted"));
+            let mut known = self.caches.claims.get(&key).map(|claim| claim.object);
+            // The cache may not show yet that the previous pod owns the claim.
+            if known.is_some() && uid.is_none() && retention::deletes_when_scaled(set) {
+                known = self.caches.claims.fetch(&key).await?;
+            }
+            match known {
+                Some(known) if is_old(&known) => return Err(waiting()),
                 Some(_) => continue,
                 None => {}
             }
@@ -133,7 +131,11 @@ impl StatefulSetController {
                     self.pods.recorder.normal(&reference(owner), "SuccessfulCreate", told);
                 }
                 // The cache is late.
-                Err(failure) if failure.status().is_some_and(Status::is_already_exists) => {}
+                Err(failure) if failure.status().is_some_and(Status::is_already_exists) => {
+                    if self.caches.claims.fetch(&key).await?.is_none_or(|live| is_old(&live)) {
+                        return Err(waiting());
+                    }
+                }
                 Err(failure) => {
                     if let Some(status) = failure.status() {
                         let told = format!("{what} failed error: {status}");
@@ -155,12 +157,17 @@ impl StatefulSetController {
             let member = Member { name: pod.object.name(), uid: pod.object.uid(), is_condemned };
             for name in claims::names(set, *ordinal) {
                 let key = ObjectKey::new(set.object.namespace(), &name);
-                let Some(claim) = self.caches.claims.get(&key) else { continue };
-                let Some(owners) = retention::owners(set, &member, &claim.object) else { continue };
+                let mut claim = self.caches.claims.get(&key).map(|claim| claim.object);
+                // Once the pod is gone, nothing would delete a claim that the cache lacks now.
+                if claim.is_none() && is_condemned && retention::deletes_when_scaled(set) {
+                    claim = self.caches.claims.fetch(&key).await?;
+                }
+                let Some(claim) = claim else { continue };
+                let Some(owners) = retention::owners(set, &member, &claim) else { continue };
                 let edit =
                     |value: &mut Value| value["metadata"]["ownerReferences"] = owners.clone();
                 let claims = &resource::PERSISTENT_VOLUME_CLAIMS;
-                self.writer.update(claims, &claim.object, edit).await?;
+                self.writer.update(claims, &claim, edit).await?;
             }
         }
         Ok(())
@@ -180,8 +187,11 @@ impl StatefulSetController {
         Ok(())
     }
 
-    fn claim_gone(&self, change: &Change<'_, PersistentVolumeClaim>) {
-        if change.new.is_none() {
+    fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
+        let [before, after] = [change.old, change.new].map(|claim| {
+            claim.map_or(&[][..], |claim| &claim.object.index.metadata.owner_references[..])
+        });
+        if removed(change).is_some() || before != after {
             let claim = &change.key.name;
             let sets = self.caches.stateful_sets.by(&term::namespace(&change.key.namespace));
             let sets = sets.iter().filter(|set| claim.contains(set.object.name()));
@@ -212,17 +222,18 @@ impl StatefulSetController {
         set: &Entry<StatefulSet>,
         selector: &Selector,
         revisions: &[Revision],
-        settled: bool,
     ) -> Result<Activation> {
         let name = |revision: &Revision| revision.object.name().to_owned();
         let update = revisions.last().map(name).unwrap_or_default();
         let current = &set.value.status.current_revision;
         let current = revisions.iter().map(name).find(|name| name == current);
         let names = Revisions { current: current.as_ref().unwrap_or(&update), update: &update };
+        let candidates = adoption::candidates(&self.caches.pods, &set.object);
+        let settled = self.pods.settled(&set.object, &candidates).await?;
         let observed = Observed {
             set,
             selector,
-            candidates: adoption::candidates(&self.caches.pods, &set.object),
+            candidates,
             revisions: names,
             settled,
             now: SystemTime::now(),
@@ -238,7 +249,7 @@ impl StatefulSetController {
         outcome?;
         let limit = set.value.spec.revision_history_limit;
         self.revisions.truncate(revisions, &live, limit).await?;
-        Ok(activation)
+        Ok(activation.at_latest(self.pods.expectations.recheck(&set.object.key())))
     }
 }
 
@@ -273,8 +284,10 @@ impl Reconcile for StatefulSetController {
         // What belongs to one that is being removed is the garbage collector's.
         let set = self.caches.stateful_sets.get(key).filter(|set| !set.object.is_terminating());
         let set = set.as_ref().and_then(read::<StatefulSet, _>);
-        let Some(set) = set else { return Ok(Activation::default()) };
-        let settled = self.pods.settled(set.object.uid());
+        let Some(set) = set else {
+            self.pods.expectations.forget(key);
+            return Ok(Activation::default());
+        };
         let spec = &set.value.spec;
         let selector = spec
             .selector
@@ -283,7 +296,7 @@ impl Reconcile for StatefulSetController {
         let collisions = set.value.status.collision_count;
         let history = self.revisions.history(&set.object, &selector, &spec.template, collisions);
         match history.await? {
-            History::Known(revisions) => self.advance(&set, &selector, &revisions, settled).await,
+            History::Known(revisions) => self.advance(&set, &selector, &revisions).await,
             History::Collision(next) => {
                 let mut status = set.value.status.clone();
                 status.collision_count = Some(next);

@@ -96,7 +96,7 @@ impl World {
             selector: &Selector::parse("app=db").expect("parses"),
             candidates: self.pods.known.values().cloned().collect(),
             revisions: Revisions { current: &current, update: &update },
-            settled: self.pods.expectations.settled("set", self.pods.begin),
+            settled: self.pods.settled(),
             now: SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000),
         };
         let planned = plan(observed);
@@ -121,11 +121,9 @@ impl World {
         set: &Entry<StatefulSet>,
         members: Vec<NewMember>,
     ) {
-        self.pods.expectations.expect_creations("set", members.len(), self.pods.begin);
         for NewMember { ordinal, revision } in members {
             let name = format!("db-{ordinal}");
             if self.pods.now.contains_key(&name) || (faults && random.below(8) == 0) {
-                self.pods.expectations.created("set", 1);
                 continue;
             }
             self.check_order(set, ordinal);
@@ -134,22 +132,21 @@ impl World {
             self.uids += 1;
             pod["metadata"]["uid"] = format!("u{}", self.uids).into();
             pod["status"] = json!({"phase": "Pending"});
-            self.pods.change(&name, Some(pod), true);
+            self.pods.create(&name, pod);
         }
     }
 
     fn delete(&mut self, random: &mut Random, faults: bool, keys: Vec<ObjectKey>) {
         let uid = |key: &ObjectKey| self.pods.known[&key.name].object.uid().to_owned();
         let uids: Vec<String> = keys.iter().map(uid).collect();
-        self.pods.expectations.expect_deletions("set", uids.clone(), self.pods.begin);
         for (key, uid) in keys.iter().zip(uids) {
             let there =
                 self.pods.now.get(&key.name).is_some_and(|pod| pod["metadata"]["uid"] == *uid);
             if !there || (faults && random.below(8) == 0) {
-                self.pods.expectations.deleted("set", &uid);
                 continue;
             }
             self.check_budget(&key.name);
+            self.pods.expect_deletion(&key.name);
             self.pods.remove(&key.name, true);
         }
     }

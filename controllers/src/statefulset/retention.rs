@@ -25,6 +25,10 @@ fn deletes(set: &Entry<StatefulSet>) -> (bool, bool) {
     policy.map_or((false, false), |p| (p.when_scaled == "Delete", p.when_deleted == "Delete"))
 }
 
+pub fn deletes_when_scaled(set: &Entry<StatefulSet>) -> bool {
+    deletes(set).0
+}
+
 /// The owner of a claim that is being made, if the set is to have it.
 pub fn first_owner(set: &Entry<StatefulSet>) -> Option<OwnerReference> {
     let (_, when_deleted) = deletes(set);
@@ -51,8 +55,7 @@ pub fn owners(set: &Entry<StatefulSet>, member: &Member<'_>, claim: &Object) -> 
     };
     let known = &claim.index.metadata.owner_references;
     let (ours, others): (Vec<_>, Vec<_>) = known.iter().partition(is_ours);
-    let (when_scaled, _) = deletes(set);
-    let wanted = match when_scaled && member.is_condemned {
+    let wanted = match deletes_when_scaled(set) && member.is_condemned {
         _ if others.iter().any(|owner| owner.controller) => None,
         true => Some(owner("v1", "Pod", member.name, member.uid)),
         false => first_owner(set),
@@ -64,10 +67,13 @@ pub fn owners(set: &Entry<StatefulSet>, member: &Member<'_>, claim: &Object) -> 
     Some(json!(others.into_iter().chain(&wanted).collect::<Vec<_>>()))
 }
 
-/// Whether the claim goes with a pod of this name that is no more.
-pub fn is_stale(claim: &Object, pod: &str, uid: Option<&str>) -> bool {
+/// True if an earlier pod or set of the same name owns the claim, which is about to be deleted.
+pub fn is_stale(claim: &Object, set: &Object, pod: &str, uid: Option<&str>) -> bool {
     let owners = &claim.index.metadata.owner_references;
-    owners.iter().any(|o| o.kind == "Pod" && o.name == pod && Some(&*o.uid) != uid)
+    owners.iter().any(|o| {
+        (o.kind == "Pod" && o.name == pod && Some(&*o.uid) != uid)
+            || (o.kind == "StatefulSet" && o.name == set.name() && o.uid != set.uid())
+    })
 }
 
 #[cfg(test)]
@@ -124,5 +130,14 @@ mod tests {
     fn a_reference_without_the_controller_flag_is_restored_or_removed() {
         check("Retain", "Delete", false, &["demoted"], "s");
         check("Retain", "Delete", false, &["demoted", "c"], "c");
+    }
+
+    #[test]
+    fn a_claim_of_an_earlier_set_is_stale() {
+        let set = |uid: &str| object(&json!({"metadata": {"name": "db", "uid": uid}}));
+        let owners = [owner("apps/v1", "StatefulSet", "db", "old")];
+        let claim = object(&json!({"metadata": {"ownerReferences": owners}}));
+        assert!(is_stale(&claim, &set("new"), "db-0", None));
+        assert!(!is_stale(&claim, &set("old"), "db-0", None));
     }
 }

@@ -18,6 +18,13 @@ struct Disruptions {
     /// Of all Deployments that have had this name.
     min_replicas: Option<i64>,
     max_replicas: i64,
+    /// The most that a Deployment has reported. Beyond these, a controller may delete a pod without
+    /// knowing that it has just become ready.
+    max_available: i64,
+    /// Replicas that were added to and removed from ReplicaSets by writes that timed out. Such a
+    /// write may be applied at any time, and no precondition covers the other ReplicaSets.
+    unacknowledged_up: i64,
+    unacknowledged_down: i64,
 }
 
 #[derive(Default)]
@@ -41,7 +48,7 @@ pub struct Workloads {
 }
 
 impl Workloads {
-    pub fn check(&mut self, commit @ Commit { change, new, .. }: Commit<'_>) -> Verdict {
+    pub fn check(&mut self, commit @ Commit { change, old, new, .. }: Commit<'_>) -> Verdict {
         let replicas = number(&new["spec"]["replicas"]).max(number(&new["spec"]["parallelism"]));
         let max_pods = self.max_pods.entry(uid(new).into()).or_default();
         *max_pods = replicas.max(*max_pods);
@@ -55,6 +62,15 @@ impl Workloads {
                 let app = self.app(namespace(new), name(new));
                 app.min_replicas = Some(replicas.min(app.min_replicas.unwrap_or(replicas)));
                 app.max_replicas = replicas.max(app.max_replicas);
+                app.max_available =
+                    number(&new["status"]["availableReplicas"]).max(app.max_available);
+                Ok(())
+            }
+            // After its clock is set back, a CronJob follows the schedule from the new time.
+            "cronjobs" if !new.is_null() && last_schedule(new) < last_schedule(old) => {
+                self.schedules.retain(|(owner, time)| {
+                    owner != uid(new) || time.as_str() <= last_schedule(new)
+                });
                 Ok(())
             }
             "replicasets" => self.surge(commit),
@@ -67,8 +83,8 @@ impl Workloads {
         self.apps.entry((namespace.into(), name.into())).or_default()
     }
 
-    fn pod_count(&mut self, Commit { state, old, new, author, .. }: Commit<'_>) -> Verdict {
-        if !old.is_null() || !author.is_some_and(|author| author.is_acknowledged()) {
+    fn pod_count(&mut self, commit @ Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
+        if !old.is_null() || !is_acknowledged(commit) {
             return Ok(());
         }
         let creator = &owner(new)["uid"];
@@ -91,6 +107,7 @@ impl Workloads {
     }
 
     /// Pods that were lost in other ways count as available, because that may not be known yet.
+    /// So do those whose deletion timed out, because the retry may choose another pod.
     fn availability(
         &mut self,
         commit @ Commit { state, old, new, author, .. }: Commit<'_>,
@@ -112,12 +129,13 @@ impl Workloads {
                 "evicting {} left {healthy} of {minimum} pods",
                 name(old)
             );
-        } else if let Some(deployment) =
-            find("deployments.apps").filter(|_| commit.is_by("replicaset-controller"))
+        } else if let Some(deployment) = find("deployments.apps")
+            .filter(|_| commit.is_by("replicaset-controller") && is_acknowledged(commit))
         {
             lost.by_rollout += 1;
             let unavailable = &deployment["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"];
             let minimum = lost.min_replicas.unwrap_or(0) - number(unavailable);
+            let minimum = minimum.min(lost.max_available) - lost.unacknowledged_down;
             require!(
                 healthy + lost.by_eviction + lost.other >= minimum,
                 "max-unavailable",
@@ -130,15 +148,21 @@ impl Workloads {
         Ok(())
     }
 
-    fn surge(&mut self, Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
+    fn surge(&mut self, commit @ Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
         let replicas = |set: &Value| number(&set["spec"]["replicas"]);
-        if replicas(new) > replicas(old)
+        let added = replicas(new) - replicas(old);
+        let history = self.app(namespace(new), app(new));
+        if !is_acknowledged(commit) {
+            history.unacknowledged_up += added.max(0);
+            history.unacknowledged_down -= added.min(0);
+        }
+        if added > 0
             && let Some(deployment) = state.by_uid(&owner(new)["uid"])
         {
             let sets = state.list("replicasets.apps").filter(|set| owner(set) == owner(new));
             let total: i64 = sets.map(replicas).sum();
             let surge = number(&deployment["spec"]["strategy"]["rollingUpdate"]["maxSurge"]);
-            let limit = self.app(namespace(new), app(new)).max_replicas + surge;
+            let limit = history.max_replicas + surge + history.unacknowledged_up;
             require!(
                 total <= limit,
                 "max-surge",
@@ -158,7 +182,7 @@ impl Workloads {
         }
     }
 
-    fn job(&mut self, Commit { old, new, .. }: Commit<'_>) -> Verdict {
+    fn job(&mut self, commit @ Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
         let (job, pods) = (name(new), self.jobs.entry(uid(new).into()).or_default());
         let [succeeded, failed] =
             ["succeeded", "failed"].map(|field| number(&new["status"][field]) as usize);
@@ -188,8 +212,24 @@ impl Workloads {
         if old.is_null() && !time.is_null() {
             let is_first =
                 self.schedules.insert((text(&owner(new)["uid"]).into(), text(time).into()));
-            require!(is_first, "cron-once", "{job} is the second Job for {time}");
+            let cron_job = state.by_uid(&owner(new)["uid"]);
+            let was_set_back =
+                cron_job.is_some_and(|cron_job| last_schedule(cron_job) > text(time));
+            // A create that timed out may be applied after the Job of its retry was deleted.
+            require!(
+                is_first || was_set_back || !is_acknowledged(commit),
+                "cron-once",
+                "{job} is the second Job for {time}"
+            );
         }
         Ok(())
     }
+}
+
+fn is_acknowledged(commit: Commit<'_>) -> bool {
+    commit.author.is_some_and(|author| author.is_acknowledged())
+}
+
+fn last_schedule(cron_job: &Value) -> &str {
+    text(&cron_job["status"]["lastScheduleTime"])
 }
