@@ -19,11 +19,13 @@ use crate::storage::Storage;
 
 /// How long after a successful binding the watch may take to show it.
 const ASSUMED_FOR: Duration = Duration::from_secs(30);
+/// The first wait before a binding with an unknown outcome is repeated.
+const FIRST_REPEAT: Duration = Duration::from_secs(1);
 
 /// What to do next.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Decision {
-    /// Bind, then report by `bound` or `bind_failed`. The room is taken already.
+    /// Bind, then report by `bound`, `bind_unknown` or `bind_failed`. The room is taken already.
     Bind { pod: Arc<PodInfo>, node: Arc<str> },
     /// Tell why the pod waits, and carry out the preemption if there is one.
     Wait { pod: Arc<PodInfo>, message: String, preemption: Option<Preemption> },
@@ -43,8 +45,9 @@ impl Decision {
 #[derive(Debug)]
 struct Assumed {
     pod: Arc<PodInfo>,
-    /// Set once the binding was accepted.
+    /// When the binding is repeated. `None` while a request is in progress.
     expires: Option<Moment>,
+    repeats: u32,
 }
 
 pub struct Scheduler {
@@ -124,16 +127,22 @@ impl Scheduler {
         self.assumed.contains_key(uid)
     }
 
+    /// True if an earlier request may have bound the pod.
+    pub fn may_be_bound(&self, uid: &PodUid) -> bool {
+        self.assumed.get(uid).is_some_and(|assumed| assumed.repeats > 0)
+    }
+
     /// A pod as the API shows it now.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>, now: Moment) {
-        if pod.finished {
+        // The API does not bind a terminating pod.
+        if pod.finished || (pod.terminating && pod.node_name.is_empty()) {
             self.remove_pod(&pod.uid, now);
         } else if !pod.node_name.is_empty() {
             self.set_assigned(pod, now);
         } else if let Some(assumed) = self.assumed.get_mut(&pod.uid) {
             // Its binding is under way; this is what to come back to if that fails.
             assumed.pod = pod;
-        } else if pod.terminating || pod.scheduler_name != self.name {
+        } else if pod.scheduler_name != self.name {
             self.queue.remove(&pod.uid);
             self.nodes.withdraw(&pod.uid);
         } else {
@@ -173,7 +182,9 @@ impl Scheduler {
 
     /// Tries the next pod. `None`: nothing to do until something changes or `next_moment`.
     pub fn decide(&mut self, now: Moment) -> Option<Decision> {
-        self.expire(now);
+        if let Some(binding) = self.repeat_binding(now) {
+            return Some(binding);
+        }
         let pod = self.queue.pop(now)?;
         // Whatever a pod makes a plugin do, the others are placed.
         let decided = panics::catch(|| {
@@ -205,8 +216,17 @@ impl Scheduler {
 
     /// The API accepted the binding; the watch will show it.
     pub fn bound(&mut self, uid: &PodUid, now: Moment) {
+        self.repeat_after(uid, ASSUMED_FOR, now);
+    }
+
+    /// The binding may have been applied, or may still be. The pod keeps its node.
+    pub fn bind_unknown(&mut self, uid: &PodUid, now: Moment) {
+        self.repeat_after(uid, FIRST_REPEAT, now);
+    }
+
+    fn repeat_after(&mut self, uid: &PodUid, first: Duration, now: Moment) {
         if let Some(assumed) = self.assumed.get_mut(uid) {
-            let expires = now + ASSUMED_FOR;
+            let expires = now + (first * 2u32.saturating_pow(assumed.repeats)).min(ASSUMED_FOR);
             assumed.expires = Some(expires);
             self.expiries.insert((expires, uid.clone()));
         }
@@ -217,11 +237,7 @@ impl Scheduler {
         // Meanwhile the watch may have shown it assigned or deleted.
         if let Some(pod) = self.forget_assumed(uid) {
             self.give_back(uid, now);
-            if pod.terminating {
-                self.queue.remove(uid);
-            } else {
-                self.queue.add_backoff(pod, now);
-            }
+            self.queue.add_backoff(pod, now);
         }
     }
 
@@ -229,7 +245,7 @@ impl Scheduler {
         let node = self.nodes.at(node).map(|n| n.info.name.clone()).unwrap_or_default();
         self.nodes.withdraw(&pod.uid);
         self.nodes.place(&pod, &node);
-        let assumed = Assumed { pod: pod.clone(), expires: None };
+        let assumed = Assumed { pod: pod.clone(), expires: None, repeats: 0 };
         self.assumed.insert(pod.uid.clone(), assumed);
         self.wake(&ClusterEvent::PodPlaced(&pod), now);
         Decision::Bind { pod, node }
@@ -274,14 +290,22 @@ impl Scheduler {
         }
     }
 
-    /// A binding that was accepted but never shown was lost: the pod is tried again.
-    fn expire(&mut self, now: Moment) {
-        while let Some((_, uid)) = self.expiries.first().filter(|(at, _)| *at <= now).cloned() {
-            if let Some(pod) = self.forget_assumed(&uid) {
-                self.give_back(&uid, now);
-                self.queue.add(pod);
+    /// The next binding that the watch has not shown in time. The watch may only be behind, so the
+    /// pod keeps its node for as long as that exists.
+    fn repeat_binding(&mut self, now: Moment) -> Option<Decision> {
+        while self.expiries.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, uid) = self.expiries.pop_first()?;
+            let node = self.nodes.home(&uid).and_then(|(node, _)| self.nodes.get(&node.info.name));
+            if let (Some(node), Some(assumed)) = (node, self.assumed.get_mut(&uid)) {
+                (assumed.expires, assumed.repeats) = (None, assumed.repeats + 1);
+                return Some(Decision::Bind {
+                    pod: assumed.pod.clone(),
+                    node: node.info.name.clone(),
+                });
             }
+            self.bind_failed(&uid, now);
         }
+        None
     }
 
     fn wake(&mut self, event: &ClusterEvent<'_>, now: Moment) {

@@ -55,13 +55,28 @@ fn a_pod_deleted_while_it_is_bound_is_forgotten() {
 }
 
 #[test]
-fn a_binding_that_never_shows_expires() {
+fn a_binding_that_never_shows_is_repeated() {
     let mut s = scheduler([node("n", json!({}))]);
     assert_eq!(place(&mut s, pod("a", cpu("3"))), "n");
     s.bound(&"a".into(), at(0));
     assert_eq!(s.next_moment(), Some(at(30)));
     assert_eq!(next(&mut s, at(29)), "nothing");
     assert_eq!(next(&mut s, at(30)), "n");
+}
+
+#[test]
+fn a_binding_with_an_unknown_outcome_keeps_its_node_while_that_exists() {
+    let mut s = scheduler([node("n", json!({}))]);
+    assert_eq!(place(&mut s, pod("a", cpu("3"))), "n");
+    s.bind_unknown(&"a".into(), at(0));
+    assert_eq!(s.nodes().pod_count(), 1);
+    s.set_node(node("other", json!({})), at(0));
+    assert_eq!(next(&mut s, at(1)), "n");
+    s.bind_unknown(&"a".into(), at(1));
+    assert_eq!(s.next_moment(), Some(at(3)));
+    s.remove_node("n", at(2));
+    assert_eq!(next(&mut s, at(3)), "nothing");
+    assert_eq!(next(&mut s, at(4)), "other");
 }
 
 #[test]

@@ -27,10 +27,13 @@ pub fn enter() -> anyhow::Result<()> {
     for directory in ["tmp", "etc", "proc/self/fd"] {
         fs::create_dir_all(directory)?;
     }
-    mount(Some("/proc/self/fd"), "proc/self/fd", none, MsFlags::MS_BIND, none)?;
+    // It lists only the mounts below the new root.
+    fs::write("proc/self/mountinfo", "")?;
+    for path in ["/proc/self/fd", "/proc/self/mountinfo"] {
+        mount(Some(path), &path[1..], none, MsFlags::MS_BIND, none)?;
+    }
     chroot(".")?;
     fs::write("/proc/meminfo", "MemTotal: 8388608 kB\nMemAvailable: 8388608 kB\n")?;
-    fs::write("/proc/self/mountinfo", "1 1 0:1 / / rw - tmpfs none rw\n")?;
     fs::write("/etc/resolv.conf", "")?;
     // The nodes report this count of CPUs, and threads take turns faster on one.
     let mut cpus = CpuSet::new();

@@ -22,6 +22,8 @@ pub enum ClaimChange {
     Bind(String),
     /// Somebody else is to make a volume.
     AskProvisioner(String),
+    /// A pod that uses it is already on this node.
+    SelectNode(String),
     /// There is no volume on the node that was chosen: the scheduler has to choose again.
     GiveNodeBack,
     Unprotect,
@@ -55,6 +57,7 @@ impl ClaimChange {
             Self::AskProvisioner(name) => {
                 PROVISIONERS.iter().for_each(|key| set_meta(claim, "annotations", key, name));
             }
+            Self::SelectNode(node) => set_meta(claim, "annotations", SELECTED_NODE, node),
             Self::GiveNodeBack => drop_annotation(claim, SELECTED_NODE),
             Self::Unprotect => remove_finalizer(claim, CLAIM_PROTECTION),
             Self::Phase(phase, provided) => {

@@ -81,6 +81,13 @@ impl VolumeController {
 
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
         self.queue.add(Key::Claim(change.key.clone()));
+        // A volume names its claim before the claim names the volume.
+        if change.old.is_some_and(|claim| claim.value.spec.volume_name.is_empty()) {
+            let key = change.key;
+            for volume in self.caches.volumes.by(&term::kept(&key.namespace, &key.name)) {
+                self.queue.add(Key::Volume(volume.object.name().to_owned()));
+            }
+        }
         for claim in change.old.into_iter().chain(change.new) {
             let name = &claim.value.spec.volume_name;
             if !name.is_empty() {
@@ -121,20 +128,22 @@ impl VolumeController {
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
         let namespace = &*change.key.namespace;
-        match (change.old, change.new) {
-            // It may have been the last to use a claim.
-            (_, None) => {
-                for claim in self.caches.claims.by(&term::leaving(namespace)) {
-                    self.queue.add(Key::Claim(claim.object.key()));
-                }
+        let kept = change
+            .old
+            .filter(|old| change.new.is_some_and(|new| new.object.uid() == old.object.uid()));
+        // A pod that is gone or replaced may have been the last to use a claim.
+        if change.old.is_some() && kept.is_none() {
+            for claim in self.caches.claims.by(&term::leaving(namespace)) {
+                self.queue.add(Key::Claim(claim.object.key()));
             }
-            // The scheduler has found no node for it.
-            (Some(_), Some(pod)) if pod.value.node_name.is_empty() => {
-                for claim in &pod.value.claims {
-                    self.queue.add(Key::Claim(ObjectKey::new(namespace, &**claim)));
-                }
+        }
+        // The scheduler has found no node for it, or it has just got one.
+        if let Some(pod) = change.new
+            && kept.map_or(!pod.value.node_name.is_empty(), |old| old.value.node_name.is_empty())
+        {
+            for claim in &pod.value.claims {
+                self.queue.add(Key::Claim(ObjectKey::new(namespace, &**claim)));
             }
-            _ => {}
         }
     }
 
@@ -163,10 +172,54 @@ impl VolumeController {
             // The cache may not show a pod that was just placed.
             let all = Target::all(&resource::PODS, claim.object.namespace());
             let pods = self.writer.list(&all).await?;
-            let pods: Vec<Pod> = pods.iter().filter_map(|pod| pod.parse().ok()).collect();
-            return Ok(plan::leaving(&claim.value, &pods));
+            let mut pods: Vec<Pod> = pods.iter().filter_map(|pod| pod.parse().ok()).collect();
+            let actions = plan::leaving(&claim.value, &pods);
+            // There may never be an event for a pod that the cache lacks.
+            let cached = self.cached_users(claim);
+            pods.retain(|pod| cached.iter().any(|known| known.object.uid() == pod.metadata.uid));
+            if plan::leaving(&claim.value, &pods) != actions {
+                return Err(Failure::Waiting("the claim's pod to appear in the cache".into()));
+            }
+            return Ok(actions);
         }
-        if self.deletion_only { Ok(Vec::new()) } else { self.choose(claim) }
+        if self.deletion_only {
+            return Ok(Vec::new());
+        }
+        match self.node_of_bound_user(claim).await? {
+            Some(node) => Ok(vec![Action::Claim(ClaimChange::SelectNode(node))]),
+            None => self.choose(claim),
+        }
+    }
+
+    fn cached_users(&self, claim: &Entry<PersistentVolumeClaim>) -> Vec<Entry<PodView>> {
+        self.caches.pods.by(&term::claim(claim.object.namespace(), claim.object.name()))
+    }
+
+    /// The node for a `skiff-local` claim whose pod is already bound, as when the claim was replaced
+    /// during the binding. The scheduler does not look at that pod again.
+    async fn node_of_bound_user(
+        &self,
+        claim: &Entry<PersistentVolumeClaim>,
+    ) -> Result<Option<String>> {
+        if !claim.value.spec.volume_name.is_empty() || selected_node(&claim.value).is_some() {
+            return Ok(None);
+        }
+        let class = self.caches.storage_classes.get(&ObjectKey::new("", class_of(&claim.value)));
+        let Some(class) = class.filter(|class| class.value.provisioner == LOCAL) else {
+            return Ok(None);
+        };
+        for pod in self.cached_users(claim) {
+            let node = self.caches.nodes.get(&ObjectKey::new("", &*pod.value.node_name));
+            if node.is_some_and(|node| storage::is_made_for(&class.value, node.object.labels()))
+                // The cache may still have the pod of an earlier claim.
+                && let Some(live) = self.writer.find(&Target::of(&resource::PODS, &pod.object)).await?
+                && live.uid() == pod.object.uid()
+                && !live.is_terminating()
+            {
+                return Ok(Some(pod.value.node_name.clone()));
+            }
+        }
+        Ok(None)
     }
 
     /// What a claim may have, or has.
@@ -233,7 +286,7 @@ impl VolumeController {
         Ok(actions)
     }
 
-    /// The claim that a volume names: from the API, when the cache does not know it, since a volume
+    /// The claim that a volume names. The API must confirm that there is none, since a volume
     /// without a claim may be removed.
     async fn claim_of(
         &self,
@@ -247,7 +300,11 @@ impl VolumeController {
         }
         let target = Target::one(&resource::PERSISTENT_VOLUME_CLAIMS, &kept.namespace, &kept.name);
         let found = self.writer.find(&target).await?.filter(|found| found.uid() == kept.uid);
-        found.map(|found| self.writer.parse(&target.resource, &found).map(Arc::new)).transpose()
+        match found {
+            // There may never be an event for a claim that the cache lacks.
+            Some(_) => Err(Failure::Waiting("the volume's claim to appear in the cache".into())),
+            None => Ok(None),
+        }
     }
 
     /// Where a volume can be, nodes that are ready first; of interest when it is to be emptied there.
@@ -263,7 +320,7 @@ impl VolumeController {
     }
 
     /// Takes the first step that writes: its event brings the next, with what is there then.
-    async fn take(&self, about: &Object, actions: &[Action]) -> Result<()> {
+    async fn take(&self, about: &Arc<Object>, actions: &[Action]) -> Result<()> {
         let (mut written, is_claim) = (false, about.index.kind == "PersistentVolumeClaim");
         for action in actions {
             match action {
@@ -286,10 +343,14 @@ impl VolumeController {
         Ok(())
     }
 
-    async fn write(&self, about: &Object, action: &Action) -> Result<()> {
+    async fn write(&self, about: &Arc<Object>, action: &Action) -> Result<()> {
         let (claims, volumes) =
             (&resource::PERSISTENT_VOLUME_CLAIMS, &resource::PERSISTENT_VOLUMES);
-        let known = |name: &str| self.caches.volumes.get(&ObjectKey::new("", name));
+        // A volume's plan holds only for the version that it was made from.
+        let known = |name: &str| match about.index.kind == "PersistentVolume" {
+            true => Some(about.clone()),
+            false => self.caches.volumes.get(&ObjectKey::new("", name)).map(|known| known.object),
+        };
         let writer = match action {
             Action::Claim(ClaimChange::Unprotect) => &self.claim_protection,
             Action::Volume(_, VolumeChange::Unprotect) => &self.volume_protection,
@@ -311,8 +372,8 @@ impl VolumeController {
                 };
                 let edit = |volume: &mut Value| change.apply(volume);
                 let written = match change.is_of_status() {
-                    true => self.writer.update_status(volumes, &volume.object, edit).await,
-                    false => writer.update(volumes, &volume.object, edit).await,
+                    true => self.writer.update_status(volumes, &volume, edit).await,
+                    false => writer.update(volumes, &volume, edit).await,
                 };
                 if written.is_err() {
                     self.promised().remove(name);
@@ -331,13 +392,13 @@ impl VolumeController {
             }
             Action::Delete(name) => {
                 let Some(volume) = known(name) else { return Ok(()) };
-                let target = Target::of(volumes, &volume.object);
+                let target = Target::of(volumes, &volume);
                 let options = DeleteOptions {
                     // What was changed since, to be kept say, is looked at again.
-                    resource_version: volume.object.resource_version().into(),
+                    resource_version: volume.resource_version().into(),
                     ..Default::default()
                 };
-                self.writer.delete(&target, volume.object.uid(), options).await?;
+                self.writer.delete(&target, volume.uid(), options).await?;
             }
         }
         Ok(())

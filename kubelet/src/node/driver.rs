@@ -369,7 +369,8 @@ impl Driver {
             } else {
                 not_ready_since.get_or_insert_with(Instant::now);
             }
-            let mut always = false;
+            // After a failed write, the API may have any status.
+            let mut always = retry.is_some();
             let pause = pause(not_ready_since.map(|since| since.elapsed()));
             tokio::select! {
                 () = tokio::time::sleep(retry.take().unwrap_or(pause)) => {}

@@ -76,6 +76,8 @@ pub struct VolumesInUse(Mutex<Users>);
 struct Users {
     /// Their uids.
     pods: BTreeMap<String, BTreeSet<String>>,
+    /// The UIDs of deleted pods whose containers have stopped, and whose volumes are still mounted.
+    stopped: BTreeSet<String>,
     /// Whom to wake when nobody has it any more.
     waiting: BTreeMap<String, Vec<Arc<Notify>>>,
 }
@@ -117,14 +119,22 @@ impl VolumesInUse {
         Some(wake)
     }
 
-    /// Calls `work` with the UIDs of the pods that have the volume. No pod gets a volume meanwhile.
+    /// Calls `work` with the UIDs of the pods that may still access the volume. No pod gets a
+    /// volume meanwhile.
     pub fn with_users<T>(&self, volume: &str, work: impl FnOnce(&BTreeSet<String>) -> T) -> T {
-        work(self.lock().pods.get(volume).unwrap_or(&BTreeSet::new()))
+        let users = self.lock();
+        work(&users.pods.get(volume).map(|pods| pods - &users.stopped).unwrap_or_default())
+    }
+
+    /// The pod will not access its volumes again. Other pods still wait for `release`.
+    pub fn mark_stopped(&self, pod_uid: &str) {
+        self.lock().stopped.insert(pod_uid.to_owned());
     }
 
     /// The pod has ended.
     pub fn release(&self, pod_uid: &str) {
-        let Users { pods, waiting } = &mut *self.lock();
+        let Users { pods, stopped, waiting } = &mut *self.lock();
+        stopped.remove(pod_uid);
         pods.retain(|volume, users| {
             users.remove(pod_uid);
             if users.is_empty() {
@@ -178,6 +188,19 @@ mod tests {
         in_use.release("a");
         wake.notified().await;
         assert!(take(&alone, "b").expect("free again"));
+    }
+
+    #[test]
+    fn a_stopped_pod_blocks_other_pods_but_not_a_restore() {
+        let (in_use, wake) = (VolumesInUse::default(), Arc::new(Notify::new()));
+        let take = |pod| in_use.take(&volume("v", "ReadWriteOncePod"), pod, &wake);
+        take("a").expect("free");
+        in_use.mark_stopped("a");
+        assert_eq!(in_use.with_users("v", BTreeSet::len), 0);
+        assert!(take("b").is_err());
+        in_use.release("a");
+        take("a").expect("free again");
+        assert_eq!(in_use.with_users("v", BTreeSet::len), 1);
     }
 
     #[test]

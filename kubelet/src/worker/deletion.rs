@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::error::SyncError;
 use super::handle::Desired;
+use super::status_writer::next_version;
 use super::sync::Worker;
 use crate::pod::reference::about_pod;
 use crate::pod::termination::deletion_grace;
@@ -69,6 +70,8 @@ impl Worker {
         let observed = self.containers.observe(pod).await?;
         self.sandbox.stop(&observed.sandboxes).await?;
         self.state().terminated = true;
+        // Before the final status, after which a controller may delete the object at once.
+        self.deps.volumes.volumes_in_use.mark_stopped(&self.pod_ref.uid);
         let observed = self.containers.list().await?;
         self.report_status(pod, &observed);
         for sandbox in &observed.sandboxes {
@@ -79,8 +82,7 @@ impl Worker {
         self.sandbox.remove_network_except(None).await?;
         // Before the object is deleted, because a replacement pod may need the same host port.
         self.allocation.release();
-        if !desired.removed {
-            self.status.flush().await;
+        if self.handle.unless_removed(self.status.flush()).await.is_some() {
             self.delete_object(pod).await;
         }
         self.volumes.report_unmounts(self.sandbox.remove_files(pod)).await
@@ -99,24 +101,34 @@ impl Worker {
         }
     }
 
-    /// Does not wait for finalizers.
+    /// Does not wait for finalizers. The version protects a pod that a restore has brought back.
     async fn delete_object(&self, pod: &Pod) {
         let target = Target::one(&resource::PODS, &pod.metadata.namespace, &pod.metadata.name);
-        let options = DeleteOptions {
+        let mut options = DeleteOptions {
             grace_period_seconds: Some(0),
             uid: pod.metadata.uid.clone(),
+            resource_version: self.status.version(&self.handle.in_api.borrow()).unwrap_or_default(),
             ..Default::default()
         };
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
-            match self.deps.api.delete(&target, &options).await {
-                Ok(_) => return,
-                Err(status) if status.is_not_found() || status.is_conflict() => return,
-                Err(status) => {
-                    let wait = backoff.next();
-                    tracing::warn!(pod = %self.pod_ref.name, ?wait, "failed to delete the pod from the API server; retrying: {status}");
-                    tokio::time::sleep(wait).await;
-                }
+            let (seen, wait) = (self.handle.in_api.borrow().clone(), backoff.next());
+            let Err(status) = self.deps.api.delete(&target, &options).await else { return };
+            if status.is_not_found() {
+                return;
+            }
+            if !status.is_conflict() {
+                tracing::warn!(pod = %self.pod_ref.name, ?wait, "failed to delete the pod from the API server; retrying: {status}");
+            }
+            // Only the watch shows that a pod on another node has the name now: the API forbids the request.
+            let changed = next_version(self.handle.in_api.subscribe(), &seen, wait);
+            if self.handle.unless_removed(changed).await.is_none() {
+                return;
+            }
+            if status.is_conflict() {
+                options
+                    .resource_version
+                    .clone_from(&self.handle.in_api.borrow().metadata.resource_version);
             }
         }
     }

@@ -15,9 +15,15 @@ pub struct Desired {
     pub pod: Arc<Pod>,
     /// It is no longer in the API.
     pub removed: bool,
+    /// The pod, if a restore has undone its deletion. It gets a new worker after this one.
+    pub restored: Option<Arc<Pod>>,
 }
 
 impl Desired {
+    pub(super) fn new(pod: Arc<Pod>) -> Self {
+        Self { pod, removed: false, restored: None }
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.removed || self.pod.metadata.deletion_timestamp.is_some()
     }
@@ -66,11 +72,27 @@ impl WorkerHandle {
     }
 
     /// Abandons `work` when the pod is deleted.
-    pub(super) async fn unless_deleted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) fn unless_deleted<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Option<T>> {
+        self.unless(Desired::is_deleted, work)
+    }
+
+    /// Abandons `work` when the pod is no longer in the API.
+    pub(super) async fn unless_removed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.unless(|desired| desired.removed, work).await
+    }
+
+    async fn unless<T>(
+        &self,
+        ends: fn(&Desired) -> bool,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut desired = self.desired.subscribe();
         tokio::select! {
             biased;
-            _ = desired.wait_for(Desired::is_deleted) => None,
+            _ = desired.wait_for(ends) => None,
             result = work => Some(result),
         }
     }

@@ -68,20 +68,24 @@ impl Workers {
             && new.as_ref() != Some(uid)
             && let Some(handle) = self.lock().get(uid)
         {
-            handle.desired.send_replace(Desired { pod: entry.value.clone(), removed: true });
+            handle
+                .desired
+                .send_replace(Desired { removed: true, ..Desired::new(entry.value.clone()) });
         }
         if let (Some(uid), Some(entry)) = (new, change.new) {
-            self.update(&uid, Desired { pod: entry.value.clone(), removed: false });
+            self.update(&uid, Desired::new(entry.value.clone()));
         }
     }
 
     pub fn add_static(self: &Arc<Self>, pod: Arc<Pod>) {
-        self.update(&pod.metadata.uid, Desired { pod: pod.clone(), removed: false });
+        self.update(&pod.metadata.uid, Desired::new(pod.clone()));
     }
 
     pub fn remove_static(&self, uid: &str) {
         if let Some(handle) = self.lock().get(uid) {
-            handle.desired.send_modify(|desired| desired.removed = true);
+            handle
+                .desired
+                .send_modify(|desired| (desired.removed, desired.restored) = (true, None));
         }
     }
 
@@ -97,17 +101,30 @@ impl Workers {
     fn update(self: &Arc<Self>, uid: &str, desired: Desired) {
         let mut workers = self.lock();
         if let Some(handle) = workers.get(uid) {
-            handle.in_api.send_replace(desired.pod.clone());
             handle.desired.send_if_modified(|known| {
+                if known.removed || (known.is_deleted() && !desired.is_deleted()) {
+                    // This worker never learns the new version, so it cannot write to the pod.
+                    (known.removed, known.restored) = (true, Some(desired.pod));
+                    return true;
+                }
+                handle.in_api.send_replace(desired.pod.clone());
                 let news = !only_status_changed(&known.pod, &desired.pod);
                 *known = desired;
                 news
             });
             return;
         }
+        self.start(&mut workers, uid, desired);
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        workers: &mut HashMap<String, Arc<WorkerHandle>>,
+        uid: &str,
+        desired: Desired,
+    ) {
         let handle = Arc::new(WorkerHandle::new(desired));
         workers.insert(uid.to_owned(), handle.clone());
-        drop(workers);
         let (pods, uid) = (self.clone(), uid.to_owned());
         skiff_kit::spawn(async move {
             pods.work(&handle).await;
@@ -117,7 +134,7 @@ impl Workers {
             containers.probes.probes.forget(&uid);
             Box::pin(images.gc.release(&uid)).await;
             volumes.forget(&uid);
-            pods.lock().remove(&uid);
+            pods.finish(&uid);
             if is_static_uid(&uid) {
                 pods.static_pod_ended.notify_one();
             }
@@ -125,6 +142,15 @@ impl Workers {
                 pods.orphans.notify_one();
             }
         });
+    }
+
+    /// Removes a worker that has ended, and starts another if its pod was restored.
+    fn finish(self: &Arc<Self>, uid: &str) {
+        let mut workers = self.lock();
+        let restored = workers.remove(uid).and_then(|old| old.desired.borrow().restored.clone());
+        if let Some(pod) = restored {
+            self.start(&mut workers, uid, Desired::new(pod));
+        }
     }
 
     /// Until the pod is gone. A worker that panics is followed by another one after a pause: all that it

@@ -3,6 +3,7 @@
 //! controller marks the pods of a silent node as not ready, and leaves the way back to the kubelet.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::host::edge::{self, Pauses};
 use crate::pod::plan::is_terminal;
+use crate::pod::source::is_static;
 use crate::pod::status::conditions::{is_ours, of_others};
 
 /// Most containers run sooner than this after their pod has come, and then nobody has to read, store and pass on
@@ -101,10 +103,28 @@ fn is_refusal(status: &Status) -> bool {
     matches!(status.code, 400 | 413 | 422)
 }
 
+/// The newest known version of the pod. As a precondition, it keeps a request that timed out from
+/// being applied after a later one. A static pod has none, because its mirror pod comes and goes.
+fn newest_version(pod: &Pod, written: &AtomicU64) -> Option<String> {
+    let watched: u64 = pod.metadata.resource_version.parse().ok()?;
+    let is_from_api = !is_static(pod) && skiff_proto::static_pod::mirrored_uid(pod).is_none();
+    is_from_api.then(|| watched.max(written.load(Relaxed)).to_string())
+}
+
+/// Waits at most `timeout` for the watch to bring another version than `seen`.
+pub async fn next_version(
+    mut in_api: watch::Receiver<Arc<Pod>>,
+    seen: &Arc<Pod>,
+    timeout: Duration,
+) {
+    drop(tokio::time::timeout(timeout, in_api.wait_for(|pod| !Arc::ptr_eq(pod, seen))).await);
+}
+
 /// A handle on the task that writes. The task ends when the handle is dropped.
 pub struct Writer {
     wanted: watch::Sender<Arc<PodStatus>>,
     written: watch::Receiver<Arc<PodStatus>>,
+    awaited: Arc<AtomicU64>,
 }
 
 impl Writer {
@@ -116,6 +136,7 @@ impl Writer {
         let (done, written) = watch::channel(begin.clone());
         let mut target = Target::one(&resource::PODS, &pod.metadata.namespace, &pod.metadata.name);
         target.subresource = "status".into();
+        let awaited = Arc::<AtomicU64>::default();
         let task = Task {
             api,
             target,
@@ -124,11 +145,16 @@ impl Writer {
             done,
             told: begin,
             in_api,
-            awaited: 0,
+            awaited: awaited.clone(),
             corrected: None,
         };
         skiff_kit::spawn(task.run());
-        Self { wanted, written }
+        Self { wanted, written, awaited }
+    }
+
+    /// The version of `pod`, or that of the last write if it is newer.
+    pub fn version(&self, pod: &Pod) -> Option<String> {
+        newest_version(pod, &self.awaited)
     }
 
     /// What was asked to be written last.
@@ -165,7 +191,7 @@ struct Task {
     told: Arc<PodStatus>,
     in_api: watch::Receiver<Arc<Pod>>,
     /// The version of the last write, until the watch has come so far.
-    awaited: u64,
+    awaited: Arc<AtomicU64>,
     /// When the status was last corrected.
     corrected: Option<Instant>,
 }
@@ -203,10 +229,10 @@ impl Task {
 
     fn correction(&mut self, told: &PodStatus) -> Option<Value> {
         let pod = self.in_api.borrow_and_update().clone();
-        if pod.metadata.resource_version.parse().unwrap_or(0) < self.awaited {
+        if pod.metadata.resource_version.parse().unwrap_or(0) < self.awaited.load(Relaxed) {
             return None;
         }
-        self.awaited = 0;
+        self.awaited.store(0, Relaxed);
         let body = correction(&pod, told)?;
         tracing::debug!(pod = self.target.name, %body, "status was overwritten");
         self.corrected = Some(Instant::now());
@@ -218,7 +244,8 @@ impl Task {
         let pod = self.in_api.borrow().clone();
         if pod.metadata.uid != self.uid {
             self.uid.clone_from(&pod.metadata.uid);
-            (self.told, self.awaited) = (Arc::new(pod.status.clone()), 0);
+            self.told = Arc::new(pod.status.clone());
+            self.awaited.store(0, Relaxed);
         }
     }
 
@@ -232,18 +259,36 @@ impl Task {
         loop {
             let wanted = self.updates.borrow_and_update().clone();
             self.follow_mirror();
-            let body = patch(&self.uid, &self.told, &wanted).or_else(|| self.correction(&wanted));
+            let seen = self.in_api.borrow().clone();
+            let mut body = patch(&self.uid, &self.told, &wanted);
+            let version = newest_version(&seen, &self.awaited).filter(|_| body.is_some());
+            if let (Some(body), Some(version)) = (&mut body, &version) {
+                body["metadata"]["resourceVersion"] = json!(version);
+                // A controller or an earlier kubelet may have written a final phase.
+                if is_terminal(&seen) {
+                    body["status"]["phase"] = json!(seen.status.phase);
+                }
+            }
+            let body = body.or_else(|| self.correction(&wanted));
             let Some(body) = body else { return self.settle(wanted) };
             let body = Patch::Merge(Bytes::from(body.to_string()));
             match self.api.patch(&self.target, body, &WriteOptions::default()).await {
                 Ok(written) => {
-                    self.awaited = written.object.resource_version().parse().unwrap_or(0);
+                    self.awaited
+                        .store(written.object.resource_version().parse().unwrap_or(0), Relaxed);
                     tracing::debug!(
                         pod = self.target.name,
                         phase = wanted.phase,
                         "pod status updated"
                     );
                     return self.settle(wanted);
+                }
+                Err(status) if status.is_conflict() && version.is_some() => {
+                    self.awaited.store(0, Relaxed);
+                    next_version(self.in_api.clone(), &seen, backoff.next()).await;
+                    if self.updates.has_changed().and(self.in_api.has_changed()).is_err() {
+                        return;
+                    }
                 }
                 Err(status) if status.is_not_found() || status.is_conflict() => {
                     tracing::debug!(

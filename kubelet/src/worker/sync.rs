@@ -267,7 +267,9 @@ impl Worker {
             }
             Step::ReleaseVolumes => self.volumes.release().await,
             Step::ReportStatus => self.report_status(pod, observed),
-            Step::FlushStatus => self.status.flush().await,
+            Step::FlushStatus => {
+                self.handle.unless_removed(self.status.flush()).await.unwrap_or(())
+            }
             Step::RemoveLogs => self.containers.remove_logs(&self.pod_ref).await,
             Step::Run(actions) => self.run_actions(pod, observed, actions).await?,
             Step::ConfirmStop => self.handle.confirm_stop(),

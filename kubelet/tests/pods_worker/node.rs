@@ -261,3 +261,15 @@ async fn a_status_update_keeps_the_conditions_of_other_writers() {
     crate::fakes::eventually(is_ready).await;
     assert_eq!(node.api.value(&NODES, "", "node-1")["status"]["conditions"][0], foreign);
 }
+
+#[tokio::test]
+async fn a_failed_correction_of_the_node_status_is_retried() {
+    let node = Node::start().await;
+    let is_ready = || condition(&node.api.value(&NODES, "", "node-1"), "Ready") == "True";
+    crate::fakes::eventually(is_ready).await;
+    node.api.fail("patch status", &NODES, 1, skiff_proto::Status::unavailable("no leader"));
+    node.api.edit(&skiff_client::Target::one(&NODES, "", "node-1").subresource("status"), |node| {
+        node["status"]["conditions"] = json!([{"type": "Ready", "status": "Unknown"}]);
+    });
+    crate::fakes::eventually(is_ready).await;
+}

@@ -24,11 +24,14 @@ pub async fn execute(api: &dyn Api, recorder: &Recorder, shared: &Shared, decisi
                 let message = format!("Successfully assigned {} to {node}", pod.key);
                 recorder.normal(&pod.reference(), "Scheduled", message);
             }
-            Err(status) => {
+            Err(BindError { status, may_be_bound }) => {
                 shared.metrics.errors.increment();
                 // A pod deleted or bound meanwhile shows in the watch; it is not tried again.
                 tracing::warn!(pod = %pod.key, %node, "binding failed: {status}");
-                shared.change(|scheduler, now| scheduler.bind_failed(&pod.uid, now));
+                shared.change(|scheduler, now| match may_be_bound {
+                    true => scheduler.bind_unknown(&pod.uid, now),
+                    false => scheduler.bind_failed(&pod.uid, now),
+                });
                 if !status.is_not_found() && !status.is_conflict() {
                     let message = format!("binding rejected: {status}");
                     recorder.warning(&pod.reference(), "FailedScheduling", message);
@@ -71,14 +74,21 @@ async fn tell_why(
     if let Some(patch) = waiting_patch(pod, reason, message, nominated, SystemTime::now())
         && let Err(status) = patch_status(api, pod, patch).await
         && !status.is_not_found()
+        && !status.is_conflict()
     {
         tracing::warn!(pod = %pod.key, "failed to update the pod's PodScheduled condition: {status}");
     }
 }
 
-async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
-    if !pod.claims.is_empty() {
-        volumes::bind(api, shared, pod, node).await?;
+struct BindError {
+    status: Status,
+    may_be_bound: bool,
+}
+
+async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), BindError> {
+    if !pod.claims.is_empty() && !shared.lock().may_be_bound(&pod.uid) {
+        let bound = volumes::bind(api, shared, pod, node).await;
+        bound.map_err(|status| BindError { status, may_be_bound: false })?;
     }
     let (namespace, name) = (&pod.key.namespace, &pod.key.name);
     let binding = json!({
@@ -88,8 +98,12 @@ async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Resu
         "target": {"apiVersion": "v1", "kind": "Node", "name": node},
     });
     let target = Target::one(&resource::PODS, namespace, name).subresource("binding");
-    api.create(&target, Bytes::from(binding.to_string()), &WriteOptions::default()).await?;
-    Ok(())
+    let created = api.create(&target, binding.to_string().into(), &WriteOptions::default()).await;
+    created.map(drop).map_err(|status| {
+        // Any other error leaves open whether this request, or an earlier one, binds the pod.
+        let is_rejected = matches!(status.code, 400 | 403 | 404 | 422);
+        BindError { status, may_be_bound: !is_rejected }
+    })
 }
 
 /// The change of status that tells why a pod waits; `None` if it says so already. Strategic,
@@ -118,7 +132,7 @@ pub fn waiting_patch(
     if let Some(node) = nominated.filter(|node| *node != pod.nominated_node) {
         status.insert("nominatedNodeName".into(), node.into());
     }
-    (!status.is_empty()).then(|| json!({"status": status}))
+    (!status.is_empty()).then(|| json!({"metadata": {"uid": &*pod.uid}, "status": status}))
 }
 
 /// Whether the pod's status tells this already.

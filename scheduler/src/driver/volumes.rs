@@ -1,7 +1,7 @@
 //! Volumes that wait for their first pod: tells their claims which node was chosen, and has the
 //! pod wait until they are bound.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub async fn bind(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> 
 
 async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Result<(), Status> {
     let mut changes = shared.storage.subscribe();
-    let (mut asked, mut selected) = (HashSet::new(), HashSet::new());
+    let mut versions = HashMap::new();
     loop {
         changes.borrow_and_update();
         let open = open(shared, pod)?;
@@ -37,15 +37,16 @@ async fn bound(api: &dyn Api, shared: &Shared, pod: &PodInfo, node: &str) -> Res
             return Ok(());
         }
         for claim in open {
-            let name = claim.metadata.name.clone();
-            match selected_node(&claim) {
+            let (name, version) = (&claim.metadata.name, &claim.metadata.resource_version);
+            let previous = versions.insert(name.clone(), version.clone());
+            match (selected_node(&claim), previous) {
                 _ if is_bound(&claim) => {}
-                Some(known) if known == node => drop(selected.insert(name)),
-                // Another pod of the same claim was faster, or no volume can be had there.
-                Some(_) => return Err(lost(&name)),
-                None if selected.contains(&name) => return Err(lost(&name)),
-                None if asked.insert(name) => select(api, &claim, node).await?,
-                None => {}
+                (Some(known), _) if known == node => {}
+                (None, None) => select(api, &claim, node).await?,
+                // The watch has not shown the selection yet.
+                (None, Some(previous)) if previous == *version => {}
+                // Another pod was faster, the node can have no volume, or the claim was replaced.
+                _ => return Err(lost(name)),
             }
         }
         // The sender lives as long as `shared`.

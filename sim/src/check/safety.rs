@@ -38,6 +38,8 @@ struct Checker {
     terms: BTreeMap<Component, (u64, Host)>,
     /// By UID, also after the pod is deleted: what no other pod may have while it runs.
     exclusive: BTreeMap<String, BTreeSet<String>>,
+    /// By the quota's UID: the pods that its first status missed.
+    uncounted: BTreeMap<String, i64>,
     workloads: Workloads,
 }
 
@@ -67,8 +69,9 @@ impl Checker {
                     restored_at.is_none_or(|at| commit.change.revision > at),
                 )?;
                 node_capacity(commit)?;
-                quota(commit)?;
+                self.quota(commit)?;
             }
+            "resourcequotas" => self.track_uncounted(commit),
             "services" => unique(commit, &["/spec/clusterIP", "/spec/ports/0/nodePort"])?,
             "nodes" => unique(commit, &["/spec/podCIDR"])?,
             "persistentvolumeclaims" => {
@@ -91,6 +94,31 @@ impl Checker {
             "{component:?} on {host:?} wrote after {:?} took over",
             newest.1
         );
+        Ok(())
+    }
+
+    /// As in Kubernetes, admission ignores a quota that has no status. So a pod that is created
+    /// between the first count and its write is charged only by a later count.
+    fn track_uncounted(&mut self, Commit { state, new, .. }: Commit<'_>) {
+        if let Some(used) = new.pointer("/status/used/pods") {
+            let missed = (active_pods(state, namespace(new)) - quantity(used)).max(0);
+            let uncounted = self.uncounted.entry(uid(new).into()).or_insert(missed);
+            *uncounted = missed.min(*uncounted);
+        }
+    }
+
+    fn quota(&self, Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
+        let quotas = state.list(&format!("resourcequotas/{}", namespace(new)));
+        for quota in quotas.filter(|_| old.is_null()) {
+            let limit = &quota["status"]["hard"]["pods"];
+            let count = active_pods(state, namespace(new));
+            let uncounted = self.uncounted.get(uid(quota)).unwrap_or(&0);
+            require!(
+                limit.is_null() || count - uncounted <= quantity(limit),
+                "quota",
+                "{count} pods exceed the quota of {limit}"
+            );
+        }
         Ok(())
     }
 
@@ -156,20 +184,10 @@ fn node_capacity(Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
     Ok(())
 }
 
-fn quota(Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
-    for quota in state.list(&format!("resourcequotas/{}", namespace(new))).filter(|_| old.is_null())
-    {
-        let limit = &quota["status"]["hard"]["pods"];
-        // A terminating pod stops counting after its grace period.
-        let pods = state.list(&format!("pods/{}", namespace(new)));
-        let count = pods.filter(|pod| !is_finished(pod) && !is_terminating(pod)).count() as i64;
-        require!(
-            limit.is_null() || count <= quantity(limit),
-            "quota",
-            "{count} pods exceed the quota of {limit}"
-        );
-    }
-    Ok(())
+/// A terminating pod stops counting after its grace period.
+fn active_pods(state: &State, namespace: &str) -> i64 {
+    let pods = state.list(&format!("pods/{namespace}"));
+    pods.filter(|pod| !is_finished(pod) && !is_terminating(pod)).count() as i64
 }
 
 fn unique(Commit { state, change, new, .. }: Commit<'_>, paths: &[&str]) -> Verdict {
