@@ -490,7 +490,7 @@ impl Api for Caller {
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Deleted> {
         let kind = self.authorize_object("delete", target).await?;
         reject_subresource(target, kind.serves(&target.subresource))?;
-        self.registry.delete(&self.context(), object_ref(&kind, target), options).await
+        self.registry.delete(&self.context(), object_ref(&kind, target), None, options).await
     }
 
     async fn delete_collection(
@@ -514,7 +514,7 @@ impl Api for Caller {
             let deleting = skiff_kit::spawn(async move {
                 let (namespace, name) = (found.namespace(), found.name());
                 let object = ObjectRef { kind: &kind, namespace, name };
-                match registry.delete(&context, object, &options).await {
+                match registry.delete(&context, object, Some(found.uid()), &options).await {
                     Ok(Deleted::Gone(object) | Deleted::Terminating(object)) => Ok(Some(object)),
                     // Somebody else was faster, which is what was asked for.
                     Err(status) if status.is_not_found() => Ok(None),

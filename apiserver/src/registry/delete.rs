@@ -24,10 +24,12 @@ const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
 impl Registry {
+    /// With `listed_uid`, an object that has replaced the listed one counts as not found.
     pub(super) async fn delete(
         &self,
         context: &RequestContext,
         target: ObjectRef<'_>,
+        listed_uid: Option<&str>,
         options: &DeleteOptions,
     ) -> Result<Deleted, Status> {
         let admission = AdmissionRequest {
@@ -42,18 +44,25 @@ impl Registry {
             parent: None,
             options: Options::Delete(options),
         };
-        self.delete_object(target, options, Some(admission), context.fence(), &|_| {}).await
+        self.delete_object(target, listed_uid, options, Some(admission), context.fence(), &|_| {})
+            .await
     }
 
     /// For the objects of a deleted CRD, which no webhook may hold back.
-    pub async fn delete_without_admission(&self, target: ObjectRef<'_>) -> Result<Deleted, Status> {
-        self.delete_object(target, &DeleteOptions::default(), None, None, &|_| {}).await
+    pub async fn delete_without_admission(
+        &self,
+        target: ObjectRef<'_>,
+        listed_uid: &str,
+    ) -> Result<Deleted, Status> {
+        self.delete_object(target, Some(listed_uid), &DeleteOptions::default(), None, None, &|_| {})
+            .await
     }
 
     /// `mark` edits an object that is not removed at once, in the write that starts its deletion.
     pub(super) async fn delete_object(
         &self,
         target: ObjectRef<'_>,
+        listed_uid: Option<&str>,
         options: &DeleteOptions,
         admission: Option<AdmissionRequest<'_>>,
         fence: Option<&Fence>,
@@ -73,6 +82,9 @@ impl Registry {
         loop {
             let seen = update.current();
             let planned = async {
+                if listed_uid.is_some_and(|uid| uid != seen.entry.object.uid()) {
+                    return Err(target.not_found());
+                }
                 if let Some(admission) = admission {
                     let versioned = is_dynamic.then(|| seen.versioned());
                     let old = Some(versioned.as_ref().unwrap_or(&seen.value));

@@ -125,7 +125,7 @@ impl Registry {
             }
             let now = Timestamp::seconds(SystemTime::now());
             let mark = |pod: &mut Value| eviction::mark(pod, now);
-            let deleted = self.delete_object(target, &delete, None, fence, &mark);
+            let deleted = self.delete_object(target, None, &delete, None, fence, &mark);
             match deleted.await {
                 Err(status) if guarded && status.is_conflict() => {}
                 other => return other.and_then(|_| done()),

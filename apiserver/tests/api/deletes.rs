@@ -80,6 +80,22 @@ async fn a_selection_of_a_collection() {
 }
 
 #[tokio::test]
+async fn deleting_a_collection_keeps_an_object_that_replaced_a_listed_one() {
+    let server = Server::start().await;
+    server.pod("kept").await;
+    let list = ListOptions {
+        resource_version: server.pod("deleted").await.resource_version().into(),
+        resource_version_match: skiff_client::VersionMatch::Exact,
+        ..Default::default()
+    };
+    server.delete(&one(&PODS, "kept")).await.unwrap();
+    server.pod("kept").await;
+    let target = Target::all(&PODS, "default");
+    server.api.delete_collection(&target, &list, &DeleteOptions::default()).await.unwrap();
+    assert_eq!(server.names(&PODS, "default", &ListOptions::default()).await, ["kept"]);
+}
+
+#[tokio::test]
 async fn namespaces_do_not_go_all_at_once() {
     let server = Server::start().await;
     let all = Target::all(&NAMESPACES, "");

@@ -178,7 +178,12 @@ impl Feed {
             match self.next_step(resource, &mut watcher, &mut first).await {
                 Step::Listed(objects) => {
                     self.guarded(resource, "list", || self.listed(resource, &objects));
-                    drop(first.take());
+                    if first.take().is_none() {
+                        // Both may wait for an object that came and went between two lists. An
+                        // empty name stands for all namespaces.
+                        self.namespaces.add(ObjectKey::new("", ""));
+                        self.relieved.add(ObjectKey::new("", ""));
+                    }
                     // An owner may have come and gone between two lists, and with the last
                     // first list the graph is whole.
                     self.guarded(resource, "list", || self.suspect_all());

@@ -6,9 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use skiff_client::cache::Entry;
-use skiff_client::{DeleteOptions, ListOptions, Propagation, Queue, ResourceInfo, Target};
+use skiff_client::{
+    DeleteOptions, ListOptions, Propagation, Queue, ResourceInfo, Target, VersionMatch,
+};
 use skiff_proto::model::Namespace;
-use skiff_proto::{ObjectKey, resource};
+use skiff_proto::{Object, ObjectKey, Status, resource};
 
 use super::plan::{self, Action, Contents, FINALIZER};
 use crate::caches::Caches;
@@ -45,7 +47,7 @@ impl NamespaceController {
 
     /// One pass: pods first, since other objects (secrets, network policies) serve them
     /// until they are gone.
-    async fn empty(&self, namespace: &str) -> Contents {
+    async fn empty(&self, namespace: &Object) -> Contents {
         let mut contents = Contents::default();
         let resources = match self.writer.api.discover().await {
             Ok(resources) => resources,
@@ -72,7 +74,7 @@ impl NamespaceController {
         contents
     }
 
-    async fn empty_of(&self, namespace: &str, info: &ResourceInfo, contents: &mut Contents) {
+    async fn empty_of(&self, namespace: &Object, info: &ResourceInfo, contents: &mut Contents) {
         // Upstream writes the group after a dot even if it is the empty core group.
         let name = format!("{}.{}", info.resource.plural, info.resource.group);
         if let Err(why) = self.delete_and_count(namespace, info, &name, contents).await {
@@ -82,24 +84,36 @@ impl NamespaceController {
 
     async fn delete_and_count(
         &self,
-        namespace: &str,
+        namespace: &Object,
         info: &ResourceInfo,
         name: &str,
         contents: &mut Contents,
     ) -> skiff_client::Result<()> {
         let api = &self.writer.api;
-        let all = Target::all(&info.resource, namespace);
+        let all = Target::all(&info.resource, namespace.name());
         let everything = ListOptions::default();
         let options =
             DeleteOptions { propagation: Propagation::Background, ..DeleteOptions::default() };
+        // A new namespace may take the name at any time. So only objects that were listed while
+        // this one existed are deleted, however late the request arrives.
+        let listed = api.list(&all, &everything).await?;
+        let own = Target::of(&resource::NAMESPACES, namespace);
+        if !listed.items.is_empty() && api.get(&own).await?.uid() != namespace.uid() {
+            return Err(Status::not_found(&own.resource, &own.name));
+        }
         if info.verbs.iter().any(|v| v == "deletecollection") {
-            // Without a list first: this also takes the damaged objects that no list shows.
-            if api.delete_collection(&all, &everything, &options).await?.is_empty() {
+            let as_listed = ListOptions {
+                resource_version: listed.resource_version,
+                resource_version_match: VersionMatch::Exact,
+                ..ListOptions::default()
+            };
+            // This also takes the damaged objects that no list shows.
+            if api.delete_collection(&all, &as_listed, &options).await?.is_empty() {
                 return Ok(());
             }
         } else {
-            let listed = api.list(&all, &everything).await?;
             for object in listed.items.iter().filter(|object| !object.is_terminating()) {
+                let options = DeleteOptions { uid: object.uid().into(), ..options.clone() };
                 match api.delete(&Target::of(&info.resource, object), &options).await {
                     Err(status) if !status.is_not_found() => return Err(status),
                     _ => {}
@@ -159,6 +173,11 @@ impl Reconcile for NamespaceController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
+        if key.name.is_empty() {
+            let all = self.caches.namespaces.list();
+            let terminating = all.iter().filter(|namespace| namespace.object.is_terminating());
+            terminating.for_each(|namespace| self.queue().add(namespace.object.key()));
+        }
         let Some(namespace) = self.caches.namespaces.get(key) else {
             return Ok(Activation::default());
         };
@@ -172,7 +191,7 @@ impl Reconcile for NamespaceController {
         if let Some(left) = since.and_then(|since| GRACE.checked_sub(since)) {
             return Ok(Activation::default().recheck(Some(left)));
         }
-        let contents = self.empty(&key.name).await;
+        let contents = self.empty(&namespace.object).await;
         let actions = plan::plan(&namespace.value, &contents, SystemTime::now());
         let recheck = (!self.will_hear(&contents)).then_some(LOOK_AGAIN);
         let activation = Activation::of(actions.len()).recheck(recheck);

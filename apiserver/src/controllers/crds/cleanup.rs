@@ -75,6 +75,11 @@ impl Cleanup {
         if left.is_empty() {
             return Ok(true);
         }
+        // Another server may have finished, and these may be the objects of a new CRD.
+        let crd = ObjectRef { kind: &self.kind, namespace: "", name: &self.name };
+        if self.registry.storage.read_stored(crd).await?.object.uid() != self.uid {
+            return Ok(true);
+        }
         let deletes = objects.into_iter().filter(|object| !object.is_terminating());
         let deletes = deletes.map(|object| self.remove(kind, object));
         let done: Vec<Result<(), Status>> =
@@ -98,7 +103,7 @@ impl Cleanup {
             |other: &&KindRef| other.resource().api_version() == object.index.api_version;
         let kind = others.iter().find(is_stored).unwrap_or(kind);
         let target = ObjectRef { kind, namespace: object.namespace(), name: object.name() };
-        match self.registry.delete_without_admission(target).await {
+        match self.registry.delete_without_admission(target, object.uid()).await {
             Err(status) if !status.is_not_found() => Err(status),
             _ => Ok(()),
         }
