@@ -219,10 +219,11 @@ impl Storage {
         token: &Token,
     ) -> Result<Page, Status> {
         let after = Some(token.start.as_str()).filter(|start| !start.is_empty());
+        // The cache may be behind the revision of a token from another server.
+        let cache = cache.filter(|_| self.hub.progress() >= token.rv);
         match cache.and_then(|cache| cache.list_at(filter, after, limit, token.rv)) {
-            // The cache may be behind the revision of a token from another server.
-            Some(page) if self.hub.progress() >= token.rv => Ok(page),
-            _ => self.page_from_store(kind, filter, limit, token).await,
+            Some(page) => Ok(page),
+            None => self.page_from_store(kind, filter, limit, token).await,
         }
     }
 

@@ -47,6 +47,7 @@ mod reads;
 mod rest;
 mod service_cidrs;
 mod services;
+mod store_watch;
 mod support;
 mod tokens;
 mod upstream;

@@ -288,7 +288,6 @@ impl Hub {
                         compacted,
                         "the store's history was compacted, refilling the watch caches"
                     );
-                    self.forget();
                     match self.reopen(None, &shutdown).await {
                         Some(opened) => watch = opened,
                         None => break,
@@ -328,6 +327,8 @@ impl Hub {
                     None => {
                         let revision = current_revision(&*self.kv).await?;
                         let watch = open(&*self.kv, revision + 1).await?;
+                        // A cache that was filled before `revision` would miss changes.
+                        self.forget();
                         self.progress.send_replace(revision);
                         Ok(watch)
                     }
