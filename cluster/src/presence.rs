@@ -285,6 +285,10 @@ impl Presence {
         let watch = WatchRequest { range: range.clone(), start_revision: 0, prev_kv: false };
         let mut changes = self.kv.watch(watch).await?;
         loop {
+            // After a pause, each new term would be over at once, and this loop would never yield.
+            if renewed.elapsed() >= lasts / 2 {
+                renewed = self.renew(lease, renewed, lasts).await?;
+            }
             let found = self.kv.range(RangeRequest::new(range.clone())).await?;
             let view = view(&self.key(), &found.kvs);
             if !view.present {
