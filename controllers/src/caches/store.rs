@@ -228,27 +228,31 @@ pub fn revision_of(object: &Object) -> u64 {
     object.resource_version().parse().unwrap_or(0)
 }
 
+const WRITTEN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The revision of the last object written for a key. Until the cache has seen it, a plan
 /// would make the same object again. What has been seen is forgotten.
 #[derive(Default)]
-pub struct Written(Mutex<HashMap<ObjectKey, u64>>);
+pub struct Written(Mutex<HashMap<ObjectKey, (u64, tokio::time::Instant)>>);
 
 impl Written {
     pub fn remember(&self, key: &ObjectKey, object: &Object) {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        written.insert(key.clone(), revision_of(object));
+        // The cache never shows an object that is deleted before a relist.
+        let deadline = tokio::time::Instant::now() + WRITTEN_TIMEOUT;
+        written.insert(key.clone(), (revision_of(object), deadline));
     }
 
     /// Whether this is the object as it was written last: its event tells nothing.
     pub fn is_own(&self, key: &ObjectKey, object: &Object) -> bool {
         let written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        written.get(key).is_some_and(|at| *at == revision_of(object))
+        written.get(key).is_some_and(|(at, _)| *at == revision_of(object))
     }
 
     pub fn is_behind<T: Send + Sync + 'static>(&self, key: &ObjectKey, store: &Store<T>) -> bool {
         let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match written.get(key) {
-            Some(at) if !store.has_seen(*at) => true,
+            Some((at, deadline)) if !store.has_seen(*at) => tokio::time::Instant::now() < *deadline,
             Some(_) => {
                 written.remove(key);
                 false
