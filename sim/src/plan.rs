@@ -179,19 +179,17 @@ pub enum WatchEnd {
 pub enum Bug {
     /// A leader's writes are accepted after its term
     NoFencing,
-    /// Deletes have no UID precondition
+    /// Deletes have no preconditions
     NoUidPrecondition,
     /// Controllers forget the pods that they have just created
     IgnoredExpectations,
     /// The garbage collector does not find an owner that its cache lacks
     StaleOwnerRead,
-    /// The volume controller does not find a claim that its cache lacks
-    StaleClaimRead,
     /// The watch cache resumes one revision too late
     DroppedWatchEvent,
     /// A claim loses its finalizer while a pod uses it
     EarlyFinalizerRemoval,
-    /// The Job controller ignores a failure to remove a pod's finalizer
+    /// The Job controller keeps only in memory which pods it has counted
     DoubleCounting,
     /// Cluster IPs and node ports are not recorded
     UnrecordedAllocation,
@@ -199,8 +197,8 @@ pub enum Bug {
     UnchargedQuota,
     /// Evictions do not charge budgets
     UnchargedBudget,
-    /// The scheduler forgets the pods that it has just bound
-    ForgottenBinding,
+    /// The scheduler frees the capacity of pods that are still terminating
+    EarlyCapacityRelease,
     /// Controllers delete pods without a grace period
     ForcedDeletion,
     /// A CronJob's Jobs have random names

@@ -113,6 +113,10 @@ fn execute(cluster: &mut Cluster, Input { plan, expected, .. }: &Input) -> Verdi
         }
     }
     wait(cluster, TIMEOUT_MS, || shared().faults.is_empty())?;
+    if plan.bug.is_some() {
+        // It may never converge, and waiting for that takes long.
+        check::history(&shared().history)?;
+    }
     complete(cluster, user.finish())?;
     converge(cluster, expected.as_deref())
 }

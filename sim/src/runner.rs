@@ -38,6 +38,9 @@ pub fn run_child(input: &Input) -> Outcome {
 
 impl Runner {
     pub fn run(&self, plan: &Plan, verbose: bool) -> Outcome {
+        if plan.bug.is_some() {
+            return run_child(&Input { plan: plan.clone(), expected: None, verbose });
+        }
         let input = Input { plan: plan.reference(), expected: None, verbose: false };
         let key = format!("{:?}", input.plan);
         let cached = self.references.lock().expect("no panic").entry(key).or_default().clone();

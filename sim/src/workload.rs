@@ -23,6 +23,9 @@ impl User {
             Operation::Recreate(spec, cascade) => {
                 self.delete_app(spec, cascade).await;
                 retry(|| self.apply_app(spec)).await;
+                if cascade == Cascade::Orphan {
+                    self.wait_for_adoption().await;
+                }
             }
             Operation::DeletePod { namespace, index } => {
                 let namespace = namespace.to_string();
@@ -98,6 +101,16 @@ impl User {
             let is_kept = cascade == Cascade::Orphan && resource == SERVICES;
             if !is_kept {
                 self.delete(target(&resource, &spec.namespace.to_string(), &object), cascade).await;
+            }
+        }
+    }
+
+    /// Otherwise timing would decide whether the next delete leaves orphans.
+    async fn wait_for_adoption(&self) {
+        let is_orphan = |object: &Arc<Object>| object.index.metadata.owner_references.is_empty();
+        for resource in [PODS, REPLICA_SETS] {
+            while self.list(&resource, "").await.iter().any(is_orphan) {
+                sleep_ms(2000).await;
             }
         }
     }

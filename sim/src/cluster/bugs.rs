@@ -1,11 +1,11 @@
 //! Alters requests and responses as a component with the planted bug would.
 
 use bytes::Bytes;
-use skiff_client::{DeleteOptions, Result, Target};
+use skiff_client::{DeleteOptions, Result, Target, WatchEvent, WriteOptions};
 use skiff_proto::Status;
 use skiff_store::kv::{Op, TxnRequest};
 
-use super::shared::shared;
+use super::shared::{has_bug, shared};
 use crate::history::Author;
 use crate::plan::{Bug, Component, Fault};
 
@@ -40,9 +40,28 @@ pub fn alter_create(client: &str, json: Bytes) -> Bytes {
     }
 }
 
+pub fn alter_update(client: &str, target: &Target, mut options: WriteOptions) -> WriteOptions {
+    let untracks_pod = client == "job-controller" && target.resource.plural == "pods";
+    options.dry_run |= untracks_pod && has_bug(Bug::DoubleCounting);
+    options
+}
+
+pub fn alter_event(client: &str, event: WatchEvent) -> WatchEvent {
+    match (shared().bug, client, event) {
+        (Some(Bug::EarlyCapacityRelease), "scheduler", WatchEvent::Modified(pod))
+            if pod.is_terminating() =>
+        {
+            WatchEvent::Deleted(pod)
+        }
+        (.., event) => event,
+    }
+}
+
 pub fn alter_delete(component: Component, mut options: DeleteOptions) -> DeleteOptions {
     match (shared().bug, component) {
-        (Some(Bug::NoUidPrecondition), _) => options.uid.clear(),
+        (Some(Bug::NoUidPrecondition), _) => {
+            (options.uid, options.resource_version) = Default::default()
+        }
         (Some(Bug::ForcedDeletion), Component::Controllers) => {
             options.grace_period_seconds = Some(0);
         }
@@ -64,18 +83,13 @@ pub fn alter_response<T>(
     let not_found = Status::not_found(&target.resource, &target.name);
     match (bug, client, verb, plural) {
         // A component that is told that its write was rejected no longer expects to see it.
-        (Bug::IgnoredExpectations, "replicaset-controller", "create", "pods")
-        | (Bug::ForgottenBinding, "scheduler", "create", "pods") => {
+        (Bug::IgnoredExpectations, "replicaset-controller", "create", "pods") => {
             Err(Status::forbidden(&target.resource, &target.name, "planted bug"))
         }
-        (Bug::StaleOwnerRead, "generic-garbage-collector", "get", _)
-        | (Bug::StaleClaimRead, "persistent-volume-binder", "get", _)
-            if is_lagging =>
-        {
+        (Bug::StaleOwnerRead, "generic-garbage-collector", "get", _) if is_lagging => {
             Err(not_found)
         }
-        (Bug::DoubleCounting, "job-controller", "update" | "patch", "pods")
-        | (Bug::NoRetry, _, "delete", _) => response.map_err(|_| not_found),
+        (Bug::NoRetry, _, "delete", _) => response.map_err(|_| not_found),
         _ => response,
     }
 }

@@ -176,7 +176,7 @@ impl Client {
         let (ms, then) = lag.unwrap_or((usual_ms, WatchEnd::Resume));
         sleep_ms(ms).await;
         match then {
-            WatchEnd::Resume => event,
+            WatchEnd::Resume => Some(event?.map(|event| bugs::alter_event(&self.name, event))),
             WatchEnd::Close => None,
             WatchEnd::Expire => Some(Err(Status::expired("too old resource version"))),
         }
@@ -300,7 +300,7 @@ impl Api for Client {
         json: Bytes,
         options: &WriteOptions,
     ) -> Result<Written> {
-        let options = options.clone();
+        let options = bugs::alter_update(&self.name, target, options.clone());
         let update = |api: Arc<dyn Api>, at| async move { api.update(&at, json, &options).await };
         self.call("update", target, update).await
     }
@@ -311,7 +311,7 @@ impl Api for Client {
         patch: Patch,
         options: &WriteOptions,
     ) -> Result<Written> {
-        let options = options.clone();
+        let options = bugs::alter_update(&self.name, target, options.clone());
         let patch = |api: Arc<dyn Api>, at| async move { api.patch(&at, patch, &options).await };
         self.call("patch", target, patch).await
     }
