@@ -44,6 +44,8 @@ pub struct Author {
     /// Counts the terms of all leaders. Zero for other clients.
     pub term: u64,
     pub subresource: String,
+    /// Of the server's watch cache when the request began.
+    pub cache_revision: Revision,
     pub acknowledged: AtomicBool,
 }
 

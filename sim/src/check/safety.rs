@@ -38,8 +38,8 @@ struct Checker {
     terms: BTreeMap<Component, (u64, Host)>,
     /// By UID, also after the pod is deleted: what no other pod may have while it runs.
     exclusive: BTreeMap<String, BTreeSet<String>>,
-    /// By the quota's UID: the pods that its first status missed.
-    uncounted: BTreeMap<String, i64>,
+    /// By the quota's UID: the revision of its first status, and the pods that it has missed.
+    uncounted: BTreeMap<String, (Revision, i64)>,
     workloads: Workloads,
 }
 
@@ -97,24 +97,26 @@ impl Checker {
         Ok(())
     }
 
-    /// As in Kubernetes, admission ignores a quota that has no status. So a pod that is created
-    /// between the first count and its write is charged only by a later count.
-    fn track_uncounted(&mut self, Commit { state, new, .. }: Commit<'_>) {
+    /// As in Kubernetes, admission ignores a quota until its cache has the quota's status. A pod
+    /// that is admitted before then is charged only by a later count.
+    fn track_uncounted(&mut self, Commit { state, change, new, .. }: Commit<'_>) {
         if let Some(used) = new.pointer("/status/used/pods") {
             let missed = (active_pods(state, namespace(new)) - quantity(used)).max(0);
-            let uncounted = self.uncounted.entry(uid(new).into()).or_insert(missed);
+            let (_, uncounted) =
+                self.uncounted.entry(uid(new).into()).or_insert((change.revision, missed));
             *uncounted = missed.min(*uncounted);
         }
     }
 
-    fn quota(&self, Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
+    fn quota(&mut self, Commit { state, old, new, author, .. }: Commit<'_>) -> Verdict {
         let quotas = state.list(&format!("resourcequotas/{}", namespace(new)));
         for quota in quotas.filter(|_| old.is_null()) {
             let limit = &quota["status"]["hard"]["pods"];
             let count = active_pods(state, namespace(new));
-            let uncounted = self.uncounted.get(uid(quota)).unwrap_or(&0);
+            let Some((since, uncounted)) = self.uncounted.get_mut(uid(quota)) else { continue };
+            *uncounted += i64::from(author.is_none_or(|author| author.cache_revision < *since));
             require!(
-                limit.is_null() || count - uncounted <= quantity(limit),
+                limit.is_null() || count - *uncounted <= quantity(limit),
                 "quota",
                 "{count} pods exceed the quota of {limit}"
             );

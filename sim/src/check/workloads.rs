@@ -215,9 +215,13 @@ impl Workloads {
             let cron_job = state.by_uid(&owner(new)["uid"]);
             let was_set_back =
                 cron_job.is_some_and(|cron_job| last_schedule(cron_job) > text(time));
-            // A create that timed out may be applied after the Job of its retry was deleted.
+            // Only the first Job's name prevents a second. That Job may be gone when a create
+            // arrives late, or when the controller has not seen the CronJob's deletion yet.
             require!(
-                is_first || was_set_back || !is_acknowledged(commit),
+                is_first
+                    || was_set_back
+                    || cron_job.is_none_or(is_terminating)
+                    || !is_acknowledged(commit),
                 "cron-once",
                 "{job} is the second Job for {time}"
             );

@@ -89,10 +89,18 @@ impl Client {
     ) -> Result<T> {
         let Self { host, component, term, .. } = *self;
         let (name, subresource) = (self.name.clone(), target.subresource.clone());
-        let acknowledged = false.into();
-        let author = Arc::new(Author { host, component, name, term, subresource, acknowledged });
+        let (server, acknowledged) = (self.server(), false.into());
+        let cache_revision = shared().endpoints.get(&server).map_or(0, |e| e.core.hub().progress());
+        let author = Arc::new(Author {
+            host,
+            component,
+            name,
+            term,
+            subresource,
+            cache_revision,
+            acknowledged,
+        });
         let effect = write_effect(component).filter(|_| !matches!(verb, "get" | "list" | "watch"));
-        let server = self.server();
         let response = match self.connect(server) {
             Ok((handle, api)) => {
                 let request = AUTHOR.scope(author.clone(), request(api, target.clone()));
