@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::host::edge::{self, Pauses};
 use crate::pod::plan::is_terminal;
 use crate::pod::source::is_static;
-use crate::pod::status::conditions::{is_ours, of_others};
+use crate::pod::status::conditions::{is_ours, of_others, with_current_others};
 
 /// Most containers run sooner than this after their pod has come, and then nobody has to read, store and pass on
 /// that they are about to.
@@ -264,6 +264,10 @@ impl Task {
             let version = newest_version(&seen, &self.awaited).filter(|_| body.is_some());
             if let (Some(body), Some(version)) = (&mut body, &version) {
                 body["metadata"]["resourceVersion"] = json!(version);
+                // The patch replaces the list, which may have changed since `wanted` was computed.
+                if let Some(conditions) = body["status"].get_mut("conditions") {
+                    *conditions = json!(with_current_others(&wanted, &seen));
+                }
                 // A controller or an earlier kubelet may have written a final phase.
                 if is_terminal(&seen) {
                     body["status"]["phase"] = json!(seen.status.phase);
@@ -329,6 +333,23 @@ mod tests {
     use skiff_proto::Model;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_write_keeps_a_condition_that_was_added_after_the_status_was_computed() {
+        let api = FakeApi::new();
+        let status = |kind| json!({"conditions": [{"type": kind, "status": "True"}]});
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": "web", "namespace": "default"}, "status": status("Gate"),
+        });
+        let pod: Pod = api.put(&resource::PODS, pod).parse().expect("a pod");
+        let in_api = watch::Sender::new(Arc::new(pod));
+        let writer = Writer::start(api.clone(), in_api.subscribe());
+        writer.write(PodStatus::from_value(&status("Ready")).expect("a status"));
+        writer.flush().await;
+        let conditions = &api.value(&resource::PODS, "default", "web")["status"]["conditions"];
+        assert_eq!([&conditions[0]["type"], &conditions[1]["type"]], ["Ready", "Gate"]);
+    }
 
     #[test]
     fn only_what_will_soon_be_otherwise_waits() {

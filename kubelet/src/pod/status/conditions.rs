@@ -111,6 +111,12 @@ pub fn of_others(pod: &Pod) -> impl Iterator<Item = &Condition> {
     pod.status.conditions.iter().filter(|c| !is_ours(c))
 }
 
+/// The conditions of `status`, with those of other writers as `pod` has them now.
+pub fn with_current_others<'a>(status: &'a PodStatus, pod: &'a Pod) -> Vec<&'a Condition> {
+    let own = || status.conditions.iter().filter(|c| is_ours(c) || c.type_ == DISRUPTED);
+    own().chain(of_others(pod).filter(|other| own().all(|c| c.type_ != other.type_))).collect()
+}
+
 pub fn is_ours(condition: &Condition) -> bool {
     OURS.contains(&condition.type_.as_str())
 }
