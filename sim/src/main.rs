@@ -39,9 +39,9 @@ static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
 struct Args {
     /// A seed (42), a range of seeds (0..1000), a plan (FILE.json), "systematic", or a part of the
     /// systematic runs (job-create, job-create/crash, job-create/crash-3)
-    #[arg(required_unless_present = "bench")]
+    #[arg(required_unless_present_any = ["bench", "list"])]
     runs: Vec<String>,
-    /// Plant a bug
+    /// Plant a bug, instead of any that the plan has
     #[arg(long)]
     bug: Option<Bug>,
     /// Print the components' logs and every commit of a single run
@@ -50,6 +50,9 @@ struct Args {
     /// Report a failure without shrinking it
     #[arg(long)]
     no_shrink: bool,
+    /// List the systematic runs
+    #[arg(long, exclusive = true)]
+    list: bool,
     /// Measure one simulated hour of a five-node cluster
     #[arg(long, exclusive = true)]
     bench: bool,
@@ -60,6 +63,13 @@ fn main() -> anyhow::Result<ExitCode> {
         return child();
     }
     let (args, runner) = (Args::parse(), Runner::default());
+    if args.list {
+        for scenario in generate::scenarios() {
+            println!("{}/crash", scenario.name);
+            scenario.variants().iter().for_each(|(name, _)| println!("{name}"));
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     if args.bench {
         return bench();
     }
@@ -67,7 +77,7 @@ fn main() -> anyhow::Result<ExitCode> {
     for selection in &args.runs {
         let selected =
             select(&runner, selection).with_context(|| format!("cannot run {selection}"))?;
-        anyhow::ensure!(!selected.is_empty(), "{selection} selects no run: see --help");
+        anyhow::ensure!(!selected.is_empty(), "{selection} selects no run: see --help and --list");
         plans.extend(selected);
     }
     plans.iter_mut().for_each(|(_, plan)| plan.bug = args.bug.or(plan.bug));
@@ -90,7 +100,9 @@ fn main() -> anyhow::Result<ExitCode> {
 fn select(runner: &Runner, selection: &str) -> anyhow::Result<Vec<(String, Plan)>> {
     let seeded = |seed: u64| (seed.to_string(), generate::from_seed(seed));
     if selection.ends_with(".json") {
-        return Ok(vec![(selection.into(), serde_json::from_slice(&std::fs::read(selection)?)?)]);
+        let plan: Plan = serde_json::from_slice(&std::fs::read(selection)?)?;
+        plan.validate()?;
+        return Ok(vec![(selection.into(), plan)]);
     }
     if let Ok(seed) = selection.parse() {
         return Ok(vec![seeded(seed)]);

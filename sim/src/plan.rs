@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Plan {
     /// Decides names, UIDs, delays and which requests a fault hits.
     pub seed: u64,
@@ -20,6 +21,33 @@ impl Plan {
         Self { seed: 0, servers: 1, nodes: 3, standalone: false, bug: None, steps }
     }
 
+    pub fn hosts(&self) -> Vec<Host> {
+        (0..self.servers)
+            .map(Host::Server)
+            .chain((0..2).map(Host::Manager).filter(|_| self.standalone))
+            .chain((0..self.nodes).map(Host::Node))
+            .chain([Host::User])
+            .collect()
+    }
+
+    pub fn validate(&self) -> anyhow::Result<()> {
+        use Fault::*;
+        let has_valid_size = (1..=5).contains(&self.servers) && (1..=20).contains(&self.nodes);
+        anyhow::ensure!(has_valid_size, "a plan needs 1 to 5 servers and 1 to 20 nodes");
+        for step in &self.steps {
+            let Step::Inject { fault, .. } = step else { continue };
+            let host = match *fault {
+                Crash(host) | PowerLoss(host) | Pause(host) | Partition(host) => host,
+                ClockStep { host, .. } => host,
+                CacheLag { server, .. } | FullDisk { server } => Host::Server(server),
+                Writes { .. } | WatchLag { .. } | CrashAfterWrite(_) => continue,
+            };
+            let exists = host == Host::Leader || host != Host::User && self.hosts().contains(&host);
+            anyhow::ensure!(exists, "{fault:?} names a host that the cluster does not have");
+        }
+        Ok(())
+    }
+
     /// The same operations without faults. Their result does not depend on timing.
     pub fn reference(&self) -> Self {
         let operations = self.steps.iter().filter(|step| matches!(step, Step::Run(_)));
@@ -28,6 +56,7 @@ impl Plan {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Step {
     /// The user retries it until it succeeds.
     Run(Operation),
@@ -45,6 +74,7 @@ pub enum Step {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Operation {
     /// Creates, scales or updates.
     Apply(Spec),
@@ -63,6 +93,7 @@ pub enum Operation {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Spec {
     pub namespace: char,
     pub app: App,
@@ -121,6 +152,7 @@ pub enum Component {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub enum Fault {
     Writes {
         of: Component,
@@ -176,6 +208,7 @@ pub enum WatchEnd {
 
 /// Planted in the wrappers of `Api` and `Kv`, to show that the checks can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
 pub enum Bug {
     /// A leader's writes are accepted after its term
     NoFencing,

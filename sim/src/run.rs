@@ -63,7 +63,8 @@ pub fn run(input: &Input) -> Outcome {
         timeline.extend(steps.map(|(ms, text)| (*ms, format!("== {text}"))));
         let changes =
             history.changes.iter().filter(|c| c.time_ms >= start_ms && c.revision <= last);
-        let changes = changes.filter(|c| !c.is_periodic() && c.resource() != "events");
+        let changes =
+            changes.filter(|c| c.revision == last || !c.is_periodic() && c.resource() != "events");
         timeline.extend(changes.map(|change| (change.time_ms, history.describe(change))));
         timeline.sort_by_key(|(ms, _)| *ms);
     }

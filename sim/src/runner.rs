@@ -96,7 +96,9 @@ impl Runner {
         eprint!("shrinking {} steps", plan.steps.len());
         if plan.standalone {
             let smaller = Plan { standalone: false, ..plan.clone() };
-            attempt(&mut plan, smaller);
+            if smaller.validate().is_ok() {
+                attempt(&mut plan, smaller);
+            }
         }
         for size in [6, 2, 1] {
             for start in (0..plan.steps.len()).step_by(size).rev() {
@@ -126,5 +128,7 @@ pub fn report(plan: &Plan, outcome: &Outcome, verbose: bool) {
     if let Some(Violation { invariant, message, .. }) = &outcome.violation {
         println!("failed: {invariant}: {message}");
         println!("Save this plan as a .json file to replay it:\n{}", serde_json::json!(plan));
+    } else {
+        println!("passed");
     }
 }

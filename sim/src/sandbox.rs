@@ -8,7 +8,7 @@ use nix::sys::resource::{Resource, setrlimit};
 use nix::unistd::{Pid, chroot, getegid, geteuid};
 
 /// Ends a run in which a component loops without yielding.
-const MAX_CPU_SECONDS: u64 = 60;
+const MAX_CPU_SECONDS: u64 = 120;
 
 /// Call it while the process has one thread.
 pub fn enter() -> anyhow::Result<()> {

@@ -36,6 +36,20 @@ fn fixed_bugs_stay_fixed() {
     assert_passes(&paths.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
+#[test]
+fn an_invalid_plan_is_not_run() {
+    let file = tempfile::Builder::new().suffix(".json").tempfile().expect("a file");
+    for fields in [
+        r#""nodes": 0, "steps": []"#,
+        r#""nodes": 1, "steps": [], "bugs": "no-retry""#,
+        r#""nodes": 1, "steps": [{"Inject": {"fault": {"Pause": {"Node": 1}}, "ms": 1}}]"#,
+    ] {
+        let plan = format!(r#"{{"seed": 0, "servers": 1, "standalone": false, {fields}}}"#);
+        std::fs::write(&file, plan).expect("it is writable");
+        assert_eq!(simulate(&[&file.path().to_string_lossy()]), (false, String::new()));
+    }
+}
+
 /// Each with a systematic run that finds it, and the invariant that it breaks.
 const PLANTED_BUGS: &[[&str; 3]] = &[
     ["no-fencing", "web-create/failover", "fencing"],

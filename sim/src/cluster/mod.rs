@@ -56,12 +56,7 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(plan: &Plan) -> Self {
         let mut random = Random::new(plan.seed);
-        let hosts: Vec<Host> = (0..plan.servers)
-            .map(Host::Server)
-            .chain((0..2).map(Host::Manager).filter(|_| plan.standalone))
-            .chain((0..plan.nodes).map(Host::Node))
-            .chain([Host::User])
-            .collect();
+        let hosts = plan.hosts();
         let mut shared = shared();
         (shared.random, shared.bug) = (Some(random.fork()), plan.bug);
         shared.runtimes = (0..plan.nodes).map(|_| FakeRuntime::new()).collect();
