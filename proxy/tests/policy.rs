@@ -578,6 +578,18 @@ fn table(lab: &Lab) -> bool {
 }
 
 #[test]
+fn other_programs_never_see_the_table_of_the_support_check() {
+    let node = Space::new("check");
+    std::thread::scope(|scope| {
+        let checks = scope.spawn(|| node.within(|| Ok((0..100).try_for_each(|_| exec::check()))));
+        while !checks.is_finished() {
+            assert_eq!(node.run("nft list tables").trim(), "");
+        }
+        checks.join().unwrap().unwrap().unwrap();
+    });
+}
+
+#[test]
 fn a_table_only_while_there_are_policies_and_whole_after_a_flush() {
     let (lab, api) = (Lab::new(), FakeApi::new());
     put(&api, &one_and_two());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::element::Element;
 use super::plan::{Changes, Plan};
-use super::rules::TABLE;
+use super::rules::{Rules, TABLE};
 use crate::error::ProxyError;
 use crate::monitor::Announcement;
 use crate::nftables::exec::{self, Batch, Session};
@@ -17,8 +17,11 @@ pub fn load(plan: &Plan) -> Result<(), ProxyError> {
 }
 
 /// Tests whether nft and the kernel accept the table, and changes nothing.
+///
+/// It does not replace the table, as `load` does. The kernel shows other programs a table that a
+/// pending transaction has added and deleted.
 pub fn check() -> Result<(), ProxyError> {
-    exec::check(&Plan::new(Family::Ipv4, "", &Default::default()).script())
+    exec::check(&Rules::new(Family::Ipv4, &Default::default()).definition())
 }
 
 /// Writes all changes, or none of them.

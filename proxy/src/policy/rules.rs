@@ -168,11 +168,13 @@ impl Rules {
 
     /// A script for `nft -f`: the table as it should be and without elements, whatever was there.
     pub fn script(&self) -> String {
+        let ip = self.family.nft();
+        format!("add table {ip} {TABLE}\ndelete table {ip} {TABLE}\n{}", self.definition())
+    }
+
+    pub fn definition(&self) -> String {
         let (ip, digest, body) = (self.family.nft(), self.digest(), self.body());
-        format!(
-            "add table {ip} {TABLE}\ndelete table {ip} {TABLE}\n\
-             table {ip} {TABLE} {{\n\tcomment \"{digest}\"\n{body}}}\n"
-        )
+        format!("table {ip} {TABLE} {{\n\tcomment \"{digest}\"\n{body}}}\n")
     }
 }
 
