@@ -176,10 +176,7 @@ impl Shelf {
         });
         match written.await {
             // Whatever that was, it is over: what only it needed need not stay in memory.
-            Ok(Ok(())) => {
-                skiff_kit::memory::give_back();
-                drop(skiff_kit::memory::release_code());
-            }
+            Ok(Ok(())) => skiff_kit::memory::give_back(),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "cannot write the offline cache; after a reboot, pods will wait for a server")
             }

@@ -464,18 +464,6 @@ pub fn tell_panics() {
     }));
 }
 
-/// After these pauses the code that was used is let go: that of the start, of the first connections and pods.
-const LET_GO: [Duration; 3] = [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(50)];
-
-/// What only the start needed need not stay in memory.
 pub fn started() {
     systemd::tell("READY=1");
-    tokio::spawn(async {
-        for pause in LET_GO {
-            tokio::time::sleep(pause).await;
-            if let Err(error) = skiff_kit::memory::release_code() {
-                tracing::debug!(%error, "cannot release the memory of startup code");
-            }
-        }
-    });
 }

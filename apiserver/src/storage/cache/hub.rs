@@ -138,7 +138,7 @@ impl Hub {
                 let Some(before) = Instant::now().checked_sub(HISTORY_AGE) else { continue };
                 let left: usize = self.caches().iter().map(|cache| cache.trim(before)).sum();
                 self.compress_unread().await;
-                give_memory_back();
+                skiff_kit::memory::give_back();
                 if left == 0 {
                     break;
                 }
@@ -402,14 +402,6 @@ impl Hub {
             }
             _ => fill::parse(&self.codec, &cache.kind, path, kv),
         }
-    }
-}
-
-/// What was freed, and the mapped code: of a load, too, most of it will not run again.
-fn give_memory_back() {
-    skiff_kit::memory::give_back();
-    if let Err(error) = skiff_kit::memory::release_code() {
-        tracing::debug!("cannot release the executable's mapped pages: {error}");
     }
 }
 
