@@ -10,7 +10,7 @@ pub enum Format {
 }
 
 /// What becomes of the objects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Shape {
     Whole,
     /// `PartialObjectMetadata`, or a list of them.

@@ -28,6 +28,7 @@ mod objects;
 mod openapi;
 mod options;
 mod path;
+mod protobuf_cache;
 mod proxy;
 mod query;
 mod reply;

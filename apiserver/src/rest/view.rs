@@ -1,5 +1,5 @@
 //! Objects as a client wants to see them: whole, their metadata alone, or as a table. Objects
-//! are pieces of JSON already, to which only Go's zero values are added. Pure.
+//! are pieces of JSON already, to which only Go's zero values are added.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use skiff_proto::Object;
 use skiff_proto::object::Json;
 
 use super::accept::{Format, Shape};
+use super::protobuf_cache::PROTOBUF_CACHE;
 use super::reply::Pieces;
 
 /// What a row of a table says of its object, beside the cells.
@@ -76,7 +77,9 @@ impl View {
         for (at, object) in objects.iter().enumerate() {
             if self.format == Format::Protobuf {
                 // A document that has no message was not negotiated as one.
-                let _ = protobuf::put_item(&mut out, self.document(object, &object.json.bytes()));
+                if let Some(message) = self.message(object) {
+                    protobuf::put_item(&mut out, &message);
+                }
                 continue;
             }
             if at > 0 {
@@ -126,12 +129,23 @@ impl View {
         }
     }
 
-    /// What a message is made of; `json` is the object's.
-    pub fn document<'a>(&self, object: &'a Object, json: &'a [u8]) -> Document<'a> {
-        let (api_version, kind) = match self.shape {
+    /// The object's protobuf message, which lists and watchers share.
+    pub fn message(&self, object: &Arc<Object>) -> Option<Bytes> {
+        let encode = || self.document(object, &object.json.bytes()).encode();
+        PROTOBUF_CACHE.get_or_encode(object, self.shape, encode)
+    }
+
+    /// The `apiVersion` and `kind` that the client sees.
+    pub fn type_of<'a>(&self, object: &'a Object) -> (&'a str, &'a str) {
+        match self.shape {
             Shape::Metadata => (self.meta_version, "PartialObjectMetadata"),
-            _ => (&*object.index.api_version, &*object.index.kind),
-        };
+            _ => (&object.index.api_version, &object.index.kind),
+        }
+    }
+
+    /// What a message is made of; `json` is the object's.
+    fn document<'a>(&self, object: &'a Object, json: &'a [u8]) -> Document<'a> {
+        let (api_version, kind) = self.type_of(object);
         Document { api_version, kind, json }
     }
 
@@ -306,8 +320,8 @@ mod tests {
         assert_eq!(bare["rows"], json!([{"cells": ["a", 1, "60m"], "object": null}]));
     }
 
-    #[test]
-    fn lists_in_protobuf() {
+    #[tokio::test]
+    async fn lists_in_protobuf() {
         use skiff_kinds::protobuf::{self, wire::Envelope};
         let of = |shape| {
             let view = View { format: Format::Protobuf, ..view(shape, Include::Nothing) };

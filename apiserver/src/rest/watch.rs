@@ -131,7 +131,8 @@ impl Lines {
             Err(status) if self.view.format == Format::Protobuf => {
                 let json = json!(status).to_string();
                 let status = Document { api_version: "v1", kind: "Status", json: json.as_bytes() };
-                return text.extend(protobuf::event("ERROR", status).unwrap_or_default());
+                let message = status.encode().unwrap_or_default();
+                return protobuf::put_event(text, "ERROR", ("v1", "Status"), &message);
             }
             Err(status) => {
                 let line = json!({"type": "ERROR", "object": status});
@@ -140,8 +141,8 @@ impl Lines {
             }
         };
         if self.view.format == Format::Protobuf {
-            let event = protobuf::event(kind, self.view.document(&object, &object.json.bytes()));
-            return text.extend(event.unwrap_or_default());
+            let Some(message) = self.view.message(&object) else { return };
+            return protobuf::put_event(text, kind, self.view.type_of(&object), &message);
         }
         // Room for the whole line, in one allocation.
         text.reserve(object.json.len() + 32);

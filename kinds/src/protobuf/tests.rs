@@ -137,7 +137,7 @@ fn lists_and_events_as_client_go_reads_them() {
     let [a, b] = maps.each_ref().map(|(value, json)| document(json, value));
     let mut items = Vec::new();
     for one in [a, Document { json: b"{", ..a }, b] {
-        let put = write::put_item(&mut items, one);
+        let put = one.encode().map(|message| write::put_item(&mut items, &message));
         assert_eq!(put.is_some(), one.json.len() > 1);
     }
     let whole = [write::list_head(&head, items.len()), items].concat();
@@ -151,7 +151,8 @@ fn lists_and_events_as_client_go_reads_them() {
     let expected = [field_of(1, &metadata), field_of(2, &item("a")), field_of(2, &item("b"))];
     assert_eq!(envelope.raw, expected.concat());
 
-    let event = write::event("ADDED", a).expect("an event");
+    let mut event = Vec::new();
+    write::put_event(&mut event, "ADDED", ("v1", "ConfigMap"), &a.encode().expect("a message"));
     let (length, event) = event.split_at(4);
     assert_eq!(length, (event.len() as u32).to_be_bytes());
     let object = write::one(a).expect("an object");

@@ -80,14 +80,18 @@ pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     put_bytes(&mut meta, 2, kind.as_bytes());
     let mut head = MAGIC.to_vec();
     put_bytes(&mut head, 1, &meta);
-    put_varint(&mut head, (2 << 3) | 2);
-    put_varint(&mut head, length as u64);
+    put_length(&mut head, 2, length);
     head
 }
 
-pub fn put_bytes(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+/// Begins a field of `length` bytes.
+pub fn put_length(out: &mut Vec<u8>, number: u64, length: usize) {
     put_varint(out, (number << 3) | 2);
-    put_varint(out, bytes.len() as u64);
+    put_varint(out, length as u64);
+}
+
+pub fn put_bytes(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
+    put_length(out, number, bytes.len());
     out.extend_from_slice(bytes);
 }
 

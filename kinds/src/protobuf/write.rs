@@ -11,7 +11,7 @@ use serde_json::Value;
 use skiff_proto::Timestamp;
 use skiff_proto::json::{Next, Reader, Syntax};
 
-use super::wire::{envelope, nested, put_bytes, put_number};
+use super::wire::{envelope, nested, put_bytes, put_length, put_number};
 use super::{crd, table_of};
 use crate::builtin::shared::meta::OBJECT_META;
 use crate::field_table::{Scalar, tables};
@@ -72,22 +72,13 @@ pub fn is_known(api_version: &str, kind: &str) -> bool {
 
 /// A document in its envelope; `None`: there is no message for it.
 pub fn one(document: Document<'_>) -> Option<Vec<u8>> {
-    let mut raw = Vec::with_capacity(document.json.len());
-    document.write(&mut raw)?;
-    let mut whole = envelope(document.api_version, document.kind, raw.len());
-    whole.extend(raw);
-    Some(whole)
+    let message = document.encode()?;
+    Some([envelope(document.api_version, document.kind, message.len()), message].concat())
 }
 
-/// Puts one more of a list's items behind the others; `None`: there is no message for it, and nothing
-/// is put there.
-pub fn put_item(out: &mut Vec<u8>, document: Document<'_>) -> Option<()> {
-    let before = out.len();
-    let put = nested(out, 2, |out| document.write(out));
-    if put.is_none() {
-        out.truncate(before);
-    }
-    put
+/// Appends an encoded document to a list's items.
+pub fn put_item(out: &mut Vec<u8>, message: &[u8]) {
+    put_bytes(out, 2, message);
 }
 
 /// What stands before the items of a list, which have so many bytes. `head` is the list without them.
@@ -103,18 +94,34 @@ pub fn list_head(head: &Value, items_bytes: usize) -> Vec<u8> {
     [envelope(text("apiVersion"), text("kind"), length), metadata].concat()
 }
 
-/// One event of a watch, after its length.
-pub fn event(kind: &str, object: Document<'_>) -> Option<Vec<u8>> {
-    let object = one(object)?;
-    let mut event = vec![0; size_of::<u32>()];
-    put_bytes(&mut event, 1, kind.as_bytes());
-    nested(&mut event, 2, |out| put_bytes(out, 1, &object));
-    let (length, written) = event.split_first_chunk_mut()?;
-    *length = u32::try_from(written.len()).ok()?.to_be_bytes();
-    Some(event)
+/// Appends a watch event for an encoded document, after the event's length.
+pub fn put_event(
+    out: &mut Vec<u8>,
+    event_type: &str,
+    (api_version, kind): (&str, &str),
+    message: &[u8],
+) {
+    let envelope = envelope(api_version, kind, message.len());
+    let mut raw_head = Vec::new();
+    put_length(&mut raw_head, 1, envelope.len() + message.len());
+    let start = out.len();
+    out.extend([0; 4]);
+    put_bytes(out, 1, event_type.as_bytes());
+    put_length(out, 2, raw_head.len() + envelope.len() + message.len());
+    for part in [&raw_head, &envelope, message] {
+        out.extend_from_slice(part);
+    }
+    let length = (out.len() - start - 4) as u32;
+    out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
 impl Document<'_> {
+    /// The message, without an envelope. `None` if the kind has none.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let mut message = Vec::with_capacity(self.json.len());
+        self.write(&mut message).map(|()| message)
+    }
+
     /// `None`: there is no message for it, or it is no JSON.
     fn write(&self, out: &mut Vec<u8>) -> Option<()> {
         let table = table_of(self.api_version, self.kind)?;
