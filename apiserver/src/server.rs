@@ -209,7 +209,10 @@ impl Server {
                 request.extensions_mut().insert(shown.clone());
                 faces.core.requests().observe_certificate(shown.not_after);
             }
-            async move { Ok::<_, Infallible>(faces.answer(request, certificate).await) }
+            async move {
+                let response = Box::pin(faces.answer(request, certificate)).await;
+                Ok::<_, Infallible>(flow::paced(response).await)
+            }
         });
         let (stream, outlet) = cork(stream);
         let mut served =

@@ -8,6 +8,7 @@
 //! and the Dangling condition in the store.
 
 mod classifier;
+mod pacer;
 mod per_user;
 mod seats;
 
@@ -31,6 +32,7 @@ use crate::config::FlowLimits;
 use crate::storage::cache::{Entry, Observer};
 pub use classifier::Class;
 use classifier::{Classifier, Object, Objects, SchemaSpec};
+use pacer::Pacer;
 use per_user::PerUser;
 use seats::{LevelSpec, Place, Rejection, Seats};
 
@@ -79,6 +81,7 @@ pub struct FlowControl {
     stored: Mutex<Stored>,
     classifier: RwLock<Classifier>,
     per_user: PerUser,
+    pacer: Mutex<Pacer>,
     seats: Mutex<Seats<oneshot::Sender<()>>>,
     /// Keyed at random, so that a client cannot choose a name that shares another's queues.
     hasher: RandomState,
@@ -97,6 +100,7 @@ impl FlowControl {
             stored: Mutex::default(),
             classifier: RwLock::default(),
             per_user: PerUser::new(limits),
+            pacer: Mutex::default(),
             seats: Mutex::default(),
             hasher: RandomState::new(),
         };
@@ -128,6 +132,11 @@ impl FlowControl {
         let deadline = Instant::now() + self.limits.queue_timeout;
         let slot = self.per_user.acquire(self.hasher.hash_one(client.key()), Some(deadline));
         slot.await.map_err(|_| too_many_requests())
+    }
+
+    /// When to respond to a request that was just rejected.
+    pub fn schedule_rejection(&self) -> Instant {
+        lock(&self.pacer).reserve(Instant::now())
     }
 
     async fn wait<'a>(

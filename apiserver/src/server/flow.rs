@@ -3,6 +3,7 @@
 use http::{Request, Response};
 use hyper::body::Incoming;
 use skiff_proto::Status;
+use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 
 use crate::core::Core;
@@ -16,6 +17,18 @@ const MAX_SMALL_MESSAGE_BYTES: usize = 64 << 10;
 
 /// A response, with the user's slot if that lasts until the response is read.
 type Served = (Response<Body>, Option<Running>);
+
+/// An extension of a 429 response.
+#[derive(Clone, Copy)]
+struct NotBefore(Instant);
+
+/// Delays a rejection. Call it after the request is dropped, so that the wait takes little memory.
+pub async fn paced(response: Response<Body>) -> Response<Body> {
+    if let Some(NotBefore(time)) = response.extensions().get().copied() {
+        sleep_until(time).await;
+    }
+    response
+}
 
 pub struct Gate<'a> {
     core: &'a Core,
@@ -43,7 +56,7 @@ impl<'a> Gate<'a> {
         let class = flow_control.classify(client.user, &attributes)?;
         Ok(match flow_control.admit(&class, client, &attributes).await {
             Ok(admitted) => self.served(handler(request, info).await, &class, admitted),
-            Err(status) => self.rejected(status, false, &class),
+            Err(status) => self.rejected(status, false, Some(&class)),
         })
     }
 
@@ -60,8 +73,10 @@ impl<'a> Gate<'a> {
         let (flow_control, uri) = (self.core.flow_control(), request.uri().clone());
         let (mut call, mut reading) = (None, None);
         if let Some(decoder) = call::decoder(uri.path()) {
-            let slot = flow_control.admit_unclassified(client).await;
-            let slot = slot.inspect_err(|_| self.core.requests().count_termination())?;
+            let slot = match flow_control.admit_unclassified(client).await {
+                Ok(slot) => slot,
+                Err(status) => return Ok(self.rejected(status, true, None)),
+            };
             call = call::read_ahead(request.body_mut(), decoder).await?;
             let is_small =
                 call.as_ref().is_some_and(|c| c.message_bytes <= MAX_SMALL_MESSAGE_BYTES);
@@ -73,7 +88,7 @@ impl<'a> Gate<'a> {
         drop(reading);
         Ok(match admitted {
             Ok(admitted) => self.served(handler(request).await, &class, admitted),
-            Err(status) => self.rejected(status, true, &class),
+            Err(status) => self.rejected(status, true, Some(&class)),
         })
     }
 
@@ -87,11 +102,14 @@ impl<'a> Gate<'a> {
         (response, admitted.running.filter(|_| self.seat == Seat::UntilRead))
     }
 
-    fn rejected(&self, status: Status, is_grpc: bool, class: &Class) -> Served {
+    fn rejected(&self, status: Status, is_grpc: bool, class: Option<&Class>) -> Served {
         self.core.requests().count_termination();
         let mut response =
             if is_grpc { tonic::Status::from(status).into_http() } else { rest::failure(&status) };
-        class.write_headers(response.headers_mut());
+        if let Some(class) = class {
+            class.write_headers(response.headers_mut());
+        }
+        response.extensions_mut().insert(NotBefore(self.core.flow_control().schedule_rejection()));
         (response, None)
     }
 }
