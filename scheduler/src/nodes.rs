@@ -2,7 +2,7 @@
 //! touches its node and a few indexes, and no cycle copies the cluster.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use skiff_proto::model::{Node, Taint};
 use skiff_proto::storage::volumes_free;
@@ -110,6 +110,9 @@ fn decrement<K: Ord>(counts: &mut BTreeMap<K, u32>, key: &K) {
     }
 }
 
+/// The nodes that have each value of a label.
+pub type Domains = BTreeMap<String, Vec<NodeId>>;
+
 /// The table. Indexes beside it answer what plugins ask of the whole cluster without a
 /// walk over all pods.
 #[derive(Debug, Default)]
@@ -125,6 +128,8 @@ pub struct Nodes {
     /// address of their shared template.
     with_pod_rules: HashMap<usize, (Arc<Template>, HashSet<PodUid>)>,
     by_controller: HashMap<Arc<str>, Replicas>,
+    /// By topology key. Filled on demand, and dropped when the labels of a node change.
+    domains: Mutex<HashMap<String, Arc<Domains>>>,
     priorities: BTreeMap<i32, u32>,
     nominations: HashMap<PodUid, NodeId>,
     pub namespaces: Namespaces,
@@ -138,6 +143,9 @@ impl Nodes {
         let state = &mut self.slots[id];
         let known = std::mem::replace(&mut state.info, info);
         let was_present = std::mem::replace(&mut state.present, true);
+        if known.labels != state.info.labels {
+            self.domains = Mutex::default();
+        }
         self.update_topology(id);
         if was_present {
             return Some(known);
@@ -155,6 +163,7 @@ impl Nodes {
         let bare = NodeInfo { name: state.info.name.clone(), ..NodeInfo::default() };
         let known = std::mem::replace(&mut state.info, bare);
         self.present -= 1;
+        self.domains = Mutex::default();
         self.update_topology(id);
         self.release(id);
         Some(known)
@@ -282,6 +291,25 @@ impl Nodes {
         self.slots.iter().filter(|state| state.present)
     }
 
+    pub fn domains(&self, topology_key: &str) -> Arc<Domains> {
+        let mut known = self.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(domains) = known.get(topology_key) {
+            return domains.clone();
+        }
+        let mut domains = Domains::new();
+        for node in self.iter() {
+            if let Some(value) = node.topology(topology_key) {
+                domains.entry(value.into()).or_default().push(node.id);
+            }
+        }
+        let domains = Arc::new(domains);
+        // Pods can name any number of keys that no node has.
+        if !domains.is_empty() {
+            known.insert(topology_key.into(), domains.clone());
+        }
+        domains
+    }
+
     /// Where a pod is placed, and as what.
     pub fn home(&self, uid: &PodUid) -> Option<(&NodeState, &Arc<PodInfo>)> {
         let state = &self.slots[*self.homes.get(uid)?];
@@ -348,5 +376,27 @@ impl Nodes {
             self.slots[id] = NodeState::default();
             self.free.push(id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn domains_follow_added_relabeled_and_removed_nodes() {
+        let node = |name: &str, rack: &str| NodeInfo {
+            name: name.into(),
+            labels: [("rack".into(), rack.into())].into(),
+            ..NodeInfo::default()
+        };
+        let racks = |nodes: &Nodes| nodes.domains("rack").keys().cloned().collect::<String>();
+        let mut nodes = Nodes::default();
+        for (name, rack, expected) in [("a", "1", "1"), ("b", "2", "12"), ("a", "3", "23")] {
+            nodes.set_node(node(name, rack));
+            assert_eq!(racks(&nodes), expected);
+        }
+        nodes.remove_node("b");
+        assert_eq!(racks(&nodes), "3");
     }
 }

@@ -1,6 +1,5 @@
 //! Assigns shares, one node at a time.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,7 +11,7 @@ use skiff_kit::cidr::Cidr;
 use skiff_proto::model::Node;
 use skiff_proto::{ObjectKey, resource};
 
-use super::plan::{self, Action, Divided};
+use super::pool::{Divided, Pool};
 use crate::caches::{Caches, needs_pod_cidr, term};
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
@@ -23,30 +22,21 @@ pub struct NodeIpamController {
     caches: Arc<Caches>,
     queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
-    /// Empty when nodes bring their own networks.
-    cluster: Vec<Divided>,
-    taken: Mutex<Taken>,
-}
-
-/// Pod CIDRs by node name.
-#[derive(Default)]
-struct Taken {
-    observed: HashMap<String, Vec<Cidr>>,
-    /// Assigned here, and not observed yet.
-    assigned: HashMap<String, Vec<Cidr>>,
+    pool: Mutex<Pool>,
 }
 
 impl NodeIpamController {
     pub fn new(context: &Context) -> Arc<Self> {
+        let cluster = context.config.divided();
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
             recorder: context.recorder("cidrAllocator"),
-            cluster: context.config.divided(),
-            taken: Mutex::default(),
+            pool: Mutex::new(Pool::new(&cluster)),
         });
-        if controller.cluster.is_empty() {
+        // Nodes bring their own networks.
+        if cluster.is_empty() {
             return controller;
         }
         let this = controller.clone();
@@ -54,25 +44,21 @@ impl NodeIpamController {
         controller
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn node_changed(&self, change: &Change<'_, Node>) {
-        let (name, spec) = (&change.key.name, change.new.map(|node| &node.value.spec));
-        let texts = spec.into_iter().flat_map(|spec| spec.pod_cidrs.iter().chain([&spec.pod_cidr]));
-        let mut cidrs: Vec<Cidr> = texts.filter_map(|text| text.parse().ok()).collect();
-        cidrs.dedup();
-        let mut taken = self.taken();
-        let mut is_freed = false;
-        if cidrs.is_empty() {
-            is_freed |= taken.observed.remove(name).is_some();
-            is_freed |= change.new.is_none() && taken.assigned.remove(name).is_some();
-        } else {
-            taken.assigned.remove(name);
-            taken.observed.insert(name.clone(), cidrs);
-        }
-        drop(taken);
+        let name = &change.key.name;
+        let is_freed = match change.new.map(|node| &node.value.spec) {
+            None => !self.pool().release(name).is_empty(),
+            Some(spec) => {
+                let texts = [&spec.pod_cidr].into_iter().chain(&spec.pod_cidrs);
+                let mut cidrs: Vec<Cidr> = texts.filter_map(|text| text.parse().ok()).collect();
+                cidrs.dedup();
+                !cidrs.is_empty() && self.pool().set(name, cidrs)
+            }
+        };
         if change.new.is_some_and(needs_pod_cidr) {
             self.queue.add(change.key.clone());
         }
@@ -108,19 +94,18 @@ impl Reconcile for NodeIpamController {
         let Some(node) = self.caches.nodes.get(key).filter(needs_pod_cidr) else {
             return Ok(Activation::default());
         };
-        let taken: Vec<Cidr> = {
-            let mut taken = self.taken();
-            // A write that was answered by a conflict did not assign anything.
-            taken.assigned.remove(&key.name);
-            taken.observed.values().chain(taken.assigned.values()).flatten().copied().collect()
-        };
         let name = node.object.name();
         let pods = self.pod_addresses(name);
-        match plan::plan(&node.value.spec.pod_cidr, &pods, &taken, &self.cluster) {
-            None => return Ok(Activation::default()),
-            Some(Action::Assign(shares)) => {
-                let texts: Vec<String> = shares.iter().map(Cidr::to_string).collect();
-                self.taken().assigned.insert(key.name.clone(), shares);
+        let reserved = self.pool().reserve(name, &pods);
+        // Its event may have come before the reservation, which must not outlast it.
+        let current = self.caches.nodes.get(key);
+        if !current.as_ref().is_some_and(needs_pod_cidr) {
+            self.node_changed(&Change { key, old: None, new: current.as_ref() });
+            return Ok(Activation::default());
+        }
+        match reserved {
+            Ok(cidrs) => {
+                let texts: Vec<String> = cidrs.iter().map(Cidr::to_string).collect();
                 let edit = |value: &mut Value| {
                     value["spec"]["podCIDR"] = json!(texts.first());
                     value["spec"]["podCIDRs"] = json!(texts);
@@ -128,7 +113,7 @@ impl Reconcile for NodeIpamController {
                 self.writer.update(&resource::NODES, &node.object, edit).await?;
                 tracing::info!(node = name, cidr = texts.join(","), "pod CIDR assigned");
             }
-            Some(Action::Exhausted(Divided { range, bits })) => {
+            Err(Divided { range, bits }) => {
                 tracing::error!(node = name, cluster = %range, bits, "no pod CIDR is available for the node; remove nodes, or start with a larger cluster CIDR");
                 let message = format!("Node {name} status is now: CIDRNotAvailable");
                 self.recorder.normal(&reference(&node.object), "CIDRNotAvailable", message);

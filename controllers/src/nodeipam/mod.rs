@@ -1,7 +1,7 @@
 //! Gives each node its share of the cluster's pod network, of both families if the cluster has both.
 
 mod driver;
-mod plan;
+mod pool;
 
 pub use driver::NodeIpamController;
-pub(crate) use plan::Divided;
+pub(crate) use pool::Divided;

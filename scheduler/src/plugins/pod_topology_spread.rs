@@ -51,19 +51,22 @@ struct Domains<'a> {
 
 impl<'a> Domains<'a> {
     fn new(constraint: &'a Spread, pod: &PodInfo, nodes: &'a Nodes) -> Self {
-        let per_node = counts(constraint, pod, nodes);
         let hard = || pod.rules.spread.iter().filter(|c| c.hard);
+        let eligible = |id: NodeId| {
+            nodes.at(id).filter(|n| has_all(&n.info, hard()) && included(constraint, &n.info, pod))
+        };
+        // Only the domains that have pods.
         let mut domains: HashMap<&str, i64> = HashMap::new();
-        for node in nodes.iter() {
-            if has_all(&node.info, hard())
-                && included(constraint, &node.info, pod)
-                && let Some(domain) = node.topology(&constraint.topology_key)
-            {
-                let count = per_node.get(&node.id).copied().unwrap_or(0);
+        for (id, count) in counts(constraint, pod, nodes) {
+            if let Some(domain) = eligible(id).and_then(|n| n.topology(&constraint.topology_key)) {
                 *domains.entry(domain).or_default() += count;
             }
         }
-        let enough = domains.len() as i64 >= constraint.min_domains;
+        let is_empty = |(domain, ids): (&String, &Vec<NodeId>)| {
+            !domains.contains_key(&**domain) && ids.iter().any(|id| eligible(*id).is_some())
+        };
+        let enough = domains.len() as i64 >= constraint.min_domains
+            && !nodes.domains(&constraint.topology_key).iter().any(is_empty);
         let lowest = if enough { domains.values().copied().min().unwrap_or(0) } else { 0 };
         let own = i64::from(constraint.counts(&pod.labels));
         Self { constraint, counts: domains, lowest, own }
