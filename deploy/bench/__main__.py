@@ -7,14 +7,14 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import backup, compare, console, envtest, local, machines, node, peers, python_clients, routes, why
+from . import backup, compare, console, envtest, local, machines, memory, node, peers, python_clients, routes, why
 from .host import Figures, require
 from .programs import program
 from .report import show
 from .rest import Size
 
 COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store,
-                                            "backup": backup.main, "envtest": envtest.main}
+                                            "backup": backup.main, "envtest": envtest.main, "memory": memory.main}
 # These run on a temporary host.
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
@@ -26,7 +26,7 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
-    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull", "backup"))
+    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull", "backup", "memory"))
     require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
     try:
         inspect.signature(COMMANDS.get(verb) or MEASUREMENTS.get(verb, node.pods)).bind(*arguments)

@@ -27,8 +27,9 @@ class Row:
 
 ROWS = {
     "create": Row(rest.create, BOTH, ("h2load",), {"Pod creates": Target(10), "Create latency": Target(10)}),
-    "list": Row(rest.list_pods, BOTH, ("h2load",), {"List": Target(10)}),
+    "list": Row(rest.list_pods, BOTH, ("h2load",), {"List": Target(12)}),
     "watch": Row(rest.watch, BOTH, ("h2load", "bench_api"), {"Watch": Target(10)}),
+    "watch-protobuf": Row(partial(rest.watch, encoding="protobuf"), BOTH, ("h2load", "bench_api"), {"Watch": Target(12)}),
     "grpc": Row(rest.grpc, ("skiff", BASELINE), ("bench_api", "baseline"), {"Pod creates": Target(1)}),
     "deploy": Row(scale.deployments, BOTH, (), {"Deployments": Target(10)}),
     "cpu": Row(scale.cpu_per_pod, ("500 nodes", "5000 nodes"), (), {"CPU per pod": Target(at_most=1.2)}),
@@ -37,10 +38,11 @@ ROWS = {
         "Memory": Target(at_most=1024), "Peak": Target(at_most=1024), "API p99": Target(at_most=100), "Restart": Target(at_most=10),
         "Nodes": Target(at_most=0)}),
     "overload": Row(scale.overload, ("skiff",), ("h2load",), {
-        "Load": Target(10), "Rejected": Target(1), "Slowest": Target(at_most=10_000), "Nodes": Target(at_most=0)}),
+        "Served": Target(70), "Rejected": Target(1), "Slowest": Target(at_most=10_000), "Nodes": Target(at_most=0)}),
     "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=3)}),
     "pod-start": Row(node.pod_start, BOTH, ("containerd", "ctr"), {"Pod start": Target(5)}),
-    "idle": Row(node.idle, ("skiff",), (), {"Idle memory": Target(at_most=20), "Idle disk": Target(at_most=0)}),
+    "burst": Row(node.burst, BOTH, ("containerd", "ctr"), {"Burst": Target(3)}),
+    "idle": Row(node.idle, ("skiff",), (), {"Idle disk": Target(at_most=0)}),
     "idle-three": Row(machines.idle_three, ("skiff",), (), {"Idle CPU": Target(at_most=0.5)}),
 }
 
@@ -59,7 +61,7 @@ def main(*arguments: str) -> None:
     upstream = any(ROWS[name].sides == BOTH for name in names)
     require(upstream or not options.chart, "--chart needs a row that compares skiff with upstream, such as create")
     require(not options.chart or options.chart.parent.is_dir(), f"the directory of {options.chart} does not exist")
-    embedded = [name for name in names if name in ("grpc", "overhead", "pod-start", "idle", "idle-three")]
+    embedded = [name for name in names if name in ("grpc", "overhead", "pod-start", "burst", "idle", "idle-three")]
     require(not (options.external_etcd and embedded), f"--external-etcd does not apply to {', '.join(embedded)}; name other rows")
     versioned = ["skiff", *["kube-apiserver"] * upstream, *["etcd"] * (upstream or options.external_etcd)]
     versions = ", ".join(run(program(name), "--version").splitlines()[0].replace(" Version:", "") for name in versioned)

@@ -30,6 +30,9 @@ Figures = Iterator[tuple[str, float]]
 Process = subprocess.Popen[str]
 started: dict[str, Process] = {}
 last_progress = 0.0
+# For the processes that `start` starts: their cgroup, and copies to run instead of their programs.
+cgroup: Path | None = None
+replacements: dict[str, str] = {}
 
 
 def require(condition: object, message: str) -> None:
@@ -46,6 +49,9 @@ def run(*command: object, timeout: float = 1000, **options: Any) -> str:
 
 def start(name: str, *command: object, **options: Any) -> Process:
     """Starts a process that must keep running until `stop`. Its output goes to NAME.log."""
+    command = (replacements.get(str(command[0]), command[0]), *command[1:])
+    if cgroup:
+        command = ("sh", "-ec", 'echo $$ >"$0"; exec "$@"', cgroup / "cgroup.procs", *command)
     with open(f"{name}.log", "w") as log:
         options = {"stdout": log, "stderr": log, "stdin": subprocess.DEVNULL, **options}
         started[name] = subprocess.Popen([str(word) for word in command], text=True, **options)
@@ -104,7 +110,7 @@ def mebibytes(pid: int | str, field: str = "VmRSS", file: str = "status") -> flo
     return sum(map(int, re.findall(rf"^{field}:\s*(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE))) / 1024
 
 
-def isolated(measure: Callable[[], Figures]) -> list[tuple[str, float]] | None:
+def isolated(measure: Callable[[], Figures], show_logs: bool = True) -> list[tuple[str, float]] | None:
     """Returns all figures of a measurement, or None if it failed."""
     require(os.geteuid() == 0, "the benchmarks create namespaces: run them as root")
     with tempfile.TemporaryDirectory(prefix="skiff-bench-") as directory:
@@ -119,7 +125,7 @@ def isolated(measure: Callable[[], Figures]) -> list[tuple[str, float]] | None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 if process.wait(ROUND_TIMEOUT_SECONDS) == 0:
                     return list(pickle.loads((work / "figures").read_bytes()))
-            for log in sorted(work.glob("*.log")):
+            for log in sorted(work.glob("*.log")) if show_logs else []:
                 print(f"--- {log.name}", *(line[:300] for line in run("tail", "-n3", log).splitlines()), sep="\n", file=sys.stderr)
             return None
         finally:
@@ -136,7 +142,7 @@ def remove_cgroups(work: Path) -> None:
         return functools.reduce(lambda state, byte: (state ^ byte) * 0x100000001B3 % 2**64, bytes(path), 0xCBF29CE484222325)
 
     groups = [Path(line) for record in work.glob(".dev/*/skiff/clusters/*/cgroups") for line in record.read_text().splitlines()]
-    for name in work.name, f"skiff-{digest(work / 'data'):016x}":
+    for name in work.name, f"{work.name}-node", f"skiff-{digest(work / 'data'):016x}":
         groups += [*Path("/sys/fs/cgroup").glob(name), *Path("/sys/fs/cgroup").glob(f"*/{name}")]
     for group in filter(Path.exists, groups):
         run("find", group, "-depth", "-type", "d", "-delete")

@@ -31,19 +31,34 @@ def idle(_: str, size: Size) -> Figures:
     time.sleep(seconds)
     cpu, written = cpu_seconds(pid), mebibytes(pid, "write_bytes", "io")
     time.sleep(seconds)
-    yield "Idle memory without containerd, MiB", mebibytes(pid)
-    yield "Private dirty memory, MiB", mebibytes(pid, "Private_Dirty", "smaps_rollup")
+    yield "Anonymous memory of an idle skiff, MiB", mebibytes(pid, "RssAnon")
+    yield "Anonymous memory of its containerd, MiB", mebibytes(run("pgrep", "-x", "containerd").strip(), "RssAnon")
     yield "Idle CPU, % of a core", (cpu_seconds(pid) - cpu) * 100 / seconds
     yield f"Idle disk writes in {seconds} s, KiB", mebibytes(pid, "write_bytes", "io") - written
 
 
-def pod_start(side: str, size: Size) -> Figures:
+def start_compared_node(side: str) -> None:
     containerd = start_containerd()
     if side == "upstream":
         start_control_plane(side)
         start_kubelet(containerd)
     else:
         start_node(f"--containerd-address={containerd}")
+
+
+def burst(side: str, size: Size) -> Figures:
+    start_compared_node(side)
+    wait_for("the node to lose its taints", lambda: not Api().get("/api/v1/nodes/bench")["spec"].get("taints"))
+    count, events, running, begin = size(110, 5), Api().watch(PODS), set[str](), time.monotonic()
+    Api().create(workload(pod("burst"), count))
+    while len(running) < count:
+        if (item := next(events))["status"]["phase"] == "Running":
+            running.add(item["metadata"]["name"])
+    yield f"Burst of {count} pods, until all run, s", time.monotonic() - begin
+
+
+def pod_start(side: str, size: Size) -> Figures:
+    start_compared_node(side)
     api, events, times = Api(), Api(timeout=120).watch(PODS), []
     for number in range(1 + size(10, 2)):
         # Upstream's kubelet polls its containers once a second. A fixed pause would always hit the same part of that second.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from .api import PODS, TLS, URL, Api, Object, load
 from .cluster import start_control_plane, start_server
-from .host import Figures, cpu_seconds, require, run, succeeds, wait_for
+from .host import Figures, cpu_seconds, millis, require, run, succeeds, wait_for
 from .programs import BASELINE, program
 
 # 32 requests at a time, on four connections.
@@ -59,9 +59,12 @@ def list_pods(side: str, size: Size) -> Figures:
     check_pods(count)
     for name, accept in {"JSON": "application/json", "protobuf": "application/vnd.kubernetes.protobuf"}.items():
         api = Api()
+        api.get("/version")
+        begin = time.monotonic()
         api.connection.request("GET", PODS, headers={"Accept": accept})
         response = api.connection.getresponse()
         body, cpu = response.read(), cpu_seconds(*pids)
+        yield f"First list as {name}, over HTTP/1.1, ms", millis(begin)
         require(response.headers["Content-Type"].startswith(accept) and body.count(b"web:1.2.3") == count, f"the {name} list is incomplete")
         responses = load(token, PODS, None, lists, f"--header=accept: {accept}")
         require(abs(responses.body_bytes / lists - len(body)) < 10, f"a {name} list is incomplete")
@@ -69,17 +72,17 @@ def list_pods(side: str, size: Size) -> Figures:
         yield f"CPU per list as {name}, ms", (cpu_seconds(*pids) - cpu) * 1000 / lists
 
 
-def watch(side: str, size: Size) -> Figures:
+def watch(side: str, size: Size, encoding: str = "JSON") -> Figures:
     watchers, count = size(100, 10), size(2000, 200)
     pids, token = prepare(side, size(500, 40))
     version = Api().get(f"{PODS}?limit=1")["metadata"]["resourceVersion"]
     command = ["timeout", "900", program("bench_api"), "watchers", URL, f"{TLS}/cluster-ca.crt", token, PODS, version, str(watchers), str(count)]
-    output = subprocess.Popen(command, stdout=subprocess.PIPE, text=True).stdout
+    output = subprocess.Popen([*command, encoding], stdout=subprocess.PIPE, text=True).stdout
     require(output and output.readline() == "watching\n", "the watchers did not start; is BENCH_API a current build?")
     begin, cpu = time.monotonic(), cpu_seconds(*pids)
     load(token, PODS, POD, count, *CLIENTS)
     require(output and output.readline() == "done\n", "the watchers did not receive all events")
-    yield f"Watch fan-out to {watchers} clients, events/s", watchers * count / (time.monotonic() - begin)
+    yield f"Watch fan-out to {watchers} clients as {encoding}, events/s", watchers * count / (time.monotonic() - begin)
     yield "CPU per event, including the create, µs", (cpu_seconds(*pids) - cpu) * 1e6 / (watchers * count)
 
 

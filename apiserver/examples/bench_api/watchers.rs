@@ -1,5 +1,5 @@
 //! The watching clients of `./dev bench compare watch`:
-//! `bench_api watchers URL CA_FILE TOKEN PATH RESOURCE_VERSION WATCHERS EVENTS`.
+//! `bench_api watchers URL CA_FILE TOKEN PATH RESOURCE_VERSION WATCHERS EVENTS JSON|protobuf`.
 //!
 //! Prints `watching` when all watches are open, and `done` when each has received `EVENTS` events.
 
@@ -8,15 +8,17 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use h2::RecvStream;
 use http::{Method, StatusCode};
-use memchr::{memchr_iter, memrchr_iter};
+use prost::Message;
 use serde_json::Value;
 use skiff_client::grpc::Server;
 
 use super::load::{Connection, next};
 
 pub fn run(arguments: &[String]) -> Result<()> {
-    let [url, ca_file, token, path, version, watchers, events] = arguments else {
-        bail!("expected: watchers URL CA_FILE TOKEN PATH RESOURCE_VERSION WATCHERS EVENTS");
+    let [url, ca_file, token, path, version, watchers, events, encoding] = arguments else {
+        bail!(
+            "expected: watchers URL CA_FILE TOKEN PATH RESOURCE_VERSION WATCHERS EVENTS JSON|protobuf"
+        );
     };
     let server = Server {
         url: url.clone(),
@@ -31,8 +33,12 @@ pub fn run(arguments: &[String]) -> Result<()> {
         let mut tasks = Vec::new();
         for _ in 0..watchers {
             let connection = Connection::open(&server).await?;
-            let watcher =
-                Watcher { connection, path: path.clone(), authorization: authorization.clone() };
+            let watcher = Watcher {
+                connection,
+                path: path.clone(),
+                authorization: authorization.clone(),
+                is_protobuf: encoding == "protobuf",
+            };
             let body = watcher.watch(version).await?;
             let task = tokio::spawn(watcher.receive(body, version.clone(), events));
             tasks.push(async { task.await? });
@@ -48,16 +54,53 @@ struct Watcher {
     connection: Connection,
     path: String,
     authorization: String,
+    is_protobuf: bool,
+}
+
+#[derive(Message)]
+struct WatchEvent {
+    #[prost(string, tag = 1)]
+    event_type: String,
+    #[prost(message, required, tag = 2)]
+    object: RawExtension,
+}
+
+#[derive(Message)]
+struct RawExtension {
+    #[prost(bytes, tag = 1)]
+    raw: Vec<u8>,
 }
 
 impl Watcher {
     async fn watch(&self, version: &str) -> Result<RecvStream> {
         let path = format!("{}?watch=1&resourceVersion={version}", self.path);
-        let headers = [("authorization", self.authorization.as_str())];
+        let accept = if self.is_protobuf {
+            "application/vnd.kubernetes.protobuf"
+        } else {
+            "application/json"
+        };
+        let headers = [("authorization", self.authorization.as_str()), ("accept", accept)];
         let (status, body) =
             self.connection.ask(Method::GET, &path, &headers, Bytes::new()).await?;
         ensure!(status == StatusCode::OK, "watching {path}: {status}");
         Ok(body)
+    }
+
+    /// `None` if the first event is incomplete.
+    fn event_length(&self, bytes: &[u8]) -> Option<usize> {
+        if !self.is_protobuf {
+            return Some(memchr::memchr(b'\n', bytes)? + 1);
+        }
+        Some(4 + u32::from_be_bytes(*bytes.first_chunk()?) as usize).filter(|n| *n <= bytes.len())
+    }
+
+    fn decode(&self, event: &[u8]) -> Result<Value> {
+        if !self.is_protobuf {
+            return Ok(serde_json::from_slice(event)?);
+        }
+        let WatchEvent { event_type, object } = WatchEvent::decode(&event[4..])?;
+        let object = skiff_kinds::protobuf::read(&object.raw)?;
+        Ok(serde_json::json!({"type": event_type, "object": object}))
     }
 
     /// Counts events without parsing them. A watch that the server ends is resumed, as an informer
@@ -65,18 +108,20 @@ impl Watcher {
     async fn receive(self, mut body: RecvStream, mut version: String, events: usize) -> Result<()> {
         let mut received = 0;
         loop {
-            // The last complete event, and the start of the next one.
-            let mut tail = Vec::new();
+            // The last complete event, which ends at `end`, and the start of the next one.
+            let (mut tail, mut end) = (Vec::new(), 0);
             while received < events {
                 let Some(data) = next(&mut body).await? else { break };
-                received += memchr_iter(b'\n', &data).count();
                 tail.extend_from_slice(&data);
-                if let Some(end) = memrchr_iter(b'\n', &tail).nth(1) {
-                    tail.drain(..=end);
+                let mut start = 0;
+                while let Some(length) = self.event_length(&tail[end..]) {
+                    (start, end, received) = (end, end + length, received + 1);
                 }
+                tail.drain(..start);
+                end -= start;
             }
-            if let Some(end) = memchr::memchr(b'\n', &tail) {
-                let event: Value = serde_json::from_slice(&tail[..end])?;
+            if end > 0 {
+                let event = self.decode(&tail[..end])?;
                 ensure!(event["type"] == "ADDED", "unexpected watch event: {event}");
                 let last = event["object"]["metadata"]["resourceVersion"].as_str();
                 version = last.context("an event without a resourceVersion")?.to_owned();
