@@ -7,4 +7,5 @@ mod job_histories;
 mod outage;
 mod scale;
 mod sets;
+mod stale_caches;
 mod support;

@@ -168,3 +168,34 @@ async fn a_broken_configuration_is_told_before_anything_starts() {
         "scheduler configuration: max_binds_in_flight: must be between 1 and 1024, not 0"
     );
 }
+
+#[tokio::test]
+async fn a_claim_that_is_replaced_before_its_selection_shows_gets_a_node_too() {
+    use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS as CLAIMS, STORAGE_CLASSES};
+    let api = FakeApi::new();
+    let class = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "late"},
+        "provisioner": "example.com/disk", "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    let claim = json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data", "namespace": "default"}, "spec": {"storageClassName": "late"},
+    });
+    api.put(&STORAGE_CLASSES, class);
+    api.put(&CLAIMS, claim.clone());
+    api.put(&NODES, node_json("n", "4"));
+    let running = start(api.clone()).await;
+    let mut pod = pod_json("a", "1", 0);
+    pod["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    // The claims' cache sees nothing until it may list again.
+    api.hold(Some(&CLAIMS));
+    api.put(&PODS, pod);
+    api.compact();
+    let has_node = |api: &FakeApi| api.all(&CLAIMS)[0]["metadata"]["annotations"].is_object();
+    running.until("the first claim has a node", has_node).await;
+    api.remove(&CLAIMS, "default", "data");
+    api.put(&CLAIMS, claim);
+    api.hold(None);
+    running.until("the second claim has a node", has_node).await;
+    running.stop().await;
+}

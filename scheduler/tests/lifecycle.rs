@@ -281,3 +281,12 @@ fn the_same_seed_gives_the_same_choices() {
     };
     assert_eq!(run(), run());
 }
+
+#[test]
+fn an_assumed_pod_that_terminates_unbound_frees_its_node() {
+    let mut s = scheduler([node("n", json!({}))]);
+    assert_eq!(place(&mut s, pod("a", cpu("3"))), "n");
+    s.bind_unknown(&"a".into(), at(0));
+    s.set_pod(pod("a", json!({"metadata": {"deletionTimestamp": "2024-01-01T00:00:00Z"}})), at(0));
+    assert_eq!((s.nodes().pod_count(), next(&mut s, at(100))), (0, "nothing".into()));
+}

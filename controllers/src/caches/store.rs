@@ -261,3 +261,28 @@ impl Written {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use skiff_client::testing::FakeApi;
+    use skiff_proto::resource::NODES;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_object_that_a_relist_replaces_wakes_although_its_spec_is_equal() {
+        let (api, queue) = (FakeApi::new(), Queue::new());
+        let store = Arc::new(Store::new(&NODES, |_| Ok(()), |_| Vec::new()));
+        store.wake(&queue, |spec| spec);
+        store.start(&(api.clone() as Arc<dyn Api>), &CancellationToken::new());
+        for _ in 0..2 {
+            api.put(&NODES, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}));
+            api.compact();
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            assert_eq!(queue.len(), 1);
+            queue.done(&queue.get().await);
+            api.remove(&NODES, "", "n");
+        }
+    }
+}

@@ -52,6 +52,7 @@ impl Cluster {
 pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
     let api_version = match kind {
         "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" => "apps/v1",
+        "Job" | "CronJob" => "batch/v1",
         "Lease" => "coordination.k8s.io/v1",
         _ => "v1",
     };

@@ -351,6 +351,18 @@ mod tests {
         assert_eq!([&conditions[0]["type"], &conditions[1]["type"]], ["Ready", "Gate"]);
     }
 
+    #[tokio::test]
+    async fn a_write_keeps_a_final_phase() {
+        let (api, metadata) = (FakeApi::new(), json!({"name": "web", "namespace": "default"}));
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": {"phase": "Failed"}});
+        let pod: Pod = api.put(&resource::PODS, pod).parse().expect("a pod");
+        let in_api = watch::Sender::new(Arc::new(pod));
+        let writer = Writer::start(api.clone(), in_api.subscribe());
+        writer.write(PodStatus { phase: "Running".into(), ..PodStatus::default() });
+        writer.flush().await;
+        assert_eq!(api.value(&resource::PODS, "default", "web")["status"]["phase"], "Failed");
+    }
+
     #[test]
     fn only_what_will_soon_be_otherwise_waits() {
         let check = |phase: &str, state: Value| {

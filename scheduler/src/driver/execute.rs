@@ -205,4 +205,12 @@ mod tests {
         let patch = waiting_patch(&pod, "Unschedulable", "", None, SystemTime::UNIX_EPOCH);
         assert_eq!(patch.expect("a patch")["status"]["conditions"][0]["observedGeneration"], 3);
     }
+
+    #[test]
+    fn the_condition_cannot_land_on_another_pod_of_the_same_name() {
+        let pod = serde_json::from_value(json!({"metadata": {"uid": "old"}})).expect("a pod");
+        let pod = PodInfo::from_pod(&pod);
+        let patch = waiting_patch(&pod, "Unschedulable", "", None, SystemTime::UNIX_EPOCH);
+        assert_eq!(patch.expect("a patch")["metadata"]["uid"], "old");
+    }
 }
