@@ -33,6 +33,11 @@ pub(super) async fn run(inner: Arc<Inner>) {
             (mvcc.bytes(), mvcc.compacted())
         };
         let is_compacted = std::mem::replace(&mut compacted, now) != now;
+        // This runs for every write and heartbeat, and counting the entries reads the snapshot file.
+        let at_most = Log { bytes: log_bytes.saturating_sub(failed_at_bytes), entries: u64::MAX };
+        if !is_due(&inner.config, &at_most, bytes, is_compacted) {
+            continue;
+        }
         let (applied, covered) = (inner.replica.applied().log_id, inner.replica.snapshot_index());
         let applied = applied.map_or(0, |id| id.index());
         let entries = applied.saturating_sub(covered.unwrap_or(0));
@@ -42,7 +47,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
         }
         // One that failed is not tried again with every entry.
         let entries = if failed_at_bytes > 0 { 0 } else { entries };
-        let log = Log { bytes: log_bytes.saturating_sub(failed_at_bytes), entries };
+        let log = Log { entries, ..at_most };
         if !is_due(&inner.config, &log, bytes, is_compacted) {
             continue;
         }
