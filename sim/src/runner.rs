@@ -24,6 +24,8 @@ pub fn run_child(input: &Input) -> Outcome {
         command.arg(CHILD_ARGUMENT).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
         // The API server returns memory to the system every few simulated seconds.
         command.env("MIMALLOC_PURGE_DELAY", "-1");
+        // Huge pages save a tenth of a run's time.
+        command.env("MIMALLOC_ALLOW_THP", "1");
         let mut child = command.spawn()?;
         child.stdin.take().expect("a pipe").write_all(&serde_json::to_vec(input)?)?;
         let output = child.wait_with_output()?;
