@@ -158,7 +158,8 @@ fn proportion(set: &Set, sizes: &Sizes, status_replicas: i32, to_add: i32, added
     }
     let fraction = fraction(set, sizes, status_replicas);
     let left = to_add.saturating_sub(added);
-    if to_add > 0 { fraction.min(left) } else { fraction.max(left) }
+    // Outdated annotations must not grow a set during a scale-down: the others would pay for it.
+    if to_add > 0 { fraction.min(left) } else { fraction.max(left).min(0) }
 }
 
 /// How the set would change if all sets kept their shares of the total.
