@@ -149,12 +149,12 @@ async fn a_claim_is_freed_when_a_relist_replaces_its_pod() {
     settle().await;
     api.put(&CLAIMS, terminating_claim("kubernetes.io/pvc-protection"));
     settle().await;
-    freeze(api, &PODS).await;
     assert_eq!(api.count(&CLAIMS), 1);
     api.remove(&PODS, "shop", "web-0");
     api.put(&PODS, pod(json!([])));
-    api.hold(None);
-    api.until("the claim is deleted", |api| api.count(&CLAIMS) == 0).await;
+    api.compact();
+    settle().await;
+    assert_eq!(api.count(&CLAIMS), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -178,11 +178,16 @@ async fn a_volume_is_released_although_no_list_showed_its_claim() {
 async fn a_cron_job_forgets_an_active_job_that_no_list_showed() {
     let Cluster { api, .. } = &start().await;
     freeze(api, &JOBS).await;
-    let job = api.put(&JOBS, object("Job", "shop", "run", json!({})));
+    let mut job = object("Job", "shop", "run", json!({}));
+    job["metadata"]["ownerReferences"] = json!([{
+        "apiVersion": "batch/v1", "kind": "CronJob", "name": "cron", "uid": "c", "controller": true,
+    }]);
+    let job = api.put(&JOBS, job);
     let spec = json!({"schedule": "* * * * *", "suspend": true});
     let mut cron_job = object("CronJob", "shop", "cron", spec);
     cron_job["status"] =
         json!({"active": [{"namespace": "shop", "name": "run", "uid": job.uid()}]});
+    cron_job["metadata"]["uid"] = json!("c");
     api.put(&CRON_JOBS, cron_job);
     settle().await;
     let is_active = |api: &FakeApi| api.all(&CRON_JOBS)[0]["status"]["active"][0].is_object();

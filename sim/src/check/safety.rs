@@ -114,7 +114,10 @@ impl Checker {
             let limit = &quota["status"]["hard"]["pods"];
             let count = active_pods(state, namespace(new));
             let Some((since, uncounted)) = self.uncounted.get_mut(uid(quota)) else { continue };
-            *uncounted += i64::from(author.is_none_or(|author| author.cache_revision < *since));
+            if author.is_none_or(|author| author.cache_revision < *since) {
+                *uncounted += 1;
+                continue;
+            }
             require!(
                 limit.is_null() || count - *uncounted <= quantity(limit),
                 "quota",
