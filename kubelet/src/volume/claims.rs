@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use skiff_client::{Api, Target};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use skiff_proto::storage::{claim_name, is_for_one_pod, is_made_for_pod, not_made_for_pod};
+use skiff_proto::storage::{
+    CLAIM_PROTECTION, claim_name, is_for_one_pod, is_made_for_pod, not_made_for_pod,
+};
 use tokio::sync::Notify;
 
 use super::error::{ClaimError, MountError};
@@ -51,6 +53,12 @@ async fn of_claim(
     if is_ephemeral && !is_made_for_pod(&claim, &pod.metadata.uid) {
         let why = not_made_for_pod(&pod.metadata.namespace, name, &pod.metadata.name);
         return Err(ClaimError::NotForPod(why));
+    }
+    // The pod was bound too late to protect it.
+    if claim.metadata.deletion_timestamp.is_some()
+        && !claim.metadata.finalizers.iter().any(|finalizer| finalizer == CLAIM_PROTECTION)
+    {
+        return Err(ClaimError::Terminating);
     }
     if claim.status.phase != "Bound" {
         return Err(ClaimError::NotBound);

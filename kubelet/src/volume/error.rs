@@ -118,6 +118,8 @@ pub enum ClaimError {
     Claim(Status),
     #[error("PVC is not bound")]
     NotBound,
+    #[error("PVC is being deleted")]
+    Terminating,
     /// An ephemeral volume has a claim of its own.
     #[error("{0}")]
     NotForPod(String),
