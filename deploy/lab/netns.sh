@@ -90,7 +90,12 @@ up() {
     sed -E "s|https://127.0.0.1:[0-9]+|$(seq -s, -f "https://$net.%g:6443" "$servers")|" \
         "$state/hosts/server-1/root/etc/skiff/skiff.yaml" >"$state/kubeconfig"
     for host in $(names); do quietly shell "$host" skiff image import .dev/lab/images/*.tar; done
-    client apply -f deploy/demo/demo.yaml >/dev/null
+    # On a busy machine, a write can time out while the new servers elect a leader.
+    local deadline=$((SECONDS + 60))
+    until client apply -f deploy/demo/demo.yaml >/dev/null; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "cannot create the demo"
+        sleep 1
+    done
     client -n demo rollout status deployment/web --timeout 60s >/dev/null
     status
     echo

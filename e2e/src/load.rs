@@ -147,11 +147,14 @@ impl Report {
     /// Of the acknowledged writes, those that no server has any more.
     pub fn lost(&self, kubeconfig: &Path) -> Vec<String> {
         let target = Target::all(&CONFIG_MAPS, "default");
-        let there = runtime().block_on(async {
+        let list = || async {
             let api = GrpcApi::dialled(dialer(kubeconfig));
-            api.list(&target, &ListOptions::default()).await
-        });
-        let there = there.expect("lists").items;
+            api.list(&target, &ListOptions::default()).await.map_err(|status| status.to_string())
+        };
+        // The servers may be electing a leader.
+        let there =
+            crate::eventually("a list", Duration::from_secs(60), || runtime().block_on(list()))
+                .items;
         let there: std::collections::BTreeSet<&str> = there.iter().map(|o| o.name()).collect();
         let written = self.written.acknowledged.iter();
         written.filter(|name| !there.contains(name.as_str())).cloned().collect()

@@ -70,7 +70,7 @@ pub fn every_machine_restarts_with(lab: &Lab, program: &Path, env: &[(&str, Stri
         assert_eq!(others.failed, 0, "{}", others.why);
         assert_eq!(report.lost(&lab.kubeconfig()), Vec::<String>::new());
     }
-    let all = lab.client(&["version"]).expect("versions");
+    let all = eventually("the versions", SOON, || lab.client(&["version"]));
     for (host, _) in HOSTS {
         let row = all.lines().find_map(|line| line.strip_prefix(host));
         assert_eq!(row.map(str::trim), Some(version), "{all}");
