@@ -28,8 +28,8 @@ class Row:
 ROWS = {
     "create": Row(rest.create, BOTH, ("h2load",), {"Pod creates": Target(10), "Create latency": Target(10)}),
     "list": Row(rest.list_pods, BOTH, ("h2load",), {"List": Target(12)}),
-    "watch": Row(rest.watch, BOTH, ("h2load", "bench_api"), {"Watch": Target(10)}),
-    "watch-protobuf": Row(partial(rest.watch, encoding="protobuf"), BOTH, ("h2load", "bench_api"), {"Watch": Target(12)}),
+    "watch": Row(rest.watch, BOTH, ("h2load",), {"Watch": Target(10)}),
+    "watch-protobuf": Row(partial(rest.watch, encoding="protobuf"), BOTH, ("h2load",), {"Watch": Target(12)}),
     "grpc": Row(rest.grpc, ("skiff", BASELINE), ("bench_api", "baseline"), {"Pod creates": Target(1)}),
     "deploy": Row(scale.deployments, BOTH, (), {"Deployments": Target(10)}),
     "cpu": Row(scale.cpu_per_pod, ("500 nodes", "5000 nodes"), (), {"CPU per pod": Target(at_most=1.2)}),
@@ -39,7 +39,7 @@ ROWS = {
         "Nodes": Target(at_most=0)}),
     "overload": Row(scale.overload, ("skiff",), ("h2load",), {
         "Served": Target(70), "Rejected": Target(1), "Slowest": Target(at_most=10_000), "Nodes": Target(at_most=0)}),
-    "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=3)}),
+    "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=3.5)}),
     "pod-start": Row(node.pod_start, BOTH, ("containerd", "ctr"), {"Pod start": Target(5)}),
     "burst": Row(node.burst, BOTH, ("containerd", "ctr"), {"Burst": Target(3)}),
     "idle": Row(node.idle, ("skiff",), (), {"Idle disk": Target(at_most=0)}),

@@ -1,13 +1,13 @@
 """The rows that load only the API server. Neither side runs controllers or a scheduler."""
 
-import subprocess
 import time
 from dataclasses import dataclass
 
-from .api import PODS, TLS, URL, Api, Object, load
+from .api import PODS, TLS, URL, Api, Object, finish_load, load, start_load
 from .cluster import start_control_plane, start_server
 from .host import Figures, cpu_seconds, millis, require, run, succeeds, wait_for
 from .programs import BASELINE, program
+from .watchers import MEDIA_TYPES, Watcher, receive_all
 
 # 32 requests at a time, on four connections.
 CLIENTS = ("--clients=4", "--max-concurrent-streams=8")
@@ -44,20 +44,26 @@ def prepare(side: str, pods: int) -> tuple[list[int], str]:
 
 def create(side: str, size: Size) -> Figures:
     first, count = size(1000, 40), size(10_000, 400)
-    pids, token = prepare(side, first)
+    yield from measure_creates(*prepare(side, first), count)
+    check_pods(first + count)
+
+
+def measure_creates(pids: list[int], token: str, count: int) -> Figures:
     cpu = cpu_seconds(*pids)
     responses = load(token, PODS, POD, count, *CLIENTS)
     yield "Pod creates over REST, pods/s", count / responses.seconds
     yield "Create latency, p99, ms", responses.percentile(99)
     yield "CPU per create, ms", (cpu_seconds(*pids) - cpu) * 1000 / count
-    check_pods(first + count)
 
 
 def list_pods(side: str, size: Size) -> Figures:
-    count, lists = size(5000, 200), size(20, 3)
-    pids, token = prepare(side, count)
+    count = size(5000, 200)
+    return measure_lists(*prepare(side, count), count, size(20, 3))
+
+
+def measure_lists(pids: list[int], token: str, count: int, lists: int) -> Figures:
     check_pods(count)
-    for name, accept in {"JSON": "application/json", "protobuf": "application/vnd.kubernetes.protobuf"}.items():
+    for name, accept in MEDIA_TYPES.items():
         api = Api()
         api.get("/version")
         begin = time.monotonic()
@@ -73,17 +79,27 @@ def list_pods(side: str, size: Size) -> Figures:
 
 
 def watch(side: str, size: Size, encoding: str = "JSON") -> Figures:
-    watchers, count = size(100, 10), size(2000, 200)
-    pids, token = prepare(side, size(500, 40))
+    return measure_watches(*prepare(side, size(500, 40)), size(100, 10), size(2000, 200), encoding)
+
+
+def measure_watches(pids: list[int], token: str, watchers: int, count: int, encoding: str) -> Figures:
     version = Api().get(f"{PODS}?limit=1")["metadata"]["resourceVersion"]
-    command = ["timeout", "900", program("bench_api"), "watchers", URL, f"{TLS}/cluster-ca.crt", token, PODS, version, str(watchers), str(count)]
-    output = subprocess.Popen([*command, encoding], stdout=subprocess.PIPE, text=True).stdout
-    require(output and output.readline() == "watching\n", "the watchers did not start; is BENCH_API a current build?")
+    clients = [Watcher(token, encoding, version) for _ in range(watchers)]
     begin, cpu = time.monotonic(), cpu_seconds(*pids)
-    load(token, PODS, POD, count, *CLIENTS)
-    require(output and output.readline() == "done\n", "the watchers did not receive all events")
+    creates = start_load(token, PODS, POD, f"--requests={count}", *CLIENTS)
+    receive_all(clients, count)
+    finish_load(creates)
     yield f"Watch fan-out to {watchers} clients as {encoding}, events/s", watchers * count / (time.monotonic() - begin)
     yield "CPU per event, including the create, µs", (cpu_seconds(*pids) - cpu) * 1e6 / (watchers * count)
+
+
+def combined(side: str, size: Size) -> Figures:
+    """Creates, lists and protobuf watches on one server."""
+    first, total = size(1000, 40), size(5000, 200)
+    pids, token = prepare(side, first)
+    yield from measure_creates(pids, token, total - first)
+    yield from measure_lists(pids, token, total, size(7, 3))
+    yield from measure_watches(pids, token, size(100, 10), size(1000, 200), "protobuf")
 
 
 def grpc(side: str, _: Size) -> Figures:

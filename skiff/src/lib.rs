@@ -35,6 +35,7 @@ mod user;
 use std::process::ExitCode;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use skiff_kubelet::runtime::layer_decoder;
 
 use crate::command::{Cli, Command};
 
@@ -46,6 +47,9 @@ pub fn main() -> ExitCode {
     // A kubelet calls network plugins by their own names, with the command in the environment.
     if std::env::var_os("CNI_COMMAND").is_some() {
         return skiff_cni::run_from_env();
+    }
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == layer_decoder::ARGUMENT) {
+        return layer_decoder::run();
     }
     let cli = match skiff_cli::program() {
         "kubectl" => {

@@ -20,7 +20,6 @@ mod objects;
 mod other;
 mod rest;
 mod served;
-mod watchers;
 
 use anyhow::{Result, bail};
 use skiff_kit::tls::install_provider;
@@ -46,9 +45,6 @@ fn main() -> Result<()> {
     }
     if what == "other" {
         return other::run(&arguments.collect::<Vec<_>>());
-    }
-    if what == "watchers" {
-        return watchers::run(&arguments.collect::<Vec<_>>());
     }
     if !["grpc", "rest", "memory", "custom", "all"].contains(&&*what) {
         bail!("unknown benchmark {what}; choose one of grpc, rest, memory, custom, all");

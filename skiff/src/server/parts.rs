@@ -336,6 +336,7 @@ fn add_containerd(graph: &mut Graph, wiring: Wiring) {
         }
         let settings =
             Config::new(config.data_dir.join("containerd"), config.run_dir.join("containerd"));
+        let settings = Config { layer_decoder: std::env::current_exe().ok(), ..settings };
         if !has_records(&settings.root)? {
             reset(&settings, &config.run_dir).await?;
             images::forget_imports(&config);

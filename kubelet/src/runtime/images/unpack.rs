@@ -10,6 +10,7 @@ use tonic::Status;
 
 use super::super::connection::{Connection, Lease, already_exists, ignore_not_found, is_not_found};
 use super::super::keyed_mutex::KeyedMutex;
+use super::super::layer_decoder;
 use super::content::unique;
 use super::limits::{self, UnpackLimit};
 use super::{Resolved, content, lease, manifest};
@@ -59,8 +60,19 @@ impl Unpacker {
                 return Ok(0);
             }
         }
-        let parent = at.checked_sub(1).map_or("", |below| &image.chain_ids[below]);
-        self.unpack_layer(image, at, parent, lease, limit).await
+        let layer = wire(&image.layers[at]);
+        if layer_decoder::accepts(&image.layers[at]) {
+            let media_type = layer_decoder::MEDIA_TYPE.to_owned();
+            let layer = types::Descriptor { media_type, ..layer.clone() };
+            match self.unpack_layer(image, at, layer, lease, limit).await {
+                // An external containerd lacks the decoder, and some layers are mislabeled as gzip.
+                Err(status) if !limits::is_exceeded(&status) => {
+                    tracing::debug!(error = status.message(), "using containerd's layer decoder");
+                }
+                result => return result,
+            }
+        }
+        self.unpack_layer(image, at, layer, lease, limit).await
     }
 
     pub async fn has_snapshot(&self, name: &str) -> Result<bool, Status> {
@@ -79,11 +91,12 @@ impl Unpacker {
         &self,
         image: &Resolved,
         at: usize,
-        parent: &str,
+        layer: types::Descriptor,
         lease: &Lease,
         limit: Option<UnpackLimit>,
     ) -> Result<u64, Status> {
         let chain_id = &image.chain_ids[at];
+        let parent = at.checked_sub(1).map_or("", |below| &image.chain_ids[below]);
         let key = format!("{} {chain_id}", unique("extract"));
         let request = snap::PrepareSnapshotRequest {
             snapshotter: self.snapshotter.clone(),
@@ -95,9 +108,9 @@ impl Unpacker {
             self.connection.snapshots().prepare(self.connection.leased(lease, request)).await?;
         let mounts = prepared.into_inner().mounts;
         let applied = match (limit, limits::writable_dir(&mounts)) {
-            (None, _) => self.apply(image, at, mounts, lease).await,
+            (None, _) => self.apply(layer, &image.diff_ids[at], mounts, lease).await,
             (Some(limit), dir) => tokio::select! {
-                bytes = self.apply(image, at, mounts, lease) => {
+                bytes = self.apply(layer, &image.diff_ids[at], mounts, lease) => {
                     bytes.and_then(|bytes| limit.check(bytes).map(|()| bytes))
                 }
                 exceeded = limit.watch(dir, || self.usage_bytes(&key)) => Err(exceeded),
@@ -135,20 +148,18 @@ impl Unpacker {
     /// Returns the layer's uncompressed size.
     async fn apply(
         &self,
-        image: &Resolved,
-        at: usize,
+        layer: types::Descriptor,
+        diff_id: &str,
         mounts: Vec<types::Mount>,
         lease: &Lease,
     ) -> Result<u64, Status> {
-        let layer = &image.layers[at];
-        let request = api::ApplyRequest { diff: Some(wire(layer)), mounts, ..Default::default() };
+        let request = api::ApplyRequest { diff: Some(layer), mounts, ..Default::default() };
         let applied = self.connection.diff().apply(self.connection.leased(lease, request)).await?;
         let types::Descriptor { digest: got, size, .. } =
             applied.into_inner().applied.unwrap_or_default();
-        if got != image.diff_ids[at] {
+        if got != diff_id {
             return Err(Status::data_loss(format!(
-                "wrong diff id calculated on extraction {got:?}, the image's configuration says {:?}",
-                image.diff_ids[at]
+                "wrong diff id calculated on extraction {got:?}, the image's configuration says {diff_id:?}"
             )));
         }
         Ok(size.unsigned_abs())
