@@ -10,6 +10,7 @@ use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde_json::Value;
 use skiff_client::List;
+use skiff_kinds::protobuf::write::{item_length, put_item};
 use skiff_kinds::tree::to_yaml;
 use skiff_proto::object::Json;
 use skiff_proto::{Object, Status};
@@ -43,19 +44,40 @@ async fn render_within(
     let parts: Vec<_> = list.items.chunks(PART_OBJECTS).map(<[_]>::to_vec).collect();
     let permit = u32::try_from(json_bytes).ok().and_then(|n| budget.try_acquire_many(n).ok());
     if let Some(permit) = permit {
-        let converted = convert(view, parts, |part| part).await?;
-        let bytes = converted.iter().map(Json::len).sum();
-        let items = converted.into_iter().inspect(move |_| _ = &permit);
+        let Pieces { items, bytes } = convert_in_advance(view, parts).await?;
+        let items = items.inspect(move |_| _ = &permit);
         return Ok(view.enclosed(&list, Pieces::new(items, bytes)));
     }
     let bytes = match view.format {
         // Its header has the exact length, which costs a conversion of its own.
-        Format::Protobuf => convert(view, parts.clone(), |part| part.len()).await?.iter().sum(),
+        Format::Protobuf => {
+            convert(view, parts.clone(), |view, part| view.part(part).len()).await?.iter().sum()
+        }
         _ => json_bytes,
     };
     let lazy_view = view.clone();
     let items = parts.into_iter().map(move |part| lazy_view.part(&part));
     Ok(view.enclosed(&list, Pieces::new(items, bytes)))
+}
+
+async fn convert_in_advance(view: &View, parts: Vec<Vec<Arc<Object>>>) -> Result<Pieces, Status> {
+    if view.format != Format::Protobuf {
+        let converted = convert(view, parts, View::part).await?;
+        let bytes = converted.iter().map(Json::len).sum();
+        return Ok(Pieces::new(converted.into_iter(), bytes));
+    }
+    // Clients share these messages, so each part is copied only when it is sent.
+    let parts: Vec<Vec<Bytes>> =
+        convert(view, parts, |view, part| part.iter().filter_map(|o| view.message(o)).collect())
+            .await?;
+    let length = |part: &Vec<Bytes>| part.iter().map(|message| item_length(message)).sum::<usize>();
+    let bytes = parts.iter().map(length).sum();
+    let items = parts.into_iter().map(move |part| {
+        let mut out = Vec::with_capacity(length(&part));
+        part.iter().for_each(|message| put_item(&mut out, message));
+        Bytes::from(out).into()
+    });
+    Ok(Pieces::new(items, bytes))
 }
 
 /// Converts one object at a time, as the client reads. The list must not be empty.
@@ -82,11 +104,11 @@ pub fn stream_yaml(view: View, list: List) -> Result<Response<Body>, Status> {
 async fn convert<T: Send + 'static>(
     view: &View,
     parts: Vec<Vec<Arc<Object>>>,
-    keep: fn(Json) -> T,
+    work: fn(&View, &[Arc<Object>]) -> T,
 ) -> Result<Vec<T>, Status> {
     let spawn = |part: Vec<Arc<Object>>| {
         let view = view.clone();
-        skiff_kit::spawn(async move { keep(view.part(&part)) })
+        skiff_kit::spawn(async move { work(&view, &part) })
     };
     let mut results = Vec::new();
     for task in parts.into_iter().map(spawn).collect::<Vec<_>>() {
@@ -109,7 +131,7 @@ mod tests {
 
     fn list() -> List {
         let object = |number| {
-            let metadata = json!({"name": format!("c{number}")});
+            let metadata = json!({"name": format!("c{number}"), "uid": "u".repeat(if number % 100 == 0 { number } else { 1 })});
             let json = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
             Arc::new(Object::from_json(json.to_string().into()).expect("an object"))
         };

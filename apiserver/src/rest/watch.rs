@@ -49,9 +49,11 @@ pub fn answer(events: WatchStream, view: View) -> Response<Body> {
         _ => "application/json",
     };
     let lines = Lines { events, view, first: true };
-    let frames = stream::unfold(Some(lines), |lines| async {
-        let (text, lines) = next(lines?).await?;
-        Some((Ok::<_, Infallible>(Frame::data(Bytes::from(text))), lines))
+    let frames = stream::unfold((Some(lines), 0), |(lines, expected_bytes)| async move {
+        let (text, lines) = next(lines?, expected_bytes).await?;
+        // The next chunk is probably similar, and growing its buffer would copy it several times.
+        let state = (lines, text.len().min(CHUNK_BYTES) * 5 / 4);
+        Some((Ok::<_, Infallible>(Frame::data(Bytes::from(text))), state))
     });
     reply::with_head(StatusCode::OK, kind, Body::new(StreamBody::new(frames)))
 }
@@ -95,9 +97,9 @@ async fn send_each(mut lines: Lines, sender: Sender) -> Result<(), Gone> {
 }
 
 /// The next lines, and what the watch goes on with unless it has ended.
-async fn next(mut lines: Lines) -> Option<(Vec<u8>, Option<Lines>)> {
-    let mut text = Vec::new();
+async fn next(mut lines: Lines, expected_bytes: usize) -> Option<(Vec<u8>, Option<Lines>)> {
     let mut event = lines.events.next().await?;
+    let mut text = Vec::with_capacity(expected_bytes);
     lines.view.now = SystemTime::now();
     loop {
         let failed = event.is_err();

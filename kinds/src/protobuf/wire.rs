@@ -75,10 +75,11 @@ pub fn varint(from: &mut &[u8]) -> Option<u64> {
 
 /// What stands before an object of `length` bytes.
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
-    let mut meta = Vec::new();
+    let mut meta = Vec::with_capacity(api_version.len() + kind.len() + 8);
     put_bytes(&mut meta, 1, api_version.as_bytes());
     put_bytes(&mut meta, 2, kind.as_bytes());
-    let mut head = MAGIC.to_vec();
+    let mut head = Vec::with_capacity(meta.len() + 16);
+    head.extend_from_slice(MAGIC);
     put_bytes(&mut head, 1, &meta);
     put_length(&mut head, 2, length);
     head

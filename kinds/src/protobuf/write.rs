@@ -81,6 +81,11 @@ pub fn put_item(out: &mut Vec<u8>, message: &[u8]) {
     put_bytes(out, 2, message);
 }
 
+/// The number of bytes that [`put_item`] appends: a tag, a varint and the message.
+pub fn item_length(message: &[u8]) -> usize {
+    2 + message.len().max(1).ilog2() as usize / 7 + message.len()
+}
+
 /// What stands before the items of a list, which have so many bytes. `head` is the list without them.
 pub fn list_head(head: &Value, items_bytes: usize) -> Vec<u8> {
     let mut metadata = Vec::new();
