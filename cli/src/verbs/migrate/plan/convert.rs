@@ -4,6 +4,7 @@
 use serde_json::{Value, json};
 use skiff_inspect::fields::{condition, is_terminating, items, name, text};
 use skiff_proto::FieldValidation;
+use skiff_proto::model::networking::INGRESS_CONTROLLER;
 use skiff_proto::storage::{
     FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, PROVISIONED_BY, SELECTED_NODE, VOLUME_PROTECTION,
 };
@@ -58,7 +59,7 @@ pub fn new_controller(id: &Id, class: &Value, options: &Options) -> Option<[&'st
                 && (select::is_bundled(id, class)
                     || annotation(class, "meta.helm.sh/release-name").is_empty());
             (is_traefik || options.ingress_class.contains(&id.name))
-                .then_some(["/spec/controller", "skiff.dev/ingress"])
+                .then_some(["/spec/controller", INGRESS_CONTROLLER])
         }
         "gatewayclasses.gateway.networking.k8s.io" if select::is_bundled(id, class) => {
             Some(["/spec/controllerName", "skiff.dev/gateway"])
@@ -128,7 +129,9 @@ fn warning(id: &Id, object: &Value) -> Option<&'static str> {
         ("networking.k8s.io", "ingresses") if annotations.any(|a| a.0.starts_with("traefik.")) => {
             "skiff does not apply Traefik's annotations, and closes an Ingress that needs a middleware"
         }
-        ("networking.k8s.io", "ingressclasses") => {
+        ("networking.k8s.io", "ingressclasses")
+            if object["spec"]["controller"] != INGRESS_CONTROLLER =>
+        {
             "keeps its controller: add --ingress-class NAME to use skiff's ingress instead"
         }
         ("admissionregistration.k8s.io", plural) if plural.starts_with("mutating") => {

@@ -348,3 +348,14 @@ fn a_subject_that_was_added_to_a_default_binding_is_reported() {
         });
     }
 }
+
+#[test]
+fn only_an_ingress_class_of_another_controller_gets_a_warning() {
+    for (controller, warnings) in [("skiff.dev/ingress", 0), ("k8s.io/ingress-nginx", 1)] {
+        let spec = json!({"spec": {"controller": controller}});
+        let class = object("ingressclasses.networking.k8s.io/nginx", spec);
+        check(vec![class], vec![], Options::default(), |plan| {
+            assert_eq!(plan.steps[0].warnings.len(), warnings, "{controller}");
+        });
+    }
+}
