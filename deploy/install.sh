@@ -267,13 +267,15 @@ service() { # ROLE FLAGS
 }
 
 uninstall() {
-    local data=() flags=() word words
+    local data=() flags=() arguments word words
     [ "${1:-}" != --data ] || data=(--data)
     if installed skiff; then
         apt_get "$([ "${#data[@]}" -gt 0 ] && echo purge || echo remove)" -y -q skiff
         return
     fi
-    read -ra words <<<"$(sed -n 's/^SKIFF_ARGS=[a-z]* *//p' "$conf/service.env" 2>/dev/null)"
+    # As in systemd, a backslash continues a line, and the last assignment counts.
+    arguments=$(sed -n '/^[#;]/d; :join; /\\$/ { N; s/\\\n//; b join; }; s/^ *SKIFF_ARGS=//p' "$conf/service.env" 2>/dev/null | tail -n 1 | tr -d "\"'") || true
+    read -ra words <<<"$arguments"
     # Of the service's flags those that say where things are.
     while [ "${#words[@]}" -gt 0 ]; do
         word=${words[0]}
@@ -287,9 +289,9 @@ uninstall() {
         esac
     done
     systemctl disable --quiet --now skiff.service 2>/dev/null || true
-    if grep -qs '^SKIFF_ARGS=store ' "$conf/service.env"; then
+    if [[ $arguments == "store "* ]]; then
         # A witness has no containers or network setup.
-        [ "${#data[@]}" -eq 0 ] || ! grep -qE -- '--data-dir[ =]/var/lib/skiff-witness( |$)' "$conf/service.env" ||
+        [ "${#data[@]}" -eq 0 ] || ! grep -qE -- '--data-dir[ =]/var/lib/skiff-witness( |$)' <<<"$arguments" ||
             rm -rf /var/lib/skiff-witness
     elif [ -x "$program" ]; then
         "$program" cleanup "${data[@]}" "${flags[@]}" || fail "cleanup failed; fix the errors above and run this command again"

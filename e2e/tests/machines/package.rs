@@ -195,6 +195,7 @@ fn the_package_installs_upgrades_and_purges() {
     assert_eq!(server.sh("pgrep -a 'containerd|skiff' || true"), "");
     apt(server, "install /opt/skiff_1.1_*.deb");
     wait_for(server, "skiff get namespaces", "skiff-demo");
+    server.sh(r"printf 'SKIFF_ARGS=server \\\n  --max-pods 50\n' >>/etc/skiff/service.env");
     apt(server, "purge skiff");
     server.sh("cmp /bin/true /usr/bin/kubectl");
     assert_nothing_is_left(server);
