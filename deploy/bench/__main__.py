@@ -7,14 +7,14 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import backup, compare, console, envtest, local, machines, memory, node, peers, python_clients, routes, why
+from . import backup, compare, console, envtest, local, machines, memory, node, peers, publish, python_clients, routes, why
 from .host import Figures, require
 from .programs import program
 from .report import show
 from .rest import Size
 
 COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store,
-                                            "backup": backup.main, "envtest": envtest.main, "memory": memory.main}
+                                            "backup": backup.main, "envtest": envtest.main, "memory": memory.main, "publish": publish.main}
 # These run on a temporary host.
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,

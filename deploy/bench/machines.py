@@ -89,7 +89,7 @@ def idle(seconds: int = 60, settle: int = 90) -> Figures:
 
 def idle_three(_: str, size: Size) -> Figures:
     list(up())
-    return idle(size(60, 5), size(90, 5))
+    return idle(size(30, 5), size(15, 5))
 
 
 def build_plain_path() -> None:

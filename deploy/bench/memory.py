@@ -80,15 +80,19 @@ def search(side: str) -> Figures:
     yield from unlimited.items()
     index = bisect.bisect_left(LIMITS_MIB, True, key=suffices)
     require(index < len(LIMITS_MIB), f"{side} failed with every limit")
-    yield "Smallest memory limit that at most doubles that time, MiB", LIMITS_MIB[index]
+    yield "Smallest memory limit for a node with the demo, MiB", LIMITS_MIB[index]
 
 
 def main(rounds: str = "5") -> None:
     require(int(rounds) > 0, "memory: ROUNDS must be at least 1")
+    print(*map(report.line, measure(int(rounds))), sep="\n")
+
+
+def measure(rounds: int) -> list[report.Result]:
     for name in "skiff", "kube-apiserver", "etcd", "ctr", *RUNTIME:
         program(name)
     results: dict[str, report.Result] = {}
-    for side in ("skiff", "upstream") * int(rounds):
+    for side in ("skiff", "upstream") * rounds:
         for label, value in search(side):
             results.setdefault(label, report.Result(label)).samples.setdefault(side, []).append(value)
-    print(*map(report.line, results.values()), sep="\n")
+    return list(results.values())

@@ -60,7 +60,7 @@ def burst(side: str, size: Size) -> Figures:
 def pod_start(side: str, size: Size) -> Figures:
     start_compared_node(side)
     api, events, times = Api(), Api(timeout=120).watch(PODS), []
-    for number in range(1 + size(10, 2)):
+    for number in range(1 + size(5, 2)):
         # Upstream's kubelet polls its containers once a second. A fixed pause would always hit the same part of that second.
         time.sleep(1 + random.random())
         begin, name = time.monotonic(), f"pod-{number}"

@@ -18,10 +18,10 @@ from pathlib import Path
 
 from ..demo import registry
 from .api import TLS, URL, serves
-from .cluster import DEFAULT_ACCOUNT, pod, skiff, start_containerd, start_kube_apiserver, start_server
+from .cluster import DEFAULT_ACCOUNT, pod, skiff, start_kube_apiserver, start_node, start_server
 from .host import ROOT, Figures, millis, require, run, start, started, stop, succeeds, wait_for
 from .programs import build, program
-from .report import show
+from .report import Result, line, measure
 
 
 def kubectl(load: str = "", argument: str = "") -> Figures:
@@ -62,13 +62,16 @@ def layer(files: Iterator[Path], compressed_bytes: float) -> bytes:
 
 
 def pull_once(side: str, directory: Path, label: str) -> Figures:
-    socket, image, here = start_containerd(), "127.0.0.1:5000/bench:1", Path.cwd()
+    """Both sides pull into the containerd of a new node."""
+    start_node(images=False)
+    image, here = "127.0.0.1:5000/bench:1", Path.cwd()
+    socket = here / "run/containerd/containerd.sock"
     start("registry", program("docker-registry"), "serve", directory / "config.yml", env={"REGISTRY_HTTP_ADDR": "127.0.0.1:5000"})
     wait_for("the registry", lambda: succeeds("curl", "-f", "http://127.0.0.1:5000/v2/"))
     os.sync()
     begin = time.monotonic()
     if side == "ctr":
-        run(program("ctr"), "images", "pull", "--plain-http", image)
+        run(program("ctr"), f"--address={socket}", "images", "pull", "--plain-http", image)
     else:
         skiff("image", "pull", image, f"--containerd-address={socket}", f"--data-dir={here}/data", f"--run-dir={here}/run",
               f"--private-registry={here}/registries.yaml")
@@ -76,17 +79,21 @@ def pull_once(side: str, directory: Path, label: str) -> Figures:
 
 
 def pull(megabytes: str = "200") -> None:
+    print(*map(line, measure_pull(int(megabytes), 5) or sys.exit(1)))
+
+
+def measure_pull(megabytes: int, rounds: int) -> list[Result] | None:
     """The image has five layers of this host's /usr."""
     for name in "skiff", "ctr", "containerd", "docker-registry":
         program(name)
     paths = (path for top in ("bin", "sbin", "lib", "share") for path in sorted(Path("/usr", top).rglob("*")))
     files = itertools.cycle(path for path in paths if not path.is_symlink() and path.is_file() and path.stat().st_size <= 8 << 20)
     print("building the image")
-    layers = [layer(files, share * int(megabytes) * 1e6) for share in (0.15, 0.35, 0.25, 0.2, 0.05)]
+    layers = [layer(files, share * megabytes * 1e6) for share in (0.15, 0.35, 0.25, 0.2, 0.05)]
     label = f"Pulling and unpacking {sum(map(len, layers)) / 1e6:.0f} MB in five layers, s"
     with tempfile.TemporaryDirectory(prefix="skiff-bench-") as directory:
         registry.store(Path(directory), "bench", "1", layers)
-        show("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", "ctr")}, 5)
+        return measure("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", "ctr")}, rounds)
 
 
 def install(package: str = "") -> Figures:

@@ -51,10 +51,10 @@ def readiness() -> set[tuple[str, str]]:
             for condition in node["status"]["conditions"] if (condition["type"], condition["status"]) == ("Ready", "True")}
 
 
-def deployments(side: str, size: Size) -> Figures:
-    nodes, pods = size(1000, 20), size(10_000, 200)
+def deployments(side: str, size: Size, nodes: int = 1000) -> Figures:
+    nodes, pods = size(nodes, 20), size(10 * nodes, 200)
     pids = prepare(side, nodes, pods)
-    time.sleep(size(10, 1))
+    time.sleep(max(2, nodes / 100))
     cpu = cpu_seconds(*pids)
     yield f"Deployments of {pods:,} pods Ready on {nodes:,} nodes, s", deploy(pods)
     yield "Control plane CPU per pod, ms", (cpu_seconds(*pids) - cpu) * 1000 / pods
@@ -81,6 +81,7 @@ def fill(side: str, size: Size, pods: int, services: bool) -> Figures:
     # The watch history and the store's history expire within that time.
     time.sleep(size(120, 1))
     yield f"Memory with {pods:,} pods, two minutes later, MiB", sum(map(mebibytes, pids))
+    yield "Anonymous memory at that time, MiB", sum(mebibytes(pid, "RssAnon") for pid in pids)
     yield f"Peak memory with {pods:,} pods, MiB", sum(mebibytes(pid, "VmHWM") for pid in pids)
 
 
@@ -104,18 +105,20 @@ def limit(side: str, size: Size) -> Figures:
     yield "Peak memory of skiff after the restart, MiB", mebibytes(started["skiff"].pid, "VmHWM")
 
 
-def overload(side: str, size: Size) -> Figures:
+def overload(side: str, size: Size, loads: tuple[str, ...] = ("lists", "creates"), seconds: int = GRACE_SECONDS) -> Figures:
     """The creates are dry runs, so that stored pods do not hide how much memory the waiting requests take."""
-    nodes, seconds, clients = size(100, 10), size(GRACE_SECONDS, 8), 16
+    nodes, seconds, clients = size(100, 10), size(seconds, 8), 16
     pid = prepare(side, nodes, 0)[0]
     token, ready = Api().token(), readiness()
     load(token, PODS, POD, 1000, *CLIENTS)
     # The simulated nodes have an administrator's credentials, which flow control exempts. This node does not.
     issue("node", "/O=system:nodes/CN=system:node:probe")
     Api("node").create(manifest("coordination.k8s.io/v1", "Lease", "probe", spec={"holderIdentity": "probe"}), "kube-node-lease")
-    time.sleep(size(10, 1))
-    for name, path, body in ("lists", PODS, None), ("creates", f"{PODS}?dryRun=All", POD):
-        responses = finish_load(start_load(token, path, body, f"--duration={size(10, 4)}", *CLIENTS))
+    wait_for("the pods", lambda: not Api().get(f"{PODS}?fieldSelector=status.phase%3DPending&limit=1")["items"])
+    time.sleep(2)
+    for name in loads:
+        path, body = (PODS, None) if name == "lists" else (f"{PODS}?dryRun=All", POD)
+        responses = finish_load(start_load(token, path, body, "--duration=5", *CLIENTS))
         capacity = len(responses.millis) / responses.seconds
         yield f"Memory before too many {name}, MiB", mebibytes(pid)
         Path(f"/proc/{pid}/clear_refs").write_text("5")
