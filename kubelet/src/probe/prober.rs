@@ -199,7 +199,8 @@ impl Task {
     async fn run(self) {
         let mut machine = Machine::new(self.kind, &self.probe);
         let now = SystemTime::now();
-        let first = machine.first_ask(self.started_at, now, jitter(&self.id));
+        let jitter = jitter(&lock(&self.results), self.kind, &self.id);
+        let first = machine.first_ask(self.started_at, now, jitter);
         tokio::time::sleep(first.duration_since(now).unwrap_or_default()).await;
         let mut ticks = tokio::time::interval(machine.period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -260,7 +261,28 @@ impl Task {
 }
 
 /// Between 0 and 1, the same for the same container.
-fn jitter(id: &str) -> f64 {
+/// Zero if the pod is waiting for this probe, as after a slow startup probe or postStart hook.
+fn jitter(results: &Results, kind: Kind, id: &str) -> f64 {
+    if kind != Kind::Liveness && results.get(kind, id).is_none() {
+        return 0.0;
+    }
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(id);
     (hash % 1024) as f64 / 1024.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_that_the_pod_is_waiting_for_is_not_delayed() {
+        let mut results = Results::default();
+        assert_eq!(jitter(&results, Kind::Startup, "web"), 0.0);
+        results.set(Kind::Startup, "web", true);
+        assert_eq!(jitter(&results, Kind::Readiness, "web"), 0.0);
+        assert!(jitter(&results, Kind::Liveness, "web") > 0.0);
+        // A restarted kubelet inherits this result.
+        results.set(Kind::Readiness, "web", true);
+        assert!(jitter(&results, Kind::Readiness, "web") > 0.0);
+    }
 }
