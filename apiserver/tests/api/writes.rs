@@ -371,3 +371,21 @@ async fn metadata_that_the_cluster_goes_by_is_not_forged_through_the_status() {
         server.merge(&status, json!({"metadata": {"labels": {name: "kube-system"}}})).await;
     assert_eq!(value(&forged.unwrap())["metadata"]["labels"][name], "default");
 }
+
+#[tokio::test]
+async fn a_job_gets_a_new_start_time_only_when_it_resumes() {
+    let (server, jobs) = (Server::start().await, skiff_proto::resource::JOBS);
+    let pod = json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "a"}]});
+    let job = json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "a"},
+        "spec": {"template": {"spec": pod}}});
+    server.create(&jobs, "default", job).await.unwrap();
+    let target = one(&jobs, "a").subresource("status");
+    for (day, suspended, is_valid) in
+        [(1, "True", true), (2, "True", false), (3, "False", true), (4, "False", false)]
+    {
+        let status = json!({"startTime": format!("2024-05-0{day}T00:00:00Z"),
+            "conditions": [{"type": "Suspended", "status": suspended}]});
+        let result = server.merge(&target, json!({"status": status})).await;
+        assert_eq!(result.is_ok(), is_valid, "day {day}: {result:?}");
+    }
+}

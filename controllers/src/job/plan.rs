@@ -200,6 +200,7 @@ fn tell_suspension(spec: &JobSpec, status: &mut JobStatus, now: SystemTime) {
         conditions::find(&status.conditions, "Suspended").is_some_and(|c| c.status == "True");
     if spec.suspend {
         tell(status, "Suspended", "True", ("JobSuspended", "Job suspended"), now);
+        status.start_time = None;
     } else if told {
         tell(status, "Suspended", "False", ("JobResumed", "Job resumed"), now);
         status.start_time = Some(Timestamp::seconds(now));

@@ -206,6 +206,7 @@ fn suspension_removes_pods_without_counting_them() {
     let (actions, report) = parts(look(&job(json!({"suspend": true}), json!({})), &pods, true));
     assert_eq!(actions, [Action::Discard(vec![key("a")])]);
     assert_eq!((conditions(&report), report.failed), (vec![("Suspended", "JobSuspended")], 0));
+    assert_eq!(report.start_time, None);
     let before = serde_json::to_value(&report).expect("a status");
     let (actions, report) = parts(look(&job(json!({}), before), &[], true));
     assert_eq!(actions, [Action::Create(vec![NewPod::default(); 2])]);

@@ -233,7 +233,9 @@ fn times(errors: &mut Errors, path: &Path<'_>, spec: &Value, new: &Value, old: &
         errors.invalid(&completion_path, completion, "field is immutable");
     }
     let before = text(old, "startTime");
-    if !before.is_empty() && before != start && !flag(spec, "suspend") {
+    let is_resumed = |c: &Value| c["type"] == "Suspended" && c["status"] == "False";
+    let is_resuming = is_true(old, "Suspended") && list(new, "conditions").iter().any(is_resumed);
+    if !before.is_empty() && before != start && !flag(spec, "suspend") && !is_resuming {
         let why = "field is immutable for unsuspended job once set";
         errors.invalid(&path.field("startTime"), start, why);
     }
