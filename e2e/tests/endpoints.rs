@@ -93,3 +93,13 @@ subsets: [{{addresses: [{{ip: {address}}}], ports: [{{port: {PORT}}}]}}]
         other => Err(format!("{other:?}")),
     });
 }
+
+#[test]
+fn half_closed_connections_stay_tracked_for_an_hour() {
+    let cluster = Cluster::start("closewait");
+    let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait";
+    eventually("the proxy sets the timeout", SOON, || {
+        let value = cluster.host.run("cat", &[setting]);
+        if value.stdout == b"3600\n" { Ok(()) } else { Err(format!("{value:?}")) }
+    });
+}

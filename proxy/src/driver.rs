@@ -125,6 +125,7 @@ pub fn run(
                 && done.is_ok()
                 && let Some(ready) = ready.take()
             {
+                host::keep_half_closed_connections();
                 ready();
                 // All objects were listed, and all rules written.
                 memory::give_back();

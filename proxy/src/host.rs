@@ -49,6 +49,12 @@ pub fn prepare_ipvs() {
     }
 }
 
+/// As kube-proxy does. With the kernel's 60 seconds, a half-closed connection loses its address
+/// translation while it waits for a slow response. The setting may not exist before the first rules.
+pub fn keep_half_closed_connections() {
+    set("net/netfilter/nf_conntrack_tcp_timeout_close_wait", "3600");
+}
+
 /// Takes back what is unsafe without our rules. Forwarding stays: others may rely on it by now.
 pub fn restore() {
     set(ROUTE_LOCALNET, "0");
