@@ -8,6 +8,7 @@ import sys
 import time
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 from . import host, report
 from .cluster import skiff, start_containerd, start_control_plane, start_kubelet, start_node
@@ -18,6 +19,8 @@ LIMITS_MIB = [power * quarters // 4 for power in (32, 64, 128, 256, 512, 1024) f
 RUNTIME = ("containerd", "containerd-shim-runc-v2", "runc")
 KUBERNETES = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 SECONDS = "Start, demo and rollout without a limit, s"
+ANONYMOUS = "Anonymous memory after the rollout, MiB"
+UNLIMITED_MIB = 1 << 20
 
 
 def copy_programs(side: str) -> None:
@@ -63,24 +66,33 @@ def attempt(side: str, limit_mib: int, timeout_seconds: float) -> Figures:
         skiff("--namespace=demo", "rollout", verb, f"deployment/{name}")
     signal.alarm(0)
     yield SECONDS, time.monotonic() - begin
+    if limit_mib < UNLIMITED_MIB:
+        return
     # The old pods stop meanwhile.
     time.sleep(5)
     pids = (host.cgroup / "cgroup.procs").read_text().split()
-    yield "Anonymous memory after the rollout, MiB", sum(mebibytes(pid, "RssAnon") for pid in pids)
+    yield ANONYMOUS, sum(mebibytes(pid, "RssAnon") for pid in pids)
 
 
 def search(side: str) -> Figures:
-    def suffices(limit_mib: int) -> bool:
+    """Each step takes the median of three attempts, because one missed readiness probe can double a fast node's time."""
+    def finishes(limit_mib: int) -> bool:
         print(f"{side} with {limit_mib} MiB", file=sys.stderr)
         return isolated(partial(attempt, side, limit_mib, 2 * unlimited[SECONDS]), show_logs=False) is not None
 
+    def suffices(limit_mib: int) -> bool:
+        first, second = finishes(limit_mib), finishes(limit_mib)
+        return first if first == second else finishes(limit_mib)
+
     print(f"{side} without a limit", file=sys.stderr)
-    unlimited = dict(isolated(partial(attempt, side, 1 << 20, 600)) or [])
-    require(unlimited, f"{side} failed without a limit")
+    runs = [dict(isolated(partial(attempt, side, UNLIMITED_MIB, 600)) or []) for _ in range(3)]
+    require(all(runs), f"{side} failed without a limit")
+    unlimited = {label: median(run[label] for run in runs) for label in runs[0]}
     yield from unlimited.items()
-    index = bisect.bisect_left(LIMITS_MIB, True, key=suffices)
-    require(index < len(LIMITS_MIB), f"{side} failed with every limit")
-    yield "Smallest memory limit for a node with the demo, MiB", LIMITS_MIB[index]
+    limits = [limit for limit in LIMITS_MIB if limit > unlimited[ANONYMOUS]]
+    index = bisect.bisect_left(limits, True, key=suffices)
+    require(index < len(limits), f"{side} failed with every limit")
+    yield "Smallest memory limit for a node with the demo, MiB", limits[index]
 
 
 def main(rounds: str = "5") -> None:
