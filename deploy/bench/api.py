@@ -59,9 +59,18 @@ class Api:
             token = page["metadata"].get("continue", "")
 
     def watch(self, path: str) -> Iterator[Object]:
-        """Opens the watch at once, and takes up the connection."""
+        """Opens the watch at once, and takes up the connection. A watch that the server ends is resumed."""
+        def events(version: str, response: http.client.HTTPResponse) -> Iterator[Object]:
+            while True:
+                for event in map(json.loads, response):
+                    require(event.get("type", "ERROR") != "ERROR", f"watching {path}: {event}")
+                    version = event["object"]["metadata"]["resourceVersion"]
+                    yield event["object"]
+                self.connection.close()
+                response = self.send("GET", f"{path}?watch=1&resourceVersion={version}")
+
         version = self.get(f"{path}?limit=1")["metadata"]["resourceVersion"]
-        return (json.loads(event)["object"] for event in self.send("GET", f"{path}?watch=1&resourceVersion={version}"))
+        return events(version, self.send("GET", f"{path}?watch=1&resourceVersion={version}"))
 
     def token(self) -> str:
         """Of a new service account that RBAC allows to use pods in all namespaces."""
