@@ -75,19 +75,18 @@ def attempt(side: str, limit_mib: int, timeout_seconds: float) -> Figures:
 
 
 def search(side: str) -> Figures:
-    """Each step takes the median of three attempts, because one missed readiness probe can double a fast node's time."""
+    """It compares the fastest attempts, because one missed readiness probe can double a fast node's time."""
     def finishes(limit_mib: int) -> bool:
         print(f"{side} with {limit_mib} MiB", file=sys.stderr)
         return isolated(partial(attempt, side, limit_mib, 2 * unlimited[SECONDS]), show_logs=False) is not None
 
     def suffices(limit_mib: int) -> bool:
-        first, second = finishes(limit_mib), finishes(limit_mib)
-        return first if first == second else finishes(limit_mib)
+        return any(finishes(limit_mib) for _ in range(3))
 
     print(f"{side} without a limit", file=sys.stderr)
-    runs = [dict(isolated(partial(attempt, side, UNLIMITED_MIB, 600)) or []) for _ in range(3)]
+    runs = [dict(isolated(partial(attempt, side, UNLIMITED_MIB, 600)) or []) for _ in range(5)]
     require(all(runs), f"{side} failed without a limit")
-    unlimited = {label: median(run[label] for run in runs) for label in runs[0]}
+    unlimited = {SECONDS: min(run[SECONDS] for run in runs), ANONYMOUS: median(run[ANONYMOUS] for run in runs)}
     yield from unlimited.items()
     limits = [limit for limit in LIMITS_MIB if limit > unlimited[ANONYMOUS]]
     index = bisect.bisect_left(limits, True, key=suffices)
