@@ -253,6 +253,8 @@ pub struct ExecIo {
     /// Width and height of the terminal.
     pub resize: Option<mpsc::Receiver<(u16, u16)>>,
     pub tty: bool,
+    /// For exec: how long the command may run once the runtime has started it.
+    pub timeout: Option<Duration>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -264,6 +266,8 @@ pub enum RuntimeError {
     /// The registry has no such image, or refuses to give it.
     #[error("pull image {reference}: {why}")]
     Pull { reference: String, why: String },
+    #[error("the command timed out")]
+    TimedOut,
     #[error("{operation}: {why}")]
     Failed { operation: String, why: String },
     #[error("containerd at {address} is not responding: {why}")]

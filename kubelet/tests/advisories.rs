@@ -91,7 +91,14 @@ async fn an_exec_ends_although_a_child_holds_its_output_open() {
     // The shim's timeout, which ends that exec, must not truncate the output for a slow client.
     let (stdout, mut chunks) = tokio::sync::mpsc::channel(1);
     stdout.try_send("".into()).expect("fills the channel");
-    let io = ExecIo { stdin: None, stderr: stdout.clone(), stdout, resize: None, tty: false };
+    let io = ExecIo {
+        stdin: None,
+        stderr: stdout.clone(),
+        stdout,
+        resize: None,
+        tty: false,
+        timeout: None,
+    };
     let slow = ["sh", "-c", "echo; sleep 0.1; head -c 119999 /dev/zero"].map(str::to_owned);
     let read_late = async {
         let output = host.exec(&id, &["sh", "-c", "sleep 1000 & sleep 0.5; echo done"], None).await;

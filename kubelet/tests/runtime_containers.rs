@@ -4,7 +4,9 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use skiff_kubelet::ports::{ExecIo, Mount, Phase, Runtime};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use skiff_kubelet::ports::{ExecIo, Mount, Phase, Runtime, RuntimeError};
 use skiff_kubelet::runtime::Pause;
 use skiff_kubelet::runtime::handlers::Handler;
 use tokio::sync::mpsc;
@@ -106,7 +108,7 @@ fn io(tty: bool) -> (ExecIo, mpsc::Receiver<bytes::Bytes>, mpsc::Sender<(u16, u1
     let (stdout, out) = mpsc::channel(16);
     let (stderr, _) = mpsc::channel(16);
     let (sizes, resize) = mpsc::channel(1);
-    (ExecIo { stdin: None, stdout, stderr, resize: Some(resize), tty }, out, sizes)
+    (ExecIo { stdin: None, stdout, stderr, resize: Some(resize), tty, timeout: None }, out, sizes)
 }
 
 async fn a_terminal(host: &Host, id: &str) {
@@ -484,4 +486,26 @@ containerEdits:
         let error = host.runtime.create_container(&sandbox, &config).await.expect_err(expected);
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exec_timeout_counts_from_the_start_of_the_command() {
+    let host = Host::start().await;
+    let (_, id) = host.run("web", &["sleep", "600"]).await;
+    let timeout = Duration::from_secs(3);
+    let run = async |seconds: &str| {
+        let io = ExecIo { timeout: Some(timeout), ..io(false).0 };
+        host.runtime.exec(&id, &["sleep", seconds].map(String::from), io).await
+    };
+    let processes = support::processes_of(&host.dir);
+    let shim = processes.iter().find(|(_, command)| command.contains("containerd-shim"));
+    let shim = Pid::from_raw(shim.expect("a shim").0);
+    kill(shim, Signal::SIGSTOP).expect("paused");
+    let resume = async {
+        tokio::time::sleep(timeout + Duration::from_secs(1)).await;
+        kill(shim, Signal::SIGCONT).expect("resumed");
+    };
+    let (quick, slow, ()) = tokio::join!(run("0"), run("60"), resume);
+    assert!(matches!(quick, Ok(0)), "{quick:?}");
+    assert!(matches!(slow, Err(RuntimeError::TimedOut)), "{slow:?}");
 }

@@ -245,7 +245,8 @@ async fn run_hook(
     hook: Option<&Hook>,
 ) -> Result<(), HoldError> {
     let Some(Hook { command, timeout }) = hook else { return Ok(()) };
-    match tokio::time::timeout(*timeout, ask::exec(runtime, &record.container_id, command)).await {
+    let run = ask::exec(runtime, &record.container_id, command, None);
+    match tokio::time::timeout(*timeout, run).await {
         Ok(Ok((0, _))) => Ok(()),
         Ok(Ok((status, output))) => Err(HoldError::HookFailed(name, status, output)),
         Ok(Err(error)) => Err(HoldError::HookExec(name, error)),

@@ -44,6 +44,9 @@ const GRPC_HEADERS_MAX_BYTES: u32 = 16 << 10;
 const USER_AGENT: &str = "kube-probe/1.36";
 /// A probe that cannot be run is tried this often before the period counts as unknown.
 const MAX_ATTEMPTS: usize = 3;
+/// Extra time for a busy runtime to start an exec probe. It is below the runtime's own limit, whose
+/// error would not count as a failure.
+const EXEC_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn ask(
     runtime: &dyn Runtime,
@@ -173,14 +176,15 @@ async fn exec_probe(
     let Some(command) = expand_command(container, command) else {
         return Answer::Unknown(format!("the command is longer than {MAX_BYTES} bytes"));
     };
-    match tokio::time::timeout(timeout, exec(runtime, id, &command)).await {
+    let run = exec(runtime, id, &command, Some(timeout));
+    match tokio::time::timeout(timeout + EXEC_START_TIMEOUT, run).await {
         Ok(Ok((0, _))) => Answer::Success,
         Ok(Ok((_, output))) => Answer::Failure(output),
-        Ok(Err(why)) => Answer::Unknown(why.to_string()),
-        Err(_) => {
+        Ok(Err(RuntimeError::TimedOut)) | Err(_) => {
             let (command, seconds) = (command.join(" "), timeout.as_secs());
             Answer::Failure(format!("command timed out: {command:?} timed out after {seconds}s"))
         }
+        Ok(Err(why)) => Answer::Unknown(why.to_string()),
     }
 }
 
@@ -203,10 +207,11 @@ pub async fn exec(
     runtime: &dyn Runtime,
     id: &str,
     command: &[String],
+    timeout: Option<Duration>,
 ) -> Result<(i32, String), RuntimeError> {
     let (stdout, mut output) = mpsc::channel(OUTPUT_CHUNKS);
     let stderr = stdout.clone();
-    let io = ExecIo { stdin: None, stdout, stderr, resize: None, tty: false };
+    let io = ExecIo { stdin: None, stdout, stderr, resize: None, tty: false, timeout };
     let read = async {
         let mut all = Vec::new();
         while let Some(chunk) = output.recv().await {

@@ -10,6 +10,9 @@ use super::Kind;
 const DEFAULT_PERIOD_SECS: u64 = 10;
 const DEFAULT_TIMEOUT_SECS: u64 = 1;
 const DEFAULT_FAILURES: u32 = 3;
+/// Kubernetes repeats a readiness probe about this often, on the pod syncs that follow a start.
+const EARLY_RETRIES: u32 = 2;
+const EARLY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
@@ -23,6 +26,7 @@ pub struct Machine {
     last: Option<bool>,
     run: u32,
     over: bool,
+    has_succeeded: bool,
 }
 
 impl Machine {
@@ -40,6 +44,7 @@ impl Machine {
             last: None,
             run: 0,
             over: false,
+            has_succeeded: false,
         }
     }
 
@@ -55,6 +60,7 @@ impl Machine {
     /// reached.
     pub fn answer(&mut self, success: Option<bool>) -> Option<bool> {
         let success = success?;
+        self.has_succeeded |= success;
         if self.last == Some(success) {
             self.run += 1;
         } else {
@@ -71,6 +77,13 @@ impl Machine {
             Kind::Readiness => false,
         };
         Some(success)
+    }
+
+    /// The delay that replaces the period after a failure. The first readiness probe often runs
+    /// before the program listens. `ready` may come from before a restart of the kubelet.
+    pub fn early_retry(&self, ready: bool) -> Option<Duration> {
+        let starting = self.kind == Kind::Readiness && !ready && !self.has_succeeded;
+        (starting && self.run <= EARLY_RETRIES).then_some(EARLY_RETRY_DELAY)
     }
 
     /// Nothing more is asked of this container.
@@ -116,6 +129,22 @@ mod tests {
         assert_eq!(probe.answer(Some(true)), Some(true));
         assert_eq!(probe.answer(Some(false)), Some(false));
         assert!(!probe.is_over());
+    }
+
+    #[test]
+    fn only_the_first_failures_of_an_unready_container_are_retried_early() {
+        let retries = |kind, ready, first| {
+            let mut probe = machine(kind, serde_json::json!({}));
+            [first, false, false].map(|success| {
+                probe.answer(Some(success));
+                probe.early_retry(ready).is_some()
+            })
+        };
+        assert_eq!(retries(Kind::Readiness, false, false), [true, true, false]);
+        assert_eq!(retries(Kind::Readiness, false, true), [false; 3]);
+        assert_eq!(retries(Kind::Readiness, true, false), [false; 3]);
+        assert_eq!(retries(Kind::Liveness, false, false), [false; 3]);
+        assert_eq!(retries(Kind::Startup, false, false), [false; 3]);
     }
 
     #[test]

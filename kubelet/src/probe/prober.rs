@@ -233,6 +233,12 @@ impl Task {
             {
                 self.wake.notify_one();
             }
+            if answer.success() == Some(false)
+                && let Some(delay) =
+                    machine.early_retry(lock(&self.results).ready(&self.container, &self.id))
+            {
+                ticks.reset_after(delay);
+            }
         }
     }
 

@@ -62,7 +62,8 @@ impl Inner {
         let (inner, id) = (self.clone(), id.to_owned());
         let ended = CancellationToken::new();
         let command = Command { inner, id, exec_id, dir, starting: None, ended, over: false };
-        command.run(process, pipes, io).await.map_err(|status| failed(&status))
+        let code = command.run(process, pipes, io).await.map_err(|status| failed(&status))?;
+        code.ok_or(RuntimeError::TimedOut)
     }
 }
 
@@ -109,12 +110,13 @@ struct Command {
 }
 
 impl Command {
+    /// Returns the exit code, or `None` after the timeout.
     async fn run(
         mut self,
         process: serde_json::Value,
         pipes: Pipes,
         io: ExecIo,
-    ) -> Result<i32, Status> {
+    ) -> Result<Option<i32>, Status> {
         let connection = self.inner.connection.clone();
         let path = |used: bool, name: &str| match used {
             true => self.dir.join(name).display().to_string(),
@@ -158,7 +160,9 @@ impl Command {
             api::WaitRequest { container_id: self.id.clone(), exec_id: self.exec_id.clone() };
         let tasks = connection.tasks();
         let exit = tokio::select! {
+            biased;
             exit = tasks.wait(connection.request(request)) => exit,
+            () = tokio::time::sleep(io.timeout.unwrap_or(Duration::MAX)) => return Ok(None),
             () = abandoned_over_limit(&io.stdout, &ABANDONED) => {
                 if let Some(close) = close {
                     let closing = tasks.close_io(connection.request(close));
@@ -187,7 +191,7 @@ impl Command {
         for copy in [Some(stdout), stderr].into_iter().flatten() {
             let _ = copy.await;
         }
-        Ok(i32::try_from(answer.exit_status).unwrap_or(255))
+        Ok(Some(i32::try_from(answer.exit_status).unwrap_or(255)))
     }
 
     fn close_request(&self) -> api::CloseIoRequest {

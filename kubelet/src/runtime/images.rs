@@ -370,6 +370,7 @@ fn digest_of(record: &api::Image) -> &str {
 /// An error that several waiters get.
 fn copy(error: &RuntimeError) -> RuntimeError {
     match error {
+        RuntimeError::TimedOut => RuntimeError::TimedOut,
         RuntimeError::NotFound { kind, id } => RuntimeError::NotFound { kind, id: id.clone() },
         RuntimeError::InvalidImageName { reference, why } => {
             RuntimeError::InvalidImageName { reference: reference.clone(), why: why.clone() }

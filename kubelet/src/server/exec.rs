@@ -144,6 +144,7 @@ impl Service {
             stderr,
             resize: start.tty.then_some(resizes),
             tty: start.tty,
+            timeout: None,
         };
         let reading = skiff_kit::spawn(read_input(input, stdin, resize));
         let (runtime, object) = (self.runtime.clone(), object(&start));

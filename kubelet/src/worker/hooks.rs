@@ -65,7 +65,7 @@ impl Hooks<'_> {
 
     async fn run_hook(&self, hook: &LifecycleHandler) -> Result<(), HookError> {
         if let Some(exec) = &hook.exec {
-            match ask::exec(self.runtime, self.id, &exec.command).await? {
+            match ask::exec(self.runtime, self.id, &exec.command, None).await? {
                 (0, _) => Ok(()),
                 (code, output) => {
                     Err(HookError::Exited { command: exec.command.join(" "), code, output })

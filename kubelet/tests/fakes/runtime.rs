@@ -24,6 +24,7 @@ struct State {
     next: u32,
     /// Images that a registry does not have.
     exec_code: i32,
+    exec_failed: bool,
     exec_output: String,
     /// Calls that panic, and for which pod, container or image.
     panics: Vec<(&'static str, String)>,
@@ -376,6 +377,14 @@ impl Runtime for FakeRuntime {
 
     async fn exec(&self, _: &str, command: &[String], io: ExecIo) -> Result<i32, RuntimeError> {
         self.drill("exec", &command.join(" "));
+        match (command.join(" ").as_str(), io.timeout) {
+            ("slow-start", _) => tokio::time::sleep(Duration::from_secs(2)).await,
+            ("endless", Some(_)) => return Err(RuntimeError::TimedOut),
+            ("fail-once", _) if !std::mem::replace(&mut self.lock().exec_failed, true) => {
+                return Ok(1);
+            }
+            _ => {}
+        }
         let (code, output) = {
             let state = self.lock();
             (state.exec_code, state.exec_output.clone())

@@ -235,3 +235,30 @@ async fn a_resize_during_a_hook_is_not_reported_as_observed() {
     eventually(|| status("web")["containerStatuses"][0]["ready"] == false).await;
     assert_eq!(status("web")["observedGeneration"], 1);
 }
+
+fn bind_with_hourly_probe(node: &Node, command: &str) {
+    let mut spec = one(json!(["run"]));
+    spec["containers"][0]["readinessProbe"] =
+        json!({"exec": {"command": [command]}, "periodSeconds": 3600});
+    node.bind(command, spec);
+}
+
+#[tokio::test]
+async fn an_exec_probe_times_out_for_a_slow_command_but_not_for_a_slow_runtime() {
+    let node = Node::start().await;
+    bind_with_hourly_probe(&node, "endless");
+    bind_with_hourly_probe(&node, "slow-start");
+    node.until_event(
+        "Unhealthy Readiness probe failed: command timed out: \"endless\" timed out after 1s",
+    )
+    .await;
+    node.until_ready("slow-start").await;
+}
+
+#[tokio::test]
+async fn a_first_readiness_probe_that_fails_does_not_cost_a_period() {
+    let node = Node::start().await;
+    bind_with_hourly_probe(&node, "fail-once");
+    node.until_event("Unhealthy Readiness probe failed").await;
+    node.until_ready("fail-once").await;
+}

@@ -171,7 +171,7 @@ impl Host {
             sender.try_send(text.to_owned().into()).expect("room");
             receiver
         });
-        let io = ExecIo { stdin, stdout, stderr, resize: None, tty: false };
+        let io = ExecIo { stdin, stdout, stderr, resize: None, tty: false, timeout: None };
         let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
         let gather = async {
             let mut text = Vec::new();
