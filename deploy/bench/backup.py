@@ -10,8 +10,9 @@ from functools import partial
 from pathlib import Path
 
 from .api import manifest
-from .cluster import pod, skiff, start_node
+from .cluster import skiff, start_node
 from .host import Figures, mebibytes, require, run
+from .node import pod_with_claims
 from .programs import program
 from .report import Result, Target, line, measure
 
@@ -49,7 +50,7 @@ def timed(*command: object) -> tuple[float, float]:
 def rounds(megabytes: int) -> Figures:
     server = start_node()
     claim = manifest("v1", "PersistentVolumeClaim", "data", spec={"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}})
-    skiff("apply", "-f", "-", objects=[claim, pod("user", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])])
+    skiff("apply", "-f", "-", objects=[claim, pod_with_claims("user", ["data"])])
     skiff("wait", "pod/user", "--for=condition=Ready", "--timeout=120s")
     volume = next(Path("data/volumes").iterdir())
     fill(volume, megabytes)

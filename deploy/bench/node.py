@@ -3,7 +3,6 @@
 import contextlib
 import os
 import random
-import re
 import socket
 import struct
 import threading
@@ -242,8 +241,8 @@ def volumes() -> Figures:
         return {row for row in Path("/proc/self/mountinfo").read_text().splitlines() if f" {Path.cwd()}/" in row}
 
     def recovered() -> int:
-        rows = [row for row in Path("skiff.log").read_text().splitlines() if "volumes are up to date" in row]
-        return len({name for row in rows for name in re.findall(r"row-\d+", row)})
+        """The number of pods whose volume has the key that was added to the Secret after the restart."""
+        return sum(Path(row.split()[4], "added").exists() for row in before)
 
     # REST is in seconds, and by default longer than the 75 for which the server keeps its history.
     claims, count, rest = (int(os.environ.get(name) or default) for name, default in {"CLAIMS": 1000, "PODS": 200, "REST": 120}.items())
@@ -255,8 +254,9 @@ def volumes() -> Figures:
     others = [{"name": "cache", "emptyDir": {"medium": "Memory"}}, {"name": "key", "secret": {"secretName": "key"}}]
     template = pod_with_claims("row", ["data", "cache", "key"], volumes=others, nodeSelector={"kubernetes.io/hostname": "bench"})
     roll_out(workload(template, count, "StatefulSet", podManagementPolicy="Parallel", volumeClaimTemplates=[claim("data")]))
-    before, os.environ["SKIFF_LOG"] = mounts(), "info,skiff_kubelet::pod=debug"
+    before = mounts()
     begin = restart("skiff")
+    wait_for("the API", lambda: succeeds(program("skiff"), "patch", "secret", "key", '--patch={"stringData": {"added": "yes"}}'))
     yield f"Restart until the volumes of {count} pods are recovered, ms", 1000 * wait_for("the volumes", lambda: recovered() == count, begin=begin)
     yield "Volume mounts", len(before)
     yield "Volume mounts that changed", len(before ^ mounts())
