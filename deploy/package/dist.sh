@@ -59,7 +59,8 @@ for architecture in "$@"; do
     triple=${triples[$architecture]}
     binary=$target_dir/$triple/release/skiff
     echo "building skiff $version for $architecture"
-    (use_rust_for "$triple"; cargo zigbuild --release --locked -p skiff --target "$triple.$glibc")
+    # Crates with C code, and all that depend on them, are compiled again whenever this date changes.
+    (use_rust_for "$triple"; SOURCE_DATE_EPOCH=0 cargo zigbuild --release --locked -p skiff --target "$triple.$glibc")
     printf '%s\n' "$(glibc_of "$binary")" "$glibc" | sort -CV || fail "$binary needs glibc $(glibc_of "$binary"), not $glibc"
     tarball "$binary" "$architecture"
     "$package_dir/deb.sh" "$binary" "$output"
