@@ -57,11 +57,6 @@ fn session_with_skiff_over_rest() {
 }
 
 #[test]
-fn session_with_the_installed_kubectl() {
-    run_session(&Cluster::with_images("kubectl"), [kubectl::on_path()]);
-}
-
-#[test]
 #[ignore = "needs a current kubectl: run ./dev test --all"]
 fn session_with_a_current_kubectl() {
     run_session(&Cluster::with_images("kubectl"), [kubectl::newest()]);
@@ -70,13 +65,12 @@ fn session_with_a_current_kubectl() {
 mod release_check {
     use super::*;
 
-    /// Debian's kubectl, and every version found that the two tests above do not run.
+    /// Debian's kubectl, and every version found that the test above does not run.
     #[test]
     #[ignore = "needs more kubectl versions: run ./dev test --release-checks"]
     fn session_with_other_kubectl_versions() {
         let mut found = kubectl::many();
         let oldest = found.pop_first().expect("Debian's kubectl");
-        found.remove(&kubectl::on_path().0);
         found.remove(&kubectl::newest().0);
         run_session(&Cluster::with_images("kubectl"), [oldest].into_iter().chain(found));
     }

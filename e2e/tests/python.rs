@@ -24,7 +24,8 @@ fn python_with(dir: &Path, packages: &[&str]) -> PathBuf {
     let venv = dir.join("venv");
     run(Command::new("python3").args(["-m", "venv"]).arg(&venv));
     let python = venv.join("bin/python");
-    run(Command::new(&python).args(["-m", "pip", "install", "-q"]).args(packages));
+    // Compiling every module takes longer than the test, which imports few of them.
+    run(Command::new(&python).args(["-m", "pip", "install", "-q", "--no-compile"]).args(packages));
     python
 }
 

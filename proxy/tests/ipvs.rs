@@ -36,13 +36,26 @@ const SCENARIOS: [Scenario; 10] = [
     ("policies for DNS and ingress", egress_policies_cover_dns_and_ingress),
 ];
 
-/// The scenarios share one virtual machine, because it is slow to boot.
 #[test]
 #[ignore = "needs QEMU: run ./dev test --all"]
 fn scenarios() {
+    run_scenarios(&[("CASES", "24")]);
+}
+
+mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn scenarios() {
+        super::run_scenarios(&[]);
+    }
+}
+
+/// The scenarios share one virtual machine, because it is slow to boot. `counts` are environment
+/// variables in that machine.
+fn run_scenarios(counts: &[(&str, &str)]) {
     if !rerun::is_child() && !Path::new("/sys/module/ip_vs").exists() {
         let vm = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vm/run.sh");
-        return rerun::assert_passes(&mut rerun::command(&[vm]));
+        return rerun::assert_passes(rerun::command(&[vm]).envs(counts.iter().copied()));
     }
     for (name, scenario) in SCENARIOS {
         let start = Instant::now();

@@ -120,14 +120,6 @@ fn lintian_accepts_the_packaging() {
     lint_package_of(Path::new("/bin/true"));
 }
 
-mod release_check {
-    #[test]
-    #[ignore = "long: run ./dev test --release-checks"]
-    fn lintian_accepts_the_package() {
-        super::lint_package_of(&super::binary());
-    }
-}
-
 #[test]
 fn the_package_installs_upgrades_and_purges() {
     let lab = Hosts::new(&["server", "agent"]);
@@ -249,33 +241,43 @@ fn the_package_replaces_a_service_of_the_installer_and_runs_the_tutorial() {
     assert_nothing_is_left(host);
 }
 
-#[test]
-#[ignore = "downloads Debian's packages"]
-fn the_node_image_runs_a_cluster_in_a_container() {
-    let lab = Hosts::new(&["host"]);
-    let host = &lab.hosts[0];
-    lab.build("image.sh", "1.0");
-    host.sh("systemd-run --unit runtime -p Type=notify containerd && ctr images import /opt/skiff_1.0_image_*.tar");
+mod release_check {
+    use super::*;
 
-    let error = host.sh("! ctr run --rm localhost/skiff:1.0 unprivileged 2>&1");
-    assert!(error.contains("run it with --privileged"), "{error}");
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn lintian_accepts_the_package() {
+        lint_package_of(&binary());
+    }
 
-    // Docker and Podman add the first two mounts by themselves. A host with a monolithic kernel has
-    // no /lib/modules, and Docker creates it.
-    host.sh(&format!(
-        "mkdir -p /var/node /lib/modules && \
-         ctr run --detach --privileged --net-host --log-uri file:///var/node.log \
-         --mount type=bind,src=/var/node,dst=/var/lib/skiff,options=rbind \
-         --mount type=cgroup,src=cgroup,dst=/sys/fs/cgroup,options=rw \
-         --mount type=bind,src=/lib/modules,dst=/lib/modules,options=rbind:ro \
-         localhost/skiff:1.0 node tini -- skiff-entrypoint server --eviction-hard '{EVICTION}'"
-    ));
-    let exec = "ctr task exec --exec-id $RANDOM node";
-    wait_for(host, &format!("tail /var/node.log; {exec} kubectl get nodes"), " Ready ");
-    host.sh(&format!("{exec} skiff demo"));
-    wait_for(
-        host,
-        &format!("curl -s -H 'Host: web.skiff.test' http://{}/", lab.lan.address(0)),
-        "web-",
-    );
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn the_node_image_runs_a_cluster_in_a_container() {
+        let lab = Hosts::new(&["host"]);
+        let host = &lab.hosts[0];
+        lab.build("image.sh", "1.0");
+        host.sh("systemd-run --unit runtime -p Type=notify containerd && ctr images import /opt/skiff_1.0_image_*.tar");
+
+        let error = host.sh("! ctr run --rm localhost/skiff:1.0 unprivileged 2>&1");
+        assert!(error.contains("run it with --privileged"), "{error}");
+
+        // Docker and Podman add the first two mounts by themselves. A host with a monolithic kernel has
+        // no /lib/modules, and Docker creates it.
+        host.sh(&format!(
+            "mkdir -p /var/node /lib/modules && \
+             ctr run --detach --privileged --net-host --log-uri file:///var/node.log \
+             --mount type=bind,src=/var/node,dst=/var/lib/skiff,options=rbind \
+             --mount type=cgroup,src=cgroup,dst=/sys/fs/cgroup,options=rw \
+             --mount type=bind,src=/lib/modules,dst=/lib/modules,options=rbind:ro \
+             localhost/skiff:1.0 node tini -- skiff-entrypoint server --eviction-hard '{EVICTION}'"
+        ));
+        let exec = "ctr task exec --exec-id $RANDOM node";
+        wait_for(host, &format!("tail /var/node.log; {exec} kubectl get nodes"), " Ready ");
+        host.sh(&format!("{exec} skiff demo"));
+        wait_for(
+            host,
+            &format!("curl -s -H 'Host: web.skiff.test' http://{}/", lab.lan.address(0)),
+            "web-",
+        );
+    }
 }

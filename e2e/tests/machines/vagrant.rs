@@ -233,32 +233,6 @@ fn the_vagrant_lab_reports_a_port_in_use() {
     assert!(!done.status.success() && error.contains("program is using port 80"), "{error}");
 }
 
-/// VirtualBox boots the next machine only when the provisioner of the previous one has ended.
-#[test]
-fn the_vagrant_lab_restarts_three_servers_one_at_a_time() {
-    let dir = folder();
-    let lab = Lab::new(dir.path());
-    let described = lab.describe("up", &[("SKIFF_SERVERS", "3"), ("SKIFF_AGENTS", "0")]);
-    let machines = described["machines"].as_array().expect("machines");
-    let (lan, mut hosts) = lab.boot(&described);
-    for (machine, host) in machines.iter().zip(&hosts) {
-        provision(machine, host);
-    }
-    lab.wait_ready(&lan, 3);
-    eventually("three voters", SOON, || {
-        let status = hosts[0].sh("skiff status 2>&1 || true");
-        if status.contains("can tolerate 1 server failure") { Ok(()) } else { Err(status) }
-    });
-
-    hosts.iter_mut().for_each(Booted::lose_power);
-    let waited = machines.iter().zip(&mut hosts).map(|(machine, host)| {
-        host.boot();
-        provision(machine, host).contains("skiff server is running")
-    });
-    assert_eq!(waited.collect::<Vec<_>>(), [false, true, true]);
-    lab.wait_ready(&lan, 3);
-}
-
 #[test]
 fn the_vagrant_lab_and_skiff_as_a_service() {
     let dir = folder();
@@ -422,4 +396,35 @@ fn a_control_plane_is_confined(host: &Booted) {
     host.sh("/opt/skiff/deploy/install.sh --uninstall");
     let error = host.sh("! /opt/skiff/deploy/install.sh --uninstall --data 2>&1");
     assert!(error.contains("nothing was deleted"), "{error}");
+}
+
+mod release_check {
+    use super::*;
+
+    /// VirtualBox boots the next machine only when the provisioner of the previous one has ended.
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn the_vagrant_lab_restarts_three_servers_one_at_a_time() {
+        let dir = folder();
+        let lab = Lab::new(dir.path());
+        let described = lab.describe("up", &[("SKIFF_SERVERS", "3"), ("SKIFF_AGENTS", "0")]);
+        let machines = described["machines"].as_array().expect("machines");
+        let (lan, mut hosts) = lab.boot(&described);
+        for (machine, host) in machines.iter().zip(&hosts) {
+            provision(machine, host);
+        }
+        lab.wait_ready(&lan, 3);
+        eventually("three voters", SOON, || {
+            let status = hosts[0].sh("skiff status 2>&1 || true");
+            if status.contains("can tolerate 1 server failure") { Ok(()) } else { Err(status) }
+        });
+
+        hosts.iter_mut().for_each(Booted::lose_power);
+        let waited = machines.iter().zip(&mut hosts).map(|(machine, host)| {
+            host.boot();
+            provision(machine, host).contains("skiff server is running")
+        });
+        assert_eq!(waited.collect::<Vec<_>>(), [false, true, true]);
+        lab.wait_ready(&lan, 3);
+    }
 }
