@@ -110,6 +110,7 @@ fn lint_package_of(program: &Path) {
     run(Command::new("strip").arg(program).arg("-o").arg(&stripped));
     let mut pack = Command::new(root().join("deploy/package/deb.sh"));
     pack.env("SKIFF_MAINTAINER", MAINTAINER).arg(stripped).arg(dir.path());
+    pack.env("SKIFF_DEB_COMPRESSION", "0");
     let package = run(&mut pack);
     run(Command::new("lintian").args(["--allow-root", "--fail-on", "error", package.trim()]));
 }
