@@ -24,7 +24,7 @@ fn python_with(dir: &Path, packages: &[&str]) -> PathBuf {
     let venv = dir.join("venv");
     run(Command::new("python3").args(["-m", "venv"]).arg(&venv));
     let python = venv.join("bin/python");
-    // Compiling every module takes longer than the test, which imports few of them.
+    // Python compiles the modules that the test imports, so pip need not compile all of them.
     run(Command::new(&python).args(["-m", "pip", "install", "-q", "--no-compile"]).args(packages));
     python
 }
