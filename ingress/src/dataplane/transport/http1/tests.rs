@@ -68,7 +68,12 @@ fn read_with_hyper(request: &[u8]) -> Bytes {
         std::future::pending::<Result<http::Response<String>, Infallible>>().await
     });
     let io = TokioIo::new(tokio::io::join(server, tokio::io::sink()));
-    let mut connection = hyper::server::conn::http1::Builder::new().serve_connection(io, service);
+    // By default, hyper has lower limits on headers and trailers than the ingress.
+    let lines = memchr::memchr_iter(b'\n', request).count();
+    let mut connection = hyper::server::conn::http1::Builder::new()
+        .max_headers(lines)
+        .max_header_size(request.len() + 1)
+        .serve_connection(io, service);
     for _ in 0..request.len() {
         let ended = (&mut connection).now_or_never();
         assert!(ended.is_none(), "{ended:?} for {}", request.escape_ascii());
@@ -225,4 +230,15 @@ fn lines_are_judged_by_the_grammar() {
     ] {
         assert_eq!(status(text), expected, "{text:?}");
     }
+}
+
+#[test]
+fn trailers_are_limited_by_size_and_not_by_count() {
+    let is_accepted = |count| {
+        let head = "PUT / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        let input = format!("{head}0\r\n{}\r\n", "T:1234\r\n".repeat(count));
+        !requests(&[input.as_bytes()]).is_empty()
+    };
+    assert!(is_accepted(2_047));
+    assert!(!is_accepted(2_048));
 }
