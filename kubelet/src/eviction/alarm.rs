@@ -95,8 +95,9 @@ impl MemoryAlarm {
         let (pods, level) = (self.pods.clone(), usage.total + step);
         let set = move || register(&pods, "memory.usage_in_bytes", &level.to_string());
         let fd = edge::blocking("kubelet-eviction", "memory threshold".into(), set).await??;
-        // The kernel reports only crossings after the registration.
-        if self.pods.memory().is_some_and(|usage| usage.total >= level) {
+        // The kernel reports only crossings after the registration. Usage that is close to the
+        // level may have been above it at that moment.
+        if self.pods.memory().is_some_and(|usage| usage.total >= level - step / 2) {
             nix::unistd::write(&fd, &1u64.to_ne_bytes())?;
         }
         self.threshold = Some((level, Notification::new(fd, Interest::READABLE)?));
@@ -111,14 +112,19 @@ impl MemoryAlarm {
     }
 
     /// Returns when memory should be measured again.
-    pub async fn rung(&self) {
+    pub async fn rung(&mut self) {
         let armed_at = tokio::time::Instant::now();
         let events = async { self.events.as_ref()?.changed().await.ok() };
         let threshold = async { self.threshold.as_ref()?.1.fired().await.ok() };
         let host = async { self.host.as_ref()?.fired().await.ok() };
         tokio::select! {
             // It fires once, halfway, so it needs no pause.
-            Some(()) = threshold => return,
+            Some(()) = threshold => {
+                // The kernel samples usage. If it misses a short dip below the level, it does not
+                // report the next crossing, so this registration cannot be used again.
+                self.threshold = None;
+                return;
+            }
             Some(()) = events => {}
             Some(()) = host => {}
             else => std::future::pending().await,
@@ -179,6 +185,32 @@ fn psi_trigger() -> io::Result<Notification> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MIB: i64 = 1 << 20;
+
+    /// Arms a cgroup v1 alarm with 8 MiB of headroom, and returns the last registered level.
+    async fn arm_at(alarm: &mut MemoryAlarm, total: i64) -> i64 {
+        let usage = MemoryUsage { total, working_set: total, unreclaimable: total };
+        alarm.arm(Some(Headroom { amount: 8 * MIB, threshold: MIB }), Some(usage)).await;
+        let request = fs::read_to_string(alarm.pods.path.join("cgroup.event_control"));
+        request.expect("reads").rsplit(' ').next().expect("a level").parse().expect("a number")
+    }
+
+    #[tokio::test]
+    async fn on_version_1_a_dip_below_the_level_does_not_silence_the_alarm() {
+        // The usage right after the registration: at the level, or already back below it.
+        for usage in [4 * MIB, 3 * MIB] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let pods = Group { path: dir.path().to_owned(), version_2: false };
+            pods.write("memory.stat", "").expect("writes");
+            pods.write("memory.usage_in_bytes", &usage.to_string()).expect("writes");
+            let mut alarm = MemoryAlarm::new(&pods, pods.clone());
+            assert_eq!(arm_at(&mut alarm, 0).await, 4 * MIB);
+            tokio::time::timeout(Duration::from_secs(60), alarm.rung()).await.expect("it rings");
+            assert_eq!(arm_at(&mut alarm, 3 * MIB).await, 7 * MIB, "a fired level is replaced");
+            assert_eq!(arm_at(&mut alarm, 4 * MIB).await, 7 * MIB, "any other is kept");
+        }
+    }
 
     #[tokio::test]
     async fn on_version_2_memory_high_lies_past_the_threshold_until_the_alarm_is_dropped() {

@@ -187,7 +187,7 @@ impl Monitor {
             {
                 continue;
             }
-            match &alarm {
+            match &mut alarm {
                 Some(alarm) => drop(timeout(assessment.next_check, alarm.rung()).await),
                 None => sleep(assessment.next_check).await,
             }
