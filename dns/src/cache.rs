@@ -119,6 +119,11 @@ impl Cache {
         true
     }
 
+    /// True if the entry has not expired, and no refresh was requested for it.
+    pub fn is_fresh(&self, key: &[u8], now: u32) -> bool {
+        self.young.entries.get(key).is_some_and(|entry| entry.holds(now) && !entry.refreshing)
+    }
+
     /// Whether there is one that could be revived.
     pub fn has_stale(&self, key: &[u8], now: u32) -> bool {
         let found = self.young.entries.get(key).or_else(|| self.old.entries.get(key));
@@ -338,6 +343,21 @@ mod tests {
         assert!(cache.has_stale(&key, 160) && cache.revive(&key, 200));
         assert!(cache.get(&key, 229).is_some() && cache.get(&key, 230).is_none());
         assert!(!cache.revive(&key, 100 + 60 + STALE_SECONDS));
+    }
+
+    #[tokio::test]
+    async fn a_fresh_entry_is_fetched_again_only_for_a_refresh() {
+        let (question, cache) = (question("a.example"), std::sync::Mutex::new(Cache::new(1 << 20)));
+        let (key, (message, bytes)) = (question.key(), answer(&question, 600));
+        let locked = || cache.lock().expect("not poisoned");
+        locked().store(&key, Entry::read(&message, bytes, 0).expect("reads"));
+        // Without upstreams a fetch fails, and gives the entry the TTL of a stale one.
+        let forwarder = crate::forward::Forwarder::new("/dev/null".into(), vec![]);
+        forwarder.configure(vec![], vec![(question.name.clone(), vec![])]);
+        forwarder.fetch(&question, &cache, || 1).await;
+        assert!(locked().get(&key, 599).is_some_and(|known| known.refresh));
+        forwarder.fetch(&question, &cache, || 599).await;
+        assert!(locked().get(&key, 610).is_some());
     }
 
     #[test]

@@ -98,6 +98,10 @@ impl Forwarder {
     pub async fn fetch(&self, question: &Question, cache: &Mutex<Cache>, now: impl Fn() -> u32) {
         let key = question.key();
         let Some(_flight) = self.take_off(&key).await else { return };
+        // Another fetch may have finished since the caller's cache miss.
+        if lock(cache).is_fresh(&key, now()) {
+            return;
+        }
         let stale = lock(cache).has_stale(&key, now());
         let patience = if stale { PATIENCE_WITH_STALE } else { PATIENCE };
         let answer = self.ask(question, patience).await;
