@@ -153,8 +153,14 @@ suite("actions", {
     await page.getByLabel("without a controller").check();
     await click(page.getByRole("dialog"), "Drain");
     await sees(page.getByRole("dialog").locator("pre"), "disruption budget");
+    // The drain continues after a lost request.
+    const lost = page.waitForEvent("requestfailed", (request) => request.postDataJSON()?.action === "drain");
+    await page.route("**/api/call", (route) => route.abort());
+    await lost;
+    await page.unroute("**/api/call");
     skiff("delete", "pdb/web");
-    await sees(page, "The node is drained.");
+    const outcome = page.getByRole("dialog").getByText(/is drained|is not running/);
+    assert.equal(await outcome.innerText(), "The node is drained.");
     await eventually(() =>
       assert.match(skiff("get", "pods", "-o=name", "--field-selector=spec.nodeName=node-1"), /^pod\/pinned-\S+\n$/),
     );

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { call } from "../api";
+import { call, UNREACHABLE } from "../api";
 import { href, navigate, objectHref } from "../router";
 import type { Address, Details, Json, Kind, Reference, Right } from "../types";
 import { Alert } from "../ui/basics";
@@ -23,6 +23,8 @@ type ConfirmProps = {
 
 export const WITH_ROLLOUTS = ["deployments.apps", "statefulsets.apps", "daemonsets.apps"];
 const DRAIN_INTERVAL_MS = 1500;
+/** A browser may abort requests when a network interface changes, as when a pod on the same host stops. */
+const DRAIN_MAX_LOST_REQUESTS = 3;
 
 export function Confirm({ title, verb, danger, run, onClose, children }: ConfirmProps): JSX.Element {
   const [state, setState] = useState<{ busy?: boolean; error?: string; warnings?: string[] }>({});
@@ -64,11 +66,18 @@ function Drain({ object, onClose }: { object: Address; onClose: () => void }): J
     let isOpen = options !== undefined;
     const run = async (): Promise<void> => {
       let remaining: string[] | undefined;
+      let lost = 0;
       while (isOpen) {
-        const pods = await call<NonNullable<typeof left>>(object, "drain", { ...options, remaining });
-        remaining = pods.map(({ uid }) => uid);
-        setLeft(pods);
-        if (pods.length === 0) return;
+        try {
+          const pods = await call<NonNullable<typeof left>>(object, "drain", { ...options, remaining });
+          remaining = pods.map(({ uid }) => uid);
+          setLeft(pods);
+          if (pods.length === 0) return;
+          lost = 0;
+        } catch (error) {
+          lost += 1;
+          if ((error as Error).message !== UNREACHABLE.message || lost > DRAIN_MAX_LOST_REQUESTS) throw error;
+        }
         await new Promise((resolve) => setTimeout(resolve, DRAIN_INTERVAL_MS));
       }
     };
