@@ -1,4 +1,4 @@
-//! Domain-free parts: addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
+//! Domain-free parts: addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection and tar header limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
 
 pub mod address;
 pub mod backoff;
@@ -7,6 +7,7 @@ pub mod clock;
 pub mod connections;
 pub mod cork;
 pub mod graph;
+pub mod header_limit;
 pub mod http;
 pub mod intern;
 #[cfg(all(target_os = "linux", feature = "memory"))]

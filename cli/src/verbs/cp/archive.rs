@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf, is_separator};
 
 use anyhow::Context;
+use skiff_kit::header_limit::HeaderLimit;
 use tar::{Archive, Builder, EntryType};
 
 /// The folder in the container to unpack in, and the name that the copy gets there. `into` is the
@@ -50,19 +51,30 @@ pub fn pack(source: &Path, name: &OsString, out: impl Write) -> io::Result<()> {
     archive.into_inner()?.flush()
 }
 
-/// Unpacks what tar made of `source` to `destination`; returns what was left out, and why.
-pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Result<Vec<String>> {
+/// Unpacks what tar made of `source` to `destination`, and calls `warn` for each entry that it skips.
+pub fn unpack(
+    input: impl Read,
+    source: &str,
+    destination: &Path,
+    mut warn: impl FnMut(String),
+) -> anyhow::Result<()> {
     // tar leaves out of its names all up to the last `..`.
     let prefix = Path::new(source).ancestors().find(|above| above.ends_with(".."));
     let prefix = prefix.and_then(|above| Path::new(source).strip_prefix(above).ok());
     let prefix = plain(prefix.unwrap_or(Path::new(source))).unwrap_or_default();
-    let mut skipped = Vec::new();
-    let mut archive = Archive::new(input);
+    let limit = HeaderLimit::default();
+    let mut archive = Archive::new(limit.reader(input));
     for entry in archive.entries()? {
         let mut entry = entry?;
+        // The size of a sparse file includes its holes, which are not in the archive.
+        limit.allow_content(if entry.header().entry_type().is_gnu_sparse() {
+            0
+        } else {
+            entry.size()
+        });
         let name = entry.path()?.into_owned();
         let Some(name) = plain(&name) else {
-            skipped.push(format!("file {name:?} is outside target destination, skipping"));
+            warn(format!("file {name:?} is outside target destination, skipping"));
             continue;
         };
         let rest = name.strip_prefix(&prefix).context("tar contents corrupted")?;
@@ -71,7 +83,7 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Res
         let keeps_name = rest.as_os_str().is_empty() && !kind.is_dir() && destination.is_dir();
         let rest = if keeps_name { Path::new(name.file_name().unwrap_or_default()) } else { rest };
         if !crate::platform::has_valid_names(rest) {
-            skipped.push(format!("skipping {name:?}, which is not a valid name on this system"));
+            warn(format!("skipping {name:?}, which is not a valid name on this system"));
             continue;
         }
         let mut to = destination.to_owned();
@@ -81,16 +93,18 @@ pub fn unpack(input: impl Read, source: &str, destination: &Path) -> anyhow::Res
                 fs::create_dir_all(&to).with_context(|| to.display().to_string())?;
             }
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+                limit.allow_content(entry.size());
                 write(&mut entry, &to).with_context(|| to.display().to_string())?;
+                limit.allow_content(0);
             }
             EntryType::Symlink | EntryType::Link => {
                 let to = entry.link_name()?.unwrap_or_default().into_owned();
-                skipped.push(format!("skipping link: {name:?} -> {to:?}"));
+                warn(format!("skipping link: {name:?} -> {to:?}"));
             }
-            _ => skipped.push(format!("skipping {name:?}, which is not a regular file")),
+            _ => warn(format!("skipping {name:?}, which is not a regular file")),
         }
     }
-    Ok(skipped)
+    Ok(())
 }
 
 /// The container has no say in modes: an old file keeps its own, a new one follows the umask.
@@ -118,7 +132,15 @@ fn plain(path: &Path) -> Option<PathBuf> {
 mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
+    use skiff_kit::header_limit::HEADERS_MAX_BYTES;
+
     use super::*;
+
+    fn unpack(input: &[u8], source: &str, destination: &Path) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        super::unpack(input, source, destination, |warning| warnings.push(warning))?;
+        Ok(warnings)
+    }
 
     fn archive(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
         let mut archive = Builder::new(Vec::new());
@@ -169,6 +191,23 @@ mod tests {
         let other = archive(&[("etc/passwd", EntryType::Regular, "x")]);
         let why = unpack(&other[..], "/tmp/a", &to).expect_err("refused").to_string();
         assert_eq!(why, "tar contents corrupted");
+    }
+
+    #[test]
+    fn headers_are_limited_and_content_is_not() {
+        let large = "a".repeat(2 * HEADERS_MAX_BYTES as usize);
+        for kind in [EntryType::GNULongName, EntryType::GNULongLink, EntryType::XHeader] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let sent = archive(&[
+                ("../skipped", EntryType::Regular, &large),
+                ("d/large", EntryType::Regular, &large),
+                ("header", kind, &large),
+                ("d/x", EntryType::Regular, "x"),
+            ]);
+            let error = unpack(&sent, "d", dir.path()).expect_err("rejected").to_string();
+            assert!(error.contains("a header exceeds"), "{kind:?}: {error}");
+            assert!(fs::read(dir.path().join("large")).expect("copied") == large.as_bytes());
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ fn fuzz_cp_archive() {
         if text.matches("..").count() > DEPTH {
             return false;
         }
-        let unpacked = unpack(&skiff_fuzz::tar(text.as_bytes())[..], ".", &destination);
+        let unpacked = unpack(&skiff_fuzz::tar(text.as_bytes())[..], ".", &destination, drop);
         for parent in destination.ancestors().skip(1).take(DEPTH) {
             assert_eq!(fs::read_dir(parent).expect("it exists").count(), 1, "{parent:?}");
         }

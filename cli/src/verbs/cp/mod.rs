@@ -142,15 +142,13 @@ impl Cp {
         let (sender, receiver) = mpsc::channel(PIECES);
         let (source, to) = (from.to_owned(), to.to_owned());
         let unpacking = tokio::task::spawn_blocking(move || {
-            archive::unpack(Received { receiver, piece: Bytes::new() }, &source, &to)
+            let warn = |warning| errln!("warning: {warning}");
+            archive::unpack(Received { receiver, piece: Bytes::new() }, &source, &to, warn)
         });
         let code = self.receive(remote, from, Passed { output: sender, bytes: 0 }).await?;
         let unpacked = unpacking.await?;
         anyhow::ensure!(code == 0, "command terminated with exit code {code}");
-        for warning in unpacked.context("write the copied files")? {
-            errln!("warning: {warning}");
-        }
-        Ok(())
+        unpacked.context("write the copied files")
     }
 
     /// The whole archive, in several goes if `--retries` allows them.

@@ -6,15 +6,15 @@
 mod fuzz;
 mod layout;
 
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use skiff_kit::header_limit::HeaderLimit;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use self::layout::{Blob, Found, LayoutError, Step};
+use self::layout::{Blob, Found, LayoutError, ManifestQueue, Step};
 use super::super::connection::{Connection, Lease};
 use super::content::{self, CHUNK_BYTES, Writer};
 use super::limits;
@@ -25,8 +25,6 @@ use crate::ports::image_store::Archive;
 const DOCUMENT_MAX_BYTES: u64 = 4 << 20;
 /// All of them together, with those that lie among the blobs, and the names of links.
 const DOCUMENTS_MAX_BYTES: usize = 64 << 20;
-/// The headers of one entry. The tar crate holds long names and PAX records in memory.
-const HEADERS_MAX_BYTES: u64 = 1 << 20;
 /// Between the thread that reads and the task that writes: a few megabytes.
 const PIECES_UNDER_WAY: usize = 4;
 
@@ -99,21 +97,6 @@ fn stem(archive: &Path) -> String {
     name.split('.').next().unwrap_or_default().to_ascii_lowercase()
 }
 
-/// Fails once more than `left_bytes` have been read.
-struct Budgeted<'a> {
-    input: Box<dyn Read>,
-    left_bytes: &'a Cell<u64>,
-}
-
-impl Read for Budgeted<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.read(buffer)?;
-        let too_large = || io::Error::other(format!("a header exceeds {HEADERS_MAX_BYTES} bytes"));
-        self.left_bytes.set(self.left_bytes.get().checked_sub(count as u64).ok_or_else(too_large)?);
-        Ok(count)
-    }
-}
-
 fn send_pieces(
     mut input: Box<dyn Read + Send>,
     sender: &mpsc::Sender<Piece>,
@@ -126,13 +109,13 @@ fn send_pieces(
         true => Box::new(flate2::read::MultiGzDecoder::new(file)),
         false => Box::new(file),
     };
-    let left_bytes = Cell::new(HEADERS_MAX_BYTES);
-    let mut archive = tar::Archive::new(Budgeted { input, left_bytes: &left_bytes });
+    let limit = HeaderLimit::default();
+    let mut archive = tar::Archive::new(limit.reader(input));
     for entry in archive.entries()? {
         let mut entry = entry.map_err(ArchiveError::Tar)?;
         // The size of a sparse file includes its holes, which are not in the archive.
         let size = if entry.header().entry_type().is_gnu_sparse() { 0 } else { entry.size() };
-        left_bytes.set(size.saturating_add(HEADERS_MAX_BYTES));
+        limit.allow_content(size);
         if !send_entry(&mut entry, sender)? {
             // Nobody listens any more; they know why.
             return Ok(());
@@ -142,7 +125,7 @@ fn send_pieces(
 }
 
 fn send_entry(
-    entry: &mut tar::Entry<'_, Budgeted<'_>>,
+    entry: &mut tar::Entry<'_, impl Read>,
     sender: &mpsc::Sender<Piece>,
 ) -> io::Result<bool> {
     let path = clean(&entry.path()?);
@@ -273,10 +256,12 @@ async fn load_documents(
     found: &mut Found,
     kept_bytes: &mut usize,
 ) -> Result<(), ArchiveError> {
-    while let Some(digest) = found.wanted_document() {
+    let mut queue = ManifestQueue::new(found);
+    while let Some(digest) = queue.pop() {
         let bytes = content::read(connection, &digest).await;
         let bytes = bytes.map_err(ArchiveError::store(&digest))?;
         keep(kept_bytes, bytes.len())?;
+        queue.add_children(&bytes);
         found.by_digest.insert(digest, bytes);
     }
     Ok(())
@@ -284,6 +269,8 @@ async fn load_documents(
 
 #[cfg(test)]
 mod tests {
+    use skiff_kit::header_limit::HEADERS_MAX_BYTES;
+
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@ use std::io::{Cursor, Write};
 use tokio::sync::mpsc;
 
 use super::super::manifest::sha256;
-use super::layout::{self, Blob, Found, Step};
+use super::layout::{self, Blob, Found, ManifestQueue, Step};
 use super::{Piece, send_pieces};
 
 /// Reads an archive as `store` does, with a map in place of containerd.
@@ -33,8 +33,10 @@ fn read(archive: Vec<u8>) -> Option<Found> {
             }
         }
     }
-    while let Some(digest) = found.wanted_document() {
+    let mut queue = ManifestQueue::new(&found);
+    while let Some(digest) = queue.pop() {
         let bytes = store.remove(&digest).expect("each blob is requested once");
+        queue.add_children(&bytes);
         found.by_digest.insert(digest, bytes);
     }
     Some(found)

@@ -2,7 +2,7 @@
 //! labelled and named.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::Deserialize;
 
@@ -106,28 +106,8 @@ impl Found {
         Some(document("index.json", index))
     }
 
-    /// A document that is needed and not read yet. Those that the archive lacks (other platforms) do not count.
-    pub fn wanted_document(&self) -> Option<String> {
-        let mut queue = self.index()?.ok()?.manifests.unwrap_or_default();
-        // Indexes may name one another many times over.
-        let mut seen = BTreeSet::new();
-        while let Some(descriptor) = queue.pop() {
-            if !seen.insert(descriptor.digest.clone()) {
-                continue;
-            }
-            match self.by_digest.get(&descriptor.digest) {
-                Some(bytes) => {
-                    queue.extend(Document::parse(bytes).ok()?.manifests.unwrap_or_default())
-                }
-                None if self.has(&descriptor.digest) => return Some(descriptor.digest),
-                None => {}
-            }
-        }
-        None
-    }
-
-    fn has(&self, digest: &str) -> bool {
-        self.blobs.values().any(|blob| blob.digest == digest)
+    fn digests(&self) -> HashSet<String> {
+        self.blobs.values().map(|blob| blob.digest.clone()).collect()
     }
 
     fn follow<'a>(&'a self, path: &'a str) -> &'a str {
@@ -139,6 +119,42 @@ impl Found {
             }
         }
         at
+    }
+}
+
+/// The manifests and indexes that `index.json` leads to, each once. It leaves out those that the archive
+/// lacks, such as other platforms.
+pub(super) struct ManifestQueue {
+    pending: Vec<String>,
+    /// The blobs that have not been queued.
+    unseen: HashSet<String>,
+}
+
+impl ManifestQueue {
+    pub fn new(found: &Found) -> Self {
+        let mut queue = Self { pending: Vec::new(), unseen: found.digests() };
+        if let Some(Ok(index)) = found.index() {
+            queue.add(index);
+        }
+        queue
+    }
+
+    /// The digest of the next document to read.
+    pub fn pop(&mut self) -> Option<String> {
+        self.pending.pop()
+    }
+
+    /// Queues the manifests that a document lists. An invalid one empties the queue, and [`plan`] reports it.
+    pub fn add_children(&mut self, bytes: &[u8]) {
+        match Document::parse(bytes) {
+            Ok(document) => self.add(document),
+            Err(_) => self.pending.clear(),
+        }
+    }
+
+    fn add(&mut self, document: Document) {
+        let children = document.manifests.into_iter().flatten();
+        self.pending.extend(children.filter_map(|child| self.unseen.take(&child.digest)));
     }
 }
 
@@ -158,10 +174,11 @@ fn plan_layout(found: &Found, index: &Document, stem: &str) -> Result<Vec<Step>,
         return Err(LayoutError::Empty("index.json"));
     }
     let mut steps = Vec::new();
+    let present = found.digests();
     // In the order of their digests, so that the plan is always the same.
     for (digest, bytes) in found.by_digest.iter().collect::<BTreeMap<_, _>>() {
         let mut labels = document(digest, bytes)?.gc_labels();
-        labels.retain(|_, named| found.has(named));
+        labels.retain(|_, named| present.contains(named));
         if !labels.is_empty() {
             steps.push(Step::Label { digest: digest.clone(), labels });
         }
@@ -338,11 +355,13 @@ mod tests {
         found.documents.insert("index.json".into(), index.to_vec());
         assert_eq!(words(plan(&found, "web")), ["index.json names m, which is not in the archive"]);
         found.blobs.insert("blobs/m".into(), blob("m"));
-        assert_eq!(found.wanted_document(), Some("m".to_owned()));
+        let mut queue = ManifestQueue::new(&found);
+        assert_eq!(queue.pop(), Some("m".to_owned()));
         let document = br#"{"schemaVersion":2,"config":{"digest":"c","size":1},"layers":[{"digest":"gone","size":1}]}"#;
         found.by_digest.insert("m".into(), document.to_vec());
         found.blobs.insert("blobs/c".into(), blob("c"));
-        assert_eq!(found.wanted_document(), None);
+        queue.add_children(document);
+        assert_eq!(queue.pop(), None);
         assert_eq!(
             words(plan(&found, "web")),
             ["label m [\"c\"]", "image docker.io/library/web:v1"]
@@ -361,9 +380,14 @@ mod tests {
         };
         found.documents.insert("index.json".into(), twice(0));
         for level in 0..64 {
-            found.by_digest.insert(format!("d{level}"), twice(level + 1));
+            found.blobs.insert(format!("blobs/d{level}"), blob(&format!("d{level}")));
         }
-        assert_eq!(found.wanted_document(), None);
+        let mut queue = ManifestQueue::new(&found);
+        for level in 0..64 {
+            assert_eq!(queue.pop(), Some(format!("d{level}")));
+            queue.add_children(&twice(level + 1));
+        }
+        assert_eq!(queue.pop(), None);
     }
 
     #[test]
