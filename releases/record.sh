@@ -118,6 +118,64 @@ record_agent_cache() {
     "$skiff" cleanup --data --write-kubeconfig "$KUBECONFIG" "${flags[@]}"
 }
 
+# The backup's snapshot must not contain a key. It leaves out what is not a regular file, so the
+# command gets its credentials through pipes.
+save_backup() { # DATA_DIR NAME FLAGS
+    local file
+    for file in cluster-ca.crt admin.crt admin.key; do
+        [ -p "$work/backed-up/tls/$file" ] || mkfifo "$work/backed-up/tls/$file"
+        cat "$1/tls/$file" >"$work/backed-up/tls/$file" &
+    done
+    "$skiff" backup create "$2" --dir "$work/backups" --data-dir "$work/backed-up" --cacert "$1/tls/store-ca.crt" \
+        --cert "$1/tls/store-client.crt" --key "$1/tls/store-client.key" "${@:3}"
+}
+
+record_volume_backup() {
+    local data=$work/volumes source=$work/backed-up
+    start_server "$data"
+    store_objects
+    "$skiff" apply -f volume.yaml
+    "$skiff" -n released wait --for 'jsonpath={.status.phase}=Bound' pvc/data
+    "$skiff" -n released get "$kinds,pvc,pv" -o json >"$out/volume-backup.json"
+    mkdir -p "$source"/{tls,manifests,kubelet/folders,volumes}
+    cp "$data"/{node-name,cluster.json} "$source/"
+    echo "restored with the snapshot" >"$source/tls/placeholder.txt"
+    cp crd.yaml "$source/manifests/"
+    printf released >"$source/kubelet/folders/released"
+    ./volume.sh fill "$source/volumes/released"
+    ./volume.sh describe "$source/volumes/released" >"$out/volume.txt"
+    save_backup "$data" plain
+    save_backup "$data" encrypted --passphrase-file "$work/passphrase"
+    stop "$server"
+    server=''
+    archive volume-backup "$work/backups" .
+}
+
+# Without keys, logs, images and the links to this host's files. The tests add throwaway keys.
+record_local_cluster() (
+    unset KUBECONFIG XDG_STATE_HOME XDG_CACHE_HOME XDG_CONFIG_HOME
+    export HOME=$work/home
+    local state=$HOME/.local/state/skiff/clusters/released node=nodes/server-1/data
+    mkdir "$HOME"
+    trap '"$skiff" cluster delete released' EXIT
+    "$skiff" cluster create released --port 8080:80 --server-arg=--max-pods=42
+    "$skiff" apply -f - <<END
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {volumes: [{name: data, persistentVolumeClaim: {claimName: data}}],
+  containers: [{name: web, image: "skiff.local/hello:1", volumeMounts: [{name: data, mountPath: /data}]}]}}
+END
+    "$skiff" wait --for condition=Ready --timeout 2m pod/web
+    "$skiff" cluster stop released
+    cd "$state"
+    echo kept >"$(echo $node/volumes/pvc-*)/file"
+    cp cluster.json "$work/cluster.json"
+    sed -i "s|$HOME|/home/user|" cluster.json
+    archive local-cluster . cluster.json $node/{store,cluster.json,node-name,volumes,kubelet/folders}
+    cp "$work/cluster.json" cluster.json
+)
+
 ip link set lo up
 ip link add host0 type veth peer name host1
 ip address add 198.18.0.1/24 dev host0
@@ -131,3 +189,5 @@ record_store segments
 if has_flag --store-engine server; then record_store sled; fi
 if has_flag --secrets-encryption server; then record_encrypted_secrets; fi
 if has_flag --token agent; then record_agent_cache; fi
+if has_flag --allow-incomplete backup create; then record_volume_backup; fi
+if has_flag --agents cluster create; then record_local_cluster; fi

@@ -18,7 +18,7 @@ macro_rules! releases {
     };
 }
 
-releases!("57af8fb", "51bcc70");
+releases!("57af8fb", "51bcc70", "7d97b04");
 
 #[test]
 fn the_api_of_every_recorded_release_compiles() {

@@ -26,6 +26,12 @@ pub fn create_throwaway_cas(data: &Path) -> String {
         );
         run(Command::new("openssl").args(arguments.split(' ')).current_dir(&tls));
     }
+    // Earlier releases did not record that the store has this key.
+    if data.join("store/has-keys").exists() {
+        let arguments =
+            "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out service-account.key";
+        run(Command::new("openssl").args(arguments.split(' ')).current_dir(&tls));
+    }
     std::fs::read_to_string(tls.join("cluster-ca.crt")).unwrap()
 }
 

@@ -6,6 +6,7 @@ mod newer;
 mod protos;
 mod release_check;
 mod secrets;
+mod volumes;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 
-const LAST_RELEASE: &str = "51bcc70";
+const LAST_RELEASE: &str = "7d97b04";
 
 /// `$SKIFF_RELEASE_BIN`, or else a build of the last release from the Git history.
 pub fn last_release_binary() -> PathBuf {
