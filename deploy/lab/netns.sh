@@ -151,7 +151,7 @@ down() {
     [ -e "$state" ] || return 0
     if [ -L "$state/hosts" ]; then quietly delete; elif [ -d "$state/hosts" ]; then down_earlier; fi
     for space in "/run/netns/$lab"-{server,agent}-*; do forget "${space#"/run/netns/$lab-"}"; done
-    rm -rf "$state" "$(marker)"
+    rm -rf --one-file-system "$state" "$(marker)"
 }
 
 verb=${1:-status}
