@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -73,16 +74,17 @@ def pull_once(side: str, directory: Path, label: str) -> Figures:
     if side == "ctr":
         run(program("ctr"), f"--address={socket}", "images", "pull", "--plain-http", image)
     else:
-        skiff("image", "pull", image, f"--containerd-address={socket}", f"--data-dir={here}/data", f"--run-dir={here}/run",
-              f"--private-registry={here}/registries.yaml")
+        run(program("skiff") if side == "skiff" else os.environ["SKIFF_RELEASE_BIN"], "image", "pull", image, f"--containerd-address={socket}",
+            f"--data-dir={here}/data", f"--run-dir={here}/run", f"--private-registry={here}/registries.yaml", stderr=subprocess.PIPE)
     yield label, time.monotonic() - begin
 
 
 def pull(megabytes: str = "200") -> None:
-    print(*map(line, measure_pull(int(megabytes), 5) or sys.exit(1)))
+    peer = "release" if os.environ.get("SKIFF_RELEASE_BIN") else "ctr"
+    print(*map(line, measure_pull(int(megabytes), 5, peer) or sys.exit(1)))
 
 
-def measure_pull(megabytes: int, rounds: int) -> list[Result] | None:
+def measure_pull(megabytes: int, rounds: int, peer: str = "ctr") -> list[Result] | None:
     """The image has five layers of this host's /usr."""
     for name in "skiff", "ctr", "containerd", "docker-registry":
         program(name)
@@ -93,7 +95,7 @@ def measure_pull(megabytes: int, rounds: int) -> list[Result] | None:
     label = f"Pulling and unpacking {sum(map(len, layers)) / 1e6:.0f} MB in five layers, s"
     with tempfile.TemporaryDirectory(prefix="skiff-bench-") as directory:
         registry.store(Path(directory), "bench", "1", layers)
-        return measure("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", "ctr")}, rounds)
+        return measure("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", peer)}, rounds)
 
 
 def install(package: str = "") -> Figures:
