@@ -281,13 +281,13 @@ remove_pod_logs() {
     local pod
     for pod in "$data"/kubelet/pods/*; do
         [ -d "$pod" ] || continue
-        rm -rf /var/log/pods/*_"${pod##*/}"
+        rm -rf --one-file-system /var/log/pods/*_"${pod##*/}"
         [ ! -d /var/log/containers ] || find /var/log/containers/ -lname "/var/log/pods/*_${pod##*/}/*" -delete
     done
 }
 
-# `skiff cleanup` removes the run directory and skiff's network rules, and with --data the logs and kubeconfig, even if
-# another cluster created them. In that case it gets an empty network namespace and paths that do not exist.
+# `skiff cleanup` removes the run directory and skiff's network rules, even if another cluster created them. In that
+# case it gets an empty network namespace and paths that do not exist.
 clean_up() { # FLAGS
     local command=("$bin" cleanup --run-dir "$run")
     owns_runtime || command=(unshare --net "$bin" cleanup --run-dir /run/skiff-dev)

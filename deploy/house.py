@@ -26,7 +26,7 @@ CONFINED = {
     "cni-plugin": {"skiff-cni"},
 }
 # Crates that must stay without async runtime.
-SYNCHRONOUS = {"skiff-cel", "skiff-cni", "skiff-kinds", "skiff-proto"}
+SYNCHRONOUS = {"skiff-cel", "skiff-cni", "skiff-host", "skiff-kinds", "skiff-proto"}
 # Files and folders of these names decide and touch nothing.
 PURE = {"plan", "render", "table", "tracker", "matcher", "zone", "mvcc", "machine"}
 # Whole crates that do.
@@ -43,9 +43,9 @@ REGISTRY = "registry+"
 # The other systems that skiffctl builds for, each with a pattern for the crates that do not work there.
 LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-plugin|containerd-client"
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
-CLIENT_CRATES = {"cel", "cli", "client", "console", "inspect", "kinds", "kit", "proto"}
+CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
-PLATFORM_FILES = {"cli/src/platform/unix.rs", "kit/src/memory.rs", "kit/src/clock/timerfd.rs"}
+PLATFORM_FILES = {"cli/src/platform/unix.rs", "host/src/disk.rs", "host/src/tree.rs", "kit/src/memory.rs", "kit/src/clock/timerfd.rs"}
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 
 
@@ -155,6 +155,16 @@ def unsafety(sources):
                 yield f"{path.relative_to(ROOT)}:{number}: unsafe code without a SAFETY comment"
 
 
+def recursive_deletes(sources: list[pathlib.Path]) -> Iterator[str]:
+    """The standard library's function crosses mounts."""
+    for path in sources:
+        name = path.relative_to(ROOT)
+        if name.parts[1] == "src" and name.parts[0] not in {"e2e", "sim"} and path.stem not in {"tests", "fuzz"}:
+            for number, line in code(path):
+                if "remove_dir_all" in line:
+                    yield f"{name}:{number}: use skiff_host::tree::remove instead of remove_dir_all"
+
+
 def unused(packages):
     for package in packages:
         folder = pathlib.Path(package["manifest_path"]).parent
@@ -226,7 +236,7 @@ def main():
     faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     faults |= {*layering("apiserver"), *layering("cluster"), *layering("ingress")}
     faults |= {*layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
-    faults |= {*client_dependencies(), *client_sources(sources), *security_tests()}
+    faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)
     if faults:

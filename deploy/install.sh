@@ -120,7 +120,9 @@ put() { # FILE MODE
     if cmp -s "$new" "$1"; then
         rm -f "$new"
     else
+        sync "$new"
         mv -f "$new" "$1"
+        sync "${1%/*}"
         changed=yes
     fi
 }
@@ -292,13 +294,15 @@ uninstall() {
     if [[ $arguments == "store "* ]]; then
         # A witness has no containers or network setup.
         [ "${#data[@]}" -eq 0 ] || ! grep -qE -- '--data-dir[ =]/var/lib/skiff-witness( |$)' <<<"$arguments" ||
-            rm -rf /var/lib/skiff-witness
+            "$program" cleanup --data --disable-agent --data-dir /var/lib/skiff-witness --run-dir /run/skiff-witness \
+                --log-dir /run/skiff-witness --write-kubeconfig /run/skiff-witness/none ||
+            fail "/var/lib/skiff-witness was not deleted; fix the errors above, or remove it yourself"
     elif [ -x "$program" ]; then
         "$program" cleanup "${data[@]}" "${flags[@]}" || fail "cleanup failed; fix the errors above and run this command again"
     elif [ "${#data[@]}" -gt 0 ] && [ -e /var/lib/skiff ]; then
         fail "skiff is not installed, so nothing was deleted: remove /var/lib/skiff and $conf yourself"
     fi
-    rm -rf "$unit" "$drop" /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
+    rm -rf --one-file-system "$unit" "$drop" /etc/modules-load.d/skiff.conf "$conf/service.env" "$program"
     # With the data it knows the cluster without a token.
     [ "${#data[@]}" -eq 0 ] || rm -f "$conf/token" "$conf/proxy.env"
     rmdir "$conf" 2>/dev/null || true

@@ -32,7 +32,7 @@ pub fn unpack(input: &mut dyn Read, root: &Path) -> Result<(), Error> {
     unpacker.directory(&directory, 0)?;
     unpacker.metadata(&directory, entry::DIRECTORY)?;
     unpacker.reader.finish()?;
-    std::fs::remove_dir_all(&links_path).map_err(Error::file("remove", &links_path))
+    skiff_host::tree::remove(&links_path).map_err(Error::file("remove", &links_path))
 }
 
 /// Flushes the file system that contains `directory` to its disk.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use skiff_host::disk::{Disks, NotMounted};
 use skiff_kit::pki::{PkiError, load_or_create_key, write_private};
 use skiff_store::snapshot::Kept;
 use skiff_store::{Config, Identity, OpenError, RestoreOptions, SnapshotStatus, Store};
@@ -35,6 +36,8 @@ pub enum RestoreError {
     )]
     NotEmpty(PathBuf),
     #[error(transparent)]
+    NotMounted(#[from] NotMounted),
+    #[error(transparent)]
     Store(#[from] OpenError),
     #[error(transparent)]
     Write(#[from] PkiError),
@@ -44,6 +47,8 @@ pub enum RestoreError {
 
 /// Fails if a full restore would overwrite something. An empty directory, such as a mount point, is fine.
 pub fn check_target(data_dir: &Path) -> Result<(), RestoreError> {
+    let disks = Disks::of(data_dir);
+    ["store", "tls"].into_iter().try_for_each(|name| disks.check(&data_dir.join(name)))?;
     match entries(data_dir).is_empty() {
         true => Ok(()),
         false => Err(RestoreError::NotEmpty(data_dir.to_owned())),
@@ -74,7 +79,7 @@ pub fn restore(request: Request<'_>) -> Result<Identity, RestoreError> {
             return;
         }
         for path in entries(&data_dir) {
-            let _ = std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path));
+            let _ = skiff_host::tree::remove(&path);
         }
     })
 }

@@ -23,6 +23,7 @@ use skiff_store::{Config, InitialState, PeerTls, Store};
 
 use crate::join::{Failure, refused, retried, towards, trusted, trusted_ca};
 use crate::node::renew::{self, others_trusted};
+use crate::record::keys_marker;
 use crate::token::Token;
 
 const PEER_PORT: u16 = 2380;
@@ -81,6 +82,12 @@ impl Witness {
     /// Loads the membership. If there is none, or it is unusable, joins with the token.
     pub async fn load_or_join(settings: WitnessSettings) -> anyhow::Result<Self> {
         let (dir, store) = (settings.data_dir.join("tls"), settings.data_dir.join("store"));
+        // Joining empties the store.
+        anyhow::ensure!(
+            !dir.join("cluster-ca.key").exists() && !keys_marker(&settings.data_dir).exists(),
+            "{} is the data directory of a server, so nothing was changed: give the witness its own --data-dir",
+            settings.data_dir.display()
+        );
         let stored = match load(&dir, &store) {
             Err(fault) if settings.token.is_none() => anyhow::bail!("{fault:#}. {REJOIN}"),
             stored => {
@@ -101,11 +108,7 @@ impl Witness {
                 if store.exists() {
                     for entry in std::fs::read_dir(&store)? {
                         let path = entry?.path();
-                        let removed = if path.is_dir() {
-                            std::fs::remove_dir_all(&path)
-                        } else {
-                            std::fs::remove_file(&path)
-                        };
+                        let removed = skiff_host::tree::remove(&path);
                         removed.with_context(|| format!("remove {}", path.display()))?;
                     }
                 }

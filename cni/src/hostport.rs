@@ -19,6 +19,7 @@ use std::process::Stdio;
 
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
+use skiff_host::file::{self, Survives};
 
 use crate::addr::Cidr;
 use crate::error::CniError;
@@ -168,9 +169,7 @@ impl HostPorts {
     pub fn map(&self, holder: &Holder, mapped: &Mapped, subnets: &[Cidr]) -> Result<(), CniError> {
         let path = self.path(holder);
         let text = serde_json::to_vec(mapped).map_err(|e| CniError::Decode(e.to_string()))?;
-        let pending = self.dir.join(".pending");
-        fs::write(&pending, text)
-            .and_then(|()| fs::rename(&pending, &path))
+        file::replace(&path, &text, 0o644, Survives::Restart)
             .map_err(failed("write the host ports", &path))?;
         self.apply(subnets)?;
         forget_flows(mapped);

@@ -121,6 +121,14 @@ impl Agent {
         }
     }
 
+    /// As an administrator would stop it.
+    pub fn stop(&mut self) {
+        let mut process = self.process.take().expect("was started");
+        let pid = nix::unistd::Pid::from_raw(process.id().cast_signed());
+        nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("signals");
+        process.wait().expect("ends");
+    }
+
     /// What it says before it gives up by itself; the next start has a log of its own.
     pub fn last_words(&mut self) -> String {
         let mut process = self.process.take().expect("was started");

@@ -18,23 +18,7 @@ impl Cluster {
     /// Ends the cluster as a power loss would, and leaves the host as a boot would. `start_server` comes next.
     pub fn lose_power(&mut self) {
         self.kill_server();
-        let dir = self.dir.path().to_owned();
-        let ours = processes_of(&dir);
-        let sockets: Vec<String> = ours.iter().flat_map(|pid| shim_sockets(*pid)).collect();
-        let groups: Vec<String> = ours.iter().filter_map(|pid| cgroup_root(*pid)).collect();
-        ours.iter().for_each(|pid| end(*pid));
-        eventually("all processes to end", crate::TIMEOUT, || {
-            let left = processes_of(&dir);
-            left.iter().for_each(|pid| end(*pid));
-            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
-        });
-        sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
-        for mount in mounts_under(&self.path("run")).iter().chain(&mounts_under(&self.path("data")))
-        {
-            let _ = umount2(mount.as_str(), MntFlags::MNT_DETACH);
-        }
-        let _ = std::fs::remove_dir_all(self.path("run"));
-        groups.iter().for_each(|name| remove_cgroups(name));
+        end_processes(self.dir.path());
         self.forget_network();
         let boots = self.boot.take().map_or(0, |(boots, _)| boots) + 1;
         let file = self.path("boot-id");
@@ -49,6 +33,25 @@ impl Cluster {
             conntrack -F 2>/dev/null; true";
         self.host.run("sh", &["-c", script]);
     }
+}
+
+/// Ends the processes of the node whose files are in `dir`, and removes its mounts and its run directory.
+pub fn end_processes(dir: &Path) {
+    let ours = processes_of(dir);
+    let sockets: Vec<String> = ours.iter().flat_map(|pid| shim_sockets(*pid)).collect();
+    let groups: Vec<String> = ours.iter().filter_map(|pid| cgroup_root(*pid)).collect();
+    ours.iter().for_each(|pid| end(*pid));
+    eventually("all processes to end", crate::TIMEOUT, || {
+        let left = processes_of(dir);
+        left.iter().for_each(|pid| end(*pid));
+        if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+    });
+    sockets.iter().for_each(|socket| drop(std::fs::remove_file(socket)));
+    for mount in mounts_under(&dir.join("run")).iter().chain(&mounts_under(&dir.join("data"))) {
+        let _ = umount2(mount.as_str(), MntFlags::MNT_DETACH);
+    }
+    let _ = std::fs::remove_dir_all(dir.join("run"));
+    groups.iter().for_each(|name| remove_cgroups(name));
 }
 
 /// The cluster's processes: those that name its folder, and the children of its shims.

@@ -122,3 +122,15 @@ fn check_fails_without_the_memory_controller_and_br_netfilter() {
         assert!(report.contains(expected), "{report}");
     }
 }
+
+#[test]
+fn a_kubeconfig_of_other_clusters_is_neither_overwritten_nor_removed() {
+    let other = "{apiVersion: v1, kind: Config, clusters: [{name: work, cluster: {server: 'https://work.test'}}]}";
+    let write =
+        |dir: &std::path::Path| std::fs::write(dir.join("kubeconfig"), other).expect("writes");
+    let mut cluster = Cluster::start_in("kubeconfig", &["--disable-agent"], write);
+    assert_eq!(std::fs::read_to_string(cluster.path("kubeconfig.old-1")).expect("exists"), other);
+    cluster.skiff(&["config", "set-cluster", "home", "--server=https://home.test"]);
+    assert!(cluster.clean_up().status.success());
+    assert!(cluster.path("kubeconfig").exists() && !cluster.path("data").exists());
+}

@@ -122,6 +122,17 @@ metadata: {name: shop}
 const WIDGET: &str =
     "apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: small, namespace: shop}\nsize: 1\n";
 
+const DATA: &str = r#"{apiVersion: v1, kind: Namespace, metadata: {name: db}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: owner}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: owned},
+  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: scratch, annotations: {skiff.dev/prune: "true"}},
+  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+"#;
+
 fn config_map(name: &str, value: &str) -> String {
     format!(
         "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {{key: {value}}}\n---\n"
@@ -140,16 +151,56 @@ fn manifests_are_applied_in_order_and_pruned() {
 
     write(&maps, &[config_map("one", "a"), config_map("two", "a")].concat());
     cluster.wait_field(&["configmap", "two"], "{.data.key}", "a", TIMEOUT);
-    write(&maps, &config_map("one", "b"));
-    wait_gone(&cluster, &["configmap", "two"]);
-    assert_eq!(cluster.skiff(&["get", "configmap", "one", "-o", "jsonpath={.data.key}"]), "b");
+    let data = cluster.path("data/manifests/data.yaml");
+    write(&data, DATA);
+    cluster.wait_field(&["pvc", "scratch"], "{.metadata.name}", "scratch", TIMEOUT);
+    let uid = |object: &str| cluster.skiff(&["get", object, "-o", "jsonpath={.metadata.uid}"]);
+    let owner = format!(
+        r#"{{"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": "{}"}}"#,
+        uid("configmap/owner")
+    );
+    cluster.skiff(&[
+        "patch",
+        "pvc",
+        "owned",
+        "-p",
+        &format!(r#"{{"metadata": {{"ownerReferences": [{owner}]}}}}"#),
+    ]);
+
+    // The second change shows that the pass of the first has ended.
+    for value in ["b", "c"] {
+        write(&maps, &config_map("one", value));
+        cluster.wait_field(&["configmap", "one"], "{.data.key}", value, TIMEOUT);
+    }
+    assert!(exists(&cluster, &["configmap", "two"]));
 
     cluster.stop_server();
     std::fs::remove_file(cluster.path("data/manifests/a-widget.yml")).expect("removes");
+    std::fs::remove_file(&data).expect("removes");
     cluster.start_server();
     cluster.wait_ready();
-    wait_gone(&cluster, &widget);
+    for object in [&widget[..], &["configmap", "two"], &["pvc", "scratch"]] {
+        wait_gone(&cluster, object);
+    }
     assert!(exists(&cluster, &["configmap", "one"]) && exists(&cluster, &["namespace", "shop"]));
+    let wait_kept = |expected: &[&str]| {
+        eventually("the kept objects", TIMEOUT, || {
+            let status = cluster.skiff(&["status"]);
+            let kept =
+                status.lines().filter_map(|line| line.trim().strip_suffix(" (was in data.yaml)"));
+            if kept.eq(expected.iter().copied()) { Ok(()) } else { Err(status) }
+        });
+    };
+    wait_kept(&[
+        "configmaps/owner -n default",
+        "namespaces/db",
+        "persistentvolumeclaims/owned -n default",
+    ]);
+    cluster.skiff(&["annotate", "namespace", "db", "skiff.dev/prune=false"]);
+    cluster.skiff(&["delete", "pvc", "owned"]);
+    wait_kept(&["configmaps/owner -n default"]);
+    write(&data, DATA);
+    wait_kept(&[]);
 }
 
 #[test]

@@ -16,6 +16,7 @@ fn a_node_recovers_from_damaged_files() {
         Cluster::start_in("nodefiles", &[], |dir| drop(images::build(&dir.join("data/images"))));
     run_pod(&cluster, 0);
     a_mistyped_data_directory_changes_nothing(&mut cluster);
+    another_node_leaves_a_shared_containerd_alone(&cluster);
     running_pods_keep_their_network(&mut cluster);
     damaged_databases_stop_the_node(&mut cluster);
     a_reboot_leaks_no_address(&mut cluster);
@@ -38,6 +39,24 @@ fn a_mistyped_data_directory_changes_nothing(cluster: &mut Cluster) {
     let log = cluster.wait_failure();
     cluster.extra.clear();
     assert!(log.contains("belong to the data directory") && !typo.exists(), "{log}");
+    assert_eq!(sleepers(cluster), before);
+}
+
+fn another_node_leaves_a_shared_containerd_alone(cluster: &Cluster) {
+    let (before, other) = (sleepers(cluster), skiff_e2e::host::Host::new("nodefiles"));
+    for verb in ["server", "cleanup"] {
+        let mut command = other.command(&skiff_e2e::cluster::binary().display().to_string());
+        command
+            .arg(verb)
+            .arg("--containerd-address")
+            .arg(cluster.path("run/containerd/containerd.sock"));
+        for flag in ["--data-dir", "--run-dir", "--log-dir", "--write-kubeconfig"] {
+            command.arg(flag).arg(cluster.path(&format!("other{flag}")));
+        }
+        let done = command.output().expect("skiff starts");
+        let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+        assert!(!done.status.success() && output.contains("of another skiff node"), "{output}");
+    }
     assert_eq!(sleepers(cluster), before);
 }
 

@@ -12,6 +12,7 @@ pub mod fields;
 pub mod forward;
 pub mod gateway;
 pub mod goyaml;
+pub mod kept;
 pub mod list;
 pub mod objects;
 pub mod quorum;

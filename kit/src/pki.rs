@@ -9,7 +9,6 @@ pub mod key;
 pub mod request;
 pub mod signing;
 
-use std::io::Write;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,6 +18,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
 };
+use skiff_host::file::{self, Survives};
 use time::OffsetDateTime;
 
 /// How long an authority is valid.
@@ -430,22 +430,9 @@ fn read(path: &Path) -> Result<String, PkiError> {
 /// Writes a file that only its owner may read: temp, fsync, rename, fsync of the directory.
 /// On Windows the file inherits the directory's permissions, and the directory is not synced.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), PkiError> {
-    let whole = || -> std::io::Result<()> {
-        let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-        let dir = dir.unwrap_or(Path::new("."));
-        std::fs::create_dir_all(dir)?;
-        let temp = path.with_extension("tmp");
-        let mut options = std::fs::OpenOptions::new();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.write(true).create(true).truncate(true).open(&temp)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        drop(file);
-        std::fs::rename(&temp, path)?;
-        if cfg!(unix) { std::fs::File::open(dir)?.sync_all() } else { Ok(()) }
-    };
-    whole().map_err(|source| PkiError::Io { operation: "write", path: path.into(), source })
+    file::create_dir_all(file::parent(path))
+        .and_then(|()| file::replace(path, content, 0o600, Survives::PowerCut))
+        .map_err(|source| PkiError::Io { operation: "write", path: path.into(), source })
 }
 
 #[cfg(test)]
@@ -501,7 +488,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let ca = Ca::load_or_create(dir.path(), "cluster-ca").expect("a CA");
         // No file can be made in this place, as on a full disk.
-        let blocked = dir.path().join("node.tmp");
+        let blocked = dir.path().join(".node.key.tmp");
         std::fs::create_dir(&blocked).expect("a folder in the way");
         let served = ca.load_or_issue(dir.path(), "node", &request(&[])).expect("issues");
         assert!(ca.still_good(&served, &request(&[]), SystemTime::now()));

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use skiff_host::disk::Disks;
 use skiff_proto::model::Taint;
 
 use self::shutdown::{Grace, NodeShutdown};
@@ -23,6 +24,8 @@ pub const UPSTREAM_ROOT_DIR: &str = "/var/lib/kubelet";
 /// Directories in `root_dir` that manifests expect to exist.
 pub const STANDARD_DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
 
+pub const TRASH_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
 #[derive(Debug, Clone)]
 pub struct Config {
     pub node_name: String,
@@ -33,6 +36,8 @@ pub struct Config {
     pub root_dir: PathBuf,
     /// Folders that outlive pods, one a PersistentVolume: `/var/lib/skiff/volumes`.
     pub volumes_dir: PathBuf,
+    /// How long a deleted volume stays in the trash, unless its StorageClass sets a time.
+    pub trash_retention: Duration,
     /// Static pod manifests. The default is `pod-manifests` in `root_dir`.
     pub pod_manifest_path: Option<PathBuf>,
     /// Device plugin sockets. The default is `device-plugins` in `root_dir`.
@@ -91,6 +96,7 @@ impl Config {
             other_node_ip: None,
             root_dir: "/var/lib/skiff/kubelet".into(),
             volumes_dir: "/var/lib/skiff/volumes".into(),
+            trash_retention: TRASH_RETENTION,
             pod_manifest_path: None,
             device_plugin_path: None,
             cri_socket: None,
@@ -165,6 +171,11 @@ impl Config {
             faults.push("parallel starts and pulls must be at least 1".into());
         }
         if faults.is_empty() { Ok(()) } else { Err(ConfigError(faults)) }
+    }
+
+    /// The disks of the data directory, which contains `root_dir`.
+    pub fn disks(&self) -> Disks {
+        Disks::of(skiff_host::file::parent(&self.root_dir))
     }
 
     pub fn static_pod_dir(&self) -> PathBuf {

@@ -23,12 +23,14 @@ use crate::host::capacity::Machine;
 use crate::host::edge;
 use crate::node::driver::Driver;
 use crate::node::lease;
+use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeError};
 use crate::server::{self, NodeServer};
 use crate::{device, orphans, shutdown};
 
 /// For what happened while no server answered: a watch that failed is tried again every ten seconds.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(60);
+const LIST_RETRY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum KubeletError {
@@ -131,6 +133,15 @@ async fn start(
         tasks.spawn(server::serve(endpoints, server, node.shutdown.clone()));
     }
 
+    if let Err(error) = node.config.disks().check(&node.config.volumes_dir) {
+        tracing::warn!("local volumes are unavailable: {error}");
+        node.recorder.warning(&about_node(&node.config), "VolumeDiskNotMounted", error.to_string());
+    }
+    // Before the node's first conditions, which the trash must not cause.
+    node.trash.collect_now().await;
+    keep_running(tasks, "volume trash", node.trash.clone(), |trash| {
+        Box::pin(trash.collect_forever())
+    });
     let eviction = Monitor::new(eviction, &machine);
     let mut driver = Driver::new(node.clone(), machine);
     if let Some(socket) = node.config.cri_socket.clone() {
@@ -207,7 +218,12 @@ fn keep_running<T: Send + Sync + 'static>(
 async fn caught_up(api: &dyn Api, cache: &Cache<Pod>, own: FieldSelector, news: &Notify) {
     let options = ListOptions { fields: own, ..ListOptions::default() };
     let pods = Target::all(&resource::PODS, "");
-    let Ok(there) = api.list(&pods, &options).await else { return };
+    let there = loop {
+        match api.list(&pods, &options).await {
+            Ok(list) => break list,
+            Err(_) => tokio::time::sleep(LIST_RETRY).await,
+        }
+    };
     let is_missing = || {
         let mut pods = there.items.iter();
         pods.any(|pod| cache.get(pod.namespace(), pod.name()).is_none())

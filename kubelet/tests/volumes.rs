@@ -118,3 +118,15 @@ async fn what_cannot_be_reclaimed_is_told_and_holds_up_no_other() {
     until_volume(&node, "free", "gone", Value::is_null).await;
     assert!(stuck.exists() && !free.exists());
 }
+
+#[tokio::test]
+async fn a_volume_is_not_recycled_while_its_disk_is_missing() {
+    let node = Node::start().await;
+    let disk = node.config.volumes_dir.with_file_name("disk");
+    fs::create_dir(&disk).and_then(|()| node.config.disks().expect(&disk)).expect("a mount point");
+    let mut recycled =
+        json!({"metadata": metadata("recycled"), "spec": {"hostPath": {"path": disk}}});
+    recycled["metadata"]["annotations"] = json!({RECYCLING: "yes"});
+    node.api.put(&PERSISTENT_VOLUMES, recycled);
+    node.until_event("which is not mounted").await;
+}

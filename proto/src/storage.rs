@@ -4,11 +4,17 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+use crate::go_duration::GoDuration;
 use crate::model::{PersistentVolume, PersistentVolumeClaim, Pod, StorageClass, Volume};
 use crate::placement::NodeTerm;
 use crate::quantity::Quantity;
 use crate::selector::Labels;
+use crate::{ObjectKey, Timestamp};
 
 /// On a claim: its volume is its own for good.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
@@ -40,6 +46,46 @@ pub const VOLUMES_FREE: &str = "skiff.dev/volumes-free";
 pub const VOLUME_SIZES: &str = "skiff.dev/volume-sizes";
 /// On a volume that is to be emptied for the next claim: it is, once that finalizer is gone.
 pub const RECYCLING: &str = "skiff.dev/recycling";
+
+/// A StorageClass parameter, copied to its volumes: how long a deleted volume stays in the trash.
+pub const TRASH_RETENTION: &str = "trashRetention";
+/// Directories in `<data-dir>/volumes` that are not volumes.
+pub const TRASH_DIR: &str = ".trash";
+pub const STAGING_DIR: &str = ".restoring";
+
+/// A deleted `skiff-local` volume in a node's trash. Nodes store it and send it as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TrashEntry {
+    pub id: String,
+    /// The name and the spec of the deleted PersistentVolume.
+    pub volume: PersistentVolume,
+    pub deleted: Timestamp,
+    pub expires: Timestamp,
+    pub bytes: u64,
+    /// The volume was not deleted: an undelete replaced these files.
+    pub replaced: bool,
+}
+
+impl TrashEntry {
+    /// `None` if the entry's record is damaged.
+    pub fn claim(&self) -> Option<ObjectKey> {
+        let claim = self.volume.spec.claim_ref.as_ref()?;
+        Some(ObjectKey::new(&*claim.namespace, &*claim.name))
+    }
+}
+
+impl fmt::Display for TrashEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "deleted volume {}", self.id)?;
+        self.claim().map_or(Ok(()), |claim| write!(f, " of claim {claim}"))
+    }
+}
+
+/// The value of [`TRASH_RETENTION`], or `None` if it is invalid.
+pub fn parse_retention(text: &str) -> Option<Duration> {
+    text.trim().parse::<GoDuration>().ok()?.positive()
+}
 
 /// Where a claim will be used.
 #[derive(Debug, Clone, Copy)]

@@ -137,21 +137,27 @@ pub async fn run(args: BackupArgs) -> anyhow::Result<i32> {
 }
 
 impl PlaceArgs {
-    fn target(&self) -> anyhow::Result<Target> {
+    fn target(&self, data_dir: &Path) -> anyhow::Result<Target> {
         let target = bucket(&self.s3)?.or_else(|| self.dir.clone().map(Target::Directory));
-        Ok(target.context("set --dir, --s3 or --s3-bucket to the place of the backups")?.absolute())
+        let target =
+            target.context("set --dir, --s3 or --s3-bucket to the place of the backups")?;
+        Ok(target.absolute().check_mounted(data_dir)?)
     }
 
-    fn repository(&self, passphrase_file: Option<PathBuf>) -> anyhow::Result<Repository> {
+    fn repository(
+        &self,
+        passphrase_file: Option<PathBuf>,
+        data_dir: &Path,
+    ) -> anyhow::Result<Repository> {
         let passphrase = self.s3.passphrase_file(passphrase_file)?;
         let passphrase = passphrase.as_deref().map(Passphrase::read).transpose()?;
-        Ok(Repository { target: self.target()?, passphrase })
+        Ok(Repository { target: self.target(data_dir)?, passphrase })
     }
 }
 
 async fn create(args: CreateArgs) -> anyhow::Result<()> {
     let (repository, data_dir) =
-        (args.place.repository(args.passphrase_file)?, &args.store.data_dir);
+        (args.place.repository(args.passphrase_file, &args.store.data_dir)?, &args.store.data_dir);
     let hint = || {
         format!(
             "{} is not a server's data directory: run this as root on a server, or set --data-dir",
@@ -180,7 +186,7 @@ fn count_volumes(summary: &Summary) -> String {
 }
 
 fn list(place: &PlaceArgs) -> anyhow::Result<()> {
-    let repository = Repository { target: place.target()?, passphrase: None };
+    let repository = Repository { target: place.target(DATA_DIR.as_ref())?, passphrase: None };
     let listing = repository.list()?;
     listing.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
     let row = |Listed { name, summary, bytes, missing_parts }| {
@@ -203,7 +209,8 @@ fn list(place: &PlaceArgs) -> anyhow::Result<()> {
 }
 
 async fn verify(args: VerifyArgs) -> anyhow::Result<()> {
-    let (repository, name) = (args.place.repository(args.passphrase_file)?, args.name.clone());
+    let (repository, name) =
+        (args.place.repository(args.passphrase_file, DATA_DIR.as_ref())?, args.name.clone());
     with_progress(move |progress| volumes::verify(&repository, &name, progress)).await?;
     print(format_args!("Backup {} verified: all checksums match\n", args.name));
     Ok(())
@@ -212,7 +219,7 @@ async fn verify(args: VerifyArgs) -> anyhow::Result<()> {
 async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
     let RestoreArgs { name, claim, node_name, keep_volumes, passphrase_file, data_dir, place } =
         args;
-    let repository = place.repository(passphrase_file)?;
+    let repository = place.repository(passphrase_file, &data_dir)?;
     if let Some(node) = &node_name {
         ensure!(is_subdomain(node), "--node-name {node} is not a lowercase DNS name");
     }
@@ -248,7 +255,7 @@ async fn restore(args: RestoreArgs) -> anyhow::Result<()> {
 }
 
 async fn delete(args: DeleteArgs) -> anyhow::Result<()> {
-    let target = args.place.target()?;
+    let target = args.place.target(&args.data_dir)?;
     for name in args.names {
         let (repository, deleted) =
             (Repository { target: target.clone(), passphrase: None }, name.clone());
@@ -270,7 +277,7 @@ async fn forget(data_dir: &Path, locations: &[String]) {
 }
 
 /// Runs `work` on a thread and shows its progress. The first signal lets it clean up, and a second ends the command.
-async fn with_progress<T: Send + 'static>(
+pub async fn with_progress<T: Send + 'static>(
     work: impl FnOnce(&Progress) -> Result<T, BackupError> + Send + 'static,
 ) -> anyhow::Result<T> {
     let progress = Arc::new(Progress::new(|line| show(line, "\n")));
@@ -299,7 +306,7 @@ async fn with_progress<T: Send + 'static>(
 }
 
 /// On a terminal, it replaces the current line.
-fn show(line: &str, end: &str) {
+pub fn show(line: &str, end: &str) {
     let clear = if io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
     tell(format_args!("{clear}{line}{end}"));
 }

@@ -20,9 +20,10 @@ use nix::sys::socket::{
 };
 
 use crate::config::ServerConfig;
+use crate::directories;
 
 /// In the run folder: who has it.
-const LOCK_FILE: &str = "server.lock";
+pub const LOCK_FILE: &str = "server.lock";
 /// Abstract sockets, one for each thing of a network namespace.
 const SERVICE_RULES: &str = "skiff/service-rules";
 const POD_NETWORK: &str = "skiff/pod-network";
@@ -51,15 +52,51 @@ pub struct WrongDataDir {
 fn check_data_dir(
     ServerConfig { run_dir, data_dir, .. }: &ServerConfig,
 ) -> Result<(), WrongDataDir> {
-    let note = std::fs::read_to_string(run_dir.join(LOCK_FILE)).unwrap_or_default();
-    if let Some(owner) = Holder::parse(&note).data_dir
+    if let Some(owner) = last_data_dir(run_dir)
         && owner.join("kubelet").exists()
         && !skiff_kubelet::host::mounts::is_same(&owner, data_dir)
-        && run_dir.join("containers").read_dir().is_ok_and(|mut all| all.next().is_some())
+        && has_containers(run_dir)
     {
         return Err(WrongDataDir { run_dir: run_dir.clone(), owner, given: data_dir.clone() });
     }
     Ok(())
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the containers in {run_dir} belong to the data directory {owner}, and {given} does not have its data, so nothing \
+     was changed. If it has moved, set --data-dir to its new place, or mount its disk. If it is lost, first remove the \
+     containers: run `skiff cleanup --data-dir {owner} --run-dir {run_dir}` with that node's other flags"
+)]
+pub struct MissingDataDir {
+    run_dir: PathBuf,
+    owner: PathBuf,
+    given: PathBuf,
+}
+
+/// A node that starts with a new data directory would kill the containers of the one that is missing.
+fn check_not_missing(
+    ServerConfig { run_dir, data_dir, .. }: &ServerConfig,
+) -> Result<(), MissingDataDir> {
+    match last_data_dir(run_dir) {
+        Some(owner)
+            if has_containers(run_dir)
+                && !directories::is_data_dir(data_dir)
+                && !owner.join("kubelet").exists() =>
+        {
+            Err(MissingDataDir { run_dir: run_dir.clone(), owner, given: data_dir.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+fn has_containers(run_dir: &Path) -> bool {
+    run_dir.join("containers").read_dir().is_ok_and(|mut all| all.next().is_some())
+}
+
+/// The data directory of the process that last used a run directory.
+pub fn last_data_dir(run_dir: &Path) -> Option<PathBuf> {
+    Holder::parse(&std::fs::read_to_string(run_dir.join(LOCK_FILE)).ok()?).data_dir
 }
 
 fn create_dir(dir: &Path) -> anyhow::Result<()> {
@@ -78,7 +115,12 @@ pub struct Claims {
 impl Claims {
     /// All that this server is going to use, or who has one of it. Makes the folders.
     pub fn take(config: &ServerConfig) -> anyhow::Result<Claims> {
-        Claims::all(config, create_dir)
+        directories::check_disks(config)?;
+        directories::check_unshared(config)?;
+        check_not_missing(config)?;
+        let claims = Claims::all(config, create_dir)?;
+        directories::record_disks(config)?;
+        Ok(claims)
     }
 
     /// The same, of folders that are there.
@@ -114,10 +156,16 @@ impl Claims {
     /// What a process of these parts alone has for itself: others of the same cluster may use the same folders.
     pub fn of_parts(config: &ServerConfig, parts: &[&str]) -> anyhow::Result<Claims> {
         let mut claims = Claims::default();
+        let has_files = parts.contains(&"apiserver") || parts.contains(&"kubelet");
+        if has_files {
+            directories::check_disks(config)?;
+        }
         if parts.contains(&"apiserver") {
             claims.own_folder("CA directory", &config.data_dir.join("tls"), "--data-dir")?;
         }
         if parts.contains(&"kubelet") {
+            directories::check_unshared(config)?;
+            check_not_missing(config)?;
             create_dir(&config.run_dir)?;
             claims.run_folder(config)?;
             claims.own_folder(
@@ -135,6 +183,9 @@ impl Claims {
         }
         if parts.contains(&"dns") {
             claims.cluster_dns()?;
+        }
+        if has_files {
+            directories::record_disks(config)?;
         }
         Ok(claims)
     }
@@ -493,7 +544,8 @@ mod tests {
 
     #[test]
     fn containers_tie_the_run_directory_to_their_data_directory() {
-        for remedy in ["ln -s one-data two-data", "rm -r one-data/*", "rmdir one-run/containers/a"]
+        for remedy in
+            ["ln -s one-data two-data", "mv one-data two-data", "rmdir one-run/containers/a"]
         {
             let dir = tempfile::tempdir().expect("a directory");
             let run = |script| {
@@ -505,7 +557,13 @@ mod tests {
             let one = config(dir.path(), "one");
             let two = ServerConfig { data_dir: dir.path().join("two-data"), ..one.clone() };
             Claims::take(&one).expect("is free");
-            run("mkdir -p one-data/kubelet one-run/containers/a");
+            run(
+                "mkdir -p one-data/kubelet one-run/containers/a; touch one-data/node-name; mv one-data moved",
+            );
+            for config in [&one, &two] {
+                assert!(Claims::take(config).is_err_and(|error| error.is::<MissingDataDir>()));
+            }
+            run("mv moved one-data");
             for claims in [Claims::take(&two), Claims::of_parts(&two, &["kubelet"])] {
                 assert!(claims.is_err_and(|error| error.is::<WrongDataDir>()));
             }

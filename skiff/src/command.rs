@@ -34,6 +34,8 @@ pub enum Command {
     Snapshot(crate::snapshot::SnapshotArgs),
     /// Back up the cluster with its local volumes, or restore them
     Backup(crate::backup::BackupArgs),
+    /// List, undelete and purge deleted local volumes
+    Volume(crate::volume::VolumeArgs),
     /// Show the health of servers and nodes, even without quorum
     Status(crate::status::StatusArgs),
     /// List the cluster's servers, or remove one permanently

@@ -1,5 +1,7 @@
 //! The kubeconfig that `skiff server` writes for the cluster's administrator.
 
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -30,7 +32,14 @@ pub fn write(
         tls_name: String::new(),
     };
     let kubeconfig = Kubeconfig::single("skiff", &server);
+    // Such as /dev/null, which a rename would replace.
+    if path.metadata().is_ok_and(|found| found.file_type().is_char_device()) {
+        return Ok(());
+    }
     claims.kubeconfig(&path)?;
+    set_aside(&path).with_context(|| {
+        format!("move {} aside: choose another path with --write-kubeconfig", path.display())
+    })?;
     match kubeconfig.write(&path) {
         // The file that is there now is another one.
         Ok(()) => claims.kubeconfig(&path)?,
@@ -53,6 +62,26 @@ pub fn write(
             });
         }
     }
+    Ok(())
+}
+
+/// Renames a file that is more than a server's kubeconfig, such as a user's `~/.kube/config`.
+fn set_aside(path: &Path) -> std::io::Result<()> {
+    let has_content = path.symlink_metadata().is_ok_and(|found| found.is_file() && found.len() > 0);
+    let is_own =
+        |config: Kubeconfig| matches!(&config.clusters[..], [only] if only.name == "skiff");
+    if !has_content || Kubeconfig::load(path).is_ok_and(is_own) {
+        return Ok(());
+    }
+    let mut names =
+        (1_u32..).map(|number| PathBuf::from(format!("{}.old-{number}", path.display())));
+    let aside = names.find(|name| name.symlink_metadata().is_err()).unwrap_or_default();
+    std::fs::rename(path, &aside)?;
+    tracing::warn!(
+        "{} was not this server's kubeconfig, and was moved to {}",
+        path.display(),
+        aside.display()
+    );
     Ok(())
 }
 

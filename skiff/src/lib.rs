@@ -9,6 +9,7 @@ mod cleanup;
 mod command;
 mod config;
 mod demo;
+mod directories;
 mod envtest;
 mod health;
 mod help;
@@ -31,6 +32,7 @@ mod store_client;
 mod systemd;
 mod token;
 mod user;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -116,6 +118,7 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Role(role) => roles::run(&cli.global, role).await.map(|()| 0),
         Command::Snapshot(args) => snapshot::run(args).await,
         Command::Backup(args) => backup::run(args).await,
+        Command::Volume(args) => volume::run(&cli.global, args).await,
         Command::Status(args) => status::run(&cli.global, &args).await,
         Command::Member(args) => member::run(args).await,
         Command::Cert(args) => cert::run(&cli.global, args).await,

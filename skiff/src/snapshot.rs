@@ -8,6 +8,7 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use skiff_backup::sealed::Passphrase;
 use skiff_backup::snapshot::name::{Name, Reason};
+use skiff_backup::snapshot::retention::Owner;
 use skiff_backup::snapshot::{self, RestoreRequest, SnapshotError, Source, retention};
 use skiff_backup::status::{self, Entry, Kind};
 use skiff_backup::target::{self, Target};
@@ -15,7 +16,7 @@ use skiff_backup::volumes::backup_of;
 use skiff_cli::out::print;
 use skiff_cli::table;
 use skiff_proto::{Timestamp, duration};
-use skiff_store::{Config, InitialMember, SnapshotStatus};
+use skiff_store::{Config, Identity, InitialMember, SnapshotStatus};
 use tokio::task::spawn_blocking;
 
 use crate::config::s3::{S3Args, server_file};
@@ -39,7 +40,7 @@ enum SnapshotCommand {
     /// List the snapshots in the snapshot directory or a bucket
     #[command(alias = "ls")]
     List(PlaceArgs),
-    /// Delete all but the newest snapshots of each server and cluster ID
+    /// Delete all but the newest snapshots of each server of this cluster
     Prune(PruneArgs),
     /// Delete snapshots from the snapshot directory or a bucket
     Delete(DeleteArgs),
@@ -143,6 +144,10 @@ struct PruneArgs {
     /// Number of scheduled, manual and upgrade snapshots to keep, each
     #[arg(long, value_name = "NUMBER")]
     snapshot_retention: NonZeroUsize,
+    /// Prune the snapshots of this cluster, whose ID is the third part of their names [default: the
+    /// cluster of this host's server]
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16))]
+    cluster_id: Option<u64>,
     #[command(flatten)]
     place: PlaceArgs,
 }
@@ -162,9 +167,17 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
         SnapshotCommand::Restore(args) => spawn_blocking(|| restore(args)).await??,
         SnapshotCommand::Status(args) => spawn_blocking(|| show_status(args)).await??,
         SnapshotCommand::List(place) => spawn_blocking(move || list(&place)).await??,
-        SnapshotCommand::Prune(PruneArgs { snapshot_retention, place }) => {
+        SnapshotCommand::Prune(PruneArgs { snapshot_retention, cluster_id, place }) => {
+            let owner = cluster_id.map_or_else(|| owner(&place.data_dir), Owner::Cluster);
             delete(place, move |stored| {
                 let names = stored.iter().filter_map(|name| Name::parse(name)).collect();
+                let (names, others) = retention::split(names, &owner)?;
+                if !others.is_empty() {
+                    eprintln!(
+                        "Snapshots of other clusters kept: {}. To prune those, set --cluster-id",
+                        others.len()
+                    );
+                }
                 Ok(retention::pruned(names, snapshot_retention.get())
                     .iter()
                     .map(Name::to_string)
@@ -184,6 +197,14 @@ pub async fn run(args: SnapshotArgs) -> anyhow::Result<i32> {
         }
     }
     Ok(0)
+}
+
+fn owner(data_dir: &Path) -> Owner {
+    let member = std::fs::read(data_dir.join("store/member")).unwrap_or_default();
+    serde_json::from_slice::<Identity>(&member).map_or(Owner::Unknown, |member| Owner::Server {
+        cluster_id: member.cluster_id,
+        node: node_name::stored(data_dir).unwrap_or(member.name),
+    })
 }
 
 /// The bucket of a command, or `None` if it has no S3 flag.
@@ -344,7 +365,8 @@ fn restore(args: RestoreArgs) -> anyhow::Result<()> {
 }
 
 fn list(args: &PlaceArgs) -> anyhow::Result<()> {
-    let target = place(&args.s3, args.snapshot_dir.clone(), &args.data_dir)?;
+    let target = place(&args.s3, args.snapshot_dir.clone(), &args.data_dir)?
+        .check_mounted(&args.data_dir)?;
     let mut entries: Vec<_> =
         stored_snapshots(&target)?.map(|entry| (Name::parse(&entry.name), entry)).collect();
     // A restore raises the revision, so the newest snapshot is last, whatever the clocks showed.
@@ -367,7 +389,9 @@ async fn delete(
     args: PlaceArgs,
     choose: impl FnOnce(Vec<String>) -> anyhow::Result<Vec<String>> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let target = place(&args.s3, args.snapshot_dir, &args.data_dir)?.absolute();
+    let target = place(&args.s3, args.snapshot_dir, &args.data_dir)?
+        .absolute()
+        .check_mounted(&args.data_dir)?;
     let work = move || {
         let names = choose(stored_snapshots(&target)?.map(|entry| entry.name).collect())?;
         let mut deleted = Vec::new();

@@ -6,6 +6,7 @@ use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
 use skiff_cluster::node::holder::rejected_address;
+use skiff_inspect::kept::Kept;
 use skiff_inspect::quorum::{data_differs, has_quorum, state, verdict};
 use skiff_inspect::why::{self, Cause};
 use skiff_kubelet::node::status::POLICY_UNAVAILABLE;
@@ -85,10 +86,30 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         }
         Err(status) => print(format_args!("Cannot read the record of backups: {status}\n")),
     }
+    match skiff_inspect::kept::read(&*api).await {
+        Ok(records) => print(format_args!("{}", kept_objects(records.into_values().flatten()))),
+        Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
+    }
     let mut causes = findings.iter().map(|finding| finding.cause);
     let has_outage =
         causes.any(|cause| matches!(cause, Cause::PolicyUnenforced | Cause::IngressDown));
     Ok(i32::from(data_differs || has_outage))
+}
+
+fn kept_objects(kept: impl Iterator<Item = Kept>) -> String {
+    let line = |kept: Kept| {
+        format!("  {} (was in {})", kept.arguments(), kept.file).replace(char::is_control, " ")
+    };
+    let mut lines: Vec<_> = kept.map(line).collect();
+    lines.sort();
+    if lines.is_empty() {
+        return String::new();
+    }
+    format!(
+        "These objects were removed from the manifests directory, and kept because they hold data:\n{}\n\
+         Delete them yourself, or annotate them with skiff.dev/prune=false to keep them.\n",
+        lines.join("\n")
+    )
 }
 
 fn row(server: &Server) -> Vec<String> {

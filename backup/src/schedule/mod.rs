@@ -205,8 +205,12 @@ impl Saver {
 
     /// This server's snapshots of this cluster in the directory.
     async fn stored(&self) -> Result<Vec<Name>, ScheduleError> {
-        let directory = self.directory();
-        let mut names = blocking(move || list(&directory)).await?;
+        let (directory, data_dir) = (self.directory(), self.settings.data_dir.clone());
+        let mut names = blocking(move || {
+            directory.require_mounted(&data_dir)?;
+            list(&directory)
+        })
+        .await?;
         let (cluster_id, revision) = (self.store.identity().cluster_id, self.store.revision());
         names.retain(|name| {
             name.node == Name::node(&self.settings.node)

@@ -52,6 +52,8 @@ pub enum SnapshotError {
     #[error("write a temporary file in {}: {cause}", dir.display())]
     Temporary { dir: PathBuf, cause: io::Error },
     #[error(transparent)]
+    NotMounted(#[from] skiff_host::disk::NotMounted),
+    #[error(transparent)]
     Sealed(#[from] SealedError),
     #[error(transparent)]
     Target(#[from] TargetError),

@@ -27,6 +27,44 @@ pub fn replaced_by(newest: &Name, names: &[Name], keep: usize) -> Vec<Name> {
     surplus.filter(|name| Some(*name) != last_unknown).cloned().collect()
 }
 
+/// The cluster whose snapshots `snapshot prune` may delete.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Owner {
+    /// This host's server. Snapshots of earlier releases have no cluster ID, so their node name counts.
+    Server {
+        cluster_id: u64,
+        node: String,
+    },
+    Cluster(u64),
+    /// The host has no server.
+    Unknown,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "there are snapshots of several clusters, so nothing was deleted: run this on a server, or set --cluster-id \
+     to the third part of the names to prune"
+)]
+pub struct SeveralClusters;
+
+/// Splits the names into the owner's and the others.
+pub fn split(names: Vec<Name>, owner: &Owner) -> Result<(Vec<Name>, Vec<Name>), SeveralClusters> {
+    let cluster = |name: &Name| name.cluster_id.ok_or_else(|| name.node.clone());
+    if *owner == Owner::Unknown
+        && names.windows(2).any(|pair| cluster(&pair[0]) != cluster(&pair[1]))
+    {
+        return Err(SeveralClusters);
+    }
+    Ok(names.into_iter().partition(|name| match (owner, name.cluster_id) {
+        (Owner::Server { cluster_id, .. } | Owner::Cluster(cluster_id), Some(id)) => {
+            id == *cluster_id
+        }
+        (Owner::Server { node, .. }, None) => name.node == Name::node(node),
+        (Owner::Cluster(_), None) => false,
+        (Owner::Unknown, _) => true,
+    }))
+}
+
 /// What `snapshot prune` deletes: all but the newest `keep` of each node, cluster ID and reason.
 pub fn pruned(mut names: Vec<Name>, keep: usize) -> Vec<Name> {
     let mut counts = BTreeMap::new();
@@ -69,6 +107,23 @@ mod tests {
         assert_eq!(pruned(names, 1), [name(2, 2)]);
         let before_revert = [name(1, 50), name(2, 60), name(3, 5), name(4, 6)];
         assert_eq!(replaced_by(&name(4, 6), &before_revert, 2), []);
+    }
+
+    #[test]
+    fn pruning_leaves_other_clusters_alone() {
+        let of = |node: &str, cluster_id| Name { node: node.into(), cluster_id, ..name(1, 1) };
+        let (own, others) =
+            (vec![of("n2", Some(1)), of("n1", None)], vec![of("n1", Some(2)), of("n3", None)]);
+        let all = [&own[..], &others[..]].concat();
+        let server = Owner::Server { cluster_id: 1, node: "n1".into() };
+        assert_eq!(split(all.clone(), &server), Ok((own, others)));
+        assert_eq!(
+            split(all.clone(), &Owner::Cluster(2)).map(|(own, _)| own),
+            Ok(vec![of("n1", Some(2))])
+        );
+        assert_eq!(split(all, &Owner::Unknown), Err(SeveralClusters));
+        let one = vec![of("n1", Some(2)), of("n2", Some(2))];
+        assert_eq!(split(one.clone(), &Owner::Unknown), Ok((one, vec![])));
     }
 
     #[test]

@@ -52,6 +52,7 @@ pub fn save<'a>(
 ) -> BoxFuture<'a, Result<Saved, SnapshotError>> {
     Box::pin(async move {
         let Source { data_dir, store, store_only } = source;
+        target.require_mounted(data_dir)?;
         let temporary_dir = match (target, passphrase) {
             (Target::Bucket(_), None) => return Err(SnapshotError::UploadNotEncrypted),
             // The unencrypted file reveals nothing that this directory does not.

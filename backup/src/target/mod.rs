@@ -10,6 +10,8 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use skiff_host::disk::{Disks, NotMounted};
+
 pub use self::bucket::{Bucket, Credentials};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +63,21 @@ pub struct Reader {
 }
 
 impl Target {
+    /// Fails if this is a directory whose disk is not mounted. The server of `data_dir` expects that
+    /// disk from now on.
+    pub fn require_mounted(&self, data_dir: &Path) -> Result<(), NotMounted> {
+        let Self::Directory(dir) = self else { return Ok(()) };
+        Disks::of(data_dir).require(dir)
+    }
+
+    /// Like `require_mounted`, but records nothing.
+    pub fn check_mounted(self, data_dir: &Path) -> Result<Self, NotMounted> {
+        if let Self::Directory(dir) = &self {
+            Disks::of(data_dir).check(dir)?;
+        }
+        Ok(self)
+    }
+
     /// The directory of a file, and its name there.
     pub fn of_file(path: &Path) -> Result<(Self, String), TargetError> {
         let name = path.file_name().and_then(|name| name.to_str());

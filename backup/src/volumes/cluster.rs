@@ -24,6 +24,10 @@ use super::BackupError;
 
 const DEFAULT_API_PORT: u16 = 6443;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// Erasing a large volume takes long, and so may the grace period of a pod.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The error of a kubelet of release 7d97b04 for a query that it does not know.
+const UNKNOWN_PARAMETER: &str = "expected one of the parameters read,";
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 8;
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -72,7 +76,11 @@ impl Cluster {
         let api = api.map_err(|error| failed(error.to_string()))?;
         let rest =
             Rest::new(&server, &Said::default()).map_err(|error| failed(error.to_string()))?;
-        Ok(Self { api, rest, runtime, interrupt })
+        Ok(Self::new(api, rest, interrupt))
+    }
+
+    pub fn new(api: Arc<dyn Api>, rest: Rest, interrupt: CancellationToken) -> Self {
+        Self { api, rest, runtime: Handle::current(), interrupt }
     }
 
     pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BackupError> {
@@ -115,18 +123,43 @@ impl Cluster {
         self.wait(unless_stalled(send))?.map_err(on_node(node))
     }
 
+    /// Sends a request, and returns the text of its response.
+    pub(super) async fn call(
+        &self,
+        node: &str,
+        query: &str,
+        timeout: Duration,
+    ) -> Result<Bytes, BackupError> {
+        let path = path(node, query);
+        let response =
+            tokio::time::timeout(timeout, self.rest.ask("POST", &path, "", Bytes::new())).await;
+        let timed_out = |_| Status::unavailable(format!("no response within {timeout:?}"));
+        response.map_err(timed_out).flatten().map_err(|status| match status.to_string() {
+            text if text.contains(UNKNOWN_PARAMETER) => {
+                BackupError::Node(node.to_owned(), "its release has no trash: upgrade it".into())
+            }
+            _ => on_node(node)(status),
+        })
+    }
+
+    /// Sends a request that changes something. It ignores an interrupt, which would hide the outcome.
+    pub(super) fn request(&self, node: &str, query: &str) -> Result<String, BackupError> {
+        let response = self.finish(self.call(node, query, CHANGE_TIMEOUT))?;
+        Ok(printable(&String::from_utf8_lossy(&response)))
+    }
+
     /// The archive of a volume, or `None` if it has no directory yet.
     pub(super) fn read(
         &self,
         node: &str,
         volume: &str,
     ) -> Result<Option<Download<'_>>, BackupError> {
-        let response = self.post(node, &format!("read={volume}"))?;
-        Ok((response.code != 204).then(|| Download {
-            cluster: self,
-            response,
-            chunk: Bytes::new(),
-        }))
+        let download = self.download(node, &format!("read={volume}"))?;
+        Ok((download.response.code != 204).then_some(download))
+    }
+
+    pub(super) fn download(&self, node: &str, query: &str) -> Result<Download<'_>, BackupError> {
+        Ok(Download { cluster: self, response: self.post(node, query)?, chunk: Bytes::new() })
     }
 
     /// Replaces the data of a volume. The node changes nothing unless the archive is complete.
@@ -136,15 +169,27 @@ impl Cluster {
         archive: &mut dyn Read,
         bytes: u64,
     ) -> Result<(), BackupError> {
+        self.upload(node, &format!("write={volume}"), archive, Some(bytes)).map(drop)
+    }
+
+    /// Returns the text of the response.
+    pub(super) fn upload(
+        &self,
+        node: &str,
+        query: &str,
+        archive: &mut dyn Read,
+        bytes: Option<u64>,
+    ) -> Result<String, BackupError> {
         let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS);
         let body = futures_util::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed();
-        let (rest, path) = (self.rest.clone(), path(node, &format!("write={volume}")));
-        let upload = self.runtime.spawn(async move { rest.upload(&path, bytes, body).await });
+        let (rest, path) = (self.rest.clone(), path(node, query));
+        let upload =
+            self.runtime.spawn(async move { rest.upload_stream(&path, bytes, body).await });
         let mut sent_bytes = 0;
         while !upload.is_finished() {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
             sent_bytes += archive.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)? as u64;
-            if chunk.is_empty() && sent_bytes < bytes {
+            if chunk.is_empty() && Some(sent_bytes) < bytes {
                 return Err(skiff_archive::Error::Truncated.into());
             }
             if chunk.is_empty() || self.wait(sender.send(Ok(chunk.into())))?.is_err() {
@@ -152,7 +197,8 @@ impl Cluster {
             }
         }
         drop(sender);
-        self.finish(upload).map_err(io::Error::other)?.map(drop).map_err(on_node(node))
+        let response = self.finish(upload).map_err(io::Error::other)?.map_err(on_node(node))?;
+        Ok(printable(&String::from_utf8_lossy(&response)))
     }
 
     pub(super) fn hold(&self, pod: &Pod, backup_id: &str) -> Result<Hold, BackupError> {

@@ -5,6 +5,7 @@ use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::time::SystemTime;
 
+use skiff_host::disk::Disks;
 use skiff_proto::model::{PersistentVolume, Pod};
 use skiff_proto::storage::FOLDER_MADE;
 use skiff_proto::{Quantity, Timestamp, resource};
@@ -41,6 +42,7 @@ pub fn create(
     if let Err(TryLockError::WouldBlock) = lock.try_lock() {
         return Err(BackupError::Busy);
     }
+    repository.target.require_mounted(data_dir)?;
     let backup = repository.begin(&request.name)?;
     let job = Job { backup, cluster, request, progress };
     let (summary, cluster_id) =
@@ -103,6 +105,7 @@ impl Job<'_> {
         }
 
         let manifests = request.source.data_dir.join(MANIFESTS);
+        Disks::of(&request.source.data_dir).check(&manifests)?;
         let has_manifests = manifests.read_dir().is_ok_and(|mut files| files.next().is_some());
         if has_manifests {
             progress.begin("Manifests directory".to_owned());
@@ -148,6 +151,7 @@ impl Job<'_> {
             let records = self.request.source.data_dir.join("kubelet/folders");
             let owner = std::fs::read(records.join(path.file_name().unwrap_or_default()));
             owner.is_ok_and(|owner| owner == meta.name.as_bytes())
+                && Disks::of(&self.request.source.data_dir).check(path).is_ok()
         };
         if let Some(path) = path.ok().filter(|path| is_here && path.is_dir() && is_own(path)) {
             return self.store(&part, estimate, |output| skiff_archive::pack(&path, output));

@@ -2,20 +2,19 @@
 //! in place.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use skiff_host::disk::Disks;
+use skiff_host::tree;
 use skiff_kit::pki::write_private;
+use skiff_proto::storage::STAGING_DIR;
 use skiff_store::Config;
 
 use super::plan::{Data, Index};
 use super::repository::{Backup, MANIFESTS, volume_part};
 use super::{BackupError, Progress, Repository, format_bytes, rename};
 use crate::snapshot::{RestoreRequest, SnapshotError};
-
-/// The kubelet uses the same name, and removes the directory when it starts.
-const STAGING_DIR: &str = ".restoring";
 
 pub struct HostRequest {
     pub data_dir: PathBuf,
@@ -40,18 +39,19 @@ pub fn restore_host(
         return Err(BackupError::NodeExists(node));
     }
     let directories = directories(&index, request, progress)?;
+    directories.iter().try_for_each(|directory| Disks::of(data_dir).check(&directory.path))?;
     let snapshot = backup.open_snapshot(&index, data_dir, progress)?;
-    // The cluster comes last, so that it never starts without its volumes.
+    // The cluster comes last, so that it never starts without its volumes or under another name.
     stage(&backup, &directories, progress)?.commit()?;
+    for (file, name) in [(rename::FILE, &index.node), ("node-name", &node)] {
+        write_private(&data_dir.join(file), format!("{name}\n").as_bytes())
+            .map_err(std::io::Error::other)?;
+    }
 
     let store = Config::new(&node, data_dir.join("store"));
     let request =
         RestoreRequest { store, store_only: false, bump_revision: None, mark_compacted: false };
     snapshot.restore(request)?.warnings.iter().for_each(|warning| progress.warn(warning));
-    for (file, name) in [(rename::FILE, &index.node), ("node-name", &node)] {
-        write_private(&data_dir.join(file), format!("{name}\n").as_bytes())
-            .map_err(std::io::Error::other)?;
-    }
     Ok(node)
 }
 
@@ -119,10 +119,7 @@ pub fn stage(
     for Directory { part, label, path } in directories {
         let staging = path.with_file_name(STAGING_DIR);
         if !staged.staging_dirs.contains(&staging) {
-            match fs::remove_dir_all(&staging) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed.map_err(BackupError::file("remove", &staging))?,
-            }
+            tree::remove(&staging).map_err(BackupError::file("remove", &staging))?;
             let created = DirBuilder::new().recursive(true).mode(0o700).create(&staging);
             created.map_err(BackupError::file("create", &staging))?;
             staged.staging_dirs.push(staging.clone());
@@ -155,7 +152,7 @@ impl Staged {
 impl Drop for Staged {
     fn drop(&mut self) {
         for dir in &self.staging_dirs {
-            let _ = fs::remove_dir_all(dir);
+            let _ = tree::remove(dir);
         }
     }
 }

@@ -12,6 +12,7 @@ pub mod rename;
 mod repository;
 #[cfg(test)]
 mod tests;
+pub mod trash;
 mod verify;
 
 use std::io;
@@ -77,6 +78,10 @@ pub enum BackupError {
     Api(#[from] skiff_proto::Status),
     #[error(transparent)]
     Claim(#[from] plan::ClaimError),
+    #[error(transparent)]
+    Trash(#[from] trash::TrashError),
+    #[error(transparent)]
+    NotMounted(#[from] skiff_host::disk::NotMounted),
     #[error(transparent)]
     Archive(#[from] skiff_archive::Error),
     #[error(transparent)]

@@ -33,7 +33,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn begin(&self, step: String) {
+    pub fn begin(&self, step: String) {
         *self.step.lock().unwrap_or_else(PoisonError::into_inner) = step;
         self.bytes.store(0, Ordering::Relaxed);
     }
@@ -48,7 +48,7 @@ impl Progress {
         (self.report)(line);
     }
 
-    pub(super) fn warn(&self, warning: &str) {
+    pub fn warn(&self, warning: &str) {
         self.report(&format!("Warning: {warning}"));
     }
 

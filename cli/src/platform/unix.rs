@@ -108,7 +108,10 @@ pub fn exit_on_broken_pipe() {
 
 /// Listens on a Unix socket, and replaces a stale one.
 pub fn listen_on_socket(path: &Path) -> io::Result<UnixListener> {
-    if std::os::unix::net::UnixStream::connect(path).is_err() {
+    use std::os::unix::fs::FileTypeExt;
+    let is_socket = path.symlink_metadata().is_ok_and(|found| found.file_type().is_socket());
+    let connected = std::os::unix::net::UnixStream::connect(path);
+    if is_socket && connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         let _ = std::fs::remove_file(path);
     }
     UnixListener::bind(path)
@@ -165,4 +168,21 @@ pub fn terminal_size() -> Option<(u16, u16)> {
 pub fn terminal_resizes() -> io::Result<BoxStream<'static, ()>> {
     let mut changes = tokio::signal::unix::signal(SignalKind::window_change())?;
     Ok(Box::pin(poll_fn(move |context| changes.poll_recv(context))))
+}
+
+#[cfg(test)]
+mod socket_tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_stale_socket_is_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [file, socket] = ["file", "socket"].map(|name| dir.path().join(name));
+        std::fs::write(&file, "kept").expect("writes");
+        listen_on_socket(&file).expect_err("it is not a socket");
+        let listener = listen_on_socket(&socket).expect("listens");
+        listen_on_socket(&socket).expect_err("it is in use");
+        drop(listener);
+        listen_on_socket(&socket).expect("it is stale");
+    }
 }

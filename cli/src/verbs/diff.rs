@@ -67,8 +67,12 @@ impl Folders {
 impl Drop for Folders {
     fn drop(&mut self) {
         // They are only copies.
-        let _ = std::fs::remove_dir_all(&self.live);
-        let _ = std::fs::remove_dir_all(&self.merged);
+        for dir in [&self.live, &self.merged] {
+            for file in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+                let _ = std::fs::remove_file(file.path());
+            }
+            let _ = std::fs::remove_dir(dir);
+        }
     }
 }
 

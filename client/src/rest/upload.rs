@@ -25,10 +25,22 @@ impl Rest {
         size_bytes: u64,
         content: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<Bytes> {
+        self.upload_stream(path, Some(size_bytes), content).await
+    }
+
+    /// Like [`upload`](Self::upload), for content whose size may be unknown.
+    pub async fn upload_stream(
+        &self,
+        path: &str,
+        size_bytes: Option<u64>,
+        content: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<Bytes> {
         let mut request = Request::post(format!("{}{path}", self.prefix))
             .header(header::ACCEPT, ANY)
-            .header(header::CONTENT_TYPE, "application/octet-stream")
-            .header(header::CONTENT_LENGTH, size_bytes);
+            .header(header::CONTENT_TYPE, "application/octet-stream");
+        if let Some(size_bytes) = size_bytes {
+            request = request.header(header::CONTENT_LENGTH, size_bytes);
+        }
         for (name, value) in self.said.headers() {
             request = request.header(name, value);
         }

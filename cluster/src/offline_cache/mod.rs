@@ -114,11 +114,11 @@ impl OfflineCache {
 
     /// What a server says, or else what one said before.
     #[allow(clippy::result_large_err, reason = "as everywhere that answers clients")]
-    fn or_kept(&self, name: &str, said: Result<Arc<Object>>) -> Result<Arc<Object>> {
+    async fn or_kept(&self, name: &str, said: Result<Arc<Object>>) -> Result<Arc<Object>> {
         match said {
             Ok(object) => {
                 self.shelf.answered();
-                self.shelf.put(name, &object.json.bytes());
+                self.shelf.put(name, &object.json.bytes()).await;
                 Ok(object)
             }
             Err(status) => self.shelf.instead(&status, name, |text| object(&text)).ok_or(status),
@@ -160,7 +160,7 @@ impl Api for OfflineCache {
         match ASKED_FOR.contains(&target.resource) {
             true => {
                 let name = names::object(&target.resource, &target.namespace, &target.name);
-                self.or_kept(&name, said)
+                self.or_kept(&name, said).await
             }
             false => said,
         }
@@ -214,7 +214,7 @@ impl Api for OfflineCache {
         let token = of_token(target, &json);
         let written = self.api.create(target, json, options).await;
         let Some(name) = token else { return written };
-        let object = self.or_kept(&name, written.map(|written| written.object))?;
+        let object = self.or_kept(&name, written.map(|written| written.object)).await?;
         Ok(Written { object, warnings: Vec::new(), created: true })
     }
 
@@ -458,7 +458,7 @@ mod tests {
             let spec = json!({"nodeName": "n", "volumes": [volume]});
             api.put(&resource::PODS, json!({"metadata": metadata, "spec": spec}));
             let pod = api.get(&Target::one(&resource::PODS, "default", name)).await.expect("put");
-            kept.shelf.put(&names::token(pod.uid(), name), b"{}");
+            kept.shelf.put(&names::token(pod.uid(), name), b"{}").await;
             let (claims, volumes) =
                 (resource::PERSISTENT_VOLUME_CLAIMS, resource::PERSISTENT_VOLUMES);
             api.put(&claims, json!({"metadata": metadata, "spec": {"volumeName": name}}));

@@ -1,9 +1,8 @@
 //! The folder of what is kept: a file for each collection, object and token, for as long as a part or a pod needs it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use skiff_apiserver::storage::encryption::key_id;
 use skiff_client::{List, WatchEvent};
+use skiff_host::file::{self, Survives};
 use skiff_proto::model::{PersistentVolumeClaim, Pod};
 use skiff_proto::storage::claim_name;
 use skiff_proto::{Model, Object, ObjectKey, Resource, Status, resource};
@@ -39,6 +39,8 @@ pub struct Shelf {
     answered: AtomicBool,
     collections: Mutex<HashMap<String, Collection>>,
     changed: Notify,
+    /// Two pods may read the same object at the same time.
+    writing: Mutex<()>,
 }
 
 /// As the servers have it. Whoever follows it has the same objects in memory.
@@ -70,6 +72,7 @@ impl Shelf {
             answered: AtomicBool::new(false),
             collections: Mutex::default(),
             changed: Notify::new(),
+            writing: Mutex::default(),
         }
     }
 
@@ -124,9 +127,11 @@ impl Shelf {
         found
     }
 
-    pub fn put(&self, name: &str, text: &[u8]) {
+    pub async fn put(self: &Arc<Self>, name: &str, text: &[u8]) {
         if self.read(name).is_none_or(|known| known != text) {
-            self.write_now(name, text.to_vec());
+            let (shelf, name, text) = (self.clone(), name.to_owned(), text.to_vec());
+            // It fails only while the runtime shuts down.
+            let _ = tokio::task::spawn_blocking(move || shelf.write_now(&name, text)).await;
         }
     }
 
@@ -148,6 +153,7 @@ impl Shelf {
     }
 
     fn write_now(&self, name: &str, text: Vec<u8>) {
+        let _writing = self.writing.lock();
         let content = self.cipher.encode(name, text);
         if let Err(error) = content.and_then(|content| write(&self.dir.join(name), &content)) {
             tracing::debug!(name, %error, "cannot write the offline cache");
@@ -326,12 +332,7 @@ pub fn object(text: &[u8]) -> Option<Arc<Object>> {
     Object::from_json(Bytes::copy_from_slice(text)).ok().map(Arc::new)
 }
 
-/// Not synced: it is of use, and not needed.
 fn write(path: &Path, text: &[u8]) -> io::Result<()> {
-    fs::create_dir_all(path.parent().unwrap_or(path))?;
-    let temporary = PathBuf::from(format!("{}.tmp", path.display()));
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(text)?;
-    fs::rename(&temporary, path)
+    file::create_dir_all(file::parent(path))?;
+    file::replace(path, text, 0o600, Survives::PowerCut)
 }

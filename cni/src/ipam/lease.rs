@@ -8,11 +8,12 @@
 //! disk, because containers do not outlive a power loss; a file that came back empty from one is nobody's lease.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
+use skiff_host::file::{self, Survives};
 
 use crate::conf::IpamConf;
 use crate::error::CniError;
@@ -20,7 +21,6 @@ use crate::ipam::range::Range;
 
 const LOCK_FILE: &str = "lock";
 const LAST_RESERVED: &str = "last_reserved_ip.";
-const PENDING: &str = ".pending";
 
 /// A lease is a container's id and a link's name; no more of a file is read into memory.
 const MAX_LEASE_BYTES: u64 = 4096;
@@ -237,18 +237,9 @@ impl LeaseStore {
 
     fn write(&self, address: IpAddr, holder: &Holder) -> Result<(), CniError> {
         let path = self.path(address);
-        let pending = self.dir.join(PENDING);
-        let write = || -> io::Result<()> {
-            let mut file = File::create(&pending)?;
-            write!(file, "{}\r\n{}", holder.container, holder.ifname)?;
-            // Under the lock nobody else makes this name; only a torn lease of the past can be in the way.
-            fs::rename(&pending, &path)
-        };
-        write().map_err(|error| {
-            // A full disk: what was begun would be in the way of nothing, but takes an inode.
-            let _ = fs::remove_file(&pending);
-            failed("write the lease", &path)(error)
-        })
+        let text = format!("{}\r\n{}", holder.container, holder.ifname);
+        file::replace(&path, text.as_bytes(), 0o644, Survives::Restart)
+            .map_err(failed("write the lease", &path))
     }
 
     fn remove(&self, address: IpAddr) -> Result<(), CniError> {
@@ -278,12 +269,7 @@ pub fn destroy(data_dir: &Path, network: &str) -> Result<(), CniError> {
 }
 
 fn remove_folder(dir: &Path) -> Result<(), CniError> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(failed("remove the leases in", dir)(error))
-        }
-        _ => Ok(()),
-    }
+    skiff_host::tree::remove(dir).map_err(failed("remove the leases in", dir))
 }
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CniError {

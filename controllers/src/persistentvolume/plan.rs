@@ -10,7 +10,8 @@ use skiff_proto::model::{
 };
 use skiff_proto::storage::{
     self, CLAIM_PROTECTION, LOCAL, LOCAL_FOLDER, LOCAL_NODE, NO_PROVISIONER, PROVISIONED_BY,
-    Topology, VOLUME_PROTECTION, class_of, is_kept_for, requested, selected_node,
+    STAGING_DIR, TRASH_DIR, TRASH_RETENTION, Topology, VOLUME_PROTECTION, class_of, is_kept_for,
+    requested, selected_node,
 };
 use skiff_proto::{Labels, ObjectMeta, Quantity};
 
@@ -295,6 +296,12 @@ fn provide(
             "skiff.dev/local creates directories on the pod's node: the StorageClass's volumeBindingMode must be WaitForFirstConsumer",
         ),
         (LOCAL, Some(node)) => {
+            let retention = class.parameters.get(TRASH_RETENTION);
+            if let Some(text) = retention.filter(|text| storage::parse_retention(text).is_none()) {
+                return failed(&format!(
+                    "the StorageClass's {TRASH_RETENTION} {text:?} must be a duration such as 72h, or 0"
+                ));
+            }
             let folder = match folder(claim, class, node, volumes) {
                 Ok(folder) => folder,
                 Err(why) => return failed(&why),
@@ -348,7 +355,10 @@ fn folder(
     let Some(name) = named_folder(claim, class) else {
         return Ok(format!("pvc-{}", claim.metadata.uid));
     };
-    if name.contains('/') || matches!(&*name, "" | "." | "..") || name.len() > FILE_NAME_MAX_BYTES {
+    if name.contains('/')
+        || matches!(&*name, "" | "." | ".." | TRASH_DIR | STAGING_DIR)
+        || name.len() > FILE_NAME_MAX_BYTES
+    {
         return Err(format!(
             "the StorageClass's pathPattern expands to {name:?}, which is not a valid directory name in <data-dir>/volumes"
         ));
@@ -384,7 +394,10 @@ fn local(
     let term = NodeSelectorTerm { match_fields: vec![on_node], ..Default::default() };
     let required = Some(NodeSelector { node_selector_terms: vec![term] });
     let capacity = claim.spec.resources.requests.get("storage").cloned();
-    let access = class.parameters.iter().filter(|(key, _)| matches!(&***key, "mode" | "owner"));
+    let access = class
+        .parameters
+        .iter()
+        .filter(|(key, _)| matches!(&***key, "mode" | "owner" | TRASH_RETENTION));
     let access = access.map(|(key, value)| (key.clone(), value.clone()));
     PersistentVolume {
         metadata: ObjectMeta {

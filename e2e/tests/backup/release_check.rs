@@ -1,4 +1,5 @@
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use skiff_e2e::cluster::{Cluster, folder, root};
@@ -33,6 +34,35 @@ fn query(cluster: &Cluster, sql: &str) -> String {
     first_output(cluster, "db-0", &["psql", "-Atc", sql])
 }
 
+fn build_image(archive: &Path) {
+    let mut build = Command::new("python3");
+    build.arg("-B").arg(root().join("e2e/tests/backup/postgres_image.py"));
+    build.arg(programs::path("postgres")).arg(archive);
+    assert!(build.status().expect("python3 starts").success());
+}
+
+#[test]
+#[ignore = "long: run ./dev test --release-checks"]
+fn postgres_gets_its_rows_back_after_its_namespace_was_deleted() {
+    let cluster = Cluster::start("undelete");
+    build_image(&cluster.path("postgres.tar"));
+    cluster.image(&["import", &text(&cluster.path("postgres.tar"))]);
+    cluster.skiff(&["config", "set-context", "--current", "--namespace=shop"]);
+    let apply = || {
+        cluster.apply(&format!(
+            "{{apiVersion: v1, kind: Namespace, metadata: {{name: shop}}}}\n---\n{DATABASE}"
+        ));
+        wait_ready(&cluster, "db-0");
+    };
+    apply();
+    query(&cluster, "create table orders as select n from generate_series(1, 200000) n");
+    cluster.skiff(&["delete", "namespace", "shop"]);
+    apply();
+    assert_eq!(query(&cluster, "select to_regclass('orders') is null").trim(), "t");
+    cluster.skiff(&["volume", "undelete", "shop/data-db-0", "--restart-pods"]);
+    assert_eq!(query(&cluster, "select count(*) from orders").trim(), "200000");
+}
+
 #[test]
 #[ignore = "long: run ./dev test --release-checks"]
 fn postgres_comes_back_from_a_bucket_on_another_host() {
@@ -54,10 +84,7 @@ fn postgres_comes_back_from_a_bucket_on_another_host() {
         text(&path("passphrase"))
     );
     let flags: Vec<_> = flags.split(' ').map(str::to_owned).collect();
-    let mut build = Command::new("python3");
-    build.arg("-B").arg(root().join("e2e/tests/backup/postgres_image.py"));
-    build.args([programs::path("postgres"), path("postgres.tar")]);
-    assert!(build.status().expect("python3 starts").success());
+    build_image(&path("postgres.tar"));
 
     let mut old = Cluster::start_on(Host::on(&lan, 0), folder(), &[]);
     old.image(&["import", &text(&path("postgres.tar"))]);

@@ -5,7 +5,9 @@ mod kube_scheduler;
 mod mounts;
 mod persistent;
 mod pods;
+mod power_cut;
 mod refused;
+mod trash;
 
 use std::time::Duration;
 
@@ -104,7 +106,8 @@ fn ready(cluster: &Cluster, count: &str) {
 }
 
 fn folders(cluster: &Cluster) -> usize {
-    std::fs::read_dir(cluster.path("data/volumes")).map_or(0, Iterator::count)
+    let entries = std::fs::read_dir(cluster.path("data/volumes")).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name() != ".trash").count()
 }
 
 fn read(cluster: &Cluster, pod: &str) -> String {

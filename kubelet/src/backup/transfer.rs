@@ -1,5 +1,6 @@
 //! Reads and replaces the directory of a `skiff-local` volume. All of it blocks.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
@@ -7,15 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, TryLockError};
 
 use skiff_proto::model::PersistentVolume;
+use skiff_proto::storage::STAGING_DIR;
 
 use crate::config::Config;
 use crate::volume::claims::VolumesInUse;
 use crate::volume::error::FolderError;
 use crate::volume::folder_record::FolderRecord;
+use crate::volume::trash::{Trash, TrashError};
 use crate::volume::{self, node_folder, quota};
 
-/// In the volumes directory. Whoever holds `STAGING_LOCK` owns it.
-const STAGING_DIR: &str = ".restoring";
+/// Its holder owns `STAGING_DIR`.
 static STAGING_LOCK: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +26,8 @@ pub enum TransferError {
     Folder(#[from] FolderError),
     #[error(transparent)]
     Archive(#[from] skiff_archive::Error),
+    #[error(transparent)]
+    Trash(#[from] TrashError),
     #[error("{0} {path}: {2}", path = .1.display())]
     Io(&'static str, PathBuf, io::Error),
     #[error("a pod is using the volume: stop it first, for example by scaling its workload to 0")]
@@ -41,7 +45,7 @@ pub fn source(
     config: &Config,
     volume: &PersistentVolume,
 ) -> Result<Option<PathBuf>, TransferError> {
-    let dir = node_folder::folder(volume, config)?;
+    let dir = node_folder::mounted_folder(volume, config)?;
     let record = FolderRecord::read(config, volume, &dir).map_err(failed("check", &dir))?;
     if record.was_made() && !dir.exists() {
         return Err(FolderError::Gone { folder: dir, claim: Box::default() }.into());
@@ -58,13 +62,8 @@ pub fn restore(
     archive: &mut dyn Read,
 ) -> Result<(), TransferError> {
     let name = &volume.metadata.name;
-    let dir = node_folder::folder(volume, config)?;
-    let record = FolderRecord::read(config, volume, &dir).map_err(failed("check", &dir))?;
-    if !record.is_own() && dir.exists() {
-        let policy = volume.spec.persistent_volume_reclaim_policy.clone();
-        let (volume, claim) = (name.clone(), Box::default());
-        return Err(FolderError::Occupied { folder: dir, volume, policy, claim }.into());
-    }
+    let dir = node_folder::mounted_folder(volume, config)?;
+    let record = writable_record(config, volume, &dir)?;
     // A pod that waits for a missing directory has the volume too, and starts once it is back.
     let check_unused = |has_pods: bool| match has_pods && dir.exists() {
         true => Err(TransferError::InUse),
@@ -94,6 +93,45 @@ pub fn restore(
     let removed = volume::remove(&staging).map_err(failed("remove", &staging));
     replaced.and(removed)?;
     quota::free(&config.volumes_dir, old_project).map_err(failed("free the old quota of", &dir))
+}
+
+/// Moves an entry of the trash into the volume's directory, if `is_idle` accepts the pods that have the
+/// volume. Returns the ID of the entry with the files that were there.
+pub fn undelete(
+    config: &Config,
+    volumes_in_use: &VolumesInUse,
+    volume: &PersistentVolume,
+    (trash, id): (&Trash, &str),
+    is_idle: &dyn Fn(&BTreeSet<String>) -> bool,
+) -> Result<Option<String>, TransferError> {
+    let dir = node_folder::mounted_folder(volume, config)?;
+    let record = writable_record(config, volume, &dir)?;
+    let replaced = trash.take(id, (volume, &dir), |move_data| {
+        // A pod that waits for a missing directory has the volume too, and starts once it is back.
+        volumes_in_use.with_users(&volume.metadata.name, |pods| {
+            match is_idle(pods) || !dir.exists() {
+                true => Ok(move_data()?),
+                false => Err(TransferError::InUse),
+            }
+        })
+    })?;
+    record.write().map_err(failed("write the record of", &dir))?;
+    Ok(replaced)
+}
+
+/// Fails if the directory has another volume's data.
+fn writable_record<'a>(
+    config: &Config,
+    volume: &'a PersistentVolume,
+    dir: &'a Path,
+) -> Result<FolderRecord<'a>, TransferError> {
+    let record = FolderRecord::read(config, volume, dir).map_err(failed("check", dir))?;
+    if !record.is_own() && dir.exists() {
+        let policy = volume.spec.persistent_volume_reclaim_policy.clone();
+        let (volume, claim) = (volume.metadata.name.clone(), Box::default());
+        return Err(FolderError::Occupied { folder: dir.to_owned(), volume, policy, claim }.into());
+    }
+    Ok(record)
 }
 
 /// Removes what a restore left when the kubelet was killed.

@@ -2,12 +2,13 @@
 //! are removed with it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use skiff_host::file::{self, Survives};
 
 use super::plan::Allocation;
 use crate::host::bounded;
@@ -42,9 +43,5 @@ pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 /// Replaces the file atomically.
 pub fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    let temporary = path.with_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(content)?)?;
-    file.sync_data()?;
-    fs::rename(temporary, path)
+    file::replace(path, &serde_json::to_vec(content)?, 0o644, Survives::PowerCut)
 }

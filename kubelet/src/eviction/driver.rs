@@ -35,6 +35,7 @@ use crate::pod::resources;
 use crate::pod::storage_limits::signed;
 use crate::pod::termination::{EVICTED, IMMEDIATE_GRACE, StopReason, is_critical};
 use crate::ports::{self, ContainerState, Phase, Runtime};
+use crate::volume::trash::Trash;
 use crate::worker::{WorkerHandle, Workers};
 
 /// How long the next eviction waits for a pod's resources to be freed, as upstream.
@@ -55,6 +56,7 @@ pub struct EvictionDeps {
     pub pressure: Arc<NodePressure>,
     pub image_gc: Arc<ImageGc>,
     pub holds: Arc<Holds>,
+    pub trash: Arc<Trash>,
 }
 
 /// The node as eviction sees it.
@@ -204,6 +206,8 @@ impl Monitor {
         // For attempts that found nothing to evict: when to retry, and what was available.
         let mut futile: BTreeMap<(Signal, bool), (Instant, i64)> = BTreeMap::new();
         'check: loop {
+            // First, so that deleted volumes never cause disk pressure.
+            self.deps.trash.unless_empty(|trash| _ = trash.collect()).await;
             let (now, began) = (Instant::now(), SystemTime::now());
             let assessment = self.assess(&mut tracker);
             self.announce(&assessment);

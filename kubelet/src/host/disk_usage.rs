@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::beneath;
+use skiff_host::tree;
 
 /// Files with several names are counted once, as long as there are not more of them than this.
 const LINKS_MAX: usize = 1 << 20;
@@ -23,7 +23,7 @@ pub fn disk_usage(root: &Path) -> DiskUsage {
     if !top.is_dir() {
         return DiskUsage { bytes, inodes };
     }
-    let walked = beneath::walk(root, beneath::AtMount::Skip, |_, _, metadata| {
+    let walked = tree::walk(root, tree::AtMount::Skip, |_, _, metadata| {
         let is_known = metadata.nlink() > 1
             && !metadata.is_dir()
             && links.len() < LINKS_MAX

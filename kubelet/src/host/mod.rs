@@ -1,7 +1,6 @@
 //! The operating system: files, mounts, cgroups, namespaces and local sockets.
 
 pub mod apparmor;
-pub mod beneath;
 pub mod bounded;
 pub mod capacity;
 pub mod cgroup;

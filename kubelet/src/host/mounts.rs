@@ -154,25 +154,7 @@ fn below(mountinfo: &str, root: &Path) -> Vec<PathBuf> {
 
 /// The kernel writes blanks and the like as `\040`.
 fn unescape(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&byte, tail)) = rest.split_first() {
-        let octal = (byte == b'\\').then(|| tail.get(..3)).flatten();
-        let code = octal
-            .and_then(|digits| std::str::from_utf8(digits).ok())
-            .and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match code {
-            Some(code) => {
-                bytes.push(code);
-                rest = &tail[3..];
-            }
-            None => {
-                bytes.push(byte);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    skiff_host::disk::unescape(text.as_bytes()).to_string_lossy().into_owned()
 }
 
 pub fn unmount_below(root: &Path) -> io::Result<()> {

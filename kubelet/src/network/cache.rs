@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use skiff_host::file::{self, Survives};
 
 use super::conf::Conf;
 use super::plan::Attachment;
@@ -97,9 +98,12 @@ impl Cache {
     /// are written by the same kernel in the same second.
     pub fn write(&self, sandbox: &str, entry: &Entry) -> io::Result<()> {
         std::fs::create_dir_all(&self.dir)?;
-        let half = self.dir.join(format!(".{sandbox}.new"));
-        std::fs::write(&half, serde_json::to_vec(entry)?)?;
-        std::fs::rename(&half, self.path(sandbox))
+        file::replace(&self.path(sandbox), &serde_json::to_vec(entry)?, 0o644, Survives::Restart)
+    }
+
+    /// Also true for a damaged file, which shows that the plugins were called.
+    pub fn has_file(&self, sandbox: &str) -> bool {
+        self.path(sandbox).exists()
     }
 
     pub fn remove(&self, sandbox: &str) -> io::Result<()> {

@@ -66,14 +66,16 @@ impl Cni {
     }
 
     /// Releases what a sandbox without a cached result may still hold. The built-in plugin is always
-    /// called, because that starts no process. Others are called only if the namespace exists.
+    /// called, because that starts no process. Others are called only if the namespace exists,
+    /// or if a power cut has left a damaged result.
     pub(super) async fn detach_uncached(&self, pod: &PodRef, sandbox: &str) {
         let Ok(mut conf) = super::conf::load(&self.config.conf_dir) else { return };
         let mut attachment = self.attachment(pod, sandbox, &CapabilityArgs::default());
         if !netns::is_pinned(&attachment.namespace_path) {
             attachment.namespace_path.clear();
             let built_in = self.config.built_in.as_ref().map(|plugin| plugin.kind);
-            conf.plugins.retain(|plugin| Some(plugin.kind.as_str()) == built_in);
+            let is_damaged = self.cache().has_file(sandbox);
+            conf.plugins.retain(|plugin| is_damaged || Some(plugin.kind.as_str()) == built_in);
         }
         if let Err(why) = self.delete(&conf, &attachment, None).await {
             tracing::warn!(sandbox, %pod, "failed to tear down a pod network that has no cached result: {why}");

@@ -28,6 +28,7 @@ use crate::host::edge;
 use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeHealth};
 use crate::volume::csi::AttachedVolumes;
+use crate::volume::trash::Trash;
 use crate::worker::Workers;
 
 const FIRST_RETRY: Duration = Duration::from_millis(100);
@@ -53,6 +54,7 @@ pub struct NodeDeps {
     pub pressure: Arc<NodePressure>,
     pub devices: Arc<Devices>,
     pub attached_volumes: Arc<AttachedVolumes>,
+    pub trash: Arc<Trash>,
     pub shutdown: CancellationToken,
 }
 
@@ -246,7 +248,9 @@ impl Driver {
     }
 
     async fn tell_of_volumes(&mut self) -> Result<(), Status> {
-        let Some(news) = self.volumes.news(&self.deps.config) else { return Ok(()) };
+        let Some(news) = self.volumes.news(&self.deps.config, self.deps.trash.bytes()) else {
+            return Ok(());
+        };
         let patch = json!({"metadata": {"annotations": news}});
         let patch = Patch::Merge(Bytes::from(patch.to_string()));
         let told = self.deps.api.patch(&self.target(), patch, &WriteOptions::default()).await;

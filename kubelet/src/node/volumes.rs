@@ -21,8 +21,13 @@ pub struct Told {
 
 impl Told {
     /// The annotations to be written, when there is something new to tell. Looks at the disk.
-    pub fn news(&mut self, config: &Config) -> Option<Value> {
-        let room = Room::read(&config.volumes_dir);
+    /// The trash counts as free space.
+    pub fn news(&mut self, config: &Config, trash_bytes: u64) -> Option<Value> {
+        let mut room = Room::read(&config.volumes_dir);
+        room.disk_available_bytes = room
+            .disk_available_bytes
+            .saturating_add_unsigned(trash_bytes)
+            .min(room.disk_total_bytes);
         let is_first = self.free_bytes.is_none();
         let free = self.change(&room)?;
         let mut news = json!({VOLUMES_FREE: Quantity::from_bytes(free - free % MIB)});

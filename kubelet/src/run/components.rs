@@ -36,6 +36,7 @@ use crate::volume::claims::VolumesInUse;
 use crate::volume::csi::{AttachedVolumes, AwaitedDrivers};
 use crate::volume::reclaim::LocalVolumes;
 use crate::volume::tokens::Tokens;
+use crate::volume::trash::Trash;
 use crate::worker::{
     AllocationDeps, Configurer, ContainerDeps, CsiRequests, Objects, PodImages, SandboxDeps,
     VolumeDeps, WorkerDeps, Workers,
@@ -78,6 +79,7 @@ pub fn build(
         Arc::new(Holds::new(runtime.clone(), config.clone(), recorder.clone(), shutdown.clone()));
     let volumes_in_use = Arc::<VolumesInUse>::default();
     volumes_in_use.restore(&config.root_dir.join("pods"));
+    let trash = Arc::new(Trash::new(config.clone()));
     let attached_volumes = Arc::<AttachedVolumes>::default();
     let awaited_drivers = Arc::<AwaitedDrivers>::default();
     let (admission, pressure) = (Arc::<Admission>::default(), Arc::<NodePressure>::default());
@@ -88,7 +90,7 @@ pub fn build(
     let (node_memory_bytes, frozen) = (machine.memory_bytes, holds.clone());
 
     let images = Arc::new(with_clones!(PodImages {
-        objects, recorder;
+        objects, recorder, trash;
         images: Images::new(runtime.clone(), recorder.clone(), config.parallel_pulls),
         gc: image_gc.clone()
     }));
@@ -112,7 +114,7 @@ pub fn build(
     }));
     let volumes = Arc::new(with_clones!(VolumeDeps {
         api, runtime, config, recorder, objects, tokens, images, awaited_drivers, volumes_in_use,
-        own_volumes;
+        own_volumes, trash;
         csi: with_clones!(CsiRequests { api, config, tokens, attached_volumes })
     }));
     let deps = with_clones!(WorkerDeps {
@@ -141,17 +143,18 @@ pub fn build(
             })
         }),
         volumes: Arc::new(with_clones!(VolumeEndpoint {
-            api, runtime, config, holds, volumes_in_use
+            api, runtime, config, holds, volumes_in_use, trash, workers
         }))
     });
     with_clones!(Components {
         workers, services;
         endpoints: endpoints,
         node: Arc::new(with_clones!(NodeDeps {
-            api, runtime, network, config, recorder, pressure, devices, attached_volumes, shutdown
+            api, runtime, network, config, recorder, pressure, devices, attached_volumes, trash,
+            shutdown
         })),
         eviction: with_clones!(EvictionDeps {
-            runtime, config, recorder, cgroups, workers, admission, pressure, image_gc, holds
+            runtime, config, recorder, cgroups, workers, admission, pressure, image_gc, holds, trash
         }),
         static_pods: with_clones!(StaticPodManager {
             api, config, recorder, static_pods, workers, shutdown;
@@ -161,7 +164,7 @@ pub fn build(
             }))
         }),
         local_volumes: with_clones!(LocalVolumes {
-            api, config, recorder, volumes_in_use, own_volumes, shutdown
+            api, config, recorder, volumes_in_use, own_volumes, trash, shutdown
         }),
         plugins: with_clones!(PluginWatcher { api, config, devices, awaited_drivers, shutdown })
     })

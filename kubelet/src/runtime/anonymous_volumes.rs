@@ -13,11 +13,11 @@ use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat2};
 use nix::sys::stat::{Mode, SFlag, UtimensatFlags, mknod, utimensat};
 use nix::sys::time::TimeSpec;
+use skiff_host::tree::{AtMount, walk};
 
 use super::Inner;
 use super::accounts::retry_raced;
 use super::staging::ImageView;
-use crate::host::beneath::{AtMount, walk};
 use crate::ports::{ContainerConfig, Mount};
 
 const MAX_VOLUMES: usize = 64;

@@ -223,7 +223,7 @@ async fn start(inner: Arc<Inner>, request: api::ExecProcessRequest) -> Result<()
 impl Drop for Command {
     fn drop(&mut self) {
         let dir = std::mem::take(&mut self.dir);
-        let clear = move || drop(std::fs::remove_dir_all(dir));
+        let clear = move || drop(skiff_host::tree::remove(&dir));
         if self.over {
             self.ended.cancel();
             return clear();

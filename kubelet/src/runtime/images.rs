@@ -6,6 +6,7 @@ mod archive;
 mod builtin;
 mod cache;
 mod content;
+mod flush;
 mod lease;
 mod limits;
 pub(super) mod manifest;

@@ -12,6 +12,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use skiff_host::file::Survives;
+
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 /// A suspended `skiff image prune` must not keep pods from starting.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,9 +37,7 @@ impl ProtectedImages {
 
     pub async fn replace(&self, references: &BTreeSet<String>) -> io::Result<()> {
         let text: String = references.iter().flat_map(|line| [line, "\n"]).collect();
-        let temporary = self.path.with_extension("new");
-        fs::write(&temporary, text)?;
-        fs::rename(&temporary, &self.path)?;
+        skiff_host::file::replace(&self.path, text.as_bytes(), 0o644, Survives::Restart)?;
         self.lock().await.map(drop)
     }
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use containerd_client::types::Mount;
 use serde_json::Value;
+use skiff_host::tree;
 
 use super::cdi::{self, CdiError};
 use super::idmap::{self, IdMapError};
 use super::users::{self, Accounts, UserError};
 use super::{Inner, accounts, anonymous_volumes, host, spec};
 use crate::host::apparmor::{self, AppArmorError};
-use crate::host::beneath;
 use crate::host::edge;
 use crate::ports::ContainerConfig;
 
@@ -126,7 +126,7 @@ impl Inner {
         if !dir.exists() {
             return Ok(());
         }
-        edge::blocking("containerd", id.to_owned(), move || beneath::remove(&dir)).await?
+        edge::blocking("containerd", id.to_owned(), move || tree::remove(&dir)).await?
     }
 
     pub(super) async fn anonymous_volume_bytes(&self, id: &str) -> io::Result<u64> {

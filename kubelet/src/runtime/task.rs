@@ -354,7 +354,8 @@ impl Inner {
         if !is_sandbox {
             self.remove_snapshot(id).await?;
         }
-        remove_dir(&self.container_dir(id)).map_err(|why| Status::internal(why.to_string()))
+        skiff_host::tree::remove(&self.container_dir(id))
+            .map_err(|why| Status::internal(why.to_string()))
     }
 
     /// The container's other files go first: after a crash, they are found by the snapshot.
@@ -374,13 +375,6 @@ impl Inner {
 /// Only root looks in: pipes and shared memory of pods lie there.
 pub(super) fn make_private_dir(dir: &std::path::Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o711).create(dir)
-}
-
-fn remove_dir(dir: &std::path::Path) -> std::io::Result<()> {
-    match std::fs::remove_dir_all(dir) {
-        Err(why) if why.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
 }
 
 /// `SIGTERM`, `TERM` or `15`; what cannot be read is the default of all runtimes.

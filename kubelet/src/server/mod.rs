@@ -52,6 +52,7 @@ pub mod metrics;
 pub mod pages;
 pub mod port_forward;
 pub mod trace;
+mod trash;
 pub mod volumes;
 
 /// A connection counts as a stranger until one of its requests is allowed. The API server's

@@ -1,4 +1,4 @@
-//! `POST /volumes`, for `skiff backup`. Only the API server may call it, after it has authorized
+//! `POST /volumes`, for `skiff backup` and `skiff volume`. Only the API server may call it, after it has authorized
 //! `create` on `nodes/volumes`.
 //!
 //! | Query | Response |
@@ -7,10 +7,13 @@
 //! | `write=PV` | Empty, once the archive in the request has replaced the volume's data |
 //! | `hold=NAMESPACE/POD/ID` | The line `held`, and later `released`. An error replaces either. |
 //! | `release=ID` | Empty |
+//!
+//! `trash.rs` has the other queries.
 
 use std::convert::Infallible;
 use std::error::Error;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -34,11 +37,13 @@ use crate::host::edge;
 use crate::ports::{Phase, Runtime};
 use crate::volume::claims::VolumesInUse;
 use crate::volume::node_folder::is_local;
+use crate::volume::trash::Trash;
+use crate::worker::Workers;
 
 const QUEUED_CHUNKS: usize = 8;
 static READS: Semaphore = Semaphore::const_new(4);
 
-type Outcome<T = Response<Body>> = Result<T, Box<dyn Error + Send + Sync>>;
+pub(super) type Outcome<T = Response<Body>> = Result<T, Box<dyn Error + Send + Sync>>;
 
 pub fn is_request<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST && request.uri().path() == "/volumes"
@@ -51,6 +56,8 @@ pub struct VolumeEndpoint {
     pub config: Arc<Config>,
     pub holds: Arc<Holds>,
     pub volumes_in_use: Arc<VolumesInUse>,
+    pub trash: Arc<Trash>,
+    pub workers: Arc<Workers>,
 }
 
 impl VolumeEndpoint {
@@ -64,32 +71,24 @@ impl VolumeEndpoint {
                 self.holds.release(id);
                 Ok(page(TEXT, ""))
             }
-            _ => Err("expected one of the parameters read, write, hold and release".into()),
+            Some((verb, value)) => self.respond_for_trash(verb, value, body).await,
+            None => Err("expected a parameter, such as read=PV".into()),
         };
         response.unwrap_or_else(|error| failure(StatusCode::BAD_REQUEST, error))
     }
 
-    async fn get_volume(&self, name: &str) -> Outcome<PersistentVolume> {
+    pub(super) async fn get_volume(&self, name: &str) -> Outcome<PersistentVolume> {
         let volume = self.api.get(&Target::one(&PERSISTENT_VOLUMES, "", name)).await?.parse()?;
         if is_local(&volume) { Ok(volume) } else { Err("it is not a skiff-local volume".into()) }
     }
 
     async fn read(self: Arc<Self>, name: &str) -> Outcome {
         let volume = self.get_volume(name).await?;
-        let permit =
-            READS.try_acquire().map_err(|_| "too many backups are reading from this node")?;
         let find = move || transfer::source(&self.config, &volume);
         let Some(dir) = edge::blocking("kubelet-backup", name.to_owned(), find).await?? else {
             return Ok(Response::builder().status(StatusCode::NO_CONTENT).body(Body::empty())?);
         };
-        let (sender, response) = stream("application/octet-stream");
-        // The archive carries its own errors.
-        let pack = move || {
-            let _permit = permit;
-            skiff_archive::pack(&dir, &mut Download(sender))
-        };
-        skiff_kit::spawn(edge::blocking("kubelet-backup", name.to_owned(), pack));
-        Ok(response)
+        send_archive(dir)
     }
 
     async fn write(self: Arc<Self>, name: &str, body: Body) -> Outcome {
@@ -126,6 +125,19 @@ impl VolumeEndpoint {
         });
         Ok(response)
     }
+}
+
+pub(super) fn send_archive(dir: PathBuf) -> Outcome {
+    let permit = READS.try_acquire().map_err(|_| "too many backups are reading from this node")?;
+    let ((sender, response), shown) =
+        (stream("application/octet-stream"), dir.display().to_string());
+    // The archive carries its own errors.
+    let pack = move || {
+        let _permit = permit;
+        skiff_archive::pack(&dir, &mut Download(sender))
+    };
+    skiff_kit::spawn(edge::blocking("kubelet-backup", shown, pack));
+    Ok(response)
 }
 
 /// The sender closes when the client disconnects.

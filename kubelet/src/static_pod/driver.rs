@@ -96,6 +96,8 @@ impl StaticPodManager {
 
     async fn read(&self, watched: &mut Option<ManifestDir>) -> io::Result<Files> {
         let path = &self.config.static_pod_dir();
+        let (disks, marker) = (self.config.disks(), self.config.root_dir.join(MOUNT_MARKER));
+        manifest_dir::require_mounted(path, &disks, &marker)?;
         // Creating the directory again would stop the pods that it defined.
         if self.pod_uids().iter().any(|uid| is_static_uid(uid)) {
             manifest_dir::require(path)?;
@@ -107,7 +109,7 @@ impl StaticPodManager {
             None => watched.insert(ManifestDir::new(path, false)?),
         };
         let files = dir.read().await?;
-        manifest_dir::require_mounted(path, &self.config.root_dir.join(MOUNT_MARKER), &files)?;
+        manifest_dir::require_mounted(path, &disks, &marker)?;
         Ok(files)
     }
 

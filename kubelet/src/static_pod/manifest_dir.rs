@@ -8,12 +8,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::inotify::{AddWatchFlags as Flags, WatchDescriptor};
 use skiff_client::event::Recorder;
+use skiff_host::disk::Disks;
 use skiff_proto::ObjectReference;
 
 use crate::host::bounded;
@@ -61,27 +62,13 @@ pub fn require(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Fails if the directory was a mount point and is now an ordinary, empty one. The file `marker`
-/// exists while it is a mount point.
-pub fn require_mounted(path: &Path, marker: &Path, files: &Files) -> io::Result<()> {
-    let is_mount_point = fs::metadata(path)?.dev() != fs::metadata(path.join(".."))?.dev();
-    let updated = match (marker.exists(), is_mount_point) {
-        (true, false) if files.is_empty() => {
-            return Err(io::Error::other(format!(
-                "its disk is not mounted, so nothing is removed. Mount it, or delete {} to remove \
-                 everything that it defined",
-                marker.display()
-            )));
-        }
-        (true, false) => fs::remove_file(marker),
-        (false, true) => fs::write(marker, ""),
-        _ => Ok(()),
-    };
-    // A full disk must not keep the manifests from being applied.
-    if let Err(why) = updated {
-        tracing::warn!("cannot update {}: {why}", marker.display());
+/// Fails if the directory's disk is not mounted. Earlier releases created the file `marker` if the
+/// directory was a mount point.
+pub fn require_mounted(path: &Path, disks: &Disks, marker: &Path) -> io::Result<()> {
+    if marker.exists() {
+        disks.expect(path).and_then(|()| fs::remove_file(marker))?;
     }
-    Ok(())
+    disks.require(path).map_err(io::Error::other)
 }
 
 impl ManifestDir {
@@ -326,13 +313,13 @@ mod tests {
         assert!(require(&dir).is_err_and(|why| why.to_string().contains("create it empty")));
         create(&dir).expect("a directory");
         require(&dir).expect("it exists");
-        require_mounted(&dir, &marker, &Files::new()).expect("it never was a mount point");
-        require_mounted(Path::new("/proc"), &marker, &Files::new()).expect("a mount point");
-        let why = require_mounted(&dir, &marker, &Files::new()).expect_err("not mounted");
-        assert!(why.to_string().contains(&*marker.to_string_lossy()), "{why}");
-        let moved = Files::from([("a.yaml".to_owned(), Ok(String::new()))]);
-        require_mounted(&dir, &marker, &moved).expect("the files were moved here");
-        assert!(!marker.exists());
+        let disks = Disks::of(root.path());
+        require_mounted(&dir, &disks, &marker).expect("it never was a mount point");
+        fs::write(&marker, "").expect("the marker of an earlier release");
+        for _ in 0..2 {
+            let why = require_mounted(&dir, &disks, &marker).expect_err("not mounted");
+            assert!(why.to_string().contains("which is not mounted") && !marker.exists(), "{why}");
+        }
     }
 
     #[tokio::test]

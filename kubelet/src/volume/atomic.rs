@@ -17,8 +17,8 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use skiff_host::tree::{self, AtMount};
 
-use super::beneath::{self, AtMount};
 use super::remove;
 use crate::host::bounded;
 
@@ -75,7 +75,7 @@ fn switch_to(dir: &Path, stamp: &str, payload: &Payload, group: Option<u32>) -> 
 /// Whether a folder has these files and no others. One is read at a time.
 fn holds(folder: &Path, payload: &Payload) -> bool {
     let mut files = 0;
-    let counted = beneath::walk(folder, AtMount::Skip, |_, _, found| {
+    let counted = tree::walk(folder, AtMount::Skip, |_, _, found| {
         files += usize::from(!found.is_dir());
         Ok(())
     });

@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use skiff_host::disk::NotMounted;
 use skiff_proto::{ObjectReference, Status};
 
 use super::files::POD_MAX_BYTES;
@@ -185,6 +186,8 @@ pub enum IscsiError {
 pub enum FolderError {
     #[error("the volume is a directory on node {0:?}, not on this node")]
     OtherNode(String),
+    #[error(transparent)]
+    NotMounted(#[from] NotMounted),
     #[error(
         "the volume's directory {} is missing on this node: restore it (mount its disk, finish its migration, or run `skiff backup restore --claim`), or delete the claim to start without its data", .folder.display()
     )]

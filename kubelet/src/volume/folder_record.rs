@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use skiff_host::file::{self, sync_entry};
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::PROVISIONED_BY;
 
@@ -99,10 +100,11 @@ impl<'a> FolderRecord<'a> {
             return Ok(());
         }
         sync_entry(self.folder)?;
-        self.file.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let mut file = File::create(&self.file)?;
-        file.write_all(self.volume.metadata.name.as_bytes())?;
-        file.sync_all()?;
+        file::create_dir_all(file::parent(&self.file))?;
+        // In place, because a directory's name may be too long for a temporary file.
+        let mut record = File::create(&self.file)?;
+        record.write_all(self.volume.metadata.name.as_bytes())?;
+        record.sync_all()?;
         sync_entry(&self.file)
     }
 
@@ -113,11 +115,6 @@ impl<'a> FolderRecord<'a> {
             _ => Ok(()),
         }
     }
-}
-
-/// A new name is on the disk once the folder that holds it is synced.
-fn sync_entry(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |above| File::open(above)?.sync_all())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 
 use skiff_proto::model::HostPathVolume;
 
-use super::error::MountError;
+use super::error::{FolderError, MountError};
 use super::plugin::{Mounted, Plugin, Request, Spec};
 
 pub struct HostPath;
@@ -31,6 +31,10 @@ impl Plugin for HostPath {
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let volume = source(&request.spec).ok_or(MountError::NoPlugin)?;
         let path = request.config.host_path(Path::new(&volume.path));
+        // Pods also use inline paths, such as /sys/fs/bpf, before they mount something there.
+        if request.spec.persistent.is_some() {
+            request.config.disks().require(&path).map_err(FolderError::from)?;
+        }
         let volume =
             &HostPathVolume { path: path.to_string_lossy().into_owned(), ..volume.clone() };
         check(volume)?;

@@ -17,12 +17,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use skiff_host::tree;
+pub use skiff_host::tree::remove;
 use skiff_proto::csi::migration;
 use skiff_proto::model::{ConfigMap, Pod, Secret, Volume};
 
 use crate::config::Config;
-pub use crate::host::beneath::remove;
-use crate::host::{beneath, mounts};
+use crate::host::mounts;
 use crate::metrics::storage_operation;
 use crate::pod::downward::Facts;
 
@@ -49,6 +50,7 @@ pub mod quota;
 pub mod reclaim;
 mod secret;
 pub mod tokens;
+pub mod trash;
 
 pub use error::{MountError, VolumeError};
 pub use plugin::{Mounted, Plugin, Request, Spec};
@@ -232,11 +234,13 @@ fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Removes what is in a folder. Not with something mounted in it, which may be anybody's. Blocking.
 pub fn empty(folder: &Path) -> io::Result<()> {
+    // The check and the deletion must resolve a link in the same way.
+    let folder = &folder.canonicalize()?;
     if let Some(mounted) = mounts::MountTable::read()?.first_inside(folder) {
         let why = format!("{} is mounted there: unmount it first", mounted.display());
         return Err(io::Error::other(why));
     }
-    beneath::empty(folder)
+    tree::empty(folder)
 }
 
 /// Of a folder that the containers of a pod write to; with a group, what they make is the group's.

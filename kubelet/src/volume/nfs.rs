@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
+use skiff_host::tree;
 use skiff_proto::model::NfsVolume;
 
 use super::error::MountError;
+use super::make_dir;
 use super::mounts::MountTable;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{beneath, make_dir};
 
 const PORT: u16 = 2049;
 /// Longer than a server takes that has just been started.
@@ -89,7 +90,7 @@ pub fn empty(share: &NfsVolume, options: &[String], dir: &Path) -> io::Result<()
         // Of somebody who was killed.
         MountTable::read()?.unmount_below(&at)?;
         mount_volume(&share.server, &share.path, &options, &at).map_err(io::Error::other)?;
-        let emptied = beneath::empty(&at);
+        let emptied = tree::empty(&at);
         MountTable::read()?.unmount_below(&at)?;
         emptied
     };

@@ -17,7 +17,7 @@ use std::path::{Component, Path, PathBuf};
 
 use skiff_proto::Quantity;
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE};
+use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE, STAGING_DIR, TRASH_DIR};
 
 use super::error::{FolderError, MountError};
 use super::folder_record::FolderRecord;
@@ -45,7 +45,7 @@ impl Plugin for SkiffLocal {
 
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let volume = request.spec.persistent.ok_or(MountError::NoPlugin)?;
-        let folder = folder(volume, request.config)?;
+        let folder = mounted_folder(volume, request.config)?;
         let claim = || Box::new(volume.spec.claim_ref.clone().unwrap_or_default());
         mount_flags::check(&volume.spec.mount_options)?;
         // Looked at before the record, which another pod of this volume writes before any data.
@@ -94,6 +94,7 @@ impl Plugin for Local {
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let path = prepared(&request.spec).ok_or(MountError::NoPlugin)?;
         let shown = || path.display().to_string();
+        request.config.disks().require(&path).map_err(FolderError::from)?;
         let found = fs::metadata(&path).map_err(|_| MountError::LocalPath(shown()))?;
         match (request.spec.is_block(), found.file_type().is_block_device()) {
             (true, false) => Err(MountError::NoDevice(shown())),
@@ -181,11 +182,20 @@ pub fn folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, Fol
     }
     let mut steps = Path::new(handle).components();
     match (steps.next(), steps.next()) {
-        (Some(Component::Normal(name)), None) if name == handle => {
+        (Some(Component::Normal(name)), None)
+            if name == handle && ![TRASH_DIR, STAGING_DIR].contains(&handle) =>
+        {
             Ok(config.volumes_dir.join(handle))
         }
         _ => Err(FolderError::Handle(handle.to_owned())),
     }
+}
+
+/// Like [`folder`], but fails while the directory's disk is not mounted. Blocking.
+pub fn mounted_folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, FolderError> {
+    let dir = folder(volume, config)?;
+    config.disks().require(&dir)?;
+    Ok(dir)
 }
 
 fn disk_dir(request: &Request<'_>) -> PathBuf {
@@ -269,7 +279,7 @@ mod tests {
             assert_eq!(found, expected.map(PathBuf::from), "{handle}");
         };
         check("n1", "pvc-1", Ok("/var/lib/skiff/volumes/pvc-1"));
-        for bad in ["", ".", "..", "/", "/etc", "a/b", "../kubelet", "a/", "./a"] {
+        for bad in ["", ".", "..", "/", "/etc", "a/b", "../kubelet", "a/", "./a", ".trash"] {
             check("n1", bad, Err(FolderError::Handle(bad.into())));
         }
         check("n2", "pvc-1", Err(FolderError::OtherNode("n1".into())));

@@ -11,8 +11,7 @@ use std::path::Path;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use nix::unistd::{Gid, fchownat};
-
-use super::beneath;
+use skiff_host::tree;
 
 const FILE_MODE: u32 = 0o660;
 const FOLDER_MODE: u32 = 0o2770;
@@ -24,11 +23,13 @@ pub fn give(root: &Path, group: u32, only_if_root_differs: bool) -> io::Result<(
     if only_if_root_differs && is_right {
         return Ok(());
     }
-    beneath::walk(root, beneath::AtMount::Enter, |folder, name, metadata| {
+    tree::walk(root, tree::AtMount::Enter, |folder, name, metadata| {
         give_one(folder, name, metadata, group)
     })?;
     // The top folder is last: a walk cut short is begun again.
-    give_one(AT_FDCWD, fs::canonicalize(root)?.as_os_str(), &top, group)
+    give_one(AT_FDCWD, fs::canonicalize(root)?.as_os_str(), &top, group)?;
+    // The record that this is done may be on another disk. A journal keeps the changes in order.
+    fs::File::open(root)?.sync_all()
 }
 
 fn give_one(folder: impl AsFd, name: &OsStr, metadata: &Metadata, group: u32) -> io::Result<()> {

@@ -12,8 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
-
-use super::beneath;
+use skiff_host::tree;
 
 /// `struct fsxattr` of the kernel.
 #[repr(C)]
@@ -98,7 +97,7 @@ fn project_of(file: &File) -> io::Result<Option<u32>> {
 
 fn give(root: &Path, project: u32) -> io::Result<()> {
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-    beneath::walk(root, beneath::AtMount::Enter, |folder, name, found| {
+    tree::walk(root, tree::AtMount::Enter, |folder, name, found| {
         match found.is_dir() || found.is_file() {
             true => give_one(&File::from(openat(folder, name, flags, Mode::empty())?), project),
             false => Ok(()),

@@ -23,6 +23,7 @@ use super::claims::VolumesInUse;
 use super::error::FolderError;
 use super::folder_record::FolderRecord;
 use super::node_folder::{self, is_local, is_marked};
+use super::trash::{Trash, TrashError};
 use crate::config::Config;
 use crate::host::edge;
 use crate::volume::{self, nfs, quota};
@@ -38,6 +39,7 @@ pub struct LocalVolumes {
     pub recorder: Recorder,
     pub volumes_in_use: Arc<VolumesInUse>,
     pub own_volumes: Arc<Queue<ObjectKey>>,
+    pub trash: Arc<Trash>,
     pub shutdown: CancellationToken,
 }
 
@@ -82,6 +84,10 @@ impl LocalVolumes {
         let shown = folder.display().to_string();
         let (config, own, at) = (self.config.clone(), volume.clone(), folder.clone());
         let has_folder = move || {
+            // Also records the disk of a volume whose pods started under an earlier release.
+            if config.disks().require(&at).is_err() {
+                return Ok(false);
+            }
             let record = FolderRecord::read(&config, &own, &at)?;
             let has_folder = record.was_made() && record.is_own();
             // The record may be missing after a restore, or be of an earlier version.
@@ -129,8 +135,12 @@ impl LocalVolumes {
         let share = spec.nfs.as_ref().map(|share| format!("{}:{}", share.server, share.path));
         let folder = spec.host_path.as_ref().map(|host_path| host_path.path.clone());
         let shown = folder.or(share).unwrap_or_default();
+        let disks = self.config.disks();
         let empty = move || match (&spec.host_path, &spec.nfs) {
-            (Some(host_path), _) => volume::empty(Path::new(&host_path.path)),
+            (Some(host_path), _) => {
+                let dir = Path::new(&host_path.path);
+                disks.check(dir).map_err(io::Error::other).and_then(|()| volume::empty(dir))
+            }
             (None, Some(share)) => nfs::empty(share, &spec.mount_options, &dir),
             (None, None) => Ok(()),
         };
@@ -143,20 +153,23 @@ impl LocalVolumes {
     async fn remove(&self, volume: &PersistentVolume) -> Result<(), ReclaimError> {
         let folder = node_folder::folder(volume, &self.config)?;
         let (config, shown) = (self.config.clone(), folder.display().to_string());
-        let own = volume.clone();
+        let (own, trash) = (volume.clone(), self.trash.clone());
         let remove = move || {
             let record = FolderRecord::read(&config, &own, &folder)?;
-            let goes = own.spec.persistent_volume_reclaim_policy == "Delete" && record.is_own();
-            if goes {
-                let project = quota::project(&folder);
-                volume::remove(&folder)?;
-                quota::free(&config.volumes_dir, project)?;
-                record.remove()?;
+            if own.spec.persistent_volume_reclaim_policy != "Delete" || !record.is_own() {
+                return Ok("kept".to_owned());
             }
-            Ok(goes)
+            // The data would be back at the next mount, without a volume.
+            config.disks().check(&folder).map_err(io::Error::other)?;
+            let entry = trash.put(&own, &folder).map_err(|error| match error {
+                TrashError::Io("remove", _, cause) => cause,
+                other => io::Error::other(other),
+            })?;
+            record.remove()?;
+            Ok(entry
+                .map_or("removed".to_owned(), |id| format!("created the trash entry {id} from")))
         };
-        let goes = on_disk(volume, "remove", &shown, remove).await?;
-        let done = if goes { "removed" } else { "kept" };
+        let done = on_disk(volume, "remove", &shown, remove).await?;
         tracing::info!(volume = volume.metadata.name, "{done} {shown}");
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use skiff_proto::model::Pod;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::pod::termination::{StopReason, StopRequest};
@@ -34,9 +34,23 @@ pub struct WorkerHandle {
     pub desired: watch::Sender<Desired>,
     /// Also changes with the status. For a static pod, this is its mirror pod.
     pub in_api: watch::Sender<Arc<Pod>>,
+    /// The worker holds it during each sync.
+    pub(super) syncing: Arc<Mutex<()>>,
     stop: OnceLock<StopRequest>,
     stop_requested: CancellationToken,
     stopped: CancellationToken,
+}
+
+/// While it exists, the worker starts no container. The worker syncs afterwards.
+pub struct Pause {
+    _syncing: OwnedMutexGuard<()>,
+    wake: Arc<Notify>,
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        self.wake.notify_one();
+    }
 }
 
 impl WorkerHandle {
@@ -45,10 +59,16 @@ impl WorkerHandle {
             wake: Arc::default(),
             in_api: watch::Sender::new(desired.pod.clone()),
             desired: watch::Sender::new(desired),
+            syncing: Arc::default(),
             stop: OnceLock::new(),
             stop_requested: CancellationToken::new(),
             stopped: CancellationToken::new(),
         }
+    }
+
+    /// Waits for the end of the current sync.
+    pub async fn pause(&self) -> Pause {
+        Pause { _syncing: self.syncing.clone().lock_owned().await, wake: self.wake.clone() }
     }
 
     /// Requests that the pod stop within `grace`. The first request wins.

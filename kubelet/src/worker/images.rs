@@ -11,14 +11,20 @@ use super::objects::{Kind, Objects, Reference};
 use crate::image::gc::ImageGc;
 use crate::image::{ImageFailure, Images};
 use crate::pod::reference::{about_container, about_pod};
+use crate::pod::status::Waiting;
 use crate::ports::Image;
 use crate::runtime::keyring;
+use crate::volume::trash::Trash;
+
+/// In the error of a pull that needs more disk space.
+const NO_SPACE: [&str; 2] = ["not enough disk space", "no space left on device"];
 
 pub struct PodImages {
     pub images: Images,
     pub gc: Arc<ImageGc>,
     pub objects: Arc<Objects>,
     pub recorder: Recorder,
+    pub trash: Arc<Trash>,
 }
 
 impl PodImages {
@@ -37,6 +43,13 @@ impl PodImages {
         }
         let images = join_all(pulls).await;
         self.gc.wake();
+        let lacks_space = |failure: &ImageFailure| {
+            let Waiting { reason, message } = &failure.waiting;
+            reason == "ErrImagePull" && NO_SPACE.iter().any(|text| message.contains(text))
+        };
+        if images.iter().any(|image| image.as_ref().is_err_and(lacks_space)) {
+            self.trash.unless_empty(Trash::make_room_for_images).await;
+        }
         images
     }
 

@@ -74,10 +74,8 @@ pub async fn remove(
 /// Blocking.
 pub fn remove_logs(dir: &Path) -> io::Result<()> {
     log_links::remove(dir);
-    match std::fs::remove_dir_all(dir) {
-        Err(why) if !matches!(why.kind(), ErrorKind::NotFound | ErrorKind::InvalidFilename) => {
-            Err(why)
-        }
+    match volume::remove(dir) {
+        Err(why) if why.kind() != ErrorKind::InvalidFilename => Err(why),
         _ => Ok(()),
     }
 }

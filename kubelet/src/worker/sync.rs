@@ -149,6 +149,7 @@ impl Worker {
         desired: &Arc<Pod>,
         updates: &watch::Receiver<Desired>,
     ) -> Result<Option<SystemTime>, SyncError> {
+        let _syncing = self.handle.syncing.lock().await;
         let is_new = self.allocation.state().admission == AdmissionStage::New;
         let _timer = POD_SYNCS.timer([if is_new { "create" } else { "sync" }]);
         for _ in 0..MAX_OBSERVATIONS {

@@ -7,8 +7,8 @@ use std::time::SystemTime;
 
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Queue};
-use skiff_proto::ObjectKey;
-use skiff_proto::model::Pod;
+use skiff_proto::model::{PersistentVolume, Pod};
+use skiff_proto::{ObjectKey, Quantity};
 use tokio::sync::Notify;
 
 use super::error::SyncError;
@@ -28,6 +28,7 @@ use crate::volume::claims::{self, Claimed, VOLUMES_NOTE, VolumesInUse};
 use crate::volume::csi::AwaitedDrivers;
 use crate::volume::error::FolderError;
 use crate::volume::tokens::Tokens;
+use crate::volume::trash::Trash;
 use crate::volume::{self, Lookups, MountError, MountedVolumes, Sources, VolumeError, node_folder};
 
 pub struct VolumeDeps {
@@ -41,6 +42,7 @@ pub struct VolumeDeps {
     pub csi: CsiRequests,
     pub awaited_drivers: Arc<AwaitedDrivers>,
     pub volumes_in_use: Arc<VolumesInUse>,
+    pub trash: Arc<Trash>,
     /// The queue of `volume::reclaim`.
     pub own_volumes: Arc<Queue<ObjectKey>>,
 }
@@ -163,7 +165,10 @@ impl Volumes {
         let persistent = claims.values().map(|claimed| &claimed.volume);
         let unmarked =
             persistent.filter(|v| node_folder::is_local(v) && !node_folder::is_marked(v));
-        let unmarked: Vec<_> = unmarked.map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
+        let unmarked: Vec<_> = unmarked.collect();
+        self.make_room(&unmarked).await;
+        let unmarked: Vec<_> =
+            unmarked.iter().map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
         let mut lookups = Lookups { config_maps, secrets, tokens, claims, ..Lookups::default() };
         lookups.image_layers = self.image_layers(&used).await.map_err(failed)?;
         let is_refresh = self.state().versions.is_some();
@@ -186,6 +191,22 @@ impl Volumes {
         unmarked.into_iter().for_each(|volume| self.deps.own_volumes.add(volume));
         *self.state() = State { mounted, versions: Some(versions), released: false };
         Ok(())
+    }
+
+    /// The scheduler counts the trash as free space, so it must give way to new volumes. Entries of
+    /// the pod's own namespace stay until the space is used: their claims may be about to get them back.
+    async fn make_room(&self, new: &[&PersistentVolume]) {
+        let sizes = new.iter().filter_map(|volume| volume.spec.capacity.get("storage"));
+        let bytes = sizes.map(Quantity::value).fold(0, i64::saturating_add).unsigned_abs();
+        let namespace = self.pod_ref.namespace.clone();
+        let make_room = move |trash: &Trash| {
+            trash.make_room(bytes, |entry| {
+                entry.claim().is_none_or(|claim| *claim.namespace != *namespace)
+            });
+        };
+        if bytes > 0 {
+            self.deps.trash.unless_empty(make_room).await;
+        }
     }
 
     fn report_failure(&self, pod: &Pod, why: VolumeError) -> SyncError {

@@ -103,3 +103,19 @@ async fn invalid_registrations_are_rejected() {
     }
     until_advertised(&node, "1", "1").await;
 }
+
+#[tokio::test]
+async fn the_sockets_of_another_kubelet_stay() {
+    let (first, mut second) = (Node::start().await, Node::start().await);
+    let dir = first.config.device_plugin_dir();
+    let _plugin = Plugin::start(&dir, &["a"]).await;
+    until_advertised(&first, "1", "1").await;
+    let bystander = dir.join("bystander.sock");
+    let _listener = std::os::unix::net::UnixListener::bind(&bystander).expect("a socket");
+    second.stop_kubelet().await;
+    second.config.device_plugin_path = Some(dir);
+    second.start_kubelet().await;
+    second.bind("later", json!({"containers": [{"name": "c", "image": "app:1"}]}));
+    second.until_ready("later").await;
+    assert!(bystander.exists());
+}

@@ -283,6 +283,10 @@ pub struct PodArgs {
     /// this directory [default: <data-dir>/kubelet/device-plugins]
     #[arg(long, value_name = "DIR")]
     pub device_plugin_dir: Option<PathBuf>,
+    /// How long this node keeps a deleted `skiff-local` volume in the trash, unless its StorageClass
+    /// sets `trashRetention`. `0` erases it at once [default: 24h]
+    #[arg(long, value_name = "DURATION")]
+    pub volume_trash_retention: Option<String>,
     /// Comma-separated labels for this node
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     pub node_label: Vec<String>,
@@ -312,7 +316,7 @@ pub struct PodArgs {
     pub eviction: super::eviction::EvictionArgs,
 }
 over!(PodArgs: kubelet_port containerd_address registries cni_conf_dir pod_manifest_path device_plugin_dir node_label node_taint max_pods
-    eviction image_gc runtime
+    eviction image_gc runtime volume_trash_retention
     shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 
 // Of the service proxy.

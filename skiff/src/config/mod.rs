@@ -132,6 +132,7 @@ pub struct ServerConfig {
     pub image_gc: skiff_kubelet::config::image_gc::Policy,
     pub pod_manifest_path: Option<PathBuf>,
     pub device_plugin_dir: Option<PathBuf>,
+    pub volume_trash_retention: Duration,
     pub proxy_mode: skiff_proxy::Mode,
     /// How long certificates are valid.
     pub signing_duration: Duration,
@@ -283,6 +284,11 @@ impl ServerConfig {
             image_gc: image_gc::checked(&pods.image_gc, &mut faults),
             pod_manifest_path: pods.pod_manifest_path,
             device_plugin_dir: pods.device_plugin_dir,
+            volume_trash_retention: faults.time(
+                "volume-trash-retention",
+                &pods.volume_trash_retention,
+                skiff_kubelet::config::TRASH_RETENTION,
+            ),
             write_kubeconfig: api.write_kubeconfig.unwrap_or_else(|| KUBECONFIG.into()),
             data_dir,
             node_name,

@@ -107,7 +107,7 @@ impl NewCluster {
         command.args(["token", "create", "--role=server", "--ttl=0", "--kubeconfig"]);
         let token = command.arg(context::write_own(cluster)?).arg0("skiff").output().await?;
         ensure!(token.status.success(), "{}", String::from_utf8_lossy(&token.stderr));
-        fs::write(cluster.dir.join("token"), token.stdout)?;
+        skiff_kit::pki::write_private(&cluster.dir.join("token"), &token.stdout)?;
         nodes::launch(cluster, &all[1..], &args.boot)?;
         waiter.ready(cluster, &all).await
     }

@@ -138,7 +138,7 @@ impl Cluster {
 }
 
 pub fn remove_tree(dir: &Path) -> anyhow::Result<()> {
-    remove_when_unused(|| fs::remove_dir_all(dir))
+    remove_when_unused(|| skiff_host::tree::remove(dir))
         .with_context(|| format!("remove {}", dir.display()))
 }
 

@@ -20,6 +20,9 @@ type Known = BTreeSet<String>;
 /// What cannot be read is told and left out: it must not keep the node from starting.
 pub async fn take_in(config: &ServerConfig, containerd: &Path) {
     let dir = config.data_dir.join("images");
+    if let Err(error) = skiff_host::disk::Disks::of(&config.data_dir).require(&dir) {
+        return tracing::warn!("cannot import image archives: {error}");
+    }
     let archives = archives(&dir);
     if archives.is_empty() {
         return;
@@ -73,13 +76,17 @@ fn imported_file(config: &ServerConfig) -> PathBuf {
     config.data_dir.join("containerd").join("archives")
 }
 
+pub fn is_archive(name: &str) -> bool {
+    ENDINGS.iter().any(|ending| name.ends_with(ending))
+}
+
 fn archives(dir: &Path) -> Vec<(PathBuf, String)> {
     let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
     let mut found = Vec::new();
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let Ok(meta) = std::fs::metadata(entry.path()) else { continue };
-        if !meta.is_file() || !ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+        if !meta.is_file() || !is_archive(&name) {
             continue;
         }
         if found.len() == MAX_ARCHIVES {

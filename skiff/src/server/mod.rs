@@ -13,7 +13,7 @@ mod end;
 pub mod firewall;
 mod guard;
 pub mod host_paths;
-mod images;
+pub mod images;
 pub mod leftovers;
 mod manifests;
 pub mod network;

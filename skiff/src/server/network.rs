@@ -10,6 +10,7 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use skiff_cni::CniError;
 use skiff_cni::addr::Cidr;
+use skiff_host::file::{self, Survives};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
 use skiff_kubelet::network::{BuiltIn, Environment};
@@ -131,12 +132,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     if there.as_ref().is_ok_and(|there| there == text) {
         return Ok(());
     }
-    let temp = path.with_extension("tmp");
-    let written = std::fs::write(&temp, text).and_then(|()| std::fs::rename(&temp, path));
-    match written {
+    match file::replace(path, text.as_bytes(), 0o644, Survives::PowerCut) {
         Err(error) if there.is_ok() && error.kind() == io::ErrorKind::StorageFull => {
-            // Half a file takes space for nothing.
-            let _ = std::fs::remove_file(&temp);
             tracing::warn!("cannot update {}, keeping the old version: {error}", path.display());
             Ok(())
         }

@@ -401,6 +401,7 @@ fn add_kubelet(graph: &mut Graph, wiring: Wiring) {
     graph.add("kubelet", &["apiserver", "containerd"], move |part| async move {
         let address = shared.containerd.get().context("containerd has not started")?;
         let runtime = Arc::new(connect_containerd(&config, address).await?);
+        crate::cleanup::check_containers(&config, &*runtime).await?;
         config.registries.publish(&config.run_dir);
         runtime.check_registries_file();
         if config.cni_conf_dir.is_none() {
@@ -522,6 +523,7 @@ pub fn kubelet_config(config: &ServerConfig) -> skiff_kubelet::Config {
     let mut settings = skiff_kubelet::Config::new(&config.node_name, config.node_ip);
     settings.root_dir = config.data_dir.join("kubelet");
     settings.volumes_dir = config.data_dir.join("volumes");
+    settings.trash_retention = config.volume_trash_retention;
     settings.pod_manifest_path.clone_from(&config.pod_manifest_path);
     settings.device_plugin_path.clone_from(&config.device_plugin_dir);
     settings.cri_socket = Some(config.run_dir.join("cri.sock"));

@@ -24,6 +24,7 @@ pub async fn run(args: StoreArgs, ports: skiff_store::Ports) -> anyhow::Result<(
     for warning in args.foreign.warnings() {
         tracing::warn!("{warning}");
     }
+    skiff_host::disk::Disks::of(&args.data_dir).check(&args.data_dir)?;
     if !args.server.is_empty() {
         return witness::run(&args).await;
     }

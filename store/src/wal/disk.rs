@@ -170,7 +170,7 @@ impl Disk for RealDisk {
     }
 
     fn remove_folder(&self, path: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(path)
+        skiff_host::tree::remove(path)
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {

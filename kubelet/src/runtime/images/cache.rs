@@ -112,5 +112,6 @@ fn write(entry: &Entry, partial: &Path, content: &Path, image: &Image) -> io::Re
         archive.append_path_with_name(content.join(&name), name)?;
     }
     archive.into_inner()?.sync_all()?;
-    fs::rename(partial, &entry.path)
+    fs::rename(partial, &entry.path)?;
+    skiff_host::file::sync_entry(&entry.path)
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use super::super::connection::{Connection, Lease, already_exists};
+use super::super::connection::{Connection, Lease, already_exists, ignore_not_found};
 use super::super::record::{hex, nanos};
 use super::manifest::sha256;
 
@@ -78,6 +78,14 @@ pub(super) async fn read(connection: &Connection, digest: &str) -> Result<Vec<u8
         )));
     }
     Ok(bytes)
+}
+
+async fn is_lost(connection: &Connection, digest: &str) -> bool {
+    let request = api::ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 1 };
+    let read = async {
+        connection.content().read(connection.request(request)).await?.into_inner().message().await
+    };
+    read.await.is_err_and(|status| status.code() == Code::NotFound)
 }
 
 /// Writes a document; one that is there already gets the labels.
@@ -156,7 +164,23 @@ impl Writer {
         }
     }
 
+    /// Replaces a blob that containerd has a record of, but whose file a power cut has lost.
     async fn open_ingest(
+        connection: &Connection,
+        lease: &Lease,
+        name: String,
+        expected: Option<(&str, i64)>,
+    ) -> Result<Writer, Status> {
+        let writer = Self::start(connection, lease, name.clone(), expected).await?;
+        if writer.answers.is_some() || !is_lost(connection, &writer.expected).await {
+            return Ok(writer);
+        }
+        let request = api::DeleteContentRequest { digest: writer.expected };
+        ignore_not_found(connection.content().delete(connection.request(request)).await)?;
+        Self::start(connection, lease, name, expected).await
+    }
+
+    async fn start(
         connection: &Connection,
         lease: &Lease,
         name: String,

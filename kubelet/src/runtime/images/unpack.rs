@@ -13,7 +13,7 @@ use super::super::keyed_mutex::KeyedMutex;
 use super::super::layer_decoder;
 use super::content::unique;
 use super::limits::{self, UnpackLimit};
-use super::{Resolved, content, lease, manifest};
+use super::{Resolved, content, flush, lease, manifest};
 
 pub(super) struct Unpacker {
     connection: Connection,
@@ -35,6 +35,8 @@ impl Unpacker {
                 self.ensure_layer(image, at, lease, None).await?;
             }
         }
+        // The image's record comes next. Its blobs may be new even if none of its layers is.
+        flush::flush(limits::content_dir(&self.connection).await).await?;
         let label = format!("containerd.io/gc.ref.snapshot.{}", self.snapshotter);
         let labels = HashMap::from([(label, top.clone())]);
         content::set_labels(&self.connection, &image.config_digest, labels).await
@@ -107,15 +109,16 @@ impl Unpacker {
         let prepared =
             self.connection.snapshots().prepare(self.connection.leased(lease, request)).await?;
         let mounts = prepared.into_inner().mounts;
-        let applied = match (limit, limits::writable_dir(&mounts)) {
-            (None, _) => self.apply(layer, &image.diff_ids[at], mounts, lease).await,
-            (Some(limit), dir) => tokio::select! {
-                bytes = self.apply(layer, &image.diff_ids[at], mounts, lease) => {
-                    bytes.and_then(|bytes| limit.check(bytes).map(|()| bytes))
-                }
-                exceeded = limit.watch(dir, || self.usage_bytes(&key)) => Err(exceeded),
-            },
+        let dir = limits::writable_dir(&mounts);
+        let apply = async {
+            let apply = self.apply(layer, &image.diff_ids[at], mounts, lease);
+            let Some(limit) = limit else { return apply.await };
+            tokio::select! {
+                bytes = apply => bytes.and_then(|bytes| limit.check(bytes).map(|()| bytes)),
+                exceeded = limit.watch(dir.clone(), || self.usage_bytes(&key)) => Err(exceeded),
+            }
         };
+        let applied = flush::flushed(dir.clone(), apply).await;
         let unpacked_bytes = match applied {
             Ok(bytes) => bytes,
             Err(status) => {

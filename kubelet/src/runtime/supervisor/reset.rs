@@ -8,9 +8,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use skiff_host::tree;
 
 use super::{Config, SupervisorError, io_error, other_containerd, process};
-use crate::host::{beneath, mounts};
+use crate::host::mounts;
 
 /// What the runtime and the pod network keep in the run directory for running pods.
 const POD_STATE: [&str; 4] = ["containers", "runc", "staging", "netns"];
@@ -36,7 +37,7 @@ pub fn reset<'a>(
             let _ = fs::remove_file(pinned);
         }
         for dir in POD_STATE.map(|name| run_dir.join(name)).iter().chain([state]) {
-            let removed = mounts::unmount_below(dir).and_then(|()| beneath::remove(dir));
+            let removed = mounts::unmount_below(dir).and_then(|()| tree::remove(dir));
             removed.map_err(|why| io_error("remove", dir, why))?;
         }
         Ok(())

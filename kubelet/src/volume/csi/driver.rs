@@ -17,6 +17,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use skiff_host::file::{self, Survives};
 use skiff_proto::grpc::csi::v1::node_client::NodeClient;
 use tonic::transport::Channel;
 
@@ -82,9 +83,7 @@ impl Driver {
     pub fn register(&self, root: &Path) -> io::Result<()> {
         let home = volumes_dir(root).join(&self.name);
         fs::create_dir_all(&home)?;
-        let fresh = home.join("driver.new");
-        fs::write(&fresh, serde_json::to_vec(self)?)?;
-        fs::rename(fresh, home.join(FILE))
+        file::replace(&home.join(FILE), &serde_json::to_vec(self)?, 0o644, Survives::PowerCut)
     }
 
     /// Its volumes stay as they are.

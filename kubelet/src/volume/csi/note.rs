@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use skiff_host::file::{self, Survives};
 use skiff_proto::grpc::csi::v1::VolumeCapability;
 
 use super::{Csi, gone};
@@ -12,6 +13,7 @@ use crate::volume::{children, folder_name};
 
 /// Upstream's name.
 const FILE: &str = "vol_data.json";
+/// The temporary file of earlier releases.
 const FRESH: &str = "vol_data.new";
 const PUBLISHED: &str = "published";
 
@@ -31,9 +33,7 @@ pub struct Note {
 
 impl Note {
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        fs::write(dir.join(FRESH), serde_json::to_vec(self)?)?;
-        fs::File::open(dir.join(FRESH))?.sync_all()?;
-        fs::rename(dir.join(FRESH), dir.join(FILE))
+        file::replace(&dir.join(FILE), &serde_json::to_vec(self)?, 0o644, Survives::PowerCut)
     }
 
     /// `None`: nothing was begun.
@@ -64,6 +64,7 @@ pub fn unset_published(dir: &Path) -> io::Result<()> {
 }
 
 pub fn remove(dir: &Path) -> io::Result<()> {
+    file::remove(&file::temporary(&dir.join(FILE)))?;
     [PUBLISHED, FRESH, FILE].iter().try_for_each(|file| gone(fs::remove_file(dir.join(file))))
 }
 

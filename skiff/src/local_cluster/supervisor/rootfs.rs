@@ -150,7 +150,9 @@ fn write_files(cluster: &Cluster, node: NodeId) -> std::io::Result<()> {
     ["/etc/skiff", "/run/bin", "/var/log"].into_iter().try_for_each(fs::create_dir_all)?;
     link("../run", "/var/run")?;
     link(in_node(&cluster.spec.registries_file), "/etc/skiff/registries.yaml")?;
-    if !Path::new("/etc/machine-id").exists() {
+    // The host's disks are not the node's.
+    skiff_host::file::remove("/etc/fstab".as_ref())?;
+    if fs::read("/etc/machine-id").unwrap_or_default().is_empty() {
         fs::write("/etc/machine-id", fs::read_to_string("/run/boot-id")?.replace('-', ""))?;
     }
     let address = cluster.spec.options.ipv4(node.byte());

@@ -3,11 +3,12 @@
 //! The list is not in the store on purpose: a server that is rebuilt from a snapshot with an empty
 //! manifests directory must not prune anything.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
+use skiff_host::file::{self, Survives};
 
 use super::plan::{OWNER_PREFIX, ObjectId, Objects};
 
@@ -49,13 +50,7 @@ impl Inventory {
     pub fn save(&self, path: &Path) -> anyhow::Result<()> {
         let Self { owner, objects } = self.clone();
         let json = serde_json::to_vec(&Stored { owner, objects: objects.into_iter().collect() })?;
-        let temporary = path.with_extension("new");
-        let write = || {
-            let mut file = std::fs::File::create(&temporary)?;
-            file.write_all(&json)?;
-            file.sync_data()?;
-            std::fs::rename(&temporary, path)
-        };
-        write().with_context(|| format!("write {}", path.display()))
+        file::replace(path, &json, 0o644, Survives::PowerCut)
+            .with_context(|| format!("write {}", path.display()))
     }
 }

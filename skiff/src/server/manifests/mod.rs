@@ -1,36 +1,37 @@
 //! The manifests directory: a server applies the files in `<data-dir>/manifests` at startup and
-//! when they change, and prunes the objects that are removed from them.
+//! when they change, and prunes the objects that have been missing from them for a minute.
 //!
 //! Every server applies its own directory and marks each object with its own annotation. An object
 //! is deleted only by the last server that has it.
 
 mod inventory;
 mod plan;
+mod prune;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 use skiff_client::event::Recorder;
-use skiff_client::{
-    Api, DeleteOptions, FieldValidation, Patch, Propagation, ResourceInfo, Target, WriteOptions,
-};
+use skiff_client::{Api, FieldValidation, Patch, ResourceInfo, Target, WriteOptions};
+use skiff_host::disk::Disks;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::graph::Graph;
 use skiff_kubelet::host::edge;
 use skiff_kubelet::static_pod::manifest_dir::{self, Files, ManifestDir, Reporter};
+use skiff_proto::Object;
 use skiff_proto::model::PartialObjectMetadata;
-use skiff_proto::{Object, resource};
 use tokio::time::Instant;
 
 use super::Wiring;
 use crate::config::ServerConfig;
 use inventory::Inventory;
-use plan::{Failures, ObjectId, Objects, Prune, text};
+use plan::{Absences, Failures, ObjectId, Objects, text};
+use prune::Pruner;
 
 const FIELD_MANAGER: &str = "skiff-manifests";
 /// The annotations have another manager, so that an apply by one server keeps those of the others.
@@ -71,6 +72,8 @@ struct Applier {
     saved: Inventory,
     /// Hashes of the manifests that are applied, so that a pass leaves unchanged ones alone.
     applied: HashMap<ObjectId, u64>,
+    absences: Absences,
+    disks: Disks,
     /// The errors of the current pass, each with its Event reason.
     errors: Vec<(&'static str, String)>,
 }
@@ -96,6 +99,8 @@ impl Applier {
             saved: inventory.clone(),
             inventory,
             applied: HashMap::new(),
+            absences: Absences::default(),
+            disks: Disks::of(&config.data_dir),
             errors: Vec::new(),
         }
     }
@@ -105,22 +110,30 @@ impl Applier {
         let mut reporter = Reporter::new(recorder, node_name);
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
-            if let Err(why) = Box::pin(self.sync()).await {
+            let next_prune = Box::pin(self.sync()).await.unwrap_or_else(|why| {
                 self.errors.push((APPLY_FAILED, format!("{why:#}")));
-            }
+                // The manifests may be there while they cannot be read.
+                self.absences = Absences::default();
+                None
+            });
             let errors = std::mem::take(&mut self.errors);
             reporter.report(&errors);
             if errors.is_empty() {
                 backoff.reset();
             }
             match &mut self.dir {
-                Some(dir) => dir.wait((!errors.is_empty()).then(|| backoff.next())).await,
+                Some(dir) => {
+                    let retry = (!errors.is_empty()).then(|| backoff.next());
+                    dir.wait(retry.into_iter().chain(next_prune).min()).await;
+                }
                 None => tokio::time::sleep(backoff.next()).await,
             }
         }
     }
 
-    async fn sync(&mut self) -> anyhow::Result<()> {
+    /// Returns when the next grace period ends.
+    async fn sync(&mut self) -> anyhow::Result<Option<Duration>> {
+        let mut next_prune = None;
         let files = self.read().await;
         let files = files.with_context(|| format!("cannot read {}", self.path.display()))?;
         if !files.is_empty() || !self.inventory.objects.is_empty() {
@@ -134,17 +147,30 @@ impl Applier {
             self.applied.retain(|id, _| desired.contains_key(id));
             // Nothing is deleted unless the new objects are on record.
             self.save()?;
-            for id in plan::prunable(&self.inventory.objects, &desired, &failures) {
-                match self.prune(&id, &served).await {
-                    Ok(()) => drop(self.inventory.objects.remove(&id)),
+            let Inventory { owner, objects } = &mut self.inventory;
+            let prunable = plan::prunable(objects, &desired, &failures);
+            let (due, next) = self.absences.due(prunable, Instant::now().into_std());
+            next_prune = next;
+            let mut pruner = Pruner {
+                api: &*self.api,
+                served: &served,
+                owner,
+                claim_owners: None,
+                is_tidy: false,
+            };
+            for id in due {
+                match pruner.prune(&id, &objects[&id]).await {
+                    Ok(()) => drop(objects.remove(&id)),
                     Err(why) => self.errors.push((PRUNE_FAILED, format!("{id}: {why:#}"))),
                 }
             }
         }
-        self.save()
+        self.save().map(|()| next_prune)
     }
 
     async fn read(&mut self) -> std::io::Result<Files> {
+        let marker = self.path.with_file_name("manifests-mounted");
+        manifest_dir::require_mounted(&self.path, &self.disks, &marker)?;
         // A directory that has disappeared may be on a disk that is not mounted. Creating it again
         // would prune everything.
         if self.inventory.objects.is_empty() {
@@ -157,8 +183,13 @@ impl Applier {
             None => self.dir.insert(ManifestDir::new(&self.path, true)?),
         };
         let files = dir.read().await?;
-        let marker = self.path.with_file_name("manifests-mounted");
-        manifest_dir::require_mounted(&self.path, &marker, &files)?;
+        // A subdirectory may be on its own disk.
+        let names = files.keys().chain(self.inventory.objects.values());
+        let subdirectories: BTreeSet<_> =
+            names.filter_map(|name| Path::new(name).parent()).collect();
+        for dir in subdirectories {
+            self.disks.require(&self.path.join(dir)).map_err(std::io::Error::other)?;
+        }
         Ok(files)
     }
 
@@ -232,67 +263,30 @@ impl Applier {
         self.inventory.objects.insert(id.clone(), file.to_owned());
         ensure!(!written.is_terminating(), "it is being deleted, and is created again afterwards");
         if annotations(&written)?.get(&self.inventory.owner).is_none_or(|known| known != file) {
-            self.annotate(&target, &written, Some(file)).await?;
+            annotate(&*self.api, &self.inventory.owner, &target, &written, Some(file)).await?;
         }
         tracing::debug!(file, object = %id, "applied a manifest");
         self.applied.insert(id, hasher.finish());
         Ok(())
     }
+}
 
-    /// Sets or removes this server's annotation.
-    async fn annotate(
-        &self,
-        target: &Target,
-        object: &Object,
-        file: Option<&str>,
-    ) -> anyhow::Result<()> {
-        let mut patch = json!({"metadata": {"annotations": {&self.inventory.owner: file}}});
-        if file.is_none() {
-            // If two servers release an object at once, one must fail, retry and delete it.
-            patch["metadata"]["resourceVersion"] = json!(object.resource_version());
-        }
-        let options =
-            WriteOptions { field_manager: OWNER_FIELD_MANAGER.into(), ..Default::default() };
-        self.api.patch(target, Patch::Merge(patch.to_string().into()), &options).await?;
-        Ok(())
+/// Sets or removes this server's annotation, whose key is `owner`.
+async fn annotate(
+    api: &dyn Api,
+    owner: &str,
+    target: &Target,
+    object: &Object,
+    file: Option<&str>,
+) -> anyhow::Result<()> {
+    let mut patch = json!({"metadata": {"annotations": {owner: file}}});
+    if file.is_none() {
+        // If two servers release an object at once, one must fail, retry and delete it.
+        patch["metadata"]["resourceVersion"] = json!(object.resource_version());
     }
-
-    async fn prune(&self, id: &ObjectId, served: &[ResourceInfo]) -> anyhow::Result<()> {
-        let Some(info) = served.iter().find(|i| i.resource.is_named(&id.group, &id.resource))
-        else {
-            let crd = Target::one(&resource::CUSTOM_RESOURCE_DEFINITIONS, "", &id.crd_name());
-            ensure!(self.find(&crd).await?.is_none(), "its kind is not served");
-            return Ok(());
-        };
-        let target = Target::one(&info.resource, &id.namespace, &id.name);
-        let Some(object) = self.find(&target).await? else { return Ok(()) };
-        match plan::prune(id, &annotations(&object)?, &self.inventory.owner) {
-            Prune::Forget => {}
-            Prune::Release => {
-                self.annotate(&target, &object, None).await?;
-                tracing::info!(object = %id, "not pruned: it is protected, or another server has it");
-            }
-            Prune::Delete => {
-                // The preconditions fail if another server has added its annotation meanwhile.
-                let options = DeleteOptions {
-                    uid: object.uid().to_owned(),
-                    resource_version: object.resource_version().to_owned(),
-                    propagation: Propagation::Background,
-                    ..Default::default()
-                };
-                self.api.delete(&target, &options).await?;
-                tracing::info!(object = %id, "pruned an object whose manifest was removed");
-            }
-        }
-        Ok(())
-    }
-
-    async fn find(&self, target: &Target) -> anyhow::Result<Option<Arc<Object>>> {
-        match self.api.get(target).await {
-            Err(why) if why.is_not_found() => Ok(None),
-            found => Ok(Some(found?)),
-        }
-    }
+    let options = WriteOptions { field_manager: OWNER_FIELD_MANAGER.into(), ..Default::default() };
+    api.patch(target, Patch::Merge(patch.to_string().into()), &options).await?;
+    Ok(())
 }
 
 /// Returns the documents in the order of applying, and the errors. A file with an error

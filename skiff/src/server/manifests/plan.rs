@@ -2,17 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skiff_client::{ResourceInfo, Target};
+pub use skiff_inspect::kept::OWNER_PREFIX;
+use skiff_inspect::kept::PRUNE;
 use skiff_proto::Resource;
-use skiff_proto::resource::{CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES};
+use skiff_proto::resource::{
+    CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
+    STATEFUL_SETS,
+};
 
-/// Each server marks the objects in its directory with an annotation under this prefix.
-pub const OWNER_PREFIX: &str = "manifests.skiff.io/";
-/// With the value `false`, the object stays when its manifest is removed.
-const PRUNE: [&str; 2] = ["skiff.dev/prune", "skiff.io/prune"];
+/// How long an object must be missing from the manifests before it is pruned.
+pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// Deleting an object of these resources deletes data.
+const DATA_RESOURCES: [Resource; 8] = [
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    NAMESPACES,
+    CUSTOM_RESOURCE_DEFINITIONS,
+    Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshots"),
+    Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshotcontents"),
+    Resource::new("groupsnapshot.storage.k8s.io", "v1", "volumegroupsnapshots"),
+    Resource::new("groupsnapshot.storage.k8s.io", "v1", "volumegroupsnapshotcontents"),
+];
 const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 
 /// Identifies an object in any API version.
@@ -125,9 +140,39 @@ pub fn prunable(applied: &Objects, desired: &Objects, failures: &Failures) -> Ve
     stale.into_iter().map(|(id, _)| id.clone()).collect()
 }
 
+/// Since when each prunable object has been missing, without a break.
+#[derive(Default)]
+pub struct Absences(BTreeMap<ObjectId, Instant>);
+
+impl Absences {
+    /// Returns the objects whose grace period has ended, and when the next one ends. An object that
+    /// is not in `prunable` starts a new period the next time that it is.
+    pub fn due(
+        &mut self,
+        mut prunable: Vec<ObjectId>,
+        now: Instant,
+    ) -> (Vec<ObjectId>, Option<Duration>) {
+        let since = |id: &ObjectId| self.0.get(id).copied().unwrap_or(now);
+        self.0 = prunable.iter().map(|id| (id.clone(), since(id))).collect();
+        let left = |id: &ObjectId| GRACE_PERIOD.saturating_sub(now - self.0[id]);
+        let next = prunable.iter().map(left).filter(|left| !left.is_zero()).min();
+        prunable.retain(|id| left(id).is_zero());
+        (prunable, next)
+    }
+}
+
+/// True if deleting the object deletes data, whether or not it owns a claim yet.
+pub fn has_data(id: &ObjectId, object: &Value) -> bool {
+    let when_deleted = text(object, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted");
+    DATA_RESOURCES.iter().any(|resource| id.is(resource))
+        || id.is(&STATEFUL_SETS) && when_deleted == "Delete"
+}
+
 #[derive(Debug, PartialEq, Eq)]
 pub enum Prune {
     Delete,
+    /// Like `Release`, and list the object in `skiff status`.
+    Keep,
     /// Remove this server's annotation and keep the object.
     Release,
     /// The object does not come from this server's directory.
@@ -135,15 +180,24 @@ pub enum Prune {
 }
 
 /// `owner` is the key of this server's annotation.
-pub fn prune(id: &ObjectId, annotations: &BTreeMap<String, String>, owner: &str) -> Prune {
+pub fn prune(
+    id: &ObjectId,
+    annotations: &BTreeMap<String, String>,
+    owner: &str,
+    has_data: bool,
+) -> Prune {
+    let says =
+        |value: &str| PRUNE.iter().filter_map(|key| annotations.get(*key)).any(|v| v == value);
     let is_shared = annotations.keys().any(|key| key.starts_with(OWNER_PREFIX) && key != owner);
-    let is_protected = PRUNE.iter().filter_map(|key| annotations.get(*key)).any(|v| v == "false")
+    let is_protected = says("false")
         || id.is(&NODES)
         || id.is(&NAMESPACES) && SYSTEM_NAMESPACES.contains(&id.name.as_str());
     if !annotations.contains_key(owner) {
         Prune::Forget
     } else if is_shared || is_protected {
         Prune::Release
+    } else if has_data && !says("true") {
+        Prune::Keep
     } else {
         Prune::Delete
     }
@@ -193,11 +247,46 @@ mod tests {
     }
 
     #[test]
+    fn an_object_must_be_missing_for_a_whole_minute() {
+        let (mut absences, start) = (Absences::default(), Instant::now());
+        let map = id(&CONFIG_MAPS, "shop", "settings");
+        let mut check = |seconds, is_missing: bool, (due, next): (usize, Option<u64>)| {
+            let missing = Vec::from_iter(is_missing.then(|| map.clone()));
+            let found = absences.due(missing, start + Duration::from_secs(seconds));
+            assert_eq!((found.0.len(), found.1), (due, next.map(Duration::from_secs)), "{seconds}");
+        };
+        check(0, true, (0, Some(60)));
+        check(2, false, (0, None));
+        check(70, true, (0, Some(60)));
+        check(129, true, (0, Some(1)));
+        check(130, true, (1, None));
+    }
+
+    #[test]
+    fn data_is_deleted_only_after_an_opt_in() {
+        let own = "manifests.skiff.io/a";
+        let decide = |resource: &Resource, object: Value, opt_in: &str| {
+            let (id, annotations) =
+                (id(resource, "shop", "db"), [(own, "db.yaml"), (PRUNE[0], opt_in)]);
+            let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            prune(&id, &annotations.into(), own, has_data(&id, &object))
+        };
+        for resource in &DATA_RESOURCES {
+            assert_eq!(decide(resource, Value::Null, "yes"), Prune::Keep);
+            assert_eq!(decide(resource, Value::Null, "true"), Prune::Delete);
+        }
+        for (policy, expected) in [("Delete", Prune::Keep), ("Retain", Prune::Delete)] {
+            let set = serde_json::json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": policy}}});
+            assert_eq!(decide(&STATEFUL_SETS, set, ""), expected);
+        }
+    }
+
+    #[test]
     fn only_an_object_that_no_other_server_has_is_deleted() {
         let (own, other) = ("manifests.skiff.io/a", "manifests.skiff.io/b");
         let decide = |id: &ObjectId, keys: &[&str]| {
             let annotations = keys.iter().map(|key| ((*key).to_owned(), "false".to_owned()));
-            prune(id, &annotations.collect(), own)
+            prune(id, &annotations.collect(), own, false)
         };
         let map = id(&CONFIG_MAPS, "shop", "settings");
         assert_eq!(decide(&map, &[own]), Prune::Delete);

@@ -1,6 +1,8 @@
 //! `skiff cleanup`: takes off this host what a stopped server has left on purpose, so that
 //! containers outlive it: containers, their containerd, rules, links, mounts, namespaces.
 
+mod files;
+
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,20 +10,20 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use futures_util::future::join_all;
-use skiff_kubelet::ports::Runtime as _;
+use skiff_kubelet::ports::{ContainerState, Phase, Runtime};
 use skiff_kubelet::runtime::supervisor::{self, Supervisor, SupervisorError};
-use skiff_kubelet::volume;
 
-use crate::claims::{Claims, WrongDataDir};
-use crate::config::{KUBECONFIG, ServerArgs, ServerConfig};
+use crate::claims::{self, Claims, WrongDataDir};
+use crate::config::{ServerArgs, ServerConfig};
+use crate::directories;
 use crate::server::{host_paths, network, parts};
 
 #[derive(Debug, Args)]
 pub struct CleanupArgs {
     #[command(flatten)]
     server: ServerArgs,
-    /// Also delete the data directory with all objects, images and keys, the container logs and the
-    /// kubeconfig
+    /// Also delete all objects, volumes, images and keys in the data directory, the container logs and
+    /// the kubeconfig. Files that skiff did not create stay
     #[arg(long, help_heading = "Cleanup")]
     data: bool,
 }
@@ -33,11 +35,13 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
     // The host may have left that network.
     flags.machine.node_ip_cidr.clear();
     let config = ServerConfig::from_args(flags)?;
+    // Before the claims, which write to the run directory.
+    directories::check_for_cleanup(&config, claims::last_data_dir(&config.run_dir).as_deref())?;
     let mut claims = match Claims::of_what_is_there(&config) {
         Err(error) if error.is::<WrongDataDir>() => return Err(error),
         claims => claims.context("cannot clean up while skiff is running; stop it first")?,
     };
-    let mut cleaning = Cleaning::default();
+    let (mut cleaning, pod_uids) = (Cleaning::default(), files::pod_uids(&config.data_dir));
     // A part that was left out has nothing here: its rules, if there are any, are another server's.
     if config.enabled("kubelet") {
         check_data_dir(&config).await?;
@@ -75,14 +79,16 @@ pub async fn run(args: &CleanupArgs) -> anyhow::Result<i32> {
             removed.map(drop).map_err(Into::into)
         });
     }
-    cleaning.after_all("run directory", || remove_dir(&config.run_dir));
+    cleaning.after_all("run directory", || files::remove_run_dir(&config.run_dir));
     if args.data {
-        cleaning.after_all("data directory", || remove_dir(&config.data_dir));
-        cleaning.after_all("container logs", || remove_dir(&config.log_dir));
-        let kubeconfig = &config.write_kubeconfig;
-        cleaning.after_all("kubeconfig", || {
-            claims.kubeconfig(kubeconfig)?;
-            remove_kubeconfig(kubeconfig)
+        let ServerConfig { data_dir, log_dir, write_kubeconfig, .. } = &config;
+        cleaning.after_all("data directory, container logs and kubeconfig", || {
+            files::check_data_dir(data_dir, write_kubeconfig)?;
+            // Only the data directory shows whose kubeconfig and logs these are.
+            claims.kubeconfig(write_kubeconfig)?;
+            files::remove_kubeconfig(write_kubeconfig, data_dir)?;
+            files::remove_logs(log_dir, &pod_uids)?;
+            files::remove_data_dir(data_dir)
         });
     }
     Ok(i32::from(cleaning.failed))
@@ -190,6 +196,7 @@ async fn remove_pods(
     grace: Duration,
 ) -> anyhow::Result<()> {
     let runtime = Arc::new(parts::connect_containerd(config, address).await?);
+    check_containers(config, &*runtime).await?;
     if !grace.is_zero() {
         let (_, containers) = runtime.state().await?;
         // A container that fails to stop is killed or reported below.
@@ -200,38 +207,25 @@ async fn remove_pods(
     Ok(skiff_kubelet::remove_everything(runtime, cni, &parts::kubelet_config(config)).await?)
 }
 
-fn remove_dir(dir: &std::path::Path) -> anyhow::Result<()> {
-    // What containers have written is in it, of any depth. A link is removed, not followed.
-    let removed = match dir.is_symlink() {
-        true => std::fs::remove_file(dir),
-        false => volume::empty(dir).and_then(|()| std::fs::remove_dir(dir)),
+/// Fails if an external containerd runs the pods of another node, which would be removed as orphans.
+pub async fn check_containers(config: &ServerConfig, runtime: &dyn Runtime) -> anyhow::Result<()> {
+    let Some(address) = &config.containerd_address else { return Ok(()) };
+    // Whoever needs the state next reports a failure.
+    let (_, containers) = runtime.state().await.unwrap_or_default();
+    let is_foreign = |container: &&ContainerState| {
+        container.phase == Phase::Running
+            && !config.run_dir.join("containers").join(&container.sandbox_id).exists()
+            && !config.data_dir.join("kubelet/pods").join(&container.pod.uid).exists()
     };
-    match removed {
-        // A disk of its own is mounted there: it is empty, and stays.
-        Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_empty(dir) => Ok(()),
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(anyhow::anyhow!("remove {}: {error}", dir.display()))
-        }
-        _ => Ok(()),
+    match containers.iter().find(is_foreign) {
+        Some(container) => anyhow::bail!(
+            "the containerd at {} runs the pod {} of another skiff node, so no container was touched: use that \
+             node's --data-dir and --run-dir, or give each node its own containerd",
+            address.display(),
+            container.pod
+        ),
+        None => Ok(()),
     }
-}
-
-fn is_empty(dir: &std::path::Path) -> bool {
-    std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none())
-}
-
-fn remove_kubeconfig(file: &std::path::Path) -> anyhow::Result<()> {
-    match std::fs::remove_file(file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(anyhow::anyhow!("remove {}: {error}", file.display()));
-        }
-        _ => {}
-    }
-    if file == std::path::Path::new(KUBECONFIG) {
-        // The server made the folder; it stays if something else is in it.
-        let _ = file.parent().map(std::fs::remove_dir);
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -249,60 +243,12 @@ mod tests {
             rules = true;
             Ok(())
         });
-        cleaning.after_all("data directory", || remove_dir(&dir));
+        cleaning.after_all("data directory", || files::remove_data_dir(&dir));
         assert!(cleaning.failed && rules && dir.exists());
         // The second run, after the cause was mended.
         let mut cleaning = Cleaning::default();
         cleaning.step("pods", || Ok(()));
-        cleaning.after_all("data directory", || remove_dir(&dir));
+        cleaning.after_all("data directory", || files::remove_data_dir(&dir));
         assert!(!cleaning.failed && !dir.exists());
-    }
-
-    #[test]
-    fn folders_may_be_deeper_than_files_can_be_open() {
-        use nix::fcntl::{OFlag, open, openat};
-        use nix::sys::stat::{Mode, mkdirat};
-        let dir = tempfile::tempdir().expect("a folder");
-        let mut at = open(dir.path(), OFlag::O_DIRECTORY, Mode::empty()).expect("opens");
-        for _ in 0..25_000 {
-            mkdirat(&at, "d", Mode::S_IRWXU).expect("creates");
-            at = openat(&at, "d", OFlag::O_DIRECTORY, Mode::empty()).expect("opens");
-        }
-        drop(at);
-        remove_dir(dir.path()).expect("removed");
-        remove_dir(dir.path()).expect("nothing is fine");
-        assert!(!dir.path().exists());
-    }
-
-    mod as_root {
-        use super::*;
-
-        #[test]
-        fn a_folder_that_is_a_disk_of_its_own_is_emptied() {
-            use nix::mount::{MsFlags, mount};
-            // The mounts end with the thread.
-            let thread = std::thread::spawn(|| {
-                let dir = tempfile::tempdir().expect("a folder");
-                let (none, tmpfs) = (None::<&str>, Some("tmpfs"));
-                nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)
-                    .expect("this test needs root");
-                let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-                mount(none, "/", none, private, none).expect("private mounts");
-                mount(tmpfs, dir.path(), tmpfs, MsFlags::empty(), none).expect("a disk");
-                std::fs::create_dir_all(dir.path().join("store/log")).expect("a folder in it");
-                remove_dir(dir.path()).expect("emptied");
-                assert!(is_empty(dir.path()));
-                // Another disk within it is not looked into.
-                let inner = dir.path().join("inner");
-                std::fs::create_dir(&inner).expect("a folder in it");
-                mount(tmpfs, &inner, tmpfs, MsFlags::empty(), none).expect("a disk");
-                std::fs::write(inner.join("kept"), "").expect("a file on it");
-                remove_dir(dir.path()).expect_err("something is still mounted");
-                assert!(inner.join("kept").exists());
-                nix::mount::umount(&inner).expect("unmounted");
-                nix::mount::umount(dir.path()).expect("unmounted");
-            });
-            thread.join().expect("passes");
-        }
     }
 }

@@ -1,6 +1,7 @@
-//! What is below a folder that pods write to, or have written to. They may exchange any part of it for a
-//! link while we look, nest folders deeper than any path is long, and have something mounted there that
-//! is not theirs alone.
+//! Walks and deletes directory trees. This is skiff's only recursive delete.
+//!
+//! Pods write to these trees. They may replace any directory with a link during a walk, nest
+//! directories deeper than a path can be long, and mount other data in them.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
@@ -30,11 +31,18 @@ pub enum AtMount {
 pub fn walk(
     root: &Path,
     at_mount: AtMount,
+    visit: impl FnMut(&OwnedFd, &OsStr, &Metadata) -> io::Result<()>,
+) -> io::Result<()> {
+    walk_opened(nix::fcntl::open(root, FOLDER, Mode::empty())?, at_mount, visit)
+}
+
+fn walk_opened(
+    mut folder: OwnedFd,
+    at_mount: AtMount,
     mut visit: impl FnMut(&OwnedFd, &OsStr, &Metadata) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut beneath = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;
     beneath.set(ResolveFlag::RESOLVE_NO_XDEV, at_mount != AtMount::Enter);
-    let mut folder = nix::fcntl::open(root, FOLDER, Mode::empty())?;
     let mut inside = files(&folder, &mut visit)?;
     let mut above: Vec<Level> = Vec::new();
     loop {
@@ -113,27 +121,37 @@ fn passed_over(seen: io::Result<()>) -> io::Result<()> {
 
 /// Removes what is in a folder; never what is mounted in it.
 pub fn empty(folder: &Path) -> io::Result<()> {
-    walk(folder, AtMount::Fail, |above, name, found| {
-        let kind =
-            if found.is_dir() { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
-        Ok(unlinkat(above, name, kind)?)
-    })
+    walk(folder, AtMount::Fail, unlink)
+}
+
+fn unlink(above: &OwnedFd, name: &OsStr, found: &Metadata) -> io::Result<()> {
+    let kind = if found.is_dir() { UnlinkatFlags::RemoveDir } else { UnlinkatFlags::NoRemoveDir };
+    Ok(unlinkat(above, name, kind)?)
 }
 
 /// Removes a folder with all that is in it; nothing there is success. Links are removed, not
 /// followed, and what is mounted stays. Blocking.
 pub fn remove(folder: &Path) -> io::Result<()> {
+    // With a final slash, the kernel would follow a link.
+    let folder = folder.components().as_path();
     let removed = match fs::symlink_metadata(folder) {
-        Ok(found) if found.is_dir() => match super::mounts::is_mounted(folder) {
-            true => Err(io::Error::other("something is mounted on it")),
-            false => empty(folder).and_then(|()| fs::remove_dir(folder)),
-        },
+        Ok(found) if found.is_dir() => open_unless_mounted(folder)
+            .and_then(|opened| walk_opened(opened, AtMount::Fail, unlink))
+            .and_then(|()| fs::remove_dir(folder)),
         Ok(_) => fs::remove_file(folder),
         Err(why) => Err(why),
     };
-    match removed {
-        Err(why) if why.kind() != ErrorKind::NotFound => Err(why),
-        _ => Ok(()),
+    passed_over(removed)
+}
+
+fn open_unless_mounted(dir: &Path) -> io::Result<OwnedFd> {
+    let name = dir.file_name().ok_or_else(|| io::Error::other("its path must end in a name"))?;
+    let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
+    let parent = nix::fcntl::open(crate::file::parent(dir), flags, Mode::empty())?;
+    let resolve = ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS;
+    match openat2(&parent, name, OpenHow::new().flags(FOLDER).resolve(resolve)) {
+        Err(Errno::EXDEV) => Err(io::Error::other("something is mounted on it")),
+        opened => Ok(opened?),
     }
 }
 
@@ -146,7 +164,6 @@ mod tests {
     use nix::sys::stat::mkdirat;
 
     use super::*;
-    use crate::host::mounts;
 
     #[test]
     fn a_folder_that_becomes_a_link_leads_nowhere() {
@@ -170,6 +187,18 @@ mod tests {
         };
         walk(&volume, AtMount::Enter, visit).expect("walks");
         assert!(!seen.contains("secret") && seen.contains("own") && seen.contains("b"), "{seen:?}");
+    }
+
+    #[test]
+    fn a_link_is_removed_and_its_target_stays() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir_all(dir.path().join("target/kept")).expect("creates");
+        for spelling in ["link", "link/", "link/."] {
+            symlink("target", dir.path().join("link")).expect("a link");
+            remove(&dir.path().join(spelling)).expect("removes");
+            assert!(dir.path().join("target/kept").exists() && !dir.path().join("link").exists());
+        }
+        remove(&dir.path().join("target/kept/..")).expect_err("it has no name");
     }
 
     #[test]
@@ -201,7 +230,7 @@ mod tests {
             mount(Some(&data), &place, none, MsFlags::MS_BIND, none).expect("mounts: needs root");
             let why = empty(&dir.path().join("pod")).expect_err("it is mounted").to_string();
             let itself = remove(&place).expect_err("it is mounted").to_string();
-            mounts::unmount_below(dir.path()).expect("unmounts");
+            nix::mount::umount(&place).expect("unmounts");
             assert_eq!(why, "it contains the mount point volume");
             assert_eq!(itself, "something is mounted on it");
             assert!(data.join("kept").exists());

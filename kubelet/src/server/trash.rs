@@ -1,0 +1,145 @@
+//! The requests of `skiff volume`, which are part of `POST /volumes`.
+//!
+//! | Query | Response |
+//! |---|---|
+//! | `trash=` | The entries, as JSON |
+//! | `purge=ID` | Empty |
+//! | `export=ID` | The entry's archive |
+//! | `import=` | The ID of a new entry. The request has the entry as a line of JSON, and then its archive. |
+//! | `undelete=ID/PV`, `undelete=ID/PV/restart` | The ID of the entry with the volume's former files, if it had any |
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use skiff_proto::model::PersistentVolume;
+use tonic::body::Body;
+
+use super::images::{Upload, forward};
+use super::pages::{TEXT, page};
+use super::volumes::{Outcome, VolumeEndpoint, send_archive};
+use crate::backup::transfer;
+use crate::host::edge;
+use crate::ports::Phase;
+use crate::volume::trash::{MAX_ENTRY_BYTES, Trash};
+
+/// How long a pod's worker may take to finish its current step.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_GRACE_SECONDS: i64 = 30;
+
+#[derive(Debug, thiserror::Error)]
+enum UndeleteError {
+    #[error(
+        "the claim is in use by {0}, so nothing was changed: add --restart-pods, or stop its pods first"
+    )]
+    InUse(String),
+    #[error(
+        "{0} would not start again, so nothing was changed: delete it and wait until it is gone"
+    )]
+    NoRestart(String),
+    #[error("{0} is busy starting or stopping, so nothing was changed: try again")]
+    Busy(String),
+}
+
+impl VolumeEndpoint {
+    pub(super) async fn respond_for_trash(
+        self: Arc<Self>,
+        verb: &str,
+        value: &str,
+        body: Body,
+    ) -> Outcome {
+        let (id, trash) = (value.to_owned(), &self.trash);
+        let text = match (verb, &value.split('/').collect::<Vec<_>>()[..]) {
+            ("trash", _) => {
+                serde_json::to_string(&on_disk(trash, |trash| Ok(trash.list()?)).await?)?
+            }
+            ("purge", _) => {
+                on_disk(trash, move |trash| Ok(trash.purge(&id)?)).await?;
+                tracing::info!(entry = value, "purged a volume from the trash");
+                String::new()
+            }
+            ("export", _) => {
+                return send_archive(on_disk(trash, move |trash| Ok(trash.data(&id)?)).await?);
+            }
+            ("import", _) => {
+                let (sender, upload) = Upload::channel();
+                tokio::join!(on_disk(trash, |trash| import(trash, upload)), forward(body, sender))
+                    .0?
+            }
+            ("undelete", [id, volume, restart @ ..]) if matches!(restart, [] | ["restart"]) => {
+                let (volume, restart) = (self.get_volume(volume).await?, !restart.is_empty());
+                // In a task of its own, so that the pods stay paused if the client disconnects.
+                let undelete = self.clone().undelete((*id).to_owned(), volume, restart);
+                skiff_kit::spawn(undelete).await??.unwrap_or_default()
+            }
+            _ => {
+                return Err(
+                    format!("this node does not support the parameter {verb}={value}").into()
+                );
+            }
+        };
+        Ok(page(TEXT, text))
+    }
+
+    async fn undelete(
+        self: Arc<Self>,
+        id: String,
+        volume: PersistentVolume,
+        restart: bool,
+    ) -> Outcome<Option<String>> {
+        let entry = id.clone();
+        on_disk(&self.trash, move |trash| Ok(trash.data(&entry)?)).await?;
+        let users = self.volumes_in_use.with_users(&volume.metadata.name, Clone::clone);
+        let mut paused = Vec::new();
+        for uid in &users {
+            let handle =
+                self.workers.get(uid).ok_or_else(|| UndeleteError::Busy("a deleted pod".into()))?;
+            let desired = handle.desired.borrow().clone();
+            let pod =
+                format!("pod {}/{}", desired.pod.metadata.namespace, desired.pod.metadata.name);
+            let pause = tokio::time::timeout(PAUSE_TIMEOUT, handle.pause()).await;
+            let pause = pause.map_err(|_| UndeleteError::Busy(pod.clone()))?;
+            let (_, mut containers) = self.runtime.pod_state(uid).await?;
+            containers.retain(|container| container.phase == Phase::Running);
+            let restarts =
+                matches!(&*desired.pod.spec.restart_policy, "" | "Always") && !desired.is_deleted();
+            match (containers.is_empty(), restart, restarts) {
+                (false, false, _) => return Err(UndeleteError::InUse(pod).into()),
+                (false, true, false) => return Err(UndeleteError::NoRestart(pod).into()),
+                _ => paused.push((pause, desired.pod, containers)),
+            }
+        }
+        let stops = paused.iter().flat_map(|(_, pod, containers)| {
+            let seconds =
+                pod.spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS);
+            let (runtime, grace) =
+                (&self.runtime, Duration::from_secs(seconds.max(0).unsigned_abs()));
+            containers.iter().map(move |container| runtime.stop_container(&container.id, grace))
+        });
+        try_join_all(stops.collect::<Vec<_>>()).await?;
+        tracing::info!(entry = id, volume = volume.metadata.name, "undeleting a volume");
+        let endpoint = self.clone();
+        on_disk(&self.trash, move |trash| {
+            let Self { config, volumes_in_use, .. } = &*endpoint;
+            let is_idle = |pods: &BTreeSet<String>| pods.is_subset(&users);
+            Ok(transfer::undelete(config, volumes_in_use, &volume, (trash, &id), &is_idle)?)
+        })
+        .await
+    }
+}
+
+async fn on_disk<T: Send + 'static>(
+    trash: &Arc<Trash>,
+    work: impl FnOnce(&Trash) -> Outcome<T> + Send + 'static,
+) -> Outcome<T> {
+    let trash = trash.clone();
+    edge::blocking("kubelet-volume", "trash".to_owned(), move || work(&trash)).await?
+}
+
+fn import(trash: &Trash, upload: Upload) -> Outcome<String> {
+    let (mut input, mut line) = (BufReader::new(upload), Vec::new());
+    input.by_ref().take(MAX_ENTRY_BYTES as u64).read_until(b'\n', &mut line)?;
+    Ok(trash.receive(serde_json::from_slice(&line)?, &mut input)?)
+}

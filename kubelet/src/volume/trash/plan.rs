@@ -1,0 +1,57 @@
+//! Decides how long a deleted volume stays, and how much of its disk the trash leaves free.
+
+use std::time::Duration;
+
+use crate::config::eviction::{Resource, Threshold};
+
+/// The trash leaves a tenth of its disk free, up to these amounts.
+const MAX_RESERVE_BYTES: i64 = 2 << 30;
+const MAX_RESERVE_INODES: i64 = 100_000;
+/// The rate at which pods are assumed to fill a disk.
+const FILL_BYTES_PER_SECOND: i64 = 500 << 20;
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Bytes or inodes of a file system. Both are 0 if it does not count them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Space {
+    pub available: i64,
+    pub capacity: i64,
+}
+
+/// What must stay available. `thresholds` are those that evict pods because of this file system.
+pub fn reserve(resource: Resource, capacity: i64, thresholds: &[Threshold]) -> i64 {
+    let max = if resource == Resource::Inodes { MAX_RESERVE_INODES } else { MAX_RESERVE_BYTES };
+    let own = (capacity / 10).min(max);
+    let thresholds = thresholds.iter().filter(|threshold| threshold.signal.resource() == resource);
+    let evicts_below = thresholds.map(|threshold| threshold.amount.of(capacity)).max();
+    own.max(evicts_below.unwrap_or(0).saturating_add(own / 4))
+}
+
+pub fn is_short(resource: Resource, space: Space, thresholds: &[Threshold]) -> bool {
+    space.capacity > 0 && space.available < reserve(resource, space.capacity, thresholds)
+}
+
+/// No kernel event reports that a disk fills up.
+pub fn check_interval(available_bytes: i64) -> Duration {
+    let seconds = (available_bytes / FILL_BYTES_PER_SECOND / 2).max(0).unsigned_abs();
+    Duration::from_secs(seconds).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::eviction::{Amount, Signal};
+
+    #[test]
+    fn the_trash_gives_way_before_an_eviction_threshold() {
+        let (grace_period, minimum_reclaim) = (Duration::ZERO, Amount::Absolute(0));
+        let amount = Amount::Percent(15.0);
+        let bytes = [Threshold { signal: Signal::NodeFs, amount, grace_period, minimum_reclaim }];
+        assert_eq!(reserve(Resource::Storage, 1000, &[]), 100);
+        assert_eq!(reserve(Resource::Storage, 1 << 40, &[]), MAX_RESERVE_BYTES);
+        assert_eq!(reserve(Resource::Storage, 1000, &bytes), 175);
+        assert_eq!(reserve(Resource::Inodes, 1000, &bytes), 100);
+        assert!(!is_short(Resource::Inodes, Space::default(), &bytes));
+    }
+}

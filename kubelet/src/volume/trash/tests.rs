@@ -1,0 +1,218 @@
+use serde_json::json;
+
+use super::*;
+
+const MIB: usize = 1 << 20;
+
+struct Node {
+    trash: Trash,
+    config: Arc<Config>,
+    _dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut config = Config::new("n", [192, 0, 2, 1].into());
+        (config.root_dir, config.volumes_dir) =
+            (dir.path().join("kubelet"), dir.path().join("volumes"));
+        config.eviction.hard = Default::default();
+        fs::create_dir(&config.volumes_dir).expect("a directory");
+        let config = Arc::new(config);
+        Self { trash: Trash::new(config.clone()), config, _dir: dir }
+    }
+
+    fn restart(&mut self) {
+        self.trash = Trash::new(self.config.clone());
+    }
+
+    /// Creates the directory of a volume, with one file.
+    fn fill(&self, claim: &str, content: impl AsRef<[u8]>) -> PathBuf {
+        let dir = self.config.volumes_dir.join(claim);
+        fs::create_dir_all(&dir)
+            .and_then(|()| fs::write(dir.join("file"), content))
+            .expect("a file");
+        dir
+    }
+
+    fn delete(&self, claim: &str, content: impl AsRef<[u8]>) -> String {
+        self.trash
+            .put(&volume(claim, None), &self.fill(claim, content))
+            .expect("moves")
+            .expect("an entry")
+    }
+
+    fn undelete(&self, id: &str, claim: &str) -> Result<Option<String>, TrashError> {
+        self.trash
+            .take(id, (&volume(claim, None), &self.config.volumes_dir.join(claim)), |work| work())
+    }
+
+    fn read(&self, claim: &str) -> String {
+        fs::read_to_string(self.config.volumes_dir.join(claim).join("file")).expect("a file")
+    }
+
+    fn claims(&self) -> Vec<String> {
+        let entries = self.trash.list().expect("lists");
+        entries
+            .iter()
+            .map(|entry| entry.claim().map(|claim| claim.name).unwrap_or_default())
+            .collect()
+    }
+}
+
+fn volume(claim: &str, retention: Option<&str>) -> PersistentVolume {
+    let attributes = retention.map_or(json!({}), |time| json!({TRASH_RETENTION: time}));
+    let spec = json!({"claimRef": {"namespace": "shop", "name": claim}, "csi": {"volumeAttributes": attributes}});
+    serde_json::from_value(json!({"metadata": {"name": claim}, "spec": spec})).expect("a volume")
+}
+
+#[test]
+fn an_undelete_keeps_the_files_that_it_replaces() {
+    let mut node = Node::new();
+    let id = node.delete("db", "rows");
+    node.restart();
+    node.fill("db", "new");
+    let replaced = node.undelete(&id, "db").expect("moves").expect("an entry");
+    assert_eq!(node.read("db"), "rows");
+    assert!(matches!(&node.trash.list().expect("lists")[..], [entry] if entry.replaced));
+    assert_eq!(node.undelete(&replaced, "other").expect("moves"), None);
+    assert_eq!(node.read("other"), "new");
+    assert!(matches!(node.undelete("../db", "db"), Err(TrashError::NoEntry(_))));
+    assert_eq!(fs::read_dir(node.trash.dir()).expect("lists").count(), 0);
+}
+
+#[test]
+fn an_empty_trash_has_no_timer_and_no_directory() {
+    let node = Node::new();
+    let empty = node.config.volumes_dir.join("empty");
+    fs::create_dir(&empty).expect("a directory");
+    assert_eq!(node.trash.put(&volume("empty", None), &empty).expect("removes"), None);
+    assert_eq!(
+        node.trash.put(&volume("off", Some("0")), &node.fill("off", "x")).expect("removes"),
+        None
+    );
+    assert_eq!(node.trash.collect(), None);
+    assert_eq!(fs::read_dir(&node.config.volumes_dir).expect("lists").count(), 0);
+}
+
+#[test]
+fn a_crash_or_a_damaged_record_erases_only_what_was_being_erased() {
+    let mut node = Node::new();
+    let [damaged, erased, unmoved] =
+        ["a", "b", "c"].map(|claim| node.trash.entry_dir(&node.delete(claim, claim)));
+    fs::write(damaged.join(ENTRY_FILE), "").expect("truncates");
+    fs::rename(&erased, erased.with_extension(INCOMPLETE)).expect("renames");
+    fs::rename(unmoved.join(DATA_DIR), node.config.volumes_dir.join("c")).expect("renames");
+    fs::create_dir(node.trash.dir().join("administrator")).expect("a directory");
+    node.restart();
+    let entries = node.trash.list().expect("lists");
+    assert_eq!(
+        (node.claims(), fs::read_dir(node.trash.dir()).expect("lists").count()),
+        (vec![String::new()], 2)
+    );
+    node.undelete(&entries[0].id, "a").expect("moves");
+    assert_eq!([node.read("a"), node.read("c")], ["a", "c"]);
+}
+
+#[test]
+fn a_transfer_that_is_cut_off_leaves_nothing() {
+    let (from, to, mut archive) = (Node::new(), Node::new(), Vec::new());
+    let id = from.delete("db", "rows");
+    skiff_archive::pack(&from.trash.data(&id).expect("exists"), &mut archive).expect("packs");
+    let entry = || from.trash.list().expect("lists").remove(0);
+    to.trash.receive(entry(), &mut &archive[..archive.len() - 1]).expect_err("is truncated");
+    assert_eq!(fs::read_dir(to.trash.dir()).expect("lists").count(), 0);
+    let copy = to.trash.receive(entry(), &mut &archive[..]).expect("receives");
+    to.undelete(&copy, "db").expect("moves");
+    assert_eq!(to.read("db"), "rows");
+}
+
+mod as_root {
+    use super::*;
+
+    /// Runs `test` on a node whose volumes have a disk of 20 MiB and 100 inodes.
+    fn on_small_disk(test: fn(&mut Node)) {
+        use nix::mount::{MsFlags, mount};
+        struct Mounted(Node);
+        impl Drop for Mounted {
+            fn drop(&mut self) {
+                let _ = mounts::unmount_below(&self.0.config.volumes_dir);
+            }
+        }
+        let (mut node, tmpfs) = (Mounted(Node::new()), Some("tmpfs"));
+        let options = Some("size=20m,nr_inodes=100");
+        mount(tmpfs, &node.0.config.volumes_dir, tmpfs, MsFlags::empty(), options)
+            .expect("this test needs root");
+        test(&mut node.0);
+    }
+
+    fn use_all_inodes(node: &Node) {
+        let create = |number: u32| fs::write(node.config.volumes_dir.join(number.to_string()), "");
+        (0..).try_for_each(create).expect_err("the disk is full");
+    }
+
+    #[test]
+    fn an_entry_expires_by_its_record_but_not_by_a_step_of_the_clock() {
+        on_small_disk(|node| {
+            let record = node.trash.entry_dir(&node.delete("old", "x")).join(ENTRY_FILE);
+            let mut entry = node.trash.list().expect("lists").remove(0);
+            entry.expires = Timestamp::from_unix(1).expect("a time");
+            fs::write(record, json!(entry).to_string()).expect("writes");
+            node.delete("new", "x");
+            assert_eq!(node.claims(), ["old", "new"]);
+            node.trash.collect();
+            assert_eq!(node.claims(), ["old", "new"]);
+            node.restart();
+            assert!(node.trash.collect().is_some());
+            assert_eq!(node.claims(), ["new"]);
+        });
+    }
+
+    #[test]
+    fn the_oldest_entries_give_way_first() {
+        on_small_disk(|node| {
+            for claim in ["a", "b", "c"] {
+                node.delete(claim, vec![1; 5 * MIB]);
+            }
+            node.trash.collect();
+            assert_eq!((node.claims().len(), node.trash.bytes() >> 20), (3, 15));
+            node.fill("growing", vec![1; 4 * MIB]);
+            node.trash.collect();
+            assert_eq!(node.claims(), ["b", "c"]);
+            node.trash.make_room(100 << 20, |entry| entry.volume.metadata.name != "b");
+            assert_eq!(node.claims(), ["b"]);
+        });
+    }
+
+    #[test]
+    fn a_full_disk_fails_an_undelete_but_not_a_deletion() {
+        on_small_disk(|node| {
+            let id = node.delete("db", "rows");
+            let [_, large] = ["db", "large"].map(|claim| node.fill(claim, "new"));
+            use_all_inodes(node);
+            let error = node.undelete(&id, "db").expect_err("the disk is full");
+            assert!(error.is_disk_full(), "{error}");
+            assert_eq!((node.read("db"), node.claims()), ("new".into(), vec!["db".into()]));
+            node.trash.put(&volume("large", None), &large).expect("the oldest entry makes room");
+            assert_eq!(node.claims(), ["large"]);
+        });
+    }
+
+    #[test]
+    fn mounts_are_neither_moved_nor_missed() {
+        on_small_disk(|node| {
+            let inner = node.fill("db", "rows").join("inner");
+            fs::create_dir(&inner)
+                .and_then(|()| mounts::tmpfs(&inner, None, 0o700, None))
+                .expect("mounts");
+            let error =
+                node.trash.put(&volume("db", None), file::parent(&inner)).expect_err("has a mount");
+            assert!(
+                error.to_string().ends_with("inner is mounted there: unmount it first"),
+                "{error}"
+            );
+            mounts::unmount_below(&node.config.volumes_dir).expect("unmounts");
+            assert!(matches!(node.trash.list(), Err(TrashError::NotMounted(_))));
+        });
+    }
+}

@@ -1,0 +1,159 @@
+//! `skiff volume`: the trash of deleted `skiff-local` volumes.
+
+#![allow(clippy::result_large_err)]
+
+use std::time::SystemTime;
+
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use skiff_backup::volumes::trash::{self, Trashed, Undeleted};
+use skiff_backup::volumes::{BackupError, Cluster, Progress, format_bytes};
+use skiff_cli::out::{print, tell};
+use skiff_cli::{Global, connect, table};
+use skiff_proto::duration;
+
+use crate::backup::with_progress;
+
+#[derive(Debug, Args)]
+pub struct VolumeArgs {
+    /// Look only at the trash of this node
+    #[arg(long, global = true, value_name = "NAME")]
+    node: Option<String>,
+    #[command(subcommand)]
+    command: VolumeCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum VolumeCommand {
+    /// List the deleted volumes that can be brought back, in all namespaces unless one is set
+    Trash,
+    /// Bring a deleted volume back, and create its claim if that does not exist
+    Undelete(UndeleteArgs),
+    /// Erase deleted volumes now
+    Purge(PurgeArgs),
+}
+
+#[derive(Debug, Args)]
+struct UndeleteArgs {
+    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` shows
+    #[arg(required = true, value_name = "CLAIM")]
+    names: Vec<String>,
+    /// Give the data to this claim instead of the former one. The default namespace is the former one
+    #[arg(long, value_name = "[NAMESPACE/]NAME")]
+    to: Option<String>,
+    /// If pods use the claim, restart their containers on the undeleted data instead of failing
+    #[arg(long)]
+    restart_pods: bool,
+}
+
+#[derive(Debug, Args)]
+struct PurgeArgs {
+    /// The former claim as [NAMESPACE/]NAME, or an ID that `skiff volume trash` shows
+    #[arg(required_unless_present = "all", conflicts_with = "all", value_name = "CLAIM")]
+    names: Vec<String>,
+    /// Erase everything that `skiff volume trash` lists
+    #[arg(long)]
+    all: bool,
+}
+
+/// Returns 1 if the result may be incomplete, because a node's trash could not be read.
+pub async fn run(global: &Global, VolumeArgs { node, command }: VolumeArgs) -> anyhow::Result<i32> {
+    if let VolumeCommand::Undelete(UndeleteArgs { names, to: Some(_), .. }) = &command {
+        ensure!(names.len() == 1, "--to needs exactly one volume");
+    }
+    let ((api, namespace), rest) = (connect::api(global).await?, connect::rest(global)?);
+    let only_namespace = global.namespace.clone();
+    with_progress(move |progress| {
+        let cluster = Cluster::new(api, rest, progress.interrupt.clone());
+        progress.begin("Reading the trash of the nodes".to_owned());
+        let (all, errors) = trash::list(&cluster, node.as_deref())?;
+        errors.iter().for_each(|error| progress.warn(&format!("cannot read the trash of {error}")));
+        let select = |names: &[String]| -> Result<Vec<_>, _> {
+            let mut selected = names
+                .iter()
+                .map(|name| trash::select(&all, name, &namespace))
+                .collect::<Result<Vec<_>, _>>()?;
+            selected.sort_by_key(|trashed| &trashed.entry.id);
+            selected.dedup_by_key(|trashed| &trashed.entry.id);
+            Ok::<_, BackupError>(selected)
+        };
+        let is_listed = |trashed: &&Trashed| {
+            let namespace = trashed.entry.claim().map(|claim| claim.namespace.to_string());
+            only_namespace.is_none() || namespace == only_namespace
+        };
+        let listed: Vec<_> = all.iter().filter(is_listed).collect();
+        match command {
+            VolumeCommand::Trash => show(&listed, errors.is_empty()),
+            VolumeCommand::Purge(PurgeArgs { all: true, .. }) => {
+                purge(&cluster, &listed, progress)?
+            }
+            VolumeCommand::Purge(args) => {
+                return purge(&cluster, &select(&args.names)?, progress).map(|()| 0);
+            }
+            VolumeCommand::Undelete(args) => {
+                return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| 0);
+            }
+        }
+        Ok(i32::from(!errors.is_empty()))
+    })
+    .await
+}
+
+/// Text from a node may have control characters.
+fn say(line: &str) {
+    crate::backup::show("", "");
+    print(format_args!("{}\n", line.replace(char::is_control, " ")));
+}
+
+fn show(listed: &[&Trashed], is_complete: bool) {
+    let now = SystemTime::now();
+    let row = |Trashed { node, entry }: &&Trashed| {
+        let left = entry.expires.system_time().duration_since(now).unwrap_or_default();
+        let cells = [
+            entry.id.clone(),
+            entry.claim().map_or("<unknown>".to_owned(), |claim| claim.to_string()),
+            node.clone(),
+            format_bytes(entry.bytes),
+            if entry.replaced { "Replaced" } else { "Deleted" }.to_owned(),
+            entry.deleted.to_string(),
+            duration::human(left),
+        ];
+        cells.map(|cell| cell.replace(char::is_control, " ")).to_vec()
+    };
+    let rows: Vec<_> = listed.iter().map(row).collect();
+    let header = ["ID", "CLAIM", "NODE", "SIZE", "REASON", "TIME", "EXPIRES-IN"];
+    match rows.is_empty() {
+        true if is_complete => {
+            crate::backup::show("", "");
+            tell(format_args!("No volumes found in the trash\n"));
+        }
+        true => {}
+        false => table::layout(&header, &rows, true).lines().for_each(say),
+    }
+}
+
+fn purge(cluster: &Cluster, selected: &[&Trashed], progress: &Progress) -> Result<(), BackupError> {
+    selected.iter().try_for_each(|trashed| {
+        progress.begin(format!("Erasing {}", format_bytes(trashed.entry.bytes)));
+        trash::purge(cluster, trashed)?;
+        say(&format!("Erased {} on node {}", trashed.entry, trashed.node));
+        Ok(())
+    })
+}
+
+fn undelete(
+    cluster: &Cluster,
+    selected: &[&Trashed],
+    args: &UndeleteArgs,
+    progress: &Progress,
+) -> Result<(), BackupError> {
+    selected.iter().try_for_each(|trashed| {
+        let Undeleted { claim, node, replaced } =
+            trash::undelete(cluster, trashed, args.to.as_deref(), args.restart_pods, progress)?;
+        say(&format!("Undeleted claim {claim} on node {node}"));
+        if let Some(id) = replaced {
+            say(&format!("The files that it had until now are in the trash, with the ID {id}"));
+        }
+        Ok(())
+    })
+}
