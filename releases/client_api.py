@@ -30,7 +30,7 @@ PUBLIC_MODULES = {
     r"futures_core": "futures_util",
     r"rustls::client::client_conn": "rustls",
     r"serde_core": "serde",
-    r"tokio::(io|net|sync::mpsc)::[a-z_:]+": r"tokio::\1",
+    r"tokio::(io|net|time|sync::mpsc)::[a-z_:]+": r"tokio::\1",
     r"tokio_util::sync::cancellation_token": "tokio_util::sync",
     r"tonic::(request|status)": "tonic",
     r"tonic::transport::server::conn": "tonic::transport::server",

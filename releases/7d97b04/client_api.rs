@@ -367,8 +367,8 @@ const _: () = {
 // skiff_client::election::term::Term
 const _: () = {
     fn _fields(value: skiff_client::election::Term) { match value { _ => {} } }
-    fn new(deadline: tokio::time::instant::Instant) -> skiff_client::election::Term { <skiff_client::election::Term>::new(deadline) }
-    fn extend(this: &skiff_client::election::Term, deadline: tokio::time::instant::Instant) -> bool { <skiff_client::election::Term>::extend(this, deadline) }
+    fn new(deadline: tokio::time::Instant) -> skiff_client::election::Term { <skiff_client::election::Term>::new(deadline) }
+    fn extend(this: &skiff_client::election::Term, deadline: tokio::time::Instant) -> bool { <skiff_client::election::Term>::extend(this, deadline) }
     fn end(this: &skiff_client::election::Term) { <skiff_client::election::Term>::end(this) }
     fn is_over(this: &skiff_client::election::Term) -> bool { <skiff_client::election::Term>::is_over(this) }
     fn over(this: &skiff_client::election::Term) -> impl Future<Output = ()> + Send { <skiff_client::election::Term>::over(this) }
