@@ -35,3 +35,8 @@ purge
 test -e /var/disk/rows -a ! -e /var/lib/skiff
 test "$(ls /var/log/pods)" = default_web_2
 test "$(ls /etc/skiff)" = passphrase
+
+reset
+plant /var/lib/skiff/{store/member,volumes/.trash/1/data/rows,node-name,cluster.json,.snapshot-1,my-backups/monday}
+purge
+test "$(ls -A /var/lib/skiff)" = my-backups

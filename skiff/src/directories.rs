@@ -125,9 +125,16 @@ pub fn is_run_entry(path: &Path) -> bool {
         || name.ends_with(".mounted")
 }
 
-/// Release 936b530 had no lock file.
+/// Release 936b530 had no lock file, so a directory without one must have only skiff's names, and
+/// something that another container runtime does not create.
 fn is_run_dir(dir: &Path) -> bool {
-    dir.join(LOCK_FILE).is_file() || entries(dir).iter().all(|path| is_run_entry(path))
+    let (entries, has) = (entries(dir), |name: &str| dir.join(name).exists());
+    let has_sign = entries.iter().any(|path| name(path).starts_with("boot-"))
+        || has("containerd/containerd.pid")
+        || (has("containers") && (has("netns") || has("runc")));
+    dir.join(LOCK_FILE).is_file()
+        || entries.is_empty()
+        || (has_sign && entries.iter().all(|path| is_run_entry(path)))
 }
 
 /// Fails unless each directory is skiff's, empty or missing. `used` is the data directory that the run
@@ -213,9 +220,12 @@ pub enum Removal {
 
 pub fn removal(path: &Path) -> Removal {
     let (name, dir) = (name(path), skiff_host::file::parent(path));
-    let is_store = dir.join("lock").is_file() && !dir.join("store").exists();
+    let is_store = dir.join("lock").is_file()
+        && !["store", "kubelet"].iter().any(|own| dir.join(own).exists());
     match name {
+        _ if name.starts_with(".snapshot-") => Removal::Whole,
         _ if is_store && STORE_ENTRIES.contains(&name) => Removal::Whole,
+        _ if is_store => Removal::Nothing,
         "volumes" => Removal::Some(is_volume),
         "snapshots" => Removal::Some(is_snapshot),
         "images" => Removal::Some(|path| crate::server::images::is_archive(self::name(path))),
@@ -223,7 +233,6 @@ pub fn removal(path: &Path) -> Removal {
         _ if STATE_DIRS.contains(&name) || is_file_or_temporary(name, &DATA_FILES) => {
             Removal::Whole
         }
-        _ if name.starts_with(".snapshot-") => Removal::Whole,
         _ => Removal::Nothing,
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,12 @@ pub fn require(path: &Path) -> io::Result<()> {
 /// directory was a mount point.
 pub fn require_mounted(path: &Path, disks: &Disks, marker: &Path) -> io::Result<()> {
     if marker.exists() {
-        disks.expect(path).and_then(|()| fs::remove_file(marker))?;
+        // They took a btrfs subvolume for a mount point too. One that is mounted is recorded below.
+        let device = |path: &Path| fs::metadata(path).ok().map(|dir| dir.dev());
+        if device(path).is_none_or(|own| Some(own) == device(&path.join(".."))) {
+            disks.expect(path)?;
+        }
+        fs::remove_file(marker)?;
     }
     disks.require(path).map_err(io::Error::other)
 }

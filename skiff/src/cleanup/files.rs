@@ -110,21 +110,20 @@ pub fn check_data_dir(dir: &Path, kubeconfig: &Path) -> anyhow::Result<()> {
     check_unmounted(dir, &own)
 }
 
-/// Returns the disks of the directory that are not mounted, whose data stays.
-fn unmounted_disks(dir: &Path) -> Vec<PathBuf> {
-    let missing = entries(dir).into_iter().filter_map(|path| Disks::of(dir).check(&path).err());
-    missing.map(|missing| missing.mount_point).collect()
-}
-
 pub fn remove_data_dir(dir: &Path) -> anyhow::Result<()> {
     if is_link(dir) {
         return remove(dir.components().as_path());
     }
-    for disk in unmounted_disks(dir) {
-        keep(&disk, "this disk is not mounted, so its data stays on it");
+    let mut removals = Vec::new();
+    for path in entries(dir) {
+        if let Err(missing) = Disks::of(dir).check(&path) {
+            keep(&missing.mount_point, "this disk is not mounted, so its data stays on it");
+            if !entries(&path).is_empty() {
+                continue;
+            }
+        }
+        removals.push((directories::removal(&path), path));
     }
-    let mut removals: Vec<_> =
-        entries(dir).into_iter().map(|path| (directories::removal(&path), path)).collect();
     // The kubelet's records name the volumes, and a store's lock file names its other entries.
     removals
         .sort_by_key(|(removal, path)| (matches!(removal, Removal::Whole), path.ends_with("lock")));

@@ -23,7 +23,8 @@ pub struct CleanupArgs {
     #[command(flatten)]
     server: ServerArgs,
     /// Also delete all objects, volumes, images and keys in the data directory, the container logs and
-    /// the kubeconfig. Files that skiff did not create stay
+    /// the kubeconfig. Files that skiff did not create stay, except for manifests and image archives
+    /// in the data directory
     #[arg(long, help_heading = "Cleanup")]
     data: bool,
 }
