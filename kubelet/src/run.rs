@@ -138,7 +138,7 @@ async fn start(
         node.recorder.warning(&about_node(&node.config), "VolumeDiskNotMounted", error.to_string());
     }
     // Before the node's first conditions, which the trash must not cause.
-    node.trash.collect_now().await;
+    node.trash.on_other_thread(|trash| trash.relieve_disk()).await;
     keep_running(tasks, "volume trash", node.trash.clone(), |trash| {
         Box::pin(trash.collect_forever())
     });

@@ -87,9 +87,7 @@ pub async fn run(global: &Global, VolumeArgs { node, command }: VolumeArgs) -> a
             VolumeCommand::Purge(PurgeArgs { all: true, .. }) => {
                 purge(&cluster, &listed, progress)?
             }
-            VolumeCommand::Purge(args) => {
-                return purge(&cluster, &select(&args.names)?, progress).map(|()| 0);
-            }
+            VolumeCommand::Purge(args) => purge(&cluster, &select(&args.names)?, progress)?,
             VolumeCommand::Undelete(args) => {
                 return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| 0);
             }

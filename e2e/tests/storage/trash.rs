@@ -316,7 +316,8 @@ fn the_trash_causes_neither_disk_pressure_nor_a_pending_claim() {
     disks[0].sh("fallocate -l 300M data/other");
     cluster.start_server();
     cluster.wait_ready();
-    assert_eq!(run(&cluster, "volume trash"), "");
+    // The Node is still Ready from before the restart, so this also waits for the kubelet.
+    prints(&cluster, "volume trash", "No volumes found");
     assert!(
         !cluster.log().contains("eviction threshold met")
             && !cluster.log().contains("DiskPressure")

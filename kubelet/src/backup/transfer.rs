@@ -115,7 +115,10 @@ pub fn undelete(
             }
         })
     })?;
-    record.write().map_err(failed("write the record of", &dir))?;
+    // The data is back, so the caller must not report a failure.
+    if let Err(error) = record.write() {
+        tracing::warn!("cannot write the record of {}: {error}", dir.display());
+    }
     Ok(replaced)
 }
 

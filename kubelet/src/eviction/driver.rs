@@ -207,7 +207,7 @@ impl Monitor {
         let mut futile: BTreeMap<(Signal, bool), (Instant, i64)> = BTreeMap::new();
         'check: loop {
             // First, so that deleted volumes never cause disk pressure.
-            self.deps.trash.unless_empty(|trash| _ = trash.collect()).await;
+            self.deps.trash.unless_empty(|trash| trash.relieve_disk()).await;
             let (now, began) = (Instant::now(), SystemTime::now());
             let assessment = self.assess(&mut tracker);
             self.announce(&assessment);

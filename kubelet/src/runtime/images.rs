@@ -8,7 +8,7 @@ mod cache;
 mod content;
 mod flush;
 mod lease;
-mod limits;
+pub(super) mod limits;
 pub(super) mod manifest;
 pub(super) mod pull;
 mod registry;

@@ -74,6 +74,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, mpsc, watch};
 
 use self::connection::Connection;
+pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 use crate::metrics::runtime_operation as timed;
 use crate::ports::{

@@ -13,11 +13,8 @@ use crate::image::{ImageFailure, Images};
 use crate::pod::reference::{about_container, about_pod};
 use crate::pod::status::Waiting;
 use crate::ports::Image;
-use crate::runtime::keyring;
+use crate::runtime::{keyring, missing_bytes};
 use crate::volume::trash::Trash;
-
-/// In the error of a pull that needs more disk space.
-const NO_SPACE: [&str; 2] = ["not enough disk space", "no space left on device"];
 
 pub struct PodImages {
     pub images: Images,
@@ -43,12 +40,13 @@ impl PodImages {
         }
         let images = join_all(pulls).await;
         self.gc.wake();
-        let lacks_space = |failure: &ImageFailure| {
+        let missing = |failure: &ImageFailure| {
             let Waiting { reason, message } = &failure.waiting;
-            reason == "ErrImagePull" && NO_SPACE.iter().any(|text| message.contains(text))
+            missing_bytes(message).filter(|_| reason == "ErrImagePull")
         };
-        if images.iter().any(|image| image.as_ref().is_err_and(lacks_space)) {
-            self.trash.unless_empty(Trash::make_room_for_images).await;
+        let failures = images.iter().filter_map(|image| image.as_ref().err());
+        if let Some(bytes) = failures.filter_map(missing).max() {
+            self.trash.unless_empty(move |trash| trash.make_room_for_images(bytes)).await;
         }
         images
     }

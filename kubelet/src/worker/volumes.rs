@@ -197,7 +197,7 @@ impl Volumes {
     /// the pod's own namespace stay until the space is used: their claims may be about to get them back.
     async fn make_room(&self, new: &[&PersistentVolume]) {
         let sizes = new.iter().filter_map(|volume| volume.spec.capacity.get("storage"));
-        let bytes = sizes.map(Quantity::value).fold(0, i64::saturating_add).unsigned_abs();
+        let bytes = sizes.map(Quantity::value).max().unwrap_or(0).unsigned_abs();
         let namespace = self.pod_ref.namespace.clone();
         let make_room = move |trash: &Trash| {
             trash.make_room(bytes, |entry| {

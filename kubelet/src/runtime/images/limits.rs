@@ -59,6 +59,13 @@ pub(super) fn check_fits(dir: Option<&Path>, needed_bytes: u64) -> Result<(), St
     }
 }
 
+/// How much space was missing, if `message` has an error of `check_fits`.
+pub fn missing_bytes(message: &str) -> Option<u64> {
+    let (before, after) = message.rsplit_once(" bytes are needed and ")?;
+    let needed: u64 = before.rsplit(' ').next()?.parse().ok()?;
+    needed.checked_sub(after.split(' ').next()?.parse().ok()?)
+}
+
 /// True for the errors of this module, and for a full disk.
 pub(super) fn is_exceeded(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted || status.message().contains("no space left on device")
@@ -144,5 +151,21 @@ impl UnpackLimit {
             }
         }
         std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_tells_how_much_space_is_missing() {
+        let error = check_fits(Some(Path::new("/")), u64::MAX).expect_err("no disk is that large");
+        assert!(missing_bytes(error.message()).is_some_and(|bytes| bytes > u64::MAX / 2));
+        assert_eq!(
+            missing_bytes("pull: in /a: 30 bytes are needed and 10 are available"),
+            Some(20)
+        );
+        assert_eq!(missing_bytes("not enough disk space to unpack a layer"), None);
     }
 }

@@ -30,7 +30,7 @@ use tokio::sync::Notify;
 use self::plan::Space;
 use super::quota;
 use crate::config::Config;
-use crate::config::eviction::{Resource, Signal};
+use crate::config::eviction::{Resource, Signal, Threshold};
 use crate::host::disk_usage::disk_usage;
 use crate::host::{bounded, edge, mounts};
 
@@ -48,6 +48,8 @@ pub enum TrashError {
     NotMounted(#[from] NotMounted),
     #[error("the trash has no entry {0}")]
     NoEntry(String),
+    #[error("{0} has too little free space for a volume of {1} bytes")]
+    NoSpace(PathBuf, u64),
     #[error(transparent)]
     Archive(#[from] skiff_archive::Error),
     #[error("{0} {path}: {2}", path = .1.display())]
@@ -71,16 +73,26 @@ struct Stored {
     stays_until: Option<Instant>,
 }
 
+impl Stored {
+    fn new(entry: TrashEntry) -> Self {
+        Self { stays_until: Instant::now().checked_add(retention_of(&entry)), entry }
+    }
+}
+
 #[derive(Default)]
 struct State {
     is_loaded: bool,
     /// The oldest first.
     entries: Vec<Stored>,
+    /// The directories of former entries, which are still to be erased.
+    discarded: Vec<PathBuf>,
 }
 
 pub struct Trash {
     config: Arc<Config>,
-    /// Held during every change on the disk.
+    /// Held while files are erased, which can take minutes. It is locked before `state`.
+    erasing: Mutex<()>,
+    /// Held while entries are added, moved or discarded.
     state: Mutex<State>,
     /// Copies from `state`, for callers that must not wait for it.
     bytes: AtomicU64,
@@ -90,8 +102,8 @@ pub struct Trash {
 
 impl Trash {
     pub fn new(config: Arc<Config>) -> Self {
-        let (state, bytes, has_entries, changed) = Default::default();
-        Self { config, state, bytes, has_entries, changed }
+        let (erasing, state, bytes, has_entries, changed) = Default::default();
+        Self { config, erasing, state, bytes, has_entries, changed }
     }
 
     /// What purging everything would free. Does not block.
@@ -119,12 +131,11 @@ impl Trash {
         let retention = self.retention(volume);
         if !retention.is_zero() && !dir.is_symlink() && has_files(dir)? {
             let bytes = disk_usage(dir).bytes;
-            let mut state = self.lock()?;
             loop {
-                match self.add(&mut state, new_entry(volume, bytes, retention)?, dir) {
-                    Err(error) if error.is_disk_full() && !state.entries.is_empty() => {
-                        self.erase_for_space(&mut state, 0);
-                    }
+                let added = self.add(new_entry(volume, bytes, retention)?, dir);
+                match added {
+                    Err(error)
+                        if error.is_disk_full() && self.erase_oldest(&|| true, &|_| true) => {}
                     Err(error) if error.is_disk_full() => {
                         tracing::warn!("erasing a deleted volume at once: {error}");
                         break;
@@ -139,36 +150,43 @@ impl Trash {
     /// Moves an entry's data to `dir`, the directory of `volume`. Files that are already there become
     /// a new entry, whose ID is returned. A failure or a crash at any point keeps both.
     ///
-    /// `guard` runs the move, and may refuse to.
+    /// `guard` runs the move, and may refuse to. The move does not wait for the disk.
     pub fn take<E: From<TrashError>>(
         &self,
         id: &str,
         (volume, dir): (&PersistentVolume, &Path),
-        guard: impl FnOnce(&mut dyn FnMut() -> Result<(), TrashError>) -> Result<(), E>,
+        guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
         let bytes = disk_usage(dir).bytes;
         let (mut state, mut replaced) = (self.lock()?, None);
         let taken = &state.entries[find(&state, id)?].entry;
-        // The current files are kept even if the trash is off for their volume.
-        let retention = self.retention(volume).max(retention_of(taken));
+        if has_files(dir)? {
+            // The current files are kept even if the trash is off for their volume.
+            let retention = self.retention(volume).max(retention_of(taken));
+            let entry = TrashEntry { replaced: true, ..new_entry(volume, bytes, retention)? };
+            self.write_entry(&entry, dir)?;
+            replaced = Some(entry.id.clone());
+            state.entries.push(Stored::new(entry));
+        }
         let (data, project) = (self.data_dir(id), quota::project(dir));
-        guard(&mut || {
-            if has_files(dir)? {
-                let entry = TrashEntry { replaced: true, ..new_entry(volume, bytes, retention)? };
-                replaced = Some(self.add(&mut state, entry, dir)?);
+        let aside = replaced.as_ref().map(|id| self.data_dir(id));
+        guard(&|| {
+            if let Some(aside) = &aside {
+                fs::rename(dir, aside).map_err(failed("move the data to", aside))?;
             }
-            // It replaces an empty directory.
+            // It replaces an empty directory, but none that has files.
             let moved = fs::rename(&data, dir).map_err(failed("move the data to", dir));
-            if let (Err(_), Some(replaced)) = (&moved, &replaced) {
+            if let (Err(_), Some(aside)) = (&moved, &aside) {
                 // If this fails too, both copies are in the trash.
-                let _ = fs::rename(self.data_dir(replaced), dir);
+                let _ = fs::rename(aside, dir);
             }
             moved
         })
         .inspect_err(|_| drop(self.load(&mut state)))?;
         file::sync_entry(dir).map_err(failed("sync", dir))?;
-        if replaced.is_none() {
-            self.free_quota(project)?;
+        match &aside {
+            Some(aside) => file::sync_entry(aside).map_err(failed("sync", aside))?,
+            None => self.free_quota(project)?,
         }
         // This removes the entry, which has no data now.
         self.load(&mut state)?;
@@ -179,14 +197,22 @@ impl Trash {
     pub fn receive(&self, from: TrashEntry, archive: &mut dyn Read) -> Result<String, TrashError> {
         let entry = new_entry(&from.volume, from.bytes, retention_of(&from))?;
         let entry = TrashEntry { replaced: from.replaced, ..entry };
-        self.make_room(entry.bytes, |_| true);
+        // With less, the copy would be erased for space as soon as it is complete.
+        let capacity = self.space(Resource::Storage).capacity;
+        let reserve = plan::reserve(Resource::Storage, capacity, &self.thresholds());
+        drop(self.lock()?);
+        if capacity > 0
+            && !self.make_room(entry.bytes.saturating_add(reserve.unsigned_abs()), |_| true)
+        {
+            return Err(TrashError::NoSpace(self.config.volumes_dir.clone(), entry.bytes));
+        }
         let staging = self.entry_dir(&entry.id).with_extension(INCOMPLETE);
         let unpacked = staging.join(DATA_DIR);
         let receive = || {
-            self.lock().and_then(|_| create_private(&staging))?;
+            create_private(&staging)?;
             skiff_archive::unpack(archive, &unpacked)?;
             skiff_archive::sync(&staging)?;
-            self.add(&mut *self.lock()?, entry, &unpacked)
+            self.add(entry, &unpacked)
         };
         let received = receive();
         let removed = tree::remove(&staging).map_err(failed("remove", &staging));
@@ -194,43 +220,52 @@ impl Trash {
     }
 
     pub fn purge(&self, id: &str) -> Result<(), TrashError> {
-        let mut state = self.lock()?;
-        let at = find(&state, id)?;
-        self.erase(&mut state, at)
+        let erasing = self.lock_erasing();
+        self.lock().and_then(|mut state| {
+            let at = find(&state, id)?;
+            self.discard(&mut state, at)
+        })?;
+        self.erase_discarded(&erasing).map(drop)
     }
 
-    /// Erases the oldest entries that `may_go` accepts, until the disk has `bytes` available.
-    pub fn make_room(&self, bytes: u64, may_go: impl Fn(&TrashEntry) -> bool) {
-        let Ok(mut state) = self.lock() else { return };
-        while self.space(Resource::Storage).available.unsigned_abs() < bytes
-            && let Some(at) = state.entries.iter().position(|stored| may_go(&stored.entry))
-        {
-            self.erase_for_space(&mut state, at);
+    /// Erases the oldest entries that `may_go` accepts, until the disk has `bytes` available. If all
+    /// of them together are too small for that, it erases none and returns false.
+    pub fn make_room(&self, bytes: u64, may_go: impl Fn(&TrashEntry) -> bool) -> bool {
+        let missing = || bytes.saturating_sub(self.available_bytes());
+        let would_help = || {
+            let Ok(state) = self.lock() else { return false };
+            let entries = state.entries.iter().map(|stored| &stored.entry);
+            let sizes = entries.filter(|entry| may_go(entry)).map(|entry| entry.bytes);
+            (1..=sizes.fold(0, u64::saturating_add)).contains(&missing())
+        };
+        while missing() > 0 && self.erase_oldest(&would_help, &may_go) {}
+        missing() == 0
+    }
+
+    /// Frees `bytes` more, if the trash is on the same file system as the images.
+    pub fn make_room_for_images(&self, bytes: u64) {
+        if self.config.eviction.image_dir.as_ref().is_some_and(|dir| self.shares_disk(dir)) {
+            self.make_room(self.available_bytes().saturating_add(bytes), |_| true);
         }
     }
 
-    /// Erases the oldest entry, if the trash is on the same file system as the images.
-    pub fn make_room_for_images(&self) {
-        if let Ok(mut state) = self.lock()
-            && self.config.eviction.image_dir.as_ref().is_some_and(|dir| self.shares_disk(dir))
-            && !state.entries.is_empty()
-        {
-            self.erase_for_space(&mut state, 0);
-        }
+    /// Erases the oldest entries while the disk is short of space. It is quick if the disk is not.
+    pub fn relieve_disk(&self) {
+        let is_short = || self.is_short_of_space();
+        while is_short() && self.erase_oldest(&is_short, &|_| true) {}
     }
 
     /// Runs `work` on another thread, unless the trash is empty.
     pub async fn unless_empty(self: &Arc<Self>, work: impl FnOnce(&Self) + Send + 'static) {
         if self.has_entries.load(Ordering::Relaxed) {
-            let trash = self.clone();
-            // `edge` has logged a panic.
-            let _ = edge::blocking("kubelet-volume", "trash".into(), move || work(&trash)).await;
+            self.on_other_thread(work).await;
         }
     }
 
     /// Erases what has expired, and the oldest entries while the disk is short of space. Returns when
     /// to do that again, which is never for an empty trash.
     pub fn collect(&self) -> Option<Duration> {
+        let erasing = self.lock_erasing();
         let Ok(mut state) = self.lock() else { return Some(LOAD_RETRY) };
         let (now, steady_now) = (SystemTime::now(), Instant::now());
         let has_expired = |stored: &Stored| {
@@ -239,30 +274,33 @@ impl Trash {
         };
         while let Some(at) = state.entries.iter().position(has_expired) {
             tracing::info!("erasing {}, which has expired", state.entries[at].entry);
-            self.erase(&mut state, at).unwrap_or_else(|error| tracing::warn!("{error}"));
+            self.discard(&mut state, at).unwrap_or_else(warn);
         }
-        while !state.entries.is_empty() && self.is_short_of_space() {
-            self.erase_for_space(&mut state, 0);
-        }
+        drop(state);
+        self.erase_discarded(&erasing).map_or_else(warn, drop);
+        drop(erasing);
+        self.relieve_disk();
         let available = || self.space(Resource::Storage).available;
-        (!state.entries.is_empty()).then(|| plan::check_interval(available()))
+        self.has_entries.load(Ordering::Relaxed).then(|| plan::check_interval(available()))
     }
 
     /// Collects for as long as the kubelet runs.
     pub async fn collect_forever(self: &Arc<Self>) {
         loop {
-            match self.collect_now().await {
+            match self.on_other_thread(Self::collect).await.unwrap_or(Some(LOAD_RETRY)) {
                 Some(wait) => drop(tokio::time::timeout(wait, self.changed.notified()).await),
                 None => self.changed.notified().await,
             }
         }
     }
 
-    /// `collect`, on another thread.
-    pub async fn collect_now(self: &Arc<Self>) -> Option<Duration> {
+    /// Returns `None` after a panic, which is logged.
+    pub async fn on_other_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
         let trash = self.clone();
-        let next = edge::blocking("kubelet-volume", "trash".into(), move || trash.collect());
-        next.await.unwrap_or(Some(LOAD_RETRY))
+        edge::blocking("kubelet-volume", "trash".into(), move || work(&trash)).await.ok()
     }
 
     fn dir(&self) -> PathBuf {
@@ -283,7 +321,11 @@ impl Trash {
         own.and_then(|text| parse_retention(text)).unwrap_or(self.config.trash_retention)
     }
 
-    /// The first call that finds the disk mounted reads it, and finishes interrupted work.
+    fn lock_erasing(&self) -> MutexGuard<'_, ()> {
+        self.erasing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The first call that finds the disk mounted reads it.
     fn lock(&self) -> Result<MutexGuard<'_, State>, TrashError> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if !state.is_loaded {
@@ -300,14 +342,14 @@ impl Trash {
         for path in super::children(&dir).map_err(failed("list", &dir))? {
             let id = path.file_stem().and_then(|id| id.to_str()).filter(|id| is_id(id));
             let Some(id) = id else { continue };
-            let is_leftover = match path.extension() {
-                Some(extension) => extension == INCOMPLETE && !state.is_loaded,
-                None => path.join(DATA_DIR).try_exists().is_ok_and(|exists| !exists),
-            };
-            if is_leftover {
-                self.erase_dir(&path, &path.join(DATA_DIR))
-                    .unwrap_or_else(|error| tracing::warn!("{error}"));
-            } else if path.extension().is_none() {
+            if let Some(extension) = path.extension() {
+                // Later, this process may be working on it.
+                if extension == INCOMPLETE && !state.is_loaded {
+                    state.discarded.push(path);
+                }
+            } else if path.join(DATA_DIR).try_exists().is_ok_and(|exists| !exists) {
+                tree::remove(&path).map_err(failed("remove", &path)).unwrap_or_else(warn);
+            } else {
                 let known = state.entries.iter().find(|stored| stored.entry.id == id);
                 let stays_until = known.and_then(|stored| stored.stays_until);
                 entries.push(Stored { entry: self.read_entry(id), stays_until });
@@ -342,15 +384,15 @@ impl Trash {
         let bytes =
             state.entries.iter().map(|stored| stored.entry.bytes).fold(0, u64::saturating_add);
         self.bytes.store(bytes, Ordering::Relaxed);
-        self.has_entries.store(!state.entries.is_empty(), Ordering::Relaxed);
-        if !state.entries.is_empty() {
+        let has_entries = !state.entries.is_empty() || !state.discarded.is_empty();
+        self.has_entries.store(has_entries, Ordering::Relaxed);
+        if has_entries {
             self.changed.notify_one();
         }
     }
 
-    /// Moves `dir` into the trash. After an error, it is where it was.
-    fn add(&self, state: &mut State, entry: TrashEntry, dir: &Path) -> Result<String, TrashError> {
-        let (home, data) = (self.entry_dir(&entry.id), self.data_dir(&entry.id));
+    /// Writes the record of an entry whose data will come from `dir`.
+    fn write_entry(&self, entry: &TrashEntry, dir: &Path) -> Result<(), TrashError> {
         // A rename would take the mount along, and its entry could never be erased.
         let table = mounts::MountTable::read().map_err(failed("remove", dir))?;
         if let Some(mounted) =
@@ -359,35 +401,58 @@ impl Trash {
             let why = format!("{} is mounted there: unmount it first", mounted.display());
             return Err(failed("remove", dir)(io::Error::other(why)));
         }
+        let home = self.entry_dir(&entry.id);
         let record = home.join(ENTRY_FILE);
-        let moved = create_private(&home).and_then(|()| {
-            let json = serde_json::to_vec(&entry).map_err(io::Error::from);
+        let written = create_private(&home).and_then(|()| {
+            let json = serde_json::to_vec(entry).map_err(io::Error::from);
             json.and_then(|json| file::replace(&record, &json, 0o600, Survives::PowerCut))
                 .and_then(|()| file::sync_entry(&home))
-                .map_err(failed("write", &record))?;
-            fs::rename(dir, &data).map_err(failed("move the data to", &data))
+                .map_err(failed("write", &record))
         });
-        moved.inspect_err(|_| drop(tree::remove(&home)))?;
-        let (id, stays_until) =
-            (entry.id.clone(), Instant::now().checked_add(retention_of(&entry)));
-        state.entries.push(Stored { entry, stays_until });
-        self.publish(state);
+        written.inspect_err(|_| drop(tree::remove(&home)))
+    }
+
+    /// Moves `dir` into the trash. After an error, it is where it was.
+    fn add(&self, entry: TrashEntry, dir: &Path) -> Result<String, TrashError> {
+        let (mut state, id) = (self.lock()?, entry.id.clone());
+        let data = self.data_dir(&id);
+        self.write_entry(&entry, dir)?;
+        fs::rename(dir, &data)
+            .map_err(failed("move the data to", &data))
+            .inspect_err(|_| drop(tree::remove(&self.entry_dir(&id))))?;
+        state.entries.push(Stored::new(entry));
+        self.publish(&state);
         file::sync_entry(&data)
             .and_then(|()| file::sync_entry(dir))
             .map_err(failed("sync", &data))?;
         Ok(id)
     }
 
-    fn erase_for_space(&self, state: &mut State, at: usize) {
-        tracing::warn!(
-            "erasing {} early, because the disk is short of space",
-            state.entries[at].entry
-        );
-        self.erase(state, at).unwrap_or_else(|error| tracing::warn!("{error}"));
+    /// Erases what is already discarded, or else one entry. `is_needed` decides after other threads
+    /// have freed their space. Returns false if it did nothing.
+    fn erase_oldest(
+        &self,
+        is_needed: &dyn Fn() -> bool,
+        may_go: &dyn Fn(&TrashEntry) -> bool,
+    ) -> bool {
+        let erasing = self.lock_erasing();
+        if self.erase_discarded(&erasing).map_err(warn) == Ok(true) {
+            return true;
+        }
+        let Some(Ok(mut state)) = is_needed().then(|| self.lock()) else { return false };
+        let Some(at) = state.entries.iter().position(|stored| may_go(&stored.entry)) else {
+            return false;
+        };
+        let entry = &state.entries[at].entry;
+        tracing::warn!("erasing {entry} early, because the disk is short of space");
+        self.discard(&mut state, at).unwrap_or_else(warn);
+        drop(state);
+        self.erase_discarded(&erasing).map_or_else(warn, drop);
+        true
     }
 
-    /// The entry is renamed first, so that a half-erased volume can never be undeleted.
-    fn erase(&self, state: &mut State, at: usize) -> Result<(), TrashError> {
+    /// Renames an entry, so that a half-erased volume can never be undeleted.
+    fn discard(&self, state: &mut State, at: usize) -> Result<(), TrashError> {
         let home = self.entry_dir(&state.entries.remove(at).entry.id);
         let doomed = home.with_extension(INCOMPLETE);
         let renamed = fs::rename(&home, &doomed).or_else(|error| match error.kind() {
@@ -397,11 +462,24 @@ impl Trash {
             }
             _ => Err(error),
         });
-        let renamed =
-            renamed.and_then(|()| file::sync_entry(&doomed)).map_err(failed("erase", &home));
-        let erased = renamed.and_then(|()| self.erase_dir(&doomed, &doomed.join(DATA_DIR)));
+        let renamed = renamed.and_then(|()| file::sync_entry(&doomed));
+        state.discarded.extend(renamed.is_ok().then_some(doomed));
         self.publish(state);
-        erased
+        renamed.map_err(failed("erase", &home))
+    }
+
+    /// Returns false if nothing was discarded. The next start retries what fails.
+    fn erase_discarded(&self, _erasing: &MutexGuard<'_, ()>) -> Result<bool, TrashError> {
+        let Ok(dirs) = self.lock().map(|state| state.discarded.clone()) else { return Ok(false) };
+        if dirs.is_empty() {
+            return Ok(false);
+        }
+        let erased = dirs.iter().map(|dir| self.erase_dir(dir, &dir.join(DATA_DIR)));
+        let erased: Vec<_> = erased.collect();
+        let mut state = self.lock()?;
+        state.discarded.clear();
+        self.publish(&state);
+        erased.into_iter().collect::<Result<(), _>>().map(|()| true)
     }
 
     /// `data` is the volume's directory, which is `dir` or inside it.
@@ -433,16 +511,30 @@ impl Trash {
         device(dir) == device(&self.config.volumes_dir)
     }
 
-    fn is_short_of_space(&self) -> bool {
+    fn available_bytes(&self) -> u64 {
+        self.space(Resource::Storage).available.unsigned_abs()
+    }
+
+    /// The eviction thresholds that watch the disk of the trash.
+    fn thresholds(&self) -> Vec<Threshold> {
         let Config { eviction, root_dir, .. } = &*self.config;
         let mut thresholds = eviction.thresholds();
         thresholds.retain(|threshold| match (threshold.signal, &eviction.image_dir) {
             (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => self.shares_disk(images),
             _ => self.shares_disk(root_dir),
         });
+        thresholds
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        let thresholds = self.thresholds();
         let is_short = |resource| plan::is_short(resource, self.space(resource), &thresholds);
         is_short(Resource::Storage) || is_short(Resource::Inodes)
     }
+}
+
+fn warn(error: TrashError) {
+    tracing::warn!("{error}");
 }
 
 fn find(state: &State, id: &str) -> Result<usize, TrashError> {

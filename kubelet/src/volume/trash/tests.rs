@@ -106,12 +106,21 @@ fn a_crash_or_a_damaged_record_erases_only_what_was_being_erased() {
     fs::create_dir(node.trash.dir().join("administrator")).expect("a directory");
     node.restart();
     let entries = node.trash.list().expect("lists");
+    node.trash.erase_discarded(&node.trash.lock_erasing()).expect("erases");
     assert_eq!(
         (node.claims(), fs::read_dir(node.trash.dir()).expect("lists").count()),
         (vec![String::new()], 2)
     );
     node.undelete(&entries[0].id, "a").expect("moves");
     assert_eq!([node.read("a"), node.read("c")], ["a", "c"]);
+}
+
+#[test]
+fn a_long_erasure_delays_no_deletion_and_no_undelete() {
+    let node = Node::new();
+    let _erasing = node.trash.lock_erasing();
+    node.undelete(&node.delete("db", "rows"), "db").expect("moves");
+    assert_eq!((node.read("db"), node.claims()), ("rows".into(), vec![]));
 }
 
 #[test]
@@ -179,7 +188,13 @@ mod as_root {
             node.fill("growing", vec![1; 4 * MIB]);
             node.trash.collect();
             assert_eq!(node.claims(), ["b", "c"]);
-            node.trash.make_room(100 << 20, |entry| entry.volume.metadata.name != "b");
+            let may_go = |entry: &TrashEntry| entry.volume.metadata.name != "b";
+            assert!(!node.trash.make_room(12 << 20, may_go));
+            let large = TrashEntry { bytes: 15 << 20, ..TrashEntry::default() };
+            let received = node.trash.receive(large, &mut io::empty());
+            assert!(matches!(received, Err(TrashError::NoSpace(..))), "{received:?}");
+            assert_eq!(node.claims(), ["b", "c"], "erasing them would not have helped");
+            assert!(node.trash.make_room(10 << 20, may_go));
             assert_eq!(node.claims(), ["b"]);
         });
     }
