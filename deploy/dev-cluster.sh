@@ -310,10 +310,12 @@ legacy_remove_cluster() { # OWNS_DATA
     local path
     clean_up
     if [ "$1" = yes ]; then
-        for path in "$data"/{store,tls,containerd,kubelet,cni,runtime,encryption,node-name,{cluster,snapshots,manifests-applied}.json} "$data"/volumes/pvc-*; do
+        for path in "$data"/{store,tls,containerd,kubelet,cni,runtime,encryption,node-name,mount-points,{cluster,snapshots,manifests-applied}.json} "$data"/volumes/pvc-*; do
             ! legacy_created "$path" || rm -rf --one-file-system "$path"
         done
-        ! legacy_created "$KUBECONFIG" || rm "$KUBECONFIG"
+        for path in "$KUBECONFIG" "${KUBECONFIG%/*}/.${KUBECONFIG##*/}.mount-points"; do
+            ! legacy_created "$path" || rm "$path"
+        done
         for path in "$data"/{volumes,manifests,images,} "${KUBECONFIG%/*}" /var/log/{pods,containers}; do
             ! legacy_created "$path" || rmdir "$path" 2>/dev/null || true
         done
