@@ -124,6 +124,8 @@ fn a_server_comes_back_after_each_kind_of_write() {
     cluster.import_images();
     cut_power(&mut cluster, disk);
     prints(&cluster, "exec web -- cat /settings/color", "green");
+    // This archive does not name its layer by digest.
+    disk.sh("set -- $(tar -xOf images/demo-web-2.tar layer.tar | sha256sum); test -s data/containerd/*content/blobs/sha256/$1");
 }
 
 #[test]

@@ -246,7 +246,7 @@ async fn store_blob(
             _ => return Err(ArchiveError::CutOff),
         }
     }
-    let digest = writer.commit(HashMap::new()).await.map_err(&failed)?;
+    let digest = writer.commit(connection, HashMap::new()).await.map_err(&failed)?;
     Ok(Blob { digest, size, gzipped: head.starts_with(&[0x1f, 0x8b]) })
 }
 

@@ -80,12 +80,25 @@ pub(super) async fn read(connection: &Connection, digest: &str) -> Result<Vec<u8
     Ok(bytes)
 }
 
-async fn is_lost(connection: &Connection, digest: &str) -> bool {
+/// Deletes containerd's record of a blob whose file a power cut has lost, because containerd accepts
+/// no blob that it has a record of. Returns true if the blob is absent now.
+async fn forget_if_lost(connection: &Connection, digest: &str) -> Result<bool, Status> {
+    // First, so that a blob that another writer commits meanwhile is never deleted.
+    let request = connection.request(api::InfoRequest { digest: digest.to_owned() });
+    if connection.content().info(request).await.is_err_and(|status| status.code() == Code::NotFound)
+    {
+        return Ok(true);
+    }
     let request = api::ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 1 };
     let read = async {
         connection.content().read(connection.request(request)).await?.into_inner().message().await
     };
-    read.await.is_err_and(|status| status.code() == Code::NotFound)
+    let is_lost = read.await.is_err_and(|status| status.code() == Code::NotFound);
+    if is_lost {
+        let request = api::DeleteContentRequest { digest: digest.to_owned() };
+        ignore_not_found(connection.content().delete(connection.request(request)).await)?;
+    }
+    Ok(is_lost)
 }
 
 /// Writes a document; one that is there already gets the labels.
@@ -100,7 +113,7 @@ pub(super) async fn write_document(
     let stream = futures_util::stream::iter([Ok::<_, std::io::Error>(Bytes::from(bytes))]);
     let mut writer = Writer::open(connection, lease, Some((&digest, length))).await?;
     writer.write_all(stream).await?;
-    writer.commit(labels.clone()).await?;
+    writer.commit(connection, labels.clone()).await?;
     if writer.present && !labels.is_empty() {
         set_labels(connection, &digest, labels).await?;
     }
@@ -164,7 +177,6 @@ impl Writer {
         }
     }
 
-    /// Replaces a blob that containerd has a record of, but whose file a power cut has lost.
     async fn open_ingest(
         connection: &Connection,
         lease: &Lease,
@@ -172,11 +184,9 @@ impl Writer {
         expected: Option<(&str, i64)>,
     ) -> Result<Writer, Status> {
         let writer = Self::start(connection, lease, name.clone(), expected).await?;
-        if writer.answers.is_some() || !is_lost(connection, &writer.expected).await {
+        if writer.answers.is_some() || !forget_if_lost(connection, &writer.expected).await? {
             return Ok(writer);
         }
-        let request = api::DeleteContentRequest { digest: writer.expected };
-        ignore_not_found(connection.content().delete(connection.request(request)).await)?;
         Self::start(connection, lease, name, expected).await
     }
 
@@ -302,10 +312,15 @@ impl Writer {
     }
 
     /// Returns the digest.
-    pub async fn commit(&mut self, labels: HashMap<String, String>) -> Result<String, Status> {
+    pub async fn commit(
+        &mut self,
+        connection: &Connection,
+        labels: HashMap<String, String>,
+    ) -> Result<String, Status> {
         if let Some(digest) = self.digest.take() {
             self.expected = format!("sha256:{}", hex(&digest.finalize()));
             self.total = self.offset;
+            forget_if_lost(connection, &self.expected).await?;
         }
         self.flush(0).await?;
         if self.answers.is_some() {

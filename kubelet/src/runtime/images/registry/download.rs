@@ -68,7 +68,7 @@ impl Downloader<'_> {
         let mut writer = writer.map_err(|status| store_error(blob, status))?;
         let error = match self.copy(client, blob, &mut writer, report).await {
             Err(error) => error,
-            Ok(()) => match writer.commit(HashMap::new()).await {
+            Ok(()) => match writer.commit(self.connection, HashMap::new()).await {
                 Ok(_) => return Ok(()),
                 Err(status) if status.code() == Code::FailedPrecondition => {
                     RegistryError::Corrupt(status)
