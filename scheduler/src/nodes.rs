@@ -258,6 +258,12 @@ impl Nodes {
         }
     }
 
+    /// The pod with this nomination, and its node.
+    pub fn nomination(&self, uid: &PodUid) -> Option<(&Arc<PodInfo>, &str)> {
+        let node = &self.slots[*self.nominations.get(uid)?];
+        Some((node.nominated.iter().find(|pod| pod.uid == *uid)?, &node.info.name))
+    }
+
     /// Ends a nomination.
     pub fn withdraw(&mut self, uid: &PodUid) {
         if let Some(id) = self.nominations.remove(uid) {

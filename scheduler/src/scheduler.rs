@@ -156,13 +156,13 @@ impl Scheduler {
     fn set_assigned(&mut self, pod: Arc<PodInfo>, now: Moment) {
         self.forget_assumed(&pod.uid);
         self.queue.remove(&pod.uid);
-        self.nodes.withdraw(&pod.uid);
+        self.end_nomination(&pod.uid, Some(&pod.node_name), now);
         let home = self.nodes.home(&pod.uid);
         let moved = home.is_none_or(|(node, _)| *node.info.name != *pod.node_name);
         let relabelled = home.is_some_and(|(_, known)| known.labels != pod.labels);
-        let was_elsewhere = home.filter(|_| moved).map(|(_, known)| known.clone());
+        let outdated = home.filter(|_| moved || relabelled).map(|(_, known)| known.clone());
         self.nodes.place(&pod, &pod.node_name);
-        if let Some(known) = was_elsewhere {
+        if let Some(known) = outdated {
             self.wake(&ClusterEvent::PodRemoved(&known), now);
         }
         if moved || relabelled {
@@ -174,7 +174,7 @@ impl Scheduler {
     pub fn remove_pod(&mut self, uid: &PodUid, now: Moment) {
         self.forget_assumed(uid);
         self.queue.remove(uid);
-        self.nodes.withdraw(uid);
+        self.end_nomination(uid, None, now);
         if let Some(pod) = self.nodes.take_away(uid) {
             self.wake(&ClusterEvent::PodRemoved(&pod), now);
         }
@@ -243,7 +243,7 @@ impl Scheduler {
 
     fn assume(&mut self, pod: Arc<PodInfo>, node: NodeId, now: Moment) -> Decision {
         let node = self.nodes.at(node).map(|n| n.info.name.clone()).unwrap_or_default();
-        self.nodes.withdraw(&pod.uid);
+        self.end_nomination(&pod.uid, Some(&node), now);
         self.nodes.place(&pod, &node);
         let assumed = Assumed { pod: pod.clone(), expires: None, repeats: 0 };
         self.assumed.insert(pod.uid.clone(), assumed);
@@ -282,6 +282,16 @@ impl Scheduler {
             self.expiries.remove(&(expires, uid.clone()));
         }
         Some(assumed.pod)
+    }
+
+    /// The reserved capacity becomes free, unless the pod is placed on its nominated node.
+    fn end_nomination(&mut self, uid: &PodUid, placed_on: Option<&str>, now: Moment) {
+        let freed = self.nodes.nomination(uid).filter(|(_, node)| placed_on != Some(node));
+        let freed = freed.map(|(pod, _)| pod.clone());
+        self.nodes.withdraw(uid);
+        if let Some(pod) = freed {
+            self.wake(&ClusterEvent::PodRemoved(&pod), now);
+        }
     }
 
     fn give_back(&mut self, uid: &PodUid, now: Moment) {

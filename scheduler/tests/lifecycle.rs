@@ -109,6 +109,38 @@ fn a_placed_pod_wakes_the_pod_with_an_affinity_for_it() {
 }
 
 #[test]
+fn a_relabeled_pod_wakes_the_pod_that_avoided_it() {
+    let mut s = scheduler([node("n", json!({"metadata": {"labels": {"zone": "a"}}}))]);
+    let db = |app| assigned(&pod("db", json!({"metadata": {"labels": {"app": app}}})), "n");
+    s.set_pod(db("db"), at(0));
+    let term = json!({"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "db"}}});
+    let affinity =
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    assert_ne!(place(&mut s, pod("web", json!({"spec": {"affinity": affinity}}))), "n");
+    s.set_pod(db("retired"), at(5));
+    assert_eq!(next(&mut s, at(5)), "n");
+}
+
+#[test]
+fn an_ended_nomination_wakes_the_pod_that_it_kept_out() {
+    let nominated = json!({
+        "spec": {"priority": 10, "nodeSelector": {"disk": "ssd"}},
+        "status": {"nominatedNodeName": "n"},
+    });
+    let first = pod("first", both(cpu("4"), nominated));
+    for is_deleted in [true, false] {
+        let mut s = scheduler([node("n", json!({}))]);
+        assert_ne!(place(&mut s, first.clone()), "n");
+        assert!(place(&mut s, pod("second", cpu("4"))).contains("Insufficient cpu"));
+        match is_deleted {
+            true => s.remove_pod(&first.uid, at(5)),
+            false => s.set_pod(assigned(&first, "elsewhere"), at(5)),
+        }
+        assert_eq!(next(&mut s, at(5)), "n");
+    }
+}
+
+#[test]
 fn a_new_node_or_a_removed_taint_wakes() {
     let tainted = json!({"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}});
     let mut s = scheduler([node("n", tainted)]);

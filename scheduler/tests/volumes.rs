@@ -210,6 +210,10 @@ fn a_claim_larger_than_the_free_disk_waits() {
         said.starts_with("0/2 nodes are available: 2 node(s) did not have enough free storage."),
         "{said}"
     );
+    scheduler.set_node(node("n2", free("9Gi")), at(30));
+    assert_eq!(next(&mut scheduler, at(30)), "nothing");
+    scheduler.set_node(node("n1", free("2Ti")), at(30));
+    assert_eq!(next(&mut scheduler, at(30)), "n1");
 }
 
 #[test]
@@ -243,6 +247,8 @@ fn a_node_takes_as_many_volumes_as_its_driver_can_have_there() {
         said.starts_with("0/1 nodes are available: 1 node(s) exceed max volume count."),
         "{said}"
     );
+    scheduler.set_node(node("n2", json!({})), at(30));
+    assert_eq!(next(&mut scheduler, at(30)), "n2");
 }
 
 /// A driver with programs of its own tells what room it has where; one that the cluster asks itself

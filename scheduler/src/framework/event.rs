@@ -13,7 +13,7 @@ pub enum ClusterEvent<'a> {
     NodeRemoved(&'a NodeInfo),
     /// A pod was placed on a node, or the labels of a placed one changed.
     PodPlaced(&'a PodInfo),
-    /// A placed pod ended or was deleted.
+    /// A pod stopped counting on a node in this form: it ended, moved, changed or lost its nomination.
     PodRemoved(&'a PodInfo),
     /// A claim, a volume or a class changed.
     StorageChanged,

@@ -67,6 +67,9 @@ impl Filter for NodeVolumeLimits {
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, _: &PodInfo) -> bool {
-        matches!(event, ClusterEvent::StorageChanged | ClusterEvent::PodRemoved(_))
+        matches!(
+            event,
+            ClusterEvent::StorageChanged | ClusterEvent::PodRemoved(_) | ClusterEvent::NodeAdded(_)
+        )
     }
 }

@@ -134,6 +134,11 @@ impl Filter for VolumeBinding {
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, _: &PodInfo) -> bool {
-        matches!(event, ClusterEvent::StorageChanged) || event.changes_topology()
+        let free = |node: &NodeInfo| node.volumes_free.unwrap_or(i64::MAX);
+        match event {
+            ClusterEvent::StorageChanged => true,
+            ClusterEvent::NodeUpdated { old, new } if free(new) > free(old) => true,
+            _ => event.changes_topology(),
+        }
     }
 }
