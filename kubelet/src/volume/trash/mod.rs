@@ -250,7 +250,12 @@ impl Trash {
     }
 
     /// Erases the oldest entries while the disk is short of space. It is quick if the disk is not.
+    /// Afterwards, [`Self::bytes`] includes the entries from before a restart.
     pub fn relieve_disk(&self) {
+        if !self.has_entries.load(Ordering::Relaxed) {
+            // `collect` retries a trash that cannot be read.
+            drop(self.lock());
+        }
         let is_short = || self.is_short_of_space();
         while is_short() && self.erase_oldest(&is_short, &|_| true) {}
     }

@@ -67,6 +67,15 @@ fn volume(claim: &str, retention: Option<&str>) -> PersistentVolume {
 }
 
 #[test]
+fn the_size_is_known_before_the_first_node_status_after_a_restart() {
+    let mut node = Node::new();
+    node.delete("db", vec![1; MIB]);
+    node.restart();
+    node.trash.relieve_disk();
+    assert!(node.trash.bytes() >= MIB as u64);
+}
+
+#[test]
 fn an_undelete_keeps_the_files_that_it_replaces() {
     let mut node = Node::new();
     let id = node.delete("db", "rows");
