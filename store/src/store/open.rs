@@ -96,7 +96,7 @@ impl Store {
                 }
             }
             let (cluster_id, id) = (identity.cluster_id, identity.member_id);
-            let network = Network::new(transport, cluster_id, id, identity.witness);
+            let network = Network::new(transport, cluster_id, id, identity.witness, &config);
             let starting = start_raft(
                 config.clone(),
                 network.clone(),

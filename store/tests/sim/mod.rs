@@ -30,5 +30,6 @@ mod recovery;
 mod run;
 mod scenarios;
 mod seeds;
+mod slow;
 mod traffic;
 mod watcher;

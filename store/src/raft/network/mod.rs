@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! peer        the Raft library's network: encodes, calls, decodes
+//! backoff     delays campaigns while elections keep failing
 //! envelope    cluster, sender and addressee around every body, and refusals
 //! messages    Raft's bodies           forward  those of what a follower passes on
 //! transport   the port: a member, a method and bytes
@@ -11,6 +12,7 @@
 //! said        what a member says of itself to whoever asks
 //! ```
 
+mod backoff;
 pub mod envelope;
 pub mod forward;
 pub mod grpc;

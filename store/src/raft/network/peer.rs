@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,11 +15,15 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
+use super::backoff::CampaignBackoff;
 use super::envelope::{Envelope, Refusal, decode_answer};
 use super::messages;
 use super::transport::{CallError, Method, Target, Transport};
+use crate::Config;
 use crate::codec::DecodeError;
+use crate::raft::runtime::random;
 use crate::raft::state_machine::SnapshotOf;
 use crate::raft::types::*;
 use crate::snapshot::SnapshotFile;
@@ -38,6 +42,18 @@ pub struct Network {
     pub other_cluster: Arc<Notify>,
     /// Where members are now that have moved: Raft goes on with the clients that it has.
     moved: watch::Sender<BTreeMap<MemberId, Vec<String>>>,
+    timing: Arc<Timing>,
+}
+
+/// openraft suggests timeouts of about one heartbeat interval, which a slow disk or a distant member
+/// always exceeds. It accepts later responses, so these replace them.
+#[derive(Debug)]
+struct Timing {
+    /// A later response could not renew the leader's lease.
+    heartbeat_timeout: Duration,
+    /// For the other calls, which wait for the member's disk.
+    call_timeout: Duration,
+    campaigns: Mutex<CampaignBackoff>,
 }
 
 impl Network {
@@ -46,9 +62,17 @@ impl Network {
         cluster_id: u64,
         id: MemberId,
         witness: bool,
+        config: &Config,
     ) -> Self {
+        let election_timeout = Duration::from_millis(config.election_timeout_ms);
+        let timing = Arc::new(Timing {
+            heartbeat_timeout: Duration::from_millis(config.leader_lease_ms()),
+            call_timeout: election_timeout,
+            campaigns: Mutex::new(CampaignBackoff::new(election_timeout)),
+        });
         let (refused, moved) = (watch::Sender::new(0), watch::Sender::default());
-        Self { transport, cluster_id, id, witness, refused, other_cluster: Arc::default(), moved }
+        let other_cluster = Arc::default();
+        Self { transport, cluster_id, id, witness, refused, other_cluster, moved, timing }
     }
 
     /// Holds for all clients of this member.
@@ -79,6 +103,7 @@ impl Network {
             append,
             acknowledged: None,
             witness: self.witness,
+            timing: self.timing.clone(),
         }
     }
 }
@@ -108,6 +133,7 @@ pub struct Peer {
     /// The last entry that it has acknowledged to this client.
     acknowledged: Option<LogId>,
     witness: bool,
+    timing: Arc<Timing>,
 }
 
 impl Peer {
@@ -123,6 +149,11 @@ impl Peer {
 
     fn unreachable(&self, error: impl std::fmt::Display) -> Unreachable<TypeConfig> {
         Unreachable::from_string(format!("{}: {error}", self.target()))
+    }
+
+    fn may_campaign(&self, term: u64) -> bool {
+        let mut campaigns = self.timing.campaigns.lock().unwrap_or_else(PoisonError::into_inner);
+        campaigns.allows(term, Instant::now(), random())
     }
 
     fn opened<T>(
@@ -170,17 +201,20 @@ impl Peer {
         })
     }
 
-    /// One call and its answer, within the time Raft allows.
+    /// Sends one of Raft's calls, and decodes the response.
     async fn call<T>(
         &self,
-        option: &RPCOption,
         method: Method,
         body: Bytes,
         decode: impl FnOnce(Bytes) -> Result<T, DecodeError>,
     ) -> Result<T, RPCError<TypeConfig>> {
         let message = self.envelope.wrap(&body);
         let target = self.target();
-        let answer = self.transport.call(&target, method, message, option.soft_ttl()).await;
+        let timeout = match method {
+            Method::Heartbeat => self.timing.heartbeat_timeout,
+            _ => self.timing.call_timeout,
+        };
+        let answer = self.transport.call(&target, method, message, timeout).await;
         let answer = answer.map_err(|error| Unreachable::new(&error))?;
         self.opened(answer, decode).map_err(RPCError::Unreachable)
     }
@@ -192,12 +226,12 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let (previous, last) = (rpc.prev_log_id, rpc.entries.last().map(|entry| entry.log_id));
         let decode = |answer| messages::decode_appended(answer, previous, last);
         let vote = rpc.vote;
-        let result = self.call(&option, self.append, messages::encode_append(rpc), decode).await?;
+        let result = self.call(self.append, messages::encode_append(rpc), decode).await?;
         match result {
             Ok(matched) => self.acknowledged = matched,
             Err(AppendError::Conflict { .. })
@@ -212,8 +246,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                     entries: Vec::new(),
                     leader_commit: None,
                 };
-                self.call(&option, Method::Heartbeat, messages::encode_append(heartbeat), Ok)
-                    .await?;
+                self.call(Method::Heartbeat, messages::encode_append(heartbeat), Ok).await?;
                 self.acknowledged = None;
             }
             Err(_) => {}
@@ -224,28 +257,31 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = messages::encode_vote_request(&rpc, false);
-        self.call(&option, Method::Vote, body, messages::decode_voted).await
+        self.call(Method::Vote, body, messages::decode_voted).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if !self.may_campaign(rpc.vote.leader_id.term) {
+            return Err(self.unreachable("waiting for the previous election to end").into());
+        }
         let body = messages::encode_vote_request(&rpc, true);
-        self.call(&option, Method::Vote, body, messages::decode_voted).await
+        self.call(Method::Vote, body, messages::decode_voted).await
     }
 
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let body = messages::encode_transfer(&req);
-        self.call(&option, Method::TransferLeader, body, messages::decode_transferred).await
+        self.call(Method::TransferLeader, body, messages::decode_transferred).await
     }
 
     async fn full_snapshot(
