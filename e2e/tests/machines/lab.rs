@@ -120,6 +120,16 @@ impl Lab {
         });
     }
 
+    fn print_logs(&self) {
+        for (host, _) in HOSTS {
+            let path = self.path(&format!(".dev/lab/hosts/{host}/log"));
+            let Ok(log) = std::fs::read_to_string(path) else { continue };
+            let lines: Vec<_> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(25)..].join("\n");
+            eprintln!("--- the end of the log of {host}\n{last}");
+        }
+    }
+
     pub fn demo_answers(&self, address: &str) {
         let url = format!("http://{}.{address}:30080/", self.network);
         eventually(&url, SOON, || {
@@ -133,6 +143,9 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.print_logs();
+        }
         if let Err(why) = self.try_run(&["down"]) {
             eprintln!("the lab stays: {why}");
         }
