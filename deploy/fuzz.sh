@@ -27,21 +27,21 @@ out=target/fuzz
 
 # Prints "TARGET FILE" for each `fn fuzz_TARGET`.
 targets() {
-    grep -r --include='*.rs' '^ *fn fuzz_' -- */src | sed -E 's/(.*): *fn fuzz_(\w+).*/\2 \1/' | sort
+    grep -r --include='*.rs' '^ *fn fuzz_' -- */src {lib,tools}/*/src | sed -E 's/(.*): *fn fuzz_(\w+).*/\2 \1/' | sort
 }
 
 # Builds the unit tests of every crate that has a target. Selecting the same crates for each target
 # keeps cargo's features, and so the build, the same. Prints cargo's JSON messages.
 build() {
     local packages
-    mapfile -t packages < <(targets | sed -E 's|.* (\w+)/.*|--package=skiff-\1|; s/skiff-skiff/skiff/' | sort -u)
+    mapfile -t packages < <(targets | sed -E 's|.*[ /](\w+)/src/.*|--package=skiff-\1|; s/skiff-skiff/skiff/' | sort -u)
     SKIFF_FUZZ_WRAPPER=1 RUSTC_WRAPPER=$root/deploy/fuzz.sh cargo test --locked --lib --no-run \
         --config profile.dev.package.bolero-libfuzzer.opt-level=1 \
         --target-dir "$out/build" --message-format=json-render-diagnostics "${packages[@]}"
 }
 
 run() {
-    local target=$1 crate=${2%%/*} dir=$out/$1 program
+    local target=$1 crate=${2%%/src/*} dir=$out/$1 program
     program=$(sed -nE "\|\"src_path\":\"[^\"]*/$crate/src/lib.rs\"|s/.*\"executable\":\"([^\"]+)\".*/\1/p" <<<"$artifacts")
     mkdir -p "$dir/corpus" "$dir/crashes"
     local options=(

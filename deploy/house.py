@@ -16,6 +16,8 @@ from collections.abc import Iterator
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 
+# Directories that contain crates.
+GROUPS = {"lib", "tools", "tests"}
 # Dependency -> the only crates that may have it.
 CONFINED = {
     "sled": {"skiff-store"},
@@ -45,8 +47,14 @@ LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-pl
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
 CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
-PLATFORM_FILES = {"cli/src/platform/unix.rs", "host/src/disk.rs", "host/src/tree.rs", "kit/src/memory.rs", "kit/src/clock/timerfd.rs"}
+PLATFORM_FILES = {"tools/cli/src/platform/unix.rs", "lib/host/src/disk.rs", "lib/host/src/tree.rs", "lib/kit/src/memory.rs", "lib/kit/src/clock/timerfd.rs"}
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
+
+
+def in_crate(path: pathlib.Path) -> tuple[str, ...]:
+    """The parts of a path, from its crate's directory on."""
+    parts = path.relative_to(ROOT).parts
+    return parts[1:] if parts[0] in GROUPS else parts
 
 
 def metadata(*flags):
@@ -133,7 +141,7 @@ def scattered_types(crate: str, exempt: str) -> list[str]:
 
 
 def is_pure(path):
-    parts = path.relative_to(ROOT).parts
+    parts = in_crate(path)
     named = path.stem in PURE or not PURE.isdisjoint(parts[:-1]) or parts[:3] == ("kubelet", "src", "pod")
     is_test = "tests" in (*parts, path.stem)
     return "src" in parts and not is_test and (parts[0] in PURE_CRATES or named)
@@ -158,8 +166,8 @@ def unsafety(sources):
 def recursive_deletes(sources: list[pathlib.Path]) -> Iterator[str]:
     """The standard library's function crosses mounts."""
     for path in sources:
-        name = path.relative_to(ROOT)
-        if name.parts[1] == "src" and name.parts[0] not in {"e2e", "sim"} and path.stem not in {"tests", "fuzz"}:
+        name, parts = path.relative_to(ROOT), in_crate(path)
+        if parts[1] == "src" and parts[0] not in {"e2e", "sim"} and path.stem not in {"tests", "fuzz"}:
             for number, line in code(path):
                 if "remove_dir_all" in line:
                     yield f"{name}:{number}: use skiff_host::tree::remove instead of remove_dir_all"
@@ -187,13 +195,13 @@ def client_dependencies():
 
 def client_sources(sources):
     for path in sources:
-        name = path.relative_to(ROOT)
-        is_built = name.parts[0] in CLIENT_CRATES and name.parts[1] == "src" and not path.stem.endswith("tests")
+        name, parts = path.relative_to(ROOT), in_crate(path)
+        is_built = parts[0] in CLIENT_CRATES and parts[1] == "src" and not path.stem.endswith("tests")
         if not is_built or str(name) in PLATFORM_FILES:
             continue
         for (_, above), (number, line) in itertools.pairwise([(0, ""), *code(path)]):
             if (found := UNIX_API.search(line)) and above.strip() != "#[cfg(unix)]":
-                yield f"{name}:{number}: {found.group(0)} does not build for Windows: see cli/src/platform"
+                yield f"{name}:{number}: {found.group(0)} does not build for Windows: see tools/cli/src/platform"
 
 
 def permitted(licence, allowed):

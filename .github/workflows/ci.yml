@@ -64,7 +64,7 @@ jobs:
       - if: runner.os == 'Windows'
         run: choco install protoc --no-progress
       - run: rustup target add "$TARGET"
-      - run: console/build.sh
+      - run: tools/console/build.sh
       - run: cargo build --release --locked -p skiff-cli --bin skiffctl --target "$TARGET"
       - run: install -d dist && cp "target/$TARGET/release/skiffctl$SUFFIX" "dist/skiffctl_$PLATFORM$SUFFIX"
       - uses: actions/upload-artifact@v4

@@ -12,7 +12,7 @@ from .scale import deploy
 
 
 def in_browser(size: str) -> Figures:
-    output = run("node", ROOT / "console/web/scripts/bench.mjs", size, env={**os.environ, "SKIFF_BIN": program("skiff")})
+    output = run("node", ROOT / "tools/console/web/scripts/bench.mjs", size, env={**os.environ, "SKIFF_BIN": program("skiff")})
     yield from json.loads(output).items()
 
 

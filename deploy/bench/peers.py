@@ -106,7 +106,7 @@ def install(package: str = "") -> Figures:
     require(path.exists(), f"{path} does not exist; run: ./dev dist")
     run("install", "-D", path, "disk/opt/bench.deb")
     run("ip", "netns", "attach", "bench", 1)
-    boot = start("boot", ROOT / "e2e/boot.sh", "bench", Path("disk").absolute(), "bench", Path.cwd().name).pid
+    boot = start("boot", ROOT / "tests/e2e/boot.sh", "bench", Path("disk").absolute(), "bench", Path.cwd().name).pid
 
     def shell() -> list[str]:
         return ["nsenter", "--all", "--root", "--wd", "--target", Path(f"/proc/{boot}/task/{boot}/children").read_text().strip(), "sh", "-c"]

@@ -35,7 +35,7 @@ def baseline() -> Path:
 def locate(name: str) -> object:
     release = Path(os.environ.get("CARGO_TARGET_DIR") or "target", "release")
     if name == "skiff":
-        run(ROOT / "console/build.sh")
+        run(ROOT / "tools/console/build.sh")
         build("-p", "skiff")
         return release / name
     if name in CRATES:

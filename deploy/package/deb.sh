@@ -15,7 +15,7 @@ trap 'rm -rf "$root"' EXIT
 chmod 755 "$root"
 
 put() { install -D -m "${2:-644}" /dev/stdin "$root/$1"; } # PATH [MODE]
-completion() { sed s/PROGRAM/skiff/g "$repository/cli/src/verbs/completion/$1.sh"; }
+completion() { sed s/PROGRAM/skiff/g "$repository/tools/cli/src/verbs/completion/$1.sh"; }
 
 put usr/bin/skiff 755 <"$binary"
 put usr/share/skiff/kubectl 755 <"$package_dir/kubectl.sh"

@@ -53,7 +53,7 @@ for architecture in "$@"; do
 done
 deploy/install.sh --dist
 use_zigbuild
-console/build.sh
+tools/console/build.sh
 mkdir -p "$output"
 for architecture in "$@"; do
     triple=${triples[$architecture]}

@@ -8,7 +8,7 @@ mod fixture;
 mod gateway;
 mod http;
 mod pipeline;
-#[path = "../../kit/tests/support/rerun.rs"]
+#[path = "../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
 mod route;
 mod tls;

@@ -11,7 +11,7 @@ mod pod_fields;
 mod pods_panics;
 mod pods_server;
 mod pods_worker;
-#[path = "../../kit/tests/support/rerun.rs"]
+#[path = "../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
 mod runtime_containers;
 mod runtime_images;

@@ -18,7 +18,7 @@ mod plan;
 mod policies;
 mod policy;
 mod probe;
-#[path = "../../kit/tests/support/rerun.rs"]
+#[path = "../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
 mod rules;
 mod sequence;

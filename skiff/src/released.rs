@@ -1,4 +1,4 @@
-//! The commands, flags and configuration keys of every release in `releases/` must keep working.
+//! The commands, flags and configuration keys of every release in `tests/releases/` must keep working.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const CONFIG_KEY: &str = "config key ";
 
 /// The file of this name from every release that has one.
 pub fn recorded(name: &str) -> Vec<PathBuf> {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases");
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases");
     let releases = std::fs::read_dir(releases).expect("releases").flatten();
     let files = releases.map(|release| release.path().join(name));
     let files: Vec<_> = files.filter(|file| file.is_file()).collect();

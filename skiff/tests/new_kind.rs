@@ -15,7 +15,7 @@ use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 use skiff_kit::tls::{ClientAuth, server_config};
 use skiff_store::Store;
 
-/// What would be `kinds/src/builtin/example/widget.rs`.
+/// What would be `lib/kinds/src/builtin/example/widget.rs`.
 mod widget {
     use serde_json::Value;
     use skiff_kinds::builtin::shared::meta::OBJECT_META;

@@ -1,5 +1,5 @@
 //! What etcd has got wrong, played at the store's etcd face. With several members and faults:
-//! `sim/scenarios.rs` and `e2e/tests/store_faults.rs`.
+//! `sim/scenarios.rs` and `tests/e2e/tests/store_faults.rs`.
 
 use etcd_client::{Client, CompactionOptions};
 use pb::watch_request::RequestUnion;

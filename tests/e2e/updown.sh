@@ -25,8 +25,8 @@ create_host() {
     chmod +x "$work/bin/systemctl" "$work/no-demo/python3"
     for checkout in "$work"/{first,second}; do
         mkdir -p "$checkout/deploy"
-        cp -a "${script%/*/*}/dev" "$checkout"
-        cp -a "${script%/*/*}"/deploy/{demo,dev-cluster.sh} "$checkout/deploy"
+        cp -a "${script%/*/*/*}/dev" "$checkout"
+        cp -a "${script%/*/*/*}"/deploy/{demo,dev-cluster.sh} "$checkout/deploy"
         ln -s /bin/true "$checkout/deploy/install.sh"
     done
 }
@@ -168,7 +168,7 @@ demo_on_a_host_with_other_files() {
     before=$(host_state)
     mkdir -p target/debug
     ln -s "$SKIFF_BIN" target/debug/skiff
-    commands=$("${script%/*/*}/deploy/manual.py" docs/getting-started.md "Start a cluster" "Run the built-in demo")
+    commands=$("${script%/*/*/*}/deploy/manual.py" docs/getting-started.md "Start a cluster" "Run the built-in demo")
     KUBECONFIG=$work/another-cluster bash -c "$commands"
 
     # The commands of docs/development.md.

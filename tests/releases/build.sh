@@ -4,7 +4,7 @@
 set -euo pipefail
 
 [ $# -eq 1 ] || { echo "usage: build.sh COMMIT" >&2; exit 2; }
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 commit=$1 cache=${XDG_CACHE_HOME:-$HOME/.cache}/skiff
 binary=$cache/skiff-$commit
 mkdir -p "$cache"

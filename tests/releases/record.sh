@@ -28,7 +28,7 @@ has_pods() { [ "$("$skiff" -n released get pods -o name | wc -l)" -eq 2 ]; }
 archive() { tar --sparse --sort=name --owner=0 --group=0 --numeric-owner -czf "$out/$1.tar.gz" -C "$2" "${@:3}"; }
 
 record_protos() {
-    git -C .. archive "$commit" proto/protos | tar -x -C "$work"
+    git -C ../.. archive "$commit" proto/protos | tar -x -C "$work"
     (cd "$work/proto/protos" && find skiff etcd -name '*.proto' | sort | xargs protoc --descriptor_set_out="$out/protos.pb")
 }
 

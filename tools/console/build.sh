@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the console's page into console/dist, from where the next cargo build embeds it. Needs Node.js 18 and npm.
+# Builds the console's page into tools/console/dist, from where the next cargo build embeds it. Needs Node.js 18 and npm.
 set -euo pipefail
 cd "$(dirname "$0")/web"
 

@@ -1,4 +1,4 @@
-//! Server-side apply as clients see it. Its rules, case by case, are in `kinds/src/apply`.
+//! Server-side apply as clients see it. Its rules, case by case, are in `lib/kinds/src/apply`.
 
 use std::sync::Arc;
 

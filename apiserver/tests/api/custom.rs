@@ -15,9 +15,9 @@ use skiff_proto::{FieldSelector, Resource, Selector, Status};
 
 use crate::support::{Server, next, one, value};
 
-pub const CERTIFICATE: &str = include_str!("../../../kinds/tests/data/certificate.json");
-const MONITOR: &str = include_str!("../../../kinds/tests/data/monitor.json");
-const ROUTE: &str = include_str!("../../../kinds/tests/data/route.json");
+pub const CERTIFICATE: &str = include_str!("../../../lib/kinds/tests/data/certificate.json");
+const MONITOR: &str = include_str!("../../../lib/kinds/tests/data/monitor.json");
+const ROUTE: &str = include_str!("../../../lib/kinds/tests/data/route.json");
 pub const CERTS: Resource = Resource::new("certs.example.com", "v1", "certificates");
 const MONITORS: Resource = Resource::new("metrics.example.com", "v1", "monitors");
 const OLD_MONITORS: Resource = Resource::new("metrics.example.com", "v1alpha1", "monitors");

@@ -11,7 +11,7 @@ macro_rules! releases {
             #[allow(warnings, unused, deprecated, clippy::all, clippy::restriction)]
             const _: () = {
                 mod recorded {
-                    include!(concat!("../../../releases/", $commit, "/client_api.rs"));
+                    include!(concat!("../../../tests/releases/", $commit, "/client_api.rs"));
                 }
             };
         )*
@@ -22,7 +22,7 @@ releases!("57af8fb", "51bcc70", "7d97b04");
 
 #[test]
 fn the_api_of_every_recorded_release_compiles() {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases");
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases");
     let recorded: BTreeSet<_> = std::fs::read_dir(releases)
         .expect("the releases directory")
         .flatten()

@@ -402,7 +402,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_cache_of_a_release_serves_pods_nodes_and_tokens() {
-        let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases");
+        let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases");
         let releases = std::fs::read_dir(releases).expect("releases").flatten();
         let archives = releases.map(|release| release.path().join("agent-cache.tar.gz"));
         let archives: Vec<_> = archives.filter(|archive| archive.is_file()).collect();

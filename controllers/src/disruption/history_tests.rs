@@ -2,7 +2,7 @@
 //! pods and of the budget late and starts anew. No eviction takes the pods below the budget, but for failures that the
 //! status could not show yet.
 //!
-//! The API server's half is restated in `ask`; `kinds/src/eviction.rs` has the real one, with its own tests. As upstream,
+//! The API server's half is restated in `ask`; `lib/kinds/src/eviction.rs` has the real one, with its own tests. As upstream,
 //! the promise does not cover a pod that is made, gets ready and is evicted before the controller has heard of it at all.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -1,6 +1,6 @@
 //! The autoscaler's decisions over simulated time, with a sync every 15 seconds. Real workloads are
-//! scaled in `e2e/tests/conformance/workloads.sh`, and custom metrics are tested with an adapter in
-//! `e2e/tests/workloads.rs`.
+//! scaled in `tests/e2e/tests/conformance/workloads.sh`, and custom metrics are tested with an adapter in
+//! `tests/e2e/tests/workloads.rs`.
 
 use std::time::{Duration, SystemTime};
 

@@ -59,7 +59,7 @@ package_root() { # DEBIAN_RELEASE
 add_previous_release() {
     mkdir "$work/previous"
     git archive "$previous" | tar -x -C "$work/previous"
-    releases/build.sh "$previous" >/dev/null
+    tests/releases/build.sh "$previous" >/dev/null
     cp -r "$work/previous/deploy" "$root/opt/previous"
     install "$cache/skiff-$previous" "$root/opt/previous/skiff"
 }

@@ -1,4 +1,4 @@
-//! Gateways without an address pool, against a fake API. `e2e/tests/gateway` covers the features.
+//! Gateways without an address pool, against a fake API. `tests/e2e/tests/gateway` covers the features.
 //!
 //! Each test has fixed ports of its own, below the range of ephemeral ports.
 

@@ -172,7 +172,7 @@ fn quota_call(
 }
 
 #[cfg(test)]
-#[path = "../../../kit/tests/support/rerun.rs"]
+#[path = "../../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! The record of the last backups: the ConfigMap `kube-system/skiff-backups`, with one JSON entry for each node, kind
-//! and place. `inspect/src/backups.rs` reads it for `skiff status` and the console.
+//! and place. `tools/inspect/src/backups.rs` reads it for `skiff status` and the console.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

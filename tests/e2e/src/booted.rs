@@ -30,7 +30,7 @@ impl Booted {
     }
 
     pub fn boot(&mut self) {
-        let mut command = Command::new(root().join("e2e/boot.sh"));
+        let mut command = Command::new(root().join("tests/e2e/boot.sh"));
         command.arg(&self.netns).arg(&self.disk).args([&self.name, &self.group()]);
         self.process = Some(command.stdin(Stdio::null()).spawn().expect("boot.sh starts"));
         eventually("systemd to answer", TIMEOUT, || {

@@ -19,7 +19,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The project's root folder.
 pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the workspace").to_owned()
 }
 
 /// The binary under test: `$SKIFF_BIN`, or the one built beside this test.

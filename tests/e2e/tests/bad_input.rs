@@ -194,7 +194,7 @@ fn the_server_goes_on_whatever_it_is_sent() {
     const MAX_RESIDENT_KIB: u64 = 256 << 10;
     let cluster = Cluster::start_with("wire", &["--disable-agent"]);
     let mut script = cluster.host.command("python3");
-    script.arg(skiff_e2e::cluster::root().join("e2e/tests/python/bad_input.py"));
+    script.arg(skiff_e2e::cluster::root().join("tests/e2e/tests/python/bad_input.py"));
     script.arg(&cluster.host.address).arg(cluster.path("data").join("tls"));
     let done = script.output().expect("python3 starts");
     let text = String::from_utf8_lossy(&done.stdout);

@@ -1,5 +1,5 @@
 //! The web console in headless Chromium. Each test starts a cluster, and runs one file of
-//! `console/web/tests` against it.
+//! `tools/console/web/tests` against it.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -9,7 +9,7 @@ use skiff_e2e::cluster::{Cluster, binary, root};
 fn run(name: &str) {
     let mut cluster = Cluster::with_images("console");
     let mut command = cluster.host.command("node");
-    command.arg(root().join(format!("console/web/tests/{name}.test.mjs")));
+    command.arg(root().join(format!("tools/console/web/tests/{name}.test.mjs")));
     command.env("SKIFF_BIN", binary()).env("KUBECONFIG", cluster.path("kubeconfig"));
     // Chromium's profile and the tests' files are removed with the cluster.
     let temporary = cluster.path("browser");

@@ -112,7 +112,7 @@ fn machines(program: &str) -> Vec<String> {
 
 fn compile(cluster: &Cluster, compiler: &str) -> String {
     let program = cluster.path(compiler).display().to_string();
-    let source = root().join("e2e/resolve.c");
+    let source = root().join("tests/e2e/resolve.c");
     let done = Command::new(compiler).args(["-static", "-o", &program]).arg(source).output();
     let done = done.unwrap_or_else(|why| panic!("{compiler} (deploy/install.sh --test): {why}"));
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));

@@ -223,7 +223,7 @@ END
 #[test]
 fn a_purge_follows_no_link_crosses_no_mount_and_keeps_foreign_files() {
     let mut purge = std::process::Command::new("unshare");
-    purge.arg("--mount").args(["e2e/tests/purge.sh", "deploy/package/postrm"]);
+    purge.arg("--mount").args(["tests/e2e/tests/purge.sh", "deploy/package/postrm"]);
     assert!(
         purge.current_dir(skiff_e2e::cluster::root()).status().expect("unshare starts").success()
     );

@@ -8,7 +8,7 @@ fn run(scenario: &str) {
     let dir = folder();
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--mount-proc", "--kill-child", "bash"]);
-    command.arg(root().join("e2e/tests/local_cluster/host.sh")).arg(binary()).arg(scenario);
+    command.arg(root().join("tests/e2e/tests/local_cluster/host.sh")).arg(binary()).arg(scenario);
     assert!(command.current_dir(dir.path()).status().expect("unshare starts").success());
 }
 

@@ -155,20 +155,20 @@ fn projects(directory: &Path, at_least: usize) -> Vec<[Vec<PathBuf>; 2]> {
 
 #[test]
 fn our_manifests_with_the_installed_kubectl() {
-    check(kubectl::on_path().1, &root().join("e2e/tests/manifests"), 10);
+    check(kubectl::on_path().1, &root().join("tests/e2e/tests/manifests"), 10);
 }
 
 #[test]
 #[ignore = "needs a current kubectl: run ./dev test --all"]
 fn our_manifests_with_a_current_kubectl() {
-    check(kubectl::newest().1, &root().join("e2e/tests/manifests"), 10);
+    check(kubectl::newest().1, &root().join("tests/e2e/tests/manifests"), 10);
 }
 
 #[test]
 #[ignore = "needs SKIFF_TEST_DATA and a current kubectl: run ./dev test --all"]
 fn third_party_manifests() {
     let data = std::env::var_os("SKIFF_TEST_DATA");
-    let data = data.expect("set SKIFF_TEST_DATA: see e2e/tests/manifests/README.md");
+    let data = data.expect("set SKIFF_TEST_DATA: see tests/e2e/tests/manifests/README.md");
     check(kubectl::newest().1, &Path::new(&data).join("manifests"), 60);
 }
 

@@ -1,6 +1,6 @@
 //! Static pods, device plugins and the manifests directory, with a real server and containerd.
 
-#[path = "../../kubelet/tests/devices/plugin.rs"]
+#[path = "../../../kubelet/tests/devices/plugin.rs"]
 #[allow(dead_code, reason = "the kubelet's tests use the rest")]
 mod plugin;
 

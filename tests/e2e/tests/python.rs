@@ -63,7 +63,7 @@ fn the_kubernetes_client_for_python_is_at_home() {
     let cluster = Cluster::with_images("python-rest");
     let python = python_with(cluster.dir.path(), &["kubernetes"]);
     let mut scenarios = cluster.host.command(python.to_str().expect("UTF-8"));
-    scenarios.arg(root().join("e2e/tests/python/scenarios.py"));
+    scenarios.arg(root().join("tests/e2e/tests/python/scenarios.py"));
     scenarios.arg(cluster.path("kubeconfig")).arg(WEB_1);
     let text = run(&mut scenarios);
     assert!(text.matches("passed: ").count() >= 20, "{text}");

@@ -308,7 +308,9 @@ fn a_watch_over_a_web_socket(cluster: &Cluster) {
     let token = cluster.skiff(&["create", "token", "default"]);
     // Debian's, which has python3-websockets.
     let mut python = cluster.host.command("/usr/bin/python3");
-    python.arg(root().join("e2e/tests/python/watch.py")).arg(cluster.path("data").join("tls"));
+    python
+        .arg(root().join("tests/e2e/tests/python/watch.py"))
+        .arg(cluster.path("data").join("tls"));
     let done = python.arg(token.trim()).output().expect("Python starts");
     assert!(done.status.success(), "{}", text(&done.stderr));
 }

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use skiff_e2e::cluster::{binary, root};
 
 fn run(scenario: &str) {
-    let mut script = Command::new(root().join("e2e/updown.sh"));
+    let mut script = Command::new(root().join("tests/e2e/updown.sh"));
     let status = script.arg(scenario).env("SKIFF_BIN", binary()).stdin(Stdio::null()).status();
     assert!(status.expect("updown.sh starts").success(), "updown.sh {scenario} failed");
 }

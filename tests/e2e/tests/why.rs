@@ -178,7 +178,8 @@ fn start_while_port_80_is_busy() -> Cluster {
 
 #[test]
 fn every_fault_gets_its_cause_and_no_healthy_object_gets_one() {
-    let table = std::fs::read_to_string(root().join("e2e/tests/why/cases.txt")).expect("the table");
+    let table =
+        std::fs::read_to_string(root().join("tests/e2e/tests/why/cases.txt")).expect("the table");
     let (mut cases, cluster) = (cases(&table), start_while_port_80_is_busy());
     cluster.apply(PRELUDE);
     for namespace in ["bad", "good"] {

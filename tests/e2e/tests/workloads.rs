@@ -166,7 +166,7 @@ fn start_adapter(cluster: &Cluster) -> Adapter {
     write("adapter.crt", &identity.cert_pem);
     write("adapter.key", &identity.key_pem);
     let mut command = cluster.host.command("python3");
-    let script = root().join("e2e/tests/python/adapter.py");
+    let script = root().join("tests/e2e/tests/python/adapter.py");
     command.arg(script).arg(cluster.dir.path()).args([&cluster.host.address, ADAPTER_PORT]);
     let adapter = Adapter(command.spawn().expect("python3 starts"));
     // As JSON the text has no line breaks of its own, and YAML reads it.

@@ -1,4 +1,4 @@
-//! Describes the last backups, from the ConfigMap that `backup/src/status.rs` writes.
+//! Describes the last backups, from the ConfigMap that `lib/backup/src/status.rs` writes.
 
 use std::time::SystemTime;
 

@@ -19,7 +19,7 @@ import yaml
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
-MANIFESTS = "e2e/tests/manifests"
+MANIFESTS = "tests/e2e/tests/manifests"
 HISTORIES = 50
 LONG = "x" * 300
 PATCHES = {

@@ -3,7 +3,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `NAME.snapshot` | An ordinary snapshot |
-//! | `NAME.volume-N`, `NAME.manifests` | Archives, as `archive/README.md` describes them |
+//! | `NAME.volume-N`, `NAME.manifests` | Archives, as `lib/archive/README.md` describes them |
 //! | `NAME.index` | The [`Index`], as JSON |
 //! | `NAME.backup` | The [`Summary`], as JSON that is never encrypted. It is written last and deleted first. |
 //!

@@ -164,7 +164,7 @@ fn what_is_required_is_written_at_its_zero() {
 /// Reads the sources of the models, which begin with their name: `CsiNode {` or `CsiNode [`.
 #[test]
 fn every_model_of_a_kind_is_checked() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/src/model");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto/src/model");
     let files = std::fs::read_dir(folder).expect("the folder of the models");
     let read = |file: std::io::Result<std::fs::DirEntry>| std::fs::read_to_string(file?.path());
     let sources: String = files.map(|file| read(file).expect("a source file")).collect();

@@ -3,7 +3,7 @@
 
 usage: record.py https://HOST:PORT TOKEN ETCD_URL [EXPRESSIONS [SEED]] >recording.jsonl
 
-apiserver/tests/api/upstream/README.md shows how to start one. kinds/src/custom/tests/cel.rs
+apiserver/tests/api/upstream/README.md shows how to start one. lib/kinds/src/custom/tests/cel.rs
 replays the recording. A line is a CRD's schema with writes of its objects, or an expression, which
 is evaluated over the first write of the first line.
 """

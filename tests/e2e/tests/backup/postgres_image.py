@@ -7,7 +7,7 @@ import sys
 import tarfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "deploy/demo"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[4] / "deploy/demo"))
 import image
 
 START = """#!/bin/sh -e

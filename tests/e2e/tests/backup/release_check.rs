@@ -36,7 +36,7 @@ fn query(cluster: &Cluster, sql: &str) -> String {
 
 fn build_image(archive: &Path) {
     let mut build = Command::new("python3");
-    build.arg("-B").arg(root().join("e2e/tests/backup/postgres_image.py"));
+    build.arg("-B").arg(root().join("tests/e2e/tests/backup/postgres_image.py"));
     build.arg(programs::path("postgres")).arg(archive);
     assert!(build.status().expect("python3 starts").success());
 }

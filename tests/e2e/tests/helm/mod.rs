@@ -45,7 +45,7 @@ fn in_pod(line: &str) -> Vec<&str> {
 #[ignore = "needs Helm: run ./dev test --all"]
 fn helm_installs_upgrades_rolls_back_and_uninstalls() {
     let program = programs::path("helm").canonicalize().expect("a file");
-    let chart = root().join("e2e/tests/helm/chart");
+    let chart = root().join("tests/e2e/tests/helm/chart");
     let cluster = Cluster::with_images("helm");
     let manifest = HELM.replace("PROGRAM", &program.to_string_lossy());
     cluster.apply(&manifest.replace("CHART", &chart.to_string_lossy()));

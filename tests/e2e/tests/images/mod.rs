@@ -23,7 +23,7 @@ struct Registry(Child);
 impl Registry {
     fn start(cluster: &Cluster) -> Self {
         let mut command = cluster.host.command("python3");
-        command.arg(root().join("e2e/tests/images/registry.py")).stdout(Stdio::piped());
+        command.arg(root().join("tests/e2e/tests/images/registry.py")).stdout(Stdio::piped());
         let mut registry = Self(command.spawn().expect("python3 starts"));
         let mut lines = BufReader::new(registry.0.stdout.take().expect("a pipe")).lines();
         assert_eq!(lines.next().and_then(Result::ok).as_deref(), Some("listening"));

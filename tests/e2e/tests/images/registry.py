@@ -11,7 +11,7 @@ import random
 import sys
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "deploy/demo"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[4] / "deploy/demo"))
 from image import archive, layer, member  # noqa: E402
 
 OCI = "application/vnd.oci.image."

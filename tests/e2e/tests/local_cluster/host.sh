@@ -1,7 +1,7 @@
 #!/bin/bash
 # host.sh SKIFF SCENARIO: prepares new network, mount and PID namespaces as a user's host, and runs a scenario there.
 set -euo pipefail
-root=$(dirname "$0")/../../..
+root=$(dirname "$0")/../../../..
 chmod 755 .
 mkdir bin home noexec
 ip link set lo up

@@ -99,7 +99,7 @@ impl Lab {
     /// The Vagrantfile as a Vagrant command sees it.
     fn describe(&self, verb: &str, settings: &[(&str, &str)]) -> Value {
         let mut ruby = self.command("ruby", settings);
-        ruby.arg(root().join("e2e/vagrant.rb")).args(["Vagrantfile", verb]);
+        ruby.arg(root().join("tests/e2e/vagrant.rb")).args(["Vagrantfile", verb]);
         serde_json::from_str(&output(&mut ruby)).expect("JSON")
     }
 

@@ -13,7 +13,7 @@ mod release_check {
         }
         let cluster = Cluster::with_images("migrate");
         let mut scenario = cluster.host.command("bash");
-        scenario.arg(root().join("e2e/tests/migrate/scenario.sh")).arg(binary());
+        scenario.arg(root().join("tests/e2e/tests/migrate/scenario.sh")).arg(binary());
         assert!(scenario.arg(cluster.dir.path()).status().expect("bash starts").success());
     }
 }

@@ -2,7 +2,7 @@
 # scenario.sh SKIFF DIRECTORY: migrates into the running cluster whose kubeconfig and data are in DIRECTORY.
 set -Eeuo pipefail
 trap 'echo "failed at line $LINENO: $BASH_COMMAND" >&2' ERR
-# shellcheck source=e2e/tests/migrate/source.sh
+# shellcheck source=tests/e2e/tests/migrate/source.sh
 source "$(dirname "$0")/source.sh"
 binary=$1 volumes=$2/data/volumes
 export KUBECONFIG=$2/kubeconfig

@@ -4,7 +4,7 @@
 
 here=$(dirname "$(realpath "${BASH_SOURCE[0]}")")
 for program in etcd helm kube-apiserver kubectl; do
-    PATH=$(dirname "$("$here/../../../deploy/programs.sh" $program)"):$PATH
+    PATH=$(dirname "$("$here/../../../../deploy/programs.sh" $program)"):$PATH
 done
 unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY
 

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tarfile
 
-sys.path.append(str(pathlib.Path(__file__).parents[3] / "deploy/demo"))
+sys.path.append(str(pathlib.Path(__file__).parents[4] / "deploy/demo"))
 from image import image, layer, member  # noqa: E402
 
 PROGRAMS = ["/usr/bin/redis-server", "/usr/bin/redis-cli"]

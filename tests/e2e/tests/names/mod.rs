@@ -12,7 +12,7 @@ const SOON: Duration = Duration::from_secs(120);
 #[test]
 fn an_application_finds_its_tiers_by_name() {
     let cluster = Cluster::start("names");
-    let script = root().join("e2e/tests/names/images.py");
+    let script = root().join("tests/e2e/tests/names/images.py");
     let built = Command::new("python3").arg(script).arg(cluster.path("images")).output();
     let built = built.expect("python3 starts");
     let why = String::from_utf8_lossy(&built.stderr);

@@ -1,4 +1,4 @@
-//! The compatibility promises, checked against what each release recorded in `releases/`.
+//! The compatibility promises, checked against what each release recorded in `tests/releases/`.
 #![allow(clippy::unwrap_used)]
 
 mod data;
@@ -20,13 +20,15 @@ const LAST_RELEASE: &str = "7d97b04";
 /// `$SKIFF_RELEASE_BIN`, or else a build of the last release from the Git history.
 pub fn last_release_binary() -> PathBuf {
     std::env::var_os("SKIFF_RELEASE_BIN").map(PathBuf::from).unwrap_or_else(|| {
-        run(Command::new(root().join("releases/build.sh")).arg(LAST_RELEASE)).trim_end().into()
+        run(Command::new(root().join("tests/releases/build.sh")).arg(LAST_RELEASE))
+            .trim_end()
+            .into()
     })
 }
 
 /// The file of this name from every release that has one.
 fn recorded(name: &str) -> Vec<PathBuf> {
-    let releases = std::fs::read_dir(root().join("releases")).unwrap();
+    let releases = std::fs::read_dir(root().join("tests/releases")).unwrap();
     let files = releases.map(|release| release.unwrap().path().join(name));
     let mut files: Vec<_> = files.filter(|file| file.is_file()).collect();
     assert!(!files.is_empty(), "no release has {name}");

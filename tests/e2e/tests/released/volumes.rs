@@ -30,7 +30,7 @@ fn backups_restore(name: &str) {
             std::fs::remove_file(data.join("restored-node")).unwrap();
         });
         assert_complete(&cluster, &archive.with_file_name("volume-backup.json"));
-        let mut describe = Command::new(root().join("releases/volume.sh"));
+        let mut describe = Command::new(root().join("tests/releases/volume.sh"));
         let files = run(describe.arg("describe").arg(cluster.path("data/volumes/released")));
         assert_eq!(files, std::fs::read_to_string(archive.with_file_name("volume.txt")).unwrap());
         assert!(cluster.path("data/manifests/crd.yaml").is_file());

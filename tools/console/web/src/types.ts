@@ -1,4 +1,4 @@
-// The messages of the console's server. The Rust code in console/src/views defines them.
+// The messages of the console's server. The Rust code in tools/console/src/views defines them.
 
 export type Problem = {
   code: number;

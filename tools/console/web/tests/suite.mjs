@@ -1,4 +1,4 @@
-// What the test files share. Each runs against its own cluster: see e2e/tests/console.rs.
+// What the test files share. Each runs against its own cluster: see tests/e2e/tests/console.rs.
 
 import assert from "node:assert/strict";
 import test from "node:test";

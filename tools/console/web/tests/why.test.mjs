@@ -1,4 +1,4 @@
-// The page shows what `skiff why` finds. The table of faults is in e2e/tests/why.
+// The page shows what `skiff why` finds. The table of faults is in tests/e2e/tests/why.
 
 import assert from "node:assert/strict";
 import { apply, deployment, ingress, manifest, pod, service, shell, skiff } from "../scripts/harness.mjs";

@@ -1,5 +1,5 @@
 //! The cases that depend on time, or that a test cluster cannot easily produce. The others are in
-//! `e2e/tests/why`.
+//! `tests/e2e/tests/why`.
 
 use std::time::{Duration, SystemTime};
 

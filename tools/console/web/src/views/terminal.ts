@@ -4,7 +4,7 @@ import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import type { Message } from "../types";
 
-// The channels of console/src/views/shell.rs.
+// The channels of tools/console/src/views/shell.rs.
 const STDIN = 0;
 const RESIZE = 1;
 const ACKNOWLEDGE = 2;
