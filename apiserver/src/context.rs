@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use crate::authn::User;
 use crate::storage::fence::Fence;
@@ -59,7 +61,7 @@ impl RequestContext {
     /// Adds a warning for the client, which gets it even if the request fails. Duplicates are
     /// dropped, so a stage that runs again after a conflict may repeat its warnings.
     pub fn warn(&self, warning: impl Into<String>) {
-        let (warning, mut warnings) = (warning.into(), lock(&self.warnings));
+        let (warning, mut warnings) = (warning.into(), self.warnings.lock());
         if !warning.is_empty() && warnings.len() < MAX_WARNINGS && !warnings.contains(&warning) {
             warnings.push(warning);
         }
@@ -71,7 +73,7 @@ impl RequestContext {
 
     /// Removes and returns the warnings, in the order in which they were added.
     pub fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut lock(&self.warnings))
+        std::mem::take(&mut self.warnings.lock())
     }
 
     /// `None` if the request is not audited.
@@ -88,12 +90,12 @@ impl RequestContext {
     pub fn annotate(&self, key: &str, value: impl FnOnce() -> String) {
         if let Some(audit) = &self.audit {
             let value = value();
-            lock(&audit.annotations).entry(key.to_owned()).or_insert(value);
+            audit.annotations.lock().entry(key.to_owned()).or_insert(value);
         }
     }
 
     pub fn annotations(&self) -> BTreeMap<String, String> {
-        self.audit.as_ref().map(|audit| lock(&audit.annotations).clone()).unwrap_or_default()
+        self.audit.as_ref().map(|audit| audit.annotations.lock().clone()).unwrap_or_default()
     }
 
     /// True once the watch caches hold every write that was acknowledged before this request.
@@ -104,10 +106,6 @@ impl RequestContext {
     pub fn mark_caches_fresh(&self) {
         self.caches_are_fresh.store(true, Ordering::Release);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Converts custom objects by calling the webhook of their CRD.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_kinds::custom::Definition;
 use skiff_kinds::custom::conversion::{ConversionError, ConversionWebhook};
@@ -37,7 +38,7 @@ impl WebhookConverter {
     }
 
     fn client(&self, crd: &Arc<Definition>, webhook: &ConversionWebhook) -> Arc<WebhookClient> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if let Some(cached) =
             clients.get(&crd.name).filter(|c| *c.client.config() == webhook.client)
         {

@@ -5,10 +5,10 @@
 //! No label takes a text from a client as it is: a client could fill the memory with series.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use skiff_kit::metrics::{Counter, Histogram, Page};
 use skiff_proto::Resource;
 
@@ -144,7 +144,7 @@ impl Requests {
         if code == StatusCode::UNAUTHORIZED {
             labels = labels.without_resource();
         }
-        let mut all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.series.lock();
         if let Some(series) = all.get_mut(&labels) {
             return series.add(code, took);
         }
@@ -181,7 +181,7 @@ impl Requests {
             &[],
             &self.certificate_seconds,
         );
-        let all = self.series.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.series.lock();
         for (Labels { face, verb, resource, subresource, scope }, series) in all.iter() {
             let Resource { group, version, plural } = resource.as_ref().unwrap_or(&none);
             let is_long_running = matches!(verb, Verb::Watch | Verb::Connect);
@@ -243,7 +243,7 @@ mod tests {
                 let labels = Labels::rest(Verb::Get).of(resource, &format!("s{n}"));
                 requests.count(labels, code, Duration::ZERO, |_| served);
             }
-            assert_eq!(requests.series.lock().expect("a lock").len(), series);
+            assert_eq!(requests.series.lock().len(), series);
         }
     }
 }

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde_json::Value;
 use skiff_kinds::validation::list;
 use skiff_kit::cidr::{Cidr, Ranges};
@@ -42,7 +43,7 @@ impl ServiceCidrs {
 
     /// The ranges for new addresses of one family, in the order in which they are used.
     pub fn allocatable(&self, is_ipv4: bool) -> Vec<Cidr> {
-        let stored = self.stored.read().unwrap_or_else(PoisonError::into_inner);
+        let stored = self.stored.read();
         let terminating = stored.get(DEFAULT_NAME).filter(|default| default.is_terminating);
         let configured = self.configured.of_family(is_ipv4);
         let configured =
@@ -55,7 +56,7 @@ impl ServiceCidrs {
 
     /// True if a Service could have this address as its cluster IP.
     pub fn contains(&self, ip: IpAddr) -> bool {
-        let stored = self.stored.read().unwrap_or_else(PoisonError::into_inner);
+        let stored = self.stored.read();
         self.configured.with(ip).is_some() || stored.values().any(|object| object.contains(ip))
     }
 }
@@ -80,12 +81,11 @@ impl Observer for ServiceCidrs {
     }
 
     fn listed(&self, _: &Resource, objects: &mut dyn Iterator<Item = &Arc<Entry>>) {
-        *self.stored.write().unwrap_or_else(PoisonError::into_inner) =
-            objects.filter_map(|entry| decode(entry)).collect();
+        *self.stored.write() = objects.filter_map(|entry| decode(entry)).collect();
     }
 
     fn changed(&self, _: &Resource, old: Option<&Entry>, new: Option<&Entry>) {
-        let mut stored = self.stored.write().unwrap_or_else(PoisonError::into_inner);
+        let mut stored = self.stored.write();
         stored.remove(old.map_or("", Entry::name));
         stored.extend(new.and_then(decode));
     }

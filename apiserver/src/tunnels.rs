@@ -3,11 +3,12 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, FuturesUnordered};
+use parking_lot::Mutex;
 use skiff_client::dial::{Connection, Dialer};
 use skiff_client::tunnel::{Link, WAITING_PIECES};
 use skiff_proto::grpc::node::TunnelBytes;
@@ -52,12 +53,8 @@ impl Ready {
 }
 
 impl Tunnels {
-    fn ready(&self) -> MutexGuard<'_, HashMap<String, Vec<Ready>>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, node: &str, new: Ready) {
-        let mut ready = self.ready();
+        let mut ready = self.ready.lock();
         let of_node = ready.entry(node.to_owned()).or_default();
         of_node.retain(|ready| !ready.output.is_closed());
         if of_node.len() >= MAX_READY {
@@ -70,14 +67,14 @@ impl Tunnels {
 
     /// The newest: older ones may be of before a break.
     fn take(&self, node: &str) -> Option<Ready> {
-        let mut ready = self.ready();
+        let mut ready = self.ready.lock();
         let of_node = ready.get_mut(node)?;
         of_node.retain(|ready| !ready.output.is_closed());
         of_node.pop()
     }
 
     fn is_known(&self, node: &str) -> bool {
-        self.ready().contains_key(node)
+        self.ready.lock().contains_key(node)
     }
 
     async fn next(&self, node: &str) -> Ready {
@@ -92,7 +89,7 @@ impl Tunnels {
     }
 
     fn has_ready(&self, node: &str) -> bool {
-        let ready = self.ready();
+        let ready = self.ready.lock();
         ready.get(node).is_some_and(|ready| ready.iter().any(|ready| !ready.output.is_closed()))
     }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use hyper::rt::ReadBufCursor;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use skiff_kinds::builtin::admissionregistration::client_config::{ClientConfig, ServiceReference};
@@ -92,7 +93,7 @@ impl WebhookClient {
         let result = result.unwrap_or(Err(CallError::Timeout { url }));
         if matches!(result, Err(CallError::Transport { .. } | CallError::Timeout { .. })) {
             // The idle connections probably lead to the same dead endpoint.
-            *self.lock_pool() = None;
+            *self.pool.lock() = None;
         }
         let json = result?;
         skiff_kinds::size::check_objects(&json).map_err(|e| CallError::Decode(e.message))?;
@@ -127,14 +128,10 @@ impl WebhookClient {
         Ok(body)
     }
 
-    fn lock_pool(&self) -> MutexGuard<'_, Option<Arc<Pool>>> {
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn pool(&self) -> Result<Arc<Pool>, CallError> {
         let tls = self.tls.get_or_try_init(|| tls_connector(&self.config.ca_bundle)).await;
         let tls = tls.map_err(|error| CallError::Roots(error.to_string()))?;
-        let mut pool = self.lock_pool();
+        let mut pool = self.pool.lock();
         let pool = pool.get_or_insert_with(|| {
             let service = self.config.service.clone();
             let connector = Connector { tls: tls.clone(), service, egress: self.egress.clone() };

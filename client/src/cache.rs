@@ -3,8 +3,9 @@
 //! panics over an object is told and keeps nobody else from hearing of it.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use skiff_kit::panics;
 use skiff_proto::object::Json;
 use skiff_proto::{FieldSelector, Model, Object, ObjectKey, Resource, Selector};
@@ -178,13 +179,13 @@ impl<T: Send + Sync + 'static> Cache<T> {
         self.len() == 0
     }
 
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<Arc<ObjectKey>, Held<T>>> {
+    fn read(&self) -> parking_lot::RwLockReadGuard<'_, HashMap<Arc<ObjectKey>, Held<T>>> {
         // A panic in a handler must not take all readers with it.
-        self.entries.read().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.entries.read()
     }
 
     fn replace(&self, key: &ObjectKey, new: Option<Held<T>>) -> Option<Held<T>> {
-        let mut entries = self.entries.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut entries = self.entries.write();
         match new {
             Some(entry) => match entries.get_mut(key) {
                 Some(known) => Some(std::mem::replace(known, entry)),

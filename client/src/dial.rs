@@ -4,9 +4,11 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::tunnel::Link;
 use futures_util::StreamExt;
@@ -93,7 +95,7 @@ impl Dialer {
     }
 
     fn known(&self) -> Vec<Server> {
-        self.servers.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.servers.read().clone()
     }
 
     /// How many it knows.
@@ -112,7 +114,7 @@ impl Dialer {
         let learned: Vec<Server> = learned.collect();
         let others = self.given.iter().filter(|given| !learned.contains(given)).cloned();
         let servers: Vec<Server> = learned.iter().cloned().chain(others).collect();
-        let mut known = self.servers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.servers.write();
         let current = known.get(self.current.load(Ordering::Relaxed));
         let at = current.and_then(|current| servers.iter().position(|server| server == current));
         self.current.store(at.unwrap_or(0), Ordering::Relaxed);
@@ -132,7 +134,7 @@ impl Dialer {
         let count = self.servers();
         let next = (self.current.load(Ordering::Relaxed) + 1) % count.max(1);
         self.current.store(next, Ordering::Relaxed);
-        let socket = self.socket.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let socket = self.socket.lock().take();
         if let Some(socket) = socket {
             // One that has ended already needs no end.
             let _ = socket.shutdown(std::net::Shutdown::Both);
@@ -142,7 +144,7 @@ impl Dialer {
     /// A connection to the server that answered last, or else to the next one that does. What all of them said is
     /// one error.
     pub async fn dial(&self) -> io::Result<Connection> {
-        let silent_at = || self.silent_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let silent_at = || self.silent_at.lock();
         if silent_at().is_some_and(|at| at.elapsed() < SILENCE_HOLDS) {
             return Err(io::Error::new(
                 io::ErrorKind::TimedOut,
@@ -224,7 +226,7 @@ impl Dialer {
             #[cfg(windows)]
             let socket = std::os::windows::io::AsSocket::as_socket(stream);
             let socket = socket.try_clone_to_owned()?.into();
-            *self.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(socket);
+            *self.socket.lock() = Some(socket);
         }
         Ok(connection)
     }

@@ -3,9 +3,10 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::Hash;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skiff_kit::backoff::Backoff;
 use tokio::sync::Notify;
 
@@ -79,12 +80,8 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
         Arc::new(Self { state: Mutex::new(state), added: Notify::new() })
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State<K>> {
-        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
     pub fn add(&self, key: K) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.active.contains(&key) {
             let is_new = state.dirty.insert(key);
             state.adds += u64::from(is_new);
@@ -112,7 +109,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
     /// Adds after a delay that doubles with each failure of this key since `forget`.
     pub fn retry(self: &Arc<Self>, key: K) {
         let delay = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.retries += 1;
             let backoff = state.failures.entry(key.clone());
             backoff.or_insert_with(|| Backoff::new(FIRST_RETRY, LAST_RETRY)).next()
@@ -122,7 +119,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
 
     /// The key went well: its next failure waits briefly again.
     pub fn forget(&self, key: &K) {
-        self.state().failures.remove(key);
+        self.state.lock().failures.remove(key);
     }
 
     /// The next key; `done` must follow. Cancel-safe.
@@ -137,7 +134,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
     }
 
     fn try_get(&self) -> Option<K> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let key = state.waiting.pop_front()?;
         state.queued.remove(&key);
         state.active.insert(key.clone());
@@ -149,7 +146,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
     }
 
     pub fn done(&self, key: &K) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.active.remove(key);
         if state.dirty.remove(key) && state.queued.insert(key.clone()) {
             state.waiting.push_back(key.clone());
@@ -161,13 +158,13 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
     }
 
     pub fn counts(&self) -> Counts {
-        let state = self.state();
+        let state = self.state.lock();
         let depth = state.waiting.len() + state.dirty.len();
         Counts { depth, adds: state.adds, retries: state.retries }
     }
 
     pub fn len(&self) -> usize {
-        self.state().waiting.len()
+        self.state.lock().waiting.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -230,7 +227,7 @@ mod tests {
             queue.forget(&key);
             queue.done(&key);
         }
-        let state = queue.state();
+        let state = queue.state.lock();
         assert!(state.failures.is_empty() && state.active.is_empty() && state.dirty.is_empty());
         let kept = [state.waiting.capacity(), state.queued.capacity(), state.failures.capacity()];
         assert!(kept.iter().all(|kept| *kept <= SPARE_KEYS), "{kept:?}");

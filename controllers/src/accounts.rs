@@ -1,8 +1,9 @@
 //! The identities of the controllers. An annotation of `kube-system` decides for the whole cluster
 //! whether each has its own service account. Their roles are in the API server's `controllers.txt`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skiff_client::{Api, Cache};
 use skiff_proto::USE_SERVICE_ACCOUNT_CREDENTIALS;
 use skiff_proto::model::PartialObjectMetadata;
@@ -55,7 +56,7 @@ pub async fn run<E, F: Future<Output = Result<(), E>>>(
         let stop = shutdown.child_token();
         let ready = ready.clone();
         let report: Ready = Box::new(move || {
-            let ready = ready.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let ready = ready.lock().take();
             ready.into_iter().for_each(|ready| ready());
         });
         let mut working = Box::pin(work(accounts, stop.clone(), report));

@@ -12,9 +12,9 @@
 //! ```
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skiff_client::Queue;
 use skiff_proto::ObjectKey;
 use tokio::time::Instant;
@@ -67,7 +67,7 @@ impl Pace {
 
     /// The time left until the sum may be written.
     pub fn left(&self, key: &ObjectKey) -> Option<Duration> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let left = state.next.get(key)?.saturating_duration_since(Instant::now());
         if left.is_zero() {
             state.next.remove(key);
@@ -88,7 +88,7 @@ impl Pace {
     pub fn wrote(&self, key: &ObjectKey, count: usize) {
         let now = Instant::now();
         let wait = self.each.saturating_mul(count.try_into().unwrap_or(u32::MAX));
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let begin = state.end.filter(|end| self.in_line && *end > now).unwrap_or(now);
         let end = (begin + wait.min(self.longest)).min(now + self.longest);
         state.end = Some(end);
@@ -104,7 +104,7 @@ impl Pace {
         let now = Instant::now();
         let wait = PER_SCANNED.saturating_mul(count.try_into().unwrap_or(u32::MAX));
         let end = now + wait.min(self.longest);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.next.get(key).is_none_or(|at| *at < end) {
             state.hold(key, end, now);
         }
@@ -160,6 +160,6 @@ mod tests {
             pace.wrote(&ObjectKey::new("shop", format!("s{n}")), 10);
             tokio::time::advance(Duration::from_millis(10)).await;
         }
-        assert!(pace.state.lock().expect("whole").next.len() <= SPARE_KEYS);
+        assert!(pace.state.lock().next.len() <= SPARE_KEYS);
     }
 }

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skiff_client::Queue;
 use skiff_kit::clock::Steps;
 use skiff_kit::panics;
@@ -41,13 +42,9 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
         Arc::new(Self { queue: queue.clone(), state: Mutex::new(state), earlier: Notify::new() })
     }
 
-    fn state(&self) -> MutexGuard<'_, State<K>> {
-        self.state.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
     /// Replaces the key's wake-up; `None` takes it away.
     pub fn set(&self, key: &K, after: Option<Duration>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.take_away(key);
         let Some(after) = after else { return };
         let first = state.put(key, Instant::now() + after.min(LONGEST));
@@ -60,7 +57,7 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
     /// Wakes the key after this time, or sooner if it is to be woken sooner anyway.
     pub fn at_latest(&self, key: &K, after: Duration) {
         let at = Instant::now() + after.min(LONGEST);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.slots.get(key).is_some_and(|(set, _)| *set <= at) {
             return;
         }
@@ -79,7 +76,7 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
     async fn follow(&self) {
         let mut steps = Steps::subscribe();
         loop {
-            let next = self.state().due.first_key_value().map(|((at, _), _)| *at);
+            let next = self.state.lock().due.first_key_value().map(|((at, _), _)| *at);
             match next {
                 None => self.earlier.notified().await,
                 Some(at) => {
@@ -107,7 +104,7 @@ impl<K: Clone + Eq + Hash + Display + Send + Sync + 'static> Timers<K> {
     }
 
     fn due(&self, until: Instant) -> Vec<K> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut due = Vec::new();
         while let Some(entry) = state.due.first_entry() {
             if entry.key().0 > until {
@@ -171,8 +168,8 @@ mod tests {
             queue.done(&key);
         }
         assert_eq!(rung, [("pulled", 10), ("pushed", 20), ("moved", 30), ("late", 60)]);
-        assert!(timers.state().due.is_empty());
-        assert!(timers.state().slots.is_empty());
+        assert!(timers.state.lock().due.is_empty());
+        assert!(timers.state.lock().slots.is_empty());
         shutdown.cancel();
         task.await.expect("ends with its token");
     }

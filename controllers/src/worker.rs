@@ -219,7 +219,8 @@ fn judge(
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
-    use std::sync::Mutex;
+
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -244,8 +245,8 @@ mod tests {
 
         async fn reconcile(&self, key: &&'static str) -> crate::write::Result<Activation> {
             tokio::task::yield_now().await;
-            // Held while it panics, which poisons it.
-            let mut tries = self.tries.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            // Held while it panics.
+            let mut tries = self.tries.lock();
             *tries.entry(key).or_default() += 1;
             let tried = tries[key];
             assert!(*key != "bad" || tried > self.panics, "over and over");

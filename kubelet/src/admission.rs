@@ -8,8 +8,9 @@ pub mod pressure;
 pub mod qos_cgroups;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_proto::Quantity;
 use skiff_proto::allocation::{DEFERRED, INFEASIBLE};
 use skiff_proto::model::{NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec};
@@ -57,7 +58,7 @@ impl Admission {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The pod as room was set aside for it.

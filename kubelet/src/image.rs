@@ -4,9 +4,10 @@
 pub mod gc;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::ObjectReference;
@@ -167,7 +168,7 @@ impl Images {
         }
         let asked = Instant::now();
         let lock = {
-            let mut pulling = self.pulling.lock().unwrap_or_else(|p| p.into_inner());
+            let mut pulling = self.pulling.lock();
             pulling.retain(|_, lock| Arc::strong_count(lock) > 1);
             pulling.entry(name.to_owned()).or_default().clone()
         };
@@ -226,14 +227,14 @@ impl Images {
     }
 
     fn backed_off(&self, key: &(String, String)) -> Option<(Duration, String)> {
-        let failing = self.failing.lock().unwrap_or_else(|p| p.into_inner());
+        let failing = self.failing.lock();
         let entry = failing.get(key)?;
         let left = entry.until.saturating_duration_since(Instant::now());
         (!left.is_zero()).then(|| (left, entry.error.clone()))
     }
 
     fn back_off(&self, key: (String, String), error: &str) -> Duration {
-        let mut failing = self.failing.lock().unwrap_or_else(|p| p.into_inner());
+        let mut failing = self.failing.lock();
         if failing.len() >= MAX_FAILURES {
             failing.clear();
         }
@@ -250,7 +251,7 @@ impl Images {
     }
 
     fn forgive(&self, key: &(String, String)) {
-        self.failing.lock().unwrap_or_else(|p| p.into_inner()).remove(key);
+        self.failing.lock().remove(key);
     }
 }
 

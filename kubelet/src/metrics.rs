@@ -3,10 +3,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Instant, SystemTime};
 
+use parking_lot::Mutex;
 use skiff_kit::metrics::{Counter, CounterVec, HistogramVec, Page, process};
 use skiff_kit::tls::Live;
 use skiff_proto::model::{ContainerStatus, Pod, PodStatus};
@@ -181,12 +182,11 @@ impl CertificateMetrics {
 
     /// Reports this certificate from now on, through its renewals.
     pub fn track(&self, certificate: &Arc<Live>) {
-        *self.certificate.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(certificate.clone());
+        *self.certificate.lock() = Some(certificate.clone());
     }
 
     fn write(&self, page: &mut Page) {
-        let certificate = self.certificate.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let certificate = self.certificate.lock().clone();
         let Some(certificate) = certificate else { return };
         if let Ok(expiry) = skiff_kit::pki::expires_at(&certificate.pem().cert_pem) {
             let ttl = expiry.duration_since(SystemTime::now()).unwrap_or_default();

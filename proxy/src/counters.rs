@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_kit::metrics::{MetricType, Page};
 use skiff_proto::ObjectKey;
 use tokio::sync::{Notify, oneshot};
@@ -145,7 +146,7 @@ impl Counters {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Vec<oneshot::Sender<Answer>>> {
-        let mut waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.waiting.lock();
         waiting.retain(|sender| !sender.is_closed());
         waiting
     }

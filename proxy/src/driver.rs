@@ -4,10 +4,11 @@
 //! is written before both caches have seen everything: a half-known table would refuse services that work.
 
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache};
 use skiff_kit::backoff::Backoff;
@@ -105,7 +106,7 @@ pub fn run(
             let (done, back) = spawn_blocking(move || {
                 let done = panics::catch(|| match job {
                     Job::Verify => at_work.verify(),
-                    Job::Write => at_work.write(changes.tracker().take()),
+                    Job::Write => at_work.write(changes.tracker.lock().take()),
                 });
                 let done = done.unwrap_or_else(|panicked| {
                     panicked.tell("proxy", "the rules");
@@ -175,10 +176,6 @@ struct Pending {
 }
 
 impl Pending {
-    fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wake_if(&self, changed: bool) {
         if changed {
             self.wake.notify_one();
@@ -202,7 +199,7 @@ async fn follow(
         let [old, new] = [change.old, change.new]
             .map(|entry| entry.map(|entry| (*entry.value).clone()).unwrap_or_default());
         if old != new {
-            noted.tracker().node(new);
+            noted.tracker.lock().node(new);
             noted.wake_if(true);
         }
     })
@@ -219,7 +216,7 @@ async fn follow(
         if let Some(policies) = policies.as_ref().filter(|_| had != has) {
             policies.set_gateway_ports(change.key, has);
         }
-        let changed = noted.tracker().service(change.key, old, new);
+        let changed = noted.tracker.lock().service(change.key, old, new);
         noted.wake_if(changed);
     })
     .start(shutdown);
@@ -235,7 +232,7 @@ async fn follow(
     .without_objects()
     .on_change(move |change| {
         let (old, new) = (change.old.map(|e| e.value.clone()), change.new.map(|e| e.value.clone()));
-        let changed = noted.tracker().slice(change.key, old, new);
+        let changed = noted.tracker.lock().slice(change.key, old, new);
         noted.wake_if(changed);
     })
     .start(shutdown);

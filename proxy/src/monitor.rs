@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use tokio::io::unix::AsyncFd;
 
 use crate::netlink::messages;
@@ -27,7 +27,7 @@ static OWN_PORTS: Mutex<VecDeque<u32>> = Mutex::new(VecDeque::new());
 
 /// What this netlink port changes is no news. A program that is run has its process id there.
 pub fn remember_own(port: u32) {
-    let mut own = OWN_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut own = OWN_PORTS.lock();
     // One that is used again is remembered as long as a new one.
     own.retain(|known| *known != port);
     if own.len() == REMEMBERED_PORTS {
@@ -37,7 +37,7 @@ pub fn remember_own(port: u32) {
 }
 
 fn is_own(port: u32) -> bool {
-    OWN_PORTS.lock().unwrap_or_else(PoisonError::into_inner).contains(&port)
+    OWN_PORTS.lock().contains(&port)
 }
 
 /// A transaction of ours over thousands of services is announced rule by rule, some 200 bytes each; they wait here

@@ -2,8 +2,9 @@
 //! touches its node and a few indexes, and no cycle copies the cluster.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skiff_proto::model::{Node, Taint};
 use skiff_proto::storage::volumes_free;
 use skiff_proto::{Labels, Object};
@@ -298,7 +299,7 @@ impl Nodes {
     }
 
     pub fn domains(&self, topology_key: &str) -> Arc<Domains> {
-        let mut known = self.domains.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.domains.lock();
         if let Some(domains) = known.get(topology_key) {
             return domains.clone();
         }

@@ -12,8 +12,9 @@
 //! Locks are taken in the order watchers, mvcc. Nothing waits while holding one, except for a
 //! value that has to be read from the engine.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::background::Background;
@@ -107,10 +108,6 @@ pub enum ApplyError {
     Decode(#[from] crate::codec::DecodeError),
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Replica {
     #[allow(clippy::too_many_arguments)]
     pub fn new(
@@ -146,27 +143,27 @@ impl Replica {
     }
 
     pub fn mvcc(&self) -> RwLockReadGuard<'_, Mvcc> {
-        self.mvcc.read().unwrap_or_else(PoisonError::into_inner)
+        self.mvcc.read()
     }
 
     pub fn mvcc_mut(&self) -> RwLockWriteGuard<'_, Mvcc> {
-        self.mvcc.write().unwrap_or_else(PoisonError::into_inner)
+        self.mvcc.write()
     }
 
     pub fn watchers(&self) -> MutexGuard<'_, Watchers> {
-        lock(&self.watchers)
+        self.watchers.lock()
     }
 
     pub fn applied(&self) -> AppliedTo {
-        lock(&self.applied).clone()
+        self.applied.lock().clone()
     }
 
     pub fn snapshot_file(&self) -> Option<SnapshotFile> {
-        lock(&self.current_snapshot).clone()
+        self.current_snapshot.lock().clone()
     }
 
     pub fn take_lease_news(&self) -> Vec<LeaseNews> {
-        std::mem::take(&mut *lock(&self.lease_news))
+        std::mem::take(&mut *self.lease_news.lock())
     }
 
     /// Applies the proposals of some consecutive entries, the last of which is at `applied`.
@@ -200,12 +197,12 @@ impl Replica {
             }
             mvcc.trim(self.queue.persisted());
             // Under the lock, so that a snapshot finds the two in agreement.
-            *lock(&self.applied) = applied.clone();
+            *self.applied.lock() = applied.clone();
             (mvcc.revision(), take_batches(&mut mvcc, batch, &applied))
         };
         self.watchers().notify(revision, &changes, &mut |change| self.replaced(change));
         if !news.is_empty() {
-            lock(&self.lease_news).extend(news);
+            self.lease_news.lock().extend(news);
             self.lease_wake.notify_one();
         }
         self.applied_index.send_replace(applied.log_id.map_or(0, |id| id.index()));
@@ -236,13 +233,13 @@ impl Replica {
         {
             let mut mvcc = self.mvcc_mut();
             *mvcc = fresh;
-            *lock(&self.applied) = applied;
+            *self.applied.lock() = applied;
         }
         // What happened in between was not seen as changes: all watches begin again.
         watchers.restart(revision);
         drop(watchers);
         self.applied_index.send_replace(index);
-        lock(&self.lease_news).clear();
+        self.lease_news.lock().clear();
         self.lease_wake.notify_one();
         self.space_wake.notify_one();
         Ok(())
@@ -250,7 +247,7 @@ impl Replica {
 
     /// A snapshot has its place.
     pub fn note_snapshot(&self, file: SnapshotFile) {
-        *lock(&self.current_snapshot) = Some(file);
+        *self.current_snapshot.lock() = Some(file);
     }
 
     /// Up to which entry the current snapshot goes.

@@ -2,9 +2,9 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,7 +22,7 @@ impl StallDetector {
     /// Starts no timer for a write that completes on its first poll.
     pub async fn observe<T>(&self, write: impl Future<Output = T>) -> T {
         let (deadline, mut write) = (Instant::now() + LIMIT, pin!(write));
-        *self.deadline() = Some(deadline);
+        *self.deadline.lock() = Some(deadline);
         let result = match timeout_at(deadline, &mut write).await {
             Ok(result) => result,
             Err(_) => {
@@ -31,21 +31,17 @@ impl StallDetector {
                 write.await
             }
         };
-        *self.deadline() = None;
+        *self.deadline.lock() = None;
         result
     }
 
     /// Also true while the write blocks its thread.
     pub fn is_stalled(&self) -> bool {
-        self.deadline().is_some_and(|deadline| deadline <= Instant::now())
+        self.deadline.lock().is_some_and(|deadline| deadline <= Instant::now())
     }
 
     /// Returns when a write has stalled. For one waiter.
     pub async fn stalled(&self) {
         self.stalled.notified().await;
-    }
-
-    fn deadline(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! What a webhook and CEL rules add to a create. The server needs the Gateway API's HTTPRoute CRD.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -11,6 +11,7 @@ use http::Method;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
 use skiff_kit::tls::{ClientAuth, server_config};
@@ -45,7 +46,7 @@ pub async fn measure(server: &Served, figures: &mut Figures) -> Result<()> {
 /// One client creates ConfigMaps. The webhook selects every second one.
 async fn webhook(connection: &Connection, figures: &mut Figures) -> Result<()> {
     let calls = Calls::default();
-    let take_calls = || std::mem::take(&mut *calls.lock().unwrap_or_else(PoisonError::into_inner));
+    let take_calls = || std::mem::take(&mut *calls.lock());
     let configuration = json!({"metadata": {"name": "bench"}, "webhooks": [{
         "name": "bench.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
         "clientConfig": start_webhook(calls.clone()).await?,
@@ -119,7 +120,7 @@ async fn allow(
     response
         .headers_mut()
         .insert("content-type", http::HeaderValue::from_static("application/json"));
-    calls.lock().unwrap_or_else(PoisonError::into_inner).push(start.elapsed());
+    calls.lock().push(start.elapsed());
     Ok(response)
 }
 

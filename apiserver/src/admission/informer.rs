@@ -1,7 +1,8 @@
 //! A value that is computed from all objects of a resource, such as compiled policies.
 
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use skiff_proto::{Object, Resource, Status};
 
 use crate::storage::Storage;
@@ -38,12 +39,16 @@ impl<T> Informer<T> {
     /// True if the resource is known to have no objects. It is false from a change until the next
     /// `get`, and before the first one. Meant for `Plugin::handles`.
     pub fn is_empty(&self) -> bool {
-        self.built().as_ref().is_some_and(|built| built.is_empty && built.is_current())
+        self.built.read().as_ref().is_some_and(|built| built.is_empty && built.is_current())
     }
 
     /// The value, unless it has to be rebuilt by `get`.
     pub fn current(&self) -> Option<Arc<T>> {
-        self.built().as_ref().filter(|built| built.is_current()).map(|built| built.value.clone())
+        self.built
+            .read()
+            .as_ref()
+            .filter(|built| built.is_current())
+            .map(|built| built.value.clone())
     }
 
     /// The current value. After a change, `build` gets all objects sorted by name, and the
@@ -60,14 +65,10 @@ impl<T> Informer<T> {
         let revision = cache.revision();
         let mut objects = Vec::new();
         cache.visit("", |entry| objects.push(entry.object.clone()));
-        let previous = self.built().as_ref().map(|built| built.value.clone());
+        let previous = self.built.read().as_ref().map(|built| built.value.clone());
         let value = Arc::new(build(&objects, previous.as_deref()));
         let built = Built { cache, revision, is_empty: objects.is_empty(), value: value.clone() };
-        *self.built.write().unwrap_or_else(PoisonError::into_inner) = Some(built);
+        *self.built.write() = Some(built);
         Ok(value)
-    }
-
-    fn built(&self) -> RwLockReadGuard<'_, Option<Built<T>>> {
-        self.built.read().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,10 +7,11 @@
 //! ```
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_kinds::KindRef;
 use skiff_proto::Status;
@@ -44,7 +45,7 @@ struct QuotaLocks(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
 impl QuotaLocks {
     async fn lock(&self, namespace: &str) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.0.lock();
             if locks.len() > MAX_IDLE_LOCKS {
                 locks.retain(|_, lock| Arc::strong_count(lock) > 1);
             }

@@ -1,10 +1,11 @@
 //! What is known of one request, and the stages at which it is logged.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_proto::{Object, Status};
 
@@ -84,13 +85,9 @@ impl Record {
         &self.origin
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Says what is requested. It has no effect after [`Self::receive`].
     pub fn describe(&self, verb: &str, uri: String, object: Option<ObjectRef>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.decision.is_none() {
             let streams = |o: &ObjectRef| LONG_RUNNING_SUBRESOURCES.contains(&&*o.subresource);
             state.is_long_running = verb == "watch" || object.as_ref().is_some_and(streams);
@@ -99,41 +96,41 @@ impl Record {
     }
 
     pub fn set_long_running(&self) {
-        self.state().is_long_running = true;
+        self.state.lock().is_long_running = true;
     }
 
     /// The authenticated user, before impersonation.
     pub fn set_user(&self, user: &Arc<User>) {
-        self.state().user = Some(user.clone());
+        self.state.lock().user = Some(user.clone());
     }
 
     pub fn set_stale_token(&self, annotation: Option<String>) {
-        self.state().stale_token = annotation;
+        self.state.lock().stale_token = annotation;
     }
 
     /// The context whose annotations are logged. A `user` other than the very one given to
     /// [`Self::set_user`] is logged as impersonated.
     pub fn context(&self, user: Arc<User>) -> Arc<RequestContext> {
         let context = Arc::new(RequestContext::audited(user, self.origin.id.clone()));
-        self.state().context = Some(context.clone());
+        self.state.lock().context = Some(context.clone());
         context
     }
 
     /// Evaluates the policy and logs `RequestReceived`, unless that has happened.
     pub fn receive(&self) {
-        self.evaluate(&mut self.state());
+        self.evaluate(&mut self.state.lock());
     }
 
     pub fn set_request_object(&self, json: &Bytes) {
-        self.state().body = Some(Body::Object(json.clone()));
+        self.state.lock().body = Some(Body::Object(json.clone()));
     }
 
     pub fn set_patch(&self, json: &Bytes) {
-        self.state().body = Some(Body::Patch(json.clone()));
+        self.state.lock().body = Some(Body::Patch(json.clone()));
     }
 
     pub fn set_response_object(&self, code: u16, object: &Object) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.status = Some(json!({"metadata": {}, "code": code}));
         if state.level() == Level::RequestResponse {
             state.response_object = Some(state.parse(&object.json.bytes()));
@@ -142,7 +139,7 @@ impl Record {
 
     /// `head` gives the list's fields other than `items`.
     pub fn set_response_list(&self, items: &[Arc<Object>], head: impl FnOnce() -> Value) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.level() < Level::RequestResponse {
             return;
         }
@@ -157,13 +154,13 @@ impl Record {
 
     /// For a response that is a Status instead of an object.
     pub fn set_response_status(&self, status: &Status) {
-        self.state().set_status(status);
+        self.state.lock().set_status(status);
     }
 
     /// The response begins with this failure, or with this HTTP code. Without either, the code is
     /// that of the response object. Returns whether the request keeps running.
     pub fn respond(&self, failure: Option<&Status>, code: Option<u16>) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.evaluate(&mut state);
         state.has_responded = true;
         if let Some(failure) = failure {
@@ -255,7 +252,7 @@ impl Record {
 
 impl Drop for Record {
     fn drop(&mut self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_complete {
             return;
         }

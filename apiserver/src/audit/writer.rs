@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skiff_kit::metrics::{Counter, Page};
 use tokio::sync::oneshot;
 
@@ -82,7 +83,7 @@ impl Writer {
 impl Shared {
     fn count_drop(&self, cause: &str) {
         self.dropped.increment();
-        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_warning.lock();
         if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             *last = Some(Instant::now());
             tracing::error!(total_dropped = self.dropped.get(), "dropping audit events: {cause}");

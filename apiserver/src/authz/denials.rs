@@ -2,9 +2,9 @@
 //! server's memory.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_proto::model::DeniedRequest;
 
@@ -40,7 +40,7 @@ impl Denials {
             pod,
             age_seconds: 0,
         };
-        let (mut all, mut own) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), 0);
+        let (mut all, mut own) = (self.0.lock(), 0);
         all.retain(|(name, known, _)| {
             own += usize::from(*name == user.name && *known != denied);
             *name != user.name || (*known != denied && own < MAX_PER_ACCOUNT)
@@ -59,7 +59,7 @@ impl Denials {
                 Attributes { verb, group, resource, subresource, namespace, name, fields: &[] };
             !authorizers.decide(&user, &Request::Resource(of)).allows()
         };
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         let own = all.iter().filter(|(name, denied, _)| *name == user.name && is_denied(denied));
         let requests = own.map(|(_, denied, at)| DeniedRequest {
             age_seconds: at.elapsed().as_secs(),

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::channel_over;
 use skiff_client::{
@@ -58,7 +59,7 @@ impl Nodes {
                 "this API server has no certificate for kubelets: logs and exec are unavailable",
             ));
         };
-        let mut channels = self.channels.lock().unwrap_or_else(|p| p.into_inner());
+        let mut channels = self.channels.lock();
         // Another node may have the address one day.
         let key = format!("{node}/{address}");
         if let Some(channel) = channels.get(&key) {

@@ -14,9 +14,10 @@ mod seats;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 
 use http::HeaderValue;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skiff_kinds::builtin::flowcontrol::{FLOW_SCHEMAS, PRIORITY_LEVELS, default_objects};
@@ -109,7 +110,7 @@ impl FlowControl {
     }
 
     pub fn classify(&self, user: &User, request: &Request<'_>) -> Result<Arc<Class>, Status> {
-        let classifier = self.classifier.read().unwrap_or_else(PoisonError::into_inner);
+        let classifier = self.classifier.read();
         let class = classifier.classify(user, request).cloned();
         class.ok_or_else(|| Status::internal("no FlowSchema matches the request"))
     }
@@ -201,8 +202,7 @@ impl FlowControl {
             levels.values().map(|level| (level.name.clone(), &level.spec)).collect();
         let woken = lock(&self.seats).configure(self.limits.seats, &specs);
         wake(woken);
-        *self.classifier.write().unwrap_or_else(PoisonError::into_inner) =
-            Classifier::new(&schemas, &levels);
+        *self.classifier.write() = Classifier::new(&schemas, &levels);
     }
 }
 
@@ -287,7 +287,7 @@ fn too_many_requests() -> Status {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 #[cfg(test)]

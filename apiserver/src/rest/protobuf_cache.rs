@@ -4,10 +4,11 @@
 //! clients has neither the memory nor the timer.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use skiff_proto::Object;
 
 use super::accept::Shape;
@@ -40,12 +41,12 @@ impl ProtobufCache {
         encode: impl FnOnce() -> Option<Vec<u8>>,
     ) -> Option<Bytes> {
         let (messages, key) = (self.current(), (Arc::as_ptr(object).addr(), shape));
-        if let Some((_, message)) = lock(&messages).by_object.get(&key) {
+        if let Some((_, message)) = messages.lock().by_object.get(&key) {
             return Some(message.clone());
         }
         // The copy has no spare capacity.
         let message = Bytes::copy_from_slice(&encode()?);
-        let (mut messages, bytes) = (lock(&messages), message.len() + size_of::<Object>());
+        let (mut messages, bytes) = (messages.lock(), message.len() + size_of::<Object>());
         if messages.bytes + bytes > MAX_BYTES {
             *messages = Messages::default();
         }
@@ -55,7 +56,7 @@ impl ProtobufCache {
     }
 
     fn current(&self) -> Arc<Mutex<Messages>> {
-        let mut current = lock(&self.0);
+        let mut current = self.0.lock();
         current.upgrade().unwrap_or_else(|| {
             let messages = Arc::default();
             *current = Arc::downgrade(&messages);
@@ -68,10 +69,6 @@ impl ProtobufCache {
             messages
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

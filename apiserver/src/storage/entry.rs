@@ -1,9 +1,10 @@
 //! One object as the cache keeps it: the shared object and, beside it, the values that field
 //! selectors may ask for. Made once per write, from the value that the writer has anyway.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 use skiff_client::scan::{Member, members_of};
@@ -131,7 +132,7 @@ impl Prepared {
 
     /// The entry as of `revision`, shared by all who ask.
     pub fn entry(&self, revision: i64) -> Arc<Entry> {
-        let mut stage = self.stage();
+        let mut stage = self.stage.lock();
         let (index, fields) = match &mut *stage {
             Stage::Built(entry) if entry.revision == revision => return entry.clone(),
             Stage::Built(entry) => (entry.object.index.clone(), entry.fields.clone()),
@@ -145,7 +146,7 @@ impl Prepared {
     /// The object as it would be, for a dry run: with the version that it has all the same. `None`:
     /// it is not there yet.
     pub fn object(&self, revision: Option<i64>) -> Arc<Object> {
-        let mut index = match &*self.stage() {
+        let mut index = match &*self.stage.lock() {
             Stage::Parts(index, _) => Index::clone(index),
             Stage::Built(entry) => entry.object.index.clone(),
         };
@@ -164,7 +165,7 @@ impl Prepared {
 
     /// `None`: not written yet.
     pub fn revision(&self) -> Option<i64> {
-        match &*self.stage() {
+        match &*self.stage.lock() {
             Stage::Parts(..) => None,
             Stage::Built(entry) => Some(entry.revision),
         }
@@ -173,10 +174,6 @@ impl Prepared {
     /// Whether what the store told is this object, seen as `kind` shows it.
     pub fn is(&self, kind: &KindRef, value: &[u8]) -> bool {
         self.value == value && self.kind.same(kind)
-    }
-
-    fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use skiff_proto::Status;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +39,7 @@ impl Term {
     /// Moves the deadline. Returns false if the term is already over.
     pub fn extend(&self, deadline: Instant) -> bool {
         let is_over = self.is_over();
-        *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) = deadline;
+        *self.deadline.lock() = deadline;
         !is_over
     }
 
@@ -48,7 +48,7 @@ impl Term {
     }
 
     pub fn is_over(&self) -> bool {
-        if Instant::now() >= *self.deadline.lock().unwrap_or_else(PoisonError::into_inner) {
+        if Instant::now() >= *self.deadline.lock() {
             self.end();
         }
         self.ended.is_cancelled()

@@ -15,9 +15,10 @@ pub mod suite;
 mod writes;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_proto::{Object, Resource, Status, resource};
 use tokio::sync::{Notify, watch};
@@ -123,12 +124,12 @@ impl FakeApi {
     /// a subresource's verb is `create binding`.
     pub fn fail(&self, verb: &'static str, resource: &Resource, times: usize, status: Status) {
         let fault = Fault { verb, resource: resource.clone(), left: times, status };
-        self.faults.lock().unwrap_or_else(PoisonError::into_inner).push(fault);
+        self.faults.lock().push(fault);
     }
 
     /// How often a verb was called on a resource, named as for `fail`.
     pub fn calls(&self, verb: &str, resource: &Resource) -> usize {
-        let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = self.calls.lock();
         calls.get(&(verb.to_owned(), resource.clone())).copied().unwrap_or(0)
     }
 
@@ -165,16 +166,12 @@ impl FakeApi {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
-        read(&self.state())
+        read(&self.state.lock())
     }
 
     fn write<T>(&self, write: impl FnOnce(&mut State) -> T) -> T {
-        let result = write(&mut self.state());
+        let result = write(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
@@ -185,10 +182,10 @@ impl FakeApi {
             "" => verb.to_owned(),
             subresource => format!("{verb} {subresource}"),
         };
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         *calls.entry((verb.clone(), target.resource.clone())).or_default() += 1;
         drop(calls);
-        let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut faults = self.faults.lock();
         let fault = faults
             .iter_mut()
             .find(|f| f.left > 0 && f.verb == verb && f.resource == target.resource);

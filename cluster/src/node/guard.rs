@@ -4,11 +4,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use skiff_client::dial::{Connection, Dialer};
@@ -155,10 +156,10 @@ impl Guard {
     async fn exchange(&self, probe: Connection) -> Result<Option<Epoch>, tonic::Status> {
         let link = Mutex::new(Some(Link::new(probe.into_inner())));
         let mut client = JoinClient::new(channel_over(move || {
-            let link = link.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let link = link.lock().take();
             std::future::ready(link.ok_or_else(|| io::ErrorKind::ConnectionReset.into()))
         }));
-        let epoch = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let epoch = self.known.lock().clone();
         Ok(client.cluster(ClusterRequest { epoch, challenge: None }).await?.into_inner().epoch)
     }
 
@@ -186,7 +187,7 @@ impl Guard {
         let address = probe.inner().get_ref().0.get_ref().peer_addr()?;
         let offered =
             tokio::time::timeout(CHECK_TIMEOUT, self.offered_epoch(probe, address)).await??;
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         match (compare(known.as_ref(), offered.as_ref()), offered) {
             (Verdict::Replaced, _) => {
                 let file = self.data_dir.as_ref().map(|dir| dir.join(FILE).display().to_string());
@@ -253,7 +254,7 @@ mod tests {
     fn the_epoch_survives_a_restart_and_damage_is_reported() {
         let dir = tempfile::tempdir().expect("a directory");
         Guard::load(dir.path()).expect("loads").adopt(&epoch(2, 50), false);
-        let known = Guard::load(dir.path()).expect("loads").known.lock().expect("a lock").clone();
+        let known = Guard::load(dir.path()).expect("loads").known.lock().clone();
         assert_eq!(known, Some(epoch(2, 50)));
         std::fs::write(dir.path().join(FILE), "{").expect("writes");
         let error = Guard::load(dir.path()).err().expect("damaged").to_string();

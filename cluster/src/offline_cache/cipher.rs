@@ -2,8 +2,8 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use skiff_apiserver::storage::encryption::{Key, key_id};
 
 use super::names;
@@ -37,7 +37,7 @@ impl Cipher {
     }
 
     fn key(&self) -> io::Result<Key> {
-        let mut slot = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.key.lock();
         let key = slot.take().map_or_else(|| self.directory.cache_key(), Ok);
         Ok(slot.insert(key.map_err(io::Error::other)?).clone())
     }

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use skiff_apiserver::storage::encryption::key_id;
 use skiff_client::{List, WatchEvent};
 use skiff_host::file::{self, Survives};
@@ -102,12 +103,8 @@ impl Shelf {
     }
 
     pub fn follow(self: &Arc<Self>, name: &str) -> Follower {
-        self.collections().entry(name.to_owned()).or_default().followers += 1;
+        self.collections.lock().entry(name.to_owned()).or_default().followers += 1;
         Follower { shelf: self.clone(), name: name.to_owned() }
-    }
-
-    fn collections(&self) -> MutexGuard<'_, HashMap<String, Collection>> {
-        self.collections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is read in a server's place.
@@ -161,12 +158,12 @@ impl Shelf {
     }
 
     fn due(&self) -> Option<Instant> {
-        self.collections().values().filter_map(|collection| collection.due).min()
+        self.collections.lock().values().filter_map(|collection| collection.due).min()
     }
 
     async fn write(&self, is_due: impl Fn(Instant) -> bool) {
         let mut texts = Vec::new();
-        for (name, collection) in &mut *self.collections() {
+        for (name, collection) in &mut *self.collections.lock() {
             if collection.due.is_some_and(&is_due) {
                 (collection.due, collection.written) = (None, Some(Instant::now()));
                 texts.push((name.clone(), collection.text()));
@@ -192,7 +189,7 @@ impl Shelf {
 
     /// Removes what nobody needs. Returns whether something may be abandoned by the next time.
     fn sweep(&self) -> bool {
-        let mut collections = self.collections();
+        let mut collections = self.collections.lock();
         collections
             .retain(|_, c| c.followers > 0 || c.left.is_some_and(|at| at.elapsed() < ABANDONED));
         let again = collections.values().any(|collection| collection.followers == 0);
@@ -260,7 +257,7 @@ impl Follower {
     }
 
     fn change(&self, change: impl FnOnce(&mut Collection)) {
-        if let Some(collection) = self.shelf.collections().get_mut(&self.name) {
+        if let Some(collection) = self.shelf.collections.lock().get_mut(&self.name) {
             change(collection);
         }
         self.shelf.changed.notify_one();

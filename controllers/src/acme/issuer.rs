@@ -1,9 +1,9 @@
 //! Gets a certificate from the CA, stores it, and records the outcome for the backoff.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::Target;
 use skiff_kit::pki::Identity;
@@ -57,17 +57,13 @@ impl Issuer {
         }
     }
 
-    fn memory(&self) -> MutexGuard<'_, HashMap<ObjectKey, Memory>> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns true if the Secret had an unfinished order.
     pub fn forget(&self, secret: &ObjectKey) -> bool {
-        self.memory().remove(secret).is_some_and(|memory| memory.unfinished.is_some())
+        self.memory.lock().remove(secret).is_some_and(|memory| memory.unfinished.is_some())
     }
 
     pub fn renewal_info(&self, secret: &ObjectKey) -> Option<RenewalInfo> {
-        self.memory().get(secret)?.renewal_info.clone()
+        self.memory.lock().get(secret)?.renewal_info.clone()
     }
 
     pub async fn refresh_renewal_info(&self, secret: &ObjectKey, certificate_id: String) {
@@ -88,7 +84,7 @@ impl Issuer {
         };
         let refresh_at = SystemTime::now() + interval.clamp(MIN_REFRESH, MAX_REFRESH);
         let info = RenewalInfo { certificate_id, window, refresh_at };
-        self.memory().entry(secret.clone()).or_default().renewal_info = Some(info);
+        self.memory.lock().entry(secret.clone()).or_default().renewal_info = Some(info);
     }
 
     /// Reads from the API, because a stale cache would cause a second order.
@@ -117,7 +113,8 @@ impl Issuer {
                 let refresh_at = SystemTime::now() + MIN_REFRESH;
                 let certificate_id = certificate.id.clone();
                 let renewal_info = Some(RenewalInfo { certificate_id, window: None, refresh_at });
-                self.memory()
+                self.memory
+                    .lock()
                     .insert(wanted.secret.clone(), Memory { renewal_info, ..Memory::default() });
                 let due = renew_at(&certificate, None);
                 self.state.edit_backoff(|records, now| records.succeed(hosts, now, due)).await?;
@@ -143,7 +140,7 @@ impl Issuer {
         replaces: Option<&str>,
         retry_after: &mut Option<Duration>,
     ) -> std::result::Result<Certificate, AcmeError> {
-        let unsaved = self.memory().get_mut(&wanted.secret).and_then(|m| m.unsaved.take());
+        let unsaved = self.memory.lock().get_mut(&wanted.secret).and_then(|m| m.unsaved.take());
         let identity = match unsaved {
             Some((hosts, identity)) if hosts == wanted.hosts => identity,
             _ => {
@@ -162,7 +159,7 @@ impl Issuer {
             ))?;
         if let Err(error) = self.store(&wanted.secret, &certificate, &identity).await {
             let unsaved = Some((wanted.hosts.clone(), identity));
-            self.memory().entry(wanted.secret.clone()).or_default().unsaved = unsaved;
+            self.memory.lock().entry(wanted.secret.clone()).or_default().unsaved = unsaved;
             return Err(error);
         }
         Ok(certificate)
@@ -176,7 +173,7 @@ impl Issuer {
     ) -> std::result::Result<Identity, AcmeError> {
         let (settings, state) = (&self.settings, &self.state);
         let mut unfinished =
-            self.memory().get_mut(&wanted.secret).and_then(|m| m.unfinished.take());
+            self.memory.lock().get_mut(&wanted.secret).and_then(|m| m.unfinished.take());
         let ordering = async {
             let loading = self.loading_account.lock().await;
             let account = account::load(settings, state, transport).await?;
@@ -191,7 +188,7 @@ impl Issuer {
         if unfinished.as_ref().is_none_or(|order| order.key_pem.is_some()) {
             state.withdraw_challenges(&wanted.secret).await;
         }
-        self.memory().entry(wanted.secret.clone()).or_default().unfinished = unfinished;
+        self.memory.lock().entry(wanted.secret.clone()).or_default().unfinished = unfinished;
         if let Err(error) = &ordered {
             account::forget_if_unknown(settings, state, error).await?;
         }

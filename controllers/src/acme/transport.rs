@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, Request, Response, StatusCode};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_kit::http::{Client, ClientOptions, client_with_body, read_body};
 use skiff_kit::tls::bundle;
@@ -53,7 +54,7 @@ impl Transport {
     }
 
     pub fn retry_after(&self) -> Option<Duration> {
-        *self.retry_after.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.retry_after.lock()
     }
 
     async fn send(
@@ -72,7 +73,7 @@ impl Transport {
             response.map_err(|error| format!("{url}: {}", crate::write::Chain(&*error)))?;
         let (status, headers) = (response.status(), response.headers());
         if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-            *self.retry_after.lock().unwrap_or_else(PoisonError::into_inner) = retry_after(headers);
+            *self.retry_after.lock() = retry_after(headers);
         }
         let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
         let is_problem = content_type.is_some_and(|v| v.starts_with(b"application/problem+json"));

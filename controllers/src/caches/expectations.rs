@@ -2,9 +2,9 @@
 //! because a plan would repeat those writes or contradict them.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::cache::Entry;
 use skiff_proto::{Object, ObjectKey};
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ impl Expected {
 
 impl Expectations {
     fn owners(&self) -> MutexGuard<'_, HashMap<ObjectKey, Pending>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// `object` is the response to a create or an update.

@@ -3,8 +3,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, RwLock};
 use skiff_client::cache::{Builder, Cache, Change, Entry};
 use skiff_client::{Api, ListOptions, Queue, Target};
 use skiff_kit::panics;
@@ -68,7 +69,7 @@ impl<T: Send + Sync + 'static> Store<T> {
 
     /// Starts the watch of an `on_demand` store. Returns true once it has listed all objects.
     pub fn demand(self: &Arc<Self>) -> bool {
-        let mut deferred = self.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deferred = self.deferred.lock();
         if let Some((api, shutdown)) = deferred.take() {
             self.watch(&api, &shutdown);
         }
@@ -78,7 +79,7 @@ impl<T: Send + Sync + 'static> Store<T> {
     /// Called on every change after the index has it; one that panics keeps no other from being
     /// called. Subscribe before `start`.
     pub fn subscribe(&self, handler: impl Fn(&Change<'_, T>) + Send + Sync + 'static) {
-        let mut handlers = self.handlers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handlers = self.handlers.lock();
         handlers.push(Box::new(handler));
     }
 
@@ -101,13 +102,12 @@ impl<T: Send + Sync + 'static> Store<T> {
         if !self.is_on_demand {
             return self.watch(api, shutdown);
         }
-        let mut deferred = self.deferred.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deferred = self.deferred.lock();
         *deferred = Some((api.clone(), shutdown.clone()));
     }
 
     fn watch(self: &Arc<Self>, api: &Arc<dyn Api>, shutdown: &CancellationToken) {
-        let handlers =
-            std::mem::take(&mut *self.handlers.lock().unwrap_or_else(PoisonError::into_inner));
+        let handlers = std::mem::take(&mut *self.handlers.lock());
         let store = self.clone();
         let all = Cache::projected(api.clone(), &self.resource, self.project);
         let cache = (self.selection)(all)
@@ -189,7 +189,7 @@ impl Index {
     /// In their order.
     fn keys(&self, term: &str) -> Vec<Arc<ObjectKey>> {
         let mut keys: Vec<_> = {
-            let index = self.0.read().unwrap_or_else(PoisonError::into_inner);
+            let index = self.0.read();
             index.get(term).map(|keys| keys.iter().cloned().collect()).unwrap_or_default()
         };
         keys.sort_unstable();
@@ -197,13 +197,13 @@ impl Index {
     }
 
     fn count(&self, term: &str) -> usize {
-        let index = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let index = self.0.read();
         index.get(term).map_or(0, HashSet::len)
     }
 
     /// The object carried the old terms, and carries the new ones.
     fn replace(&self, key: &Arc<ObjectKey>, old: Vec<String>, new: Vec<String>) {
-        let mut index = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.0.write();
         for term in old {
             if let Some(keys) = index.get_mut(&term) {
                 keys.remove(key);
@@ -237,7 +237,7 @@ pub struct Written(Mutex<HashMap<ObjectKey, (u64, tokio::time::Instant)>>);
 
 impl Written {
     pub fn remember(&self, key: &ObjectKey, object: &Object) {
-        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.0.lock();
         // The cache never shows an object that is deleted before a relist.
         let deadline = tokio::time::Instant::now() + WRITTEN_TIMEOUT;
         written.insert(key.clone(), (revision_of(object), deadline));
@@ -245,12 +245,12 @@ impl Written {
 
     /// Whether this is the object as it was written last: its event tells nothing.
     pub fn is_own(&self, key: &ObjectKey, object: &Object) -> bool {
-        let written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.0.lock();
         written.get(key).is_some_and(|(at, _)| *at == revision_of(object))
     }
 
     pub fn is_behind<T: Send + Sync + 'static>(&self, key: &ObjectKey, store: &Store<T>) -> bool {
-        let mut written = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.0.lock();
         match written.get(key) {
             Some((at, deadline)) if !store.has_seen(*at) => tokio::time::Instant::now() < *deadline,
             Some(_) => {

@@ -1,9 +1,10 @@
 //! Carries out DaemonSet plans, and wakes the sets that a change concerns.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::Queue;
 use skiff_client::cache::{Change, Entry};
@@ -75,7 +76,7 @@ impl DaemonSetController {
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
         if let Some(old) = removed(change) {
-            self.failed().remove(old.object.uid());
+            self.failed.lock().remove(old.object.uid());
         }
         match keeps_spec(change) {
             // Otherwise each status write would start the next one at once.
@@ -115,18 +116,14 @@ impl DaemonSetController {
         }
     }
 
-    fn failed(&self) -> std::sync::MutexGuard<'_, Failed> {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn pause(&self, set: &str, node: &str) -> Duration {
-        let failed = self.failed();
+        let failed = self.failed.lock();
         let until = failed.get(set).and_then(|nodes| nodes.get(node)).map(|(_, until)| *until);
         until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
 
     fn note_failure(&self, set: &str, node: &str) {
-        let mut failed = self.failed();
+        let mut failed = self.failed.lock();
         let nodes = failed.entry(set.to_owned()).or_default();
         let new = || (Backoff::new(FIRST_PAUSE, LAST_PAUSE), Instant::now());
         let (backoff, until) = nodes.entry(node.to_owned()).or_insert_with(new);

@@ -1,8 +1,9 @@
 //! Writes the Services and EndpointSlices of Gateways.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Queue, Target};
@@ -184,7 +185,7 @@ impl Reconcile for GatewayController {
             });
             warnings.extend(warning.map(|warning| (gateway, warning)));
         }
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         let before = std::mem::take(&mut *reported);
         for (gateway, (reason, message)) in warnings {
             let warning = (gateway.uid().to_owned(), message);

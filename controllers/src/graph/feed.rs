@@ -3,9 +3,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::watcher::{Step, Watcher};
 use skiff_client::{Api, ListOptions, Queue, ResourceInfo, Target, WatchEvent};
 use skiff_kit::backoff::Backoff;
@@ -89,30 +90,30 @@ impl Feed {
     }
 
     pub fn graph(&self) -> MutexGuard<'_, Graph> {
-        self.graph.lock().unwrap_or_else(PoisonError::into_inner)
+        self.graph.lock()
     }
 
     pub fn resource(&self, at: usize) -> Option<Resource> {
-        lock(&self.table).resource(at).cloned()
+        self.table.lock().resource(at).cloned()
     }
 
     /// Whether the objects of a resource, named as `widgets.example.com`, are followed.
     pub fn follows(&self, group_resource: &str) -> bool {
-        lock(&self.table).follows(group_resource)
+        self.table.lock().follows(group_resource)
     }
 
     pub fn named(&self, group_resource: &str) -> Option<Resource> {
-        lock(&self.table).named(group_resource).cloned()
+        self.table.lock().named(group_resource).cloned()
     }
 
     /// The resource that owner references mean.
     pub fn of_kind(&self, api_version: &str, kind: &str) -> Option<ResourceInfo> {
-        lock(&self.table).of_kind(api_version, kind).cloned()
+        self.table.lock().of_kind(api_version, kind).cloned()
     }
 
     /// The resource of a kind, in whatever version.
     pub fn of_group(&self, group: &str, kind: &str) -> Option<ResourceInfo> {
-        lock(&self.table).of_group(group, kind).cloned()
+        self.table.lock().of_group(group, kind).cloned()
     }
 
     pub async fn synced(&self) {
@@ -128,7 +129,7 @@ impl Feed {
         tasks: &mut JoinSet<()>,
         shutdown: &CancellationToken,
     ) {
-        let changes = lock(&self.table).update(resources);
+        let changes = self.table.lock().update(resources);
         self.unsynced.send_modify(|left| *left += changes.len());
         let (feed, api, shutdown) = (self.clone(), api.clone(), shutdown.clone());
         let mut followers = Followers::default();
@@ -156,8 +157,8 @@ impl Feed {
             let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(10));
             for _ in 0..MAX_DISCOVERIES {
                 let resources = discover(&**api).await;
-                let settled = lock(&self.definitions).agree_with(&resources);
-                let changes = lock(&self.table).update(resources);
+                let settled = self.definitions.lock().agree_with(&resources);
+                let changes = self.table.lock().update(resources);
                 followers.apply(&self, api, changes, |_| None);
                 if settled {
                     break;
@@ -214,7 +215,7 @@ impl Feed {
                 return step;
             }
             let resource = self.resource(at).map(|r| r.group_resource()).unwrap_or_default();
-            let has_webhook = lock(&self.definitions).has_conversion_webhook(&resource);
+            let has_webhook = self.definitions.lock().has_conversion_webhook(&resource);
             if has_webhook {
                 tracing::warn!(%resource, "not listed yet, starting the controllers without it");
                 *first = None;
@@ -227,9 +228,9 @@ impl Feed {
     /// Notes what an object says about the kinds that are served.
     fn note(&self, resource: usize, change: impl FnOnce(&mut Definitions)) {
         let definitions =
-            lock(&self.table).resource(resource) == Some(&CUSTOM_RESOURCE_DEFINITIONS);
+            self.table.lock().resource(resource) == Some(&CUSTOM_RESOURCE_DEFINITIONS);
         if definitions {
-            change(&mut lock(&self.definitions));
+            change(&mut self.definitions.lock());
             self.redefined.notify_one();
         }
     }
@@ -333,8 +334,4 @@ fn selection(resource: &Resource) -> ListOptions {
     const NOT_OF_SERVICES: &str = "ipaddress.kubernetes.io/managed-by!=ipallocator.k8s.io";
     let labels = if *resource == IP_ADDRESSES { NOT_OF_SERVICES } else { "" };
     ListOptions { labels: Selector::parse(labels).unwrap_or_default(), ..ListOptions::default() }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

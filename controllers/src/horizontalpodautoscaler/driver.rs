@@ -1,9 +1,10 @@
 //! Looks at each autoscaler every 15 seconds, while there is one.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
@@ -81,10 +82,6 @@ impl AutoscalerController {
         })
     }
 
-    fn remembered(&self) -> MutexGuard<'_, HashMap<ObjectKey, Remembered>> {
-        self.remembered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn warn(&self, of: &Autoscaler, reason: &str, why: &str) {
         self.recorder.warning(&reference(&of.object), reason, why);
     }
@@ -107,7 +104,7 @@ impl AutoscalerController {
 
     /// Whose pods they are.
     fn claim(&self, key: &ObjectKey, selector: &Selector, pods: &[Pod]) -> Told<()> {
-        let mut remembered = self.remembered();
+        let mut remembered = self.remembered.lock();
         remembered.entry(key.clone()).or_default().selector = selector.clone();
         let selects = |one: &Remembered| {
             let selector = &one.selector;
@@ -230,7 +227,7 @@ impl AutoscalerController {
         };
         let got = "the HPA controller was able to get the target's current scale";
         report.able(true, "SucceededGetScale", got);
-        let mut history = self.remembered().get(key).cloned().unwrap_or_default().history;
+        let mut history = self.remembered.lock().get(key).cloned().unwrap_or_default().history;
         history.begin(scale.replicas, clock::steady());
         let bounds = Bounds { least: spec.min_replicas.unwrap_or(1), most: spec.max_replicas };
         let current = scale.replicas;
@@ -274,7 +271,7 @@ impl AutoscalerController {
         if desired != current && self.rescale(of, &scale, desired, &why, &mut report).await {
             history.scaled(current, desired, clock::steady());
         }
-        self.remembered().entry(key.clone()).or_default().history = history;
+        self.remembered.lock().entry(key.clone()).or_default().history = history;
         report.status
     }
 
@@ -355,7 +352,7 @@ impl Reconcile for AutoscalerController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(autoscaler) = self.caches.autoscalers.get(key) else {
-            self.remembered().remove(key);
+            self.remembered.lock().remove(key);
             return Ok(Activation::default());
         };
         let status = self.look(key, &autoscaler).await;

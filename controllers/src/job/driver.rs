@@ -1,10 +1,11 @@
 //! Carries out the plans for Jobs, and wakes the Jobs that a change concerns.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
@@ -72,17 +73,9 @@ impl JobController {
         controller
     }
 
-    fn untracked(&self) -> MutexGuard<'_, HashMap<String, HashSet<String>>> {
-        self.untracked.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn stopwatches(&self) -> MutexGuard<'_, HashMap<String, Stopwatch>> {
-        self.stopwatches.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// See [`Observed::timer_now`].
     fn timer_now(&self, job: &Entry<Job>) -> Option<SystemTime> {
-        let mut stopwatches = self.stopwatches();
+        let mut stopwatches = self.stopwatches.lock();
         let known = stopwatches.remove(job.object.uid());
         let start = plan::timer_start(&job.value)?.system_time();
         let known = known.filter(|known| known.start == start);
@@ -93,8 +86,8 @@ impl JobController {
 
     fn job_changed(&self, change: &Change<'_, JobView>) {
         if let Some(old) = removed(change) {
-            self.untracked().remove(old.object.uid());
-            self.stopwatches().remove(old.object.uid());
+            self.untracked.lock().remove(old.object.uid());
+            self.stopwatches.lock().remove(old.object.uid());
         }
         self.queue.add(change.key.clone());
     }
@@ -115,7 +108,7 @@ impl JobController {
     }
 
     fn seen_untracked(&self, pod: &str) {
-        self.untracked().retain(|_, pods| {
+        self.untracked.lock().retain(|_, pods| {
             pods.remove(pod);
             !pods.is_empty()
         });
@@ -169,7 +162,7 @@ impl JobController {
         let pods: Vec<_> = pods.iter().filter_map(|key| self.caches.pods.get(key)).collect();
         let uids = pods.iter().map(|pod| pod.object.uid().to_owned());
         // Before it is done: the events may come before the answers.
-        self.untracked().entry(job.object.uid().to_owned()).or_default().extend(uids);
+        self.untracked.lock().entry(job.object.uid().to_owned()).or_default().extend(uids);
         let removals = pods.iter().map(|pod| async {
             let removed = untrack(&self.writer, &pod.object).await;
             // One that is gone already has had its last event.
@@ -241,7 +234,7 @@ impl Reconcile for JobController {
         let selector =
             selector.compile().map_err(|error| Failure::Selector { object: key.clone(), error })?;
         // Before the pods are read: an event in between is then seen twice, not lost.
-        let untracked = self.untracked().get(job.object.uid()).cloned().unwrap_or_default();
+        let untracked = self.untracked.lock().get(job.object.uid()).cloned().unwrap_or_default();
         let candidates = adoption::candidates(&self.caches.pods, &job.object);
         self.pace.scanned(key, candidates.len());
         let settled = self.pods.settled(&job.object, &candidates).await?;

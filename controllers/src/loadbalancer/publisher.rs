@@ -1,8 +1,9 @@
 //! Writes the addresses, and tells who has none.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
@@ -116,7 +117,7 @@ impl Publisher {
 
     fn tell(&self, key: &ObjectKey, why: &str) {
         let Some(service) = self.caches.services.get(key) else { return };
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         if told.insert(key.clone(), why.to_owned()).is_none_or(|before| before != why) {
             let words = format!("Error syncing load balancer: {why}");
             let about = reference(&service.object);
@@ -127,7 +128,7 @@ impl Publisher {
     /// Those that are well now will be told again when they are not.
     fn forget_others(&self, actions: &[Action]) {
         let concerned: HashSet<&ObjectKey> = actions.iter().map(Action::service).collect();
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self.told.lock();
         told.retain(|key, _| concerned.contains(key));
     }
 }

@@ -1,8 +1,9 @@
 //! Assigns shares, one node at a time.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::Queue;
 use skiff_client::cache::Change;
@@ -44,19 +45,15 @@ impl NodeIpamController {
         controller
     }
 
-    fn pool(&self) -> MutexGuard<'_, Pool> {
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn node_changed(&self, change: &Change<'_, Node>) {
         let name = &change.key.name;
         let is_freed = match change.new.map(|node| &node.value.spec) {
-            None => !self.pool().release(name).is_empty(),
+            None => !self.pool.lock().release(name).is_empty(),
             Some(spec) => {
                 let texts = [&spec.pod_cidr].into_iter().chain(&spec.pod_cidrs);
                 let mut cidrs: Vec<Cidr> = texts.filter_map(|text| text.parse().ok()).collect();
                 cidrs.dedup();
-                !cidrs.is_empty() && self.pool().set(name, cidrs)
+                !cidrs.is_empty() && self.pool.lock().set(name, cidrs)
             }
         };
         if change.new.is_some_and(needs_pod_cidr) {
@@ -96,7 +93,7 @@ impl Reconcile for NodeIpamController {
         };
         let name = node.object.name();
         let pods = self.pod_addresses(name);
-        let reserved = self.pool().reserve(name, &pods);
+        let reserved = self.pool.lock().reserve(name, &pods);
         // Its event may have come before the reservation, which must not outlast it.
         let current = self.caches.nodes.get(key);
         if !current.as_ref().is_some_and(needs_pod_cidr) {

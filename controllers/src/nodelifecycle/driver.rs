@@ -2,9 +2,10 @@
 //! acted on: the timer set for its expiry finds the note.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
@@ -78,23 +79,15 @@ impl NodeLifecycleController {
         controller
     }
 
-    fn heard(&self) -> MutexGuard<'_, HashMap<String, Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn zones(&self) -> MutexGuard<'_, HashMap<String, Zone>> {
-        self.zones.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn hear(&self, node: &str) {
-        self.heard().entry(node.to_owned()).or_default().at = Instant::now();
+        self.heard.lock().entry(node.to_owned()).or_default().at = Instant::now();
     }
 
     fn lease_changed(&self, change: &Change<'_, Lease>) {
         let name = &*change.key.name;
         let Some(lease) = change.new else {
             if self.caches.nodes.get(&ObjectKey::new("", name)).is_none() {
-                self.heard().remove(name);
+                self.heard.lock().remove(name);
             }
             return;
         };
@@ -106,7 +99,7 @@ impl NodeLifecycleController {
         let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok()).unwrap_or(0);
         let lasts = Duration::from_secs(seconds);
         let before = {
-            let mut heard = self.heard();
+            let mut heard = self.heard.lock();
             std::mem::replace(&mut heard.entry(name.to_owned()).or_default().lasts, lasts)
         };
         if before != lasts {
@@ -130,7 +123,7 @@ impl NodeLifecycleController {
             [change.old, change.new].map(|node| node.map(|node| zones::of(node.object.labels())));
         let old = old_zone.as_deref().zip(change.old.map(is_ready));
         let new = new_zone.as_deref().zip(change.new.map(is_ready));
-        let pace_changed = zones::recount(&mut self.zones(), old, new);
+        let pace_changed = zones::recount(&mut self.zones.lock(), old, new);
         self.queue.add(change.key.clone());
         if pace_changed {
             for node in self.caches.nodes.by(term::NOT_READY) {
@@ -143,7 +136,7 @@ impl NodeLifecycleController {
     fn node_gone(&self, node: &str) {
         let lease = ObjectKey::new(NODE_LEASE_NAMESPACE, node);
         if self.caches.leases.get(&lease).is_none() {
-            self.heard().remove(node);
+            self.heard.lock().remove(node);
         }
     }
 
@@ -168,7 +161,7 @@ impl NodeLifecycleController {
 
     fn silent_in(&self, node: &str) -> Duration {
         let grace = self.grace_of(node);
-        let heard = self.heard();
+        let heard = self.heard.lock();
         heard.get(node).map_or(grace, |heard| grace.saturating_sub(heard.at.elapsed()))
     }
 
@@ -178,7 +171,7 @@ impl NodeLifecycleController {
         if self.in_process_node.as_deref() != Some(node) {
             return self.grace;
         }
-        self.grace.max(self.heard().get(node).map_or(Duration::ZERO, |heard| heard.lasts))
+        self.grace.max(self.heard.lock().get(node).map_or(Duration::ZERO, |heard| heard.lasts))
     }
 
     /// As in Kubernetes, tolerations count from when this controller first observed the taint.
@@ -186,7 +179,7 @@ impl NodeLifecycleController {
     /// same reason, a node that is not ready keeps its pods for one grace period after the start.
     fn evicts_from(&self, node: &str, taint: &Taint, started: Instant, now: Instant) -> Instant {
         let key = (taint.key.clone(), taint.value.clone());
-        let mut heard = self.heard();
+        let mut heard = self.heard.lock();
         let seen = heard.get_mut(node).map_or(now, |heard| *heard.taints.entry(key).or_insert(now));
         match [NOT_READY, UNREACHABLE].contains(&&*taint.key) {
             true => seen.max(started + self.grace),
@@ -195,7 +188,7 @@ impl NodeLifecycleController {
     }
 
     fn forget_taints(&self, node: &Entry<Node>) {
-        if let Some(heard) = self.heard().get_mut(node.object.name()) {
+        if let Some(heard) = self.heard.lock().get_mut(node.object.name()) {
             let taints = &node.value.spec.taints;
             heard.taints.retain(|(key, value), _| {
                 taints.iter().any(|t| t.effect == NO_EXECUTE && t.key == *key && t.value == *value)
@@ -232,7 +225,7 @@ impl NodeLifecycleController {
     /// Whether pods may have to leave this node, which is not ready; or else when it may be its turn.
     fn may_give_up(&self, node: &Entry<Node>) -> (bool, Option<Duration>) {
         let zone = zones::of(node.object.labels());
-        let mut all = self.zones().clone();
+        let mut all = self.zones.lock().clone();
         // A silent node counts as not ready before its status says so.
         if is_ready(node) {
             zones::recount(&mut all, Some((&zone, true)), Some((&zone, false)));
@@ -242,7 +235,7 @@ impl NodeLifecycleController {
         if node.value.spec.taints.iter().any(|taint| taint.effect == NO_EXECUTE && ours(taint)) {
             return (true, None);
         }
-        let mut given_up = self.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given_up = self.given_up.lock();
         let passed = given_up.get(&zone).map(Instant::elapsed);
         match passed.map(|passed| pace.saturating_sub(passed)).filter(|left| !left.is_zero()) {
             Some(left) => (false, Some(left)),
@@ -424,7 +417,7 @@ mod tests {
             api.remove(&resource::NODES, "", name);
             assert_eq!(heard.recv().await, Some(false));
         }
-        assert!(controller.heard().is_empty(), "nothing is kept of what is gone");
+        assert!(controller.heard.lock().is_empty(), "nothing is kept of what is gone");
         assert_eq!(controller.grace_of(in_process), grace);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
@@ -75,10 +76,6 @@ impl VolumeController {
         controller
     }
 
-    fn promised(&self) -> MutexGuard<'_, HashMap<String, String>> {
-        self.promised.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
         self.queue.add(Key::Claim(change.key.clone()));
         // A volume names its claim before the claim names the volume.
@@ -113,7 +110,7 @@ impl VolumeController {
         if csi.is_some_and(|csi| csi.driver == LOCAL && csi.volume_handle != change.key.name) {
             self.wake_waiting();
         }
-        let mut promised = self.promised();
+        let mut promised = self.promised.lock();
         promised.remove(&change.key.name);
         if let Some(folder) = change.new.or(change.old).and_then(|volume| folder(&volume.value)) {
             promised.remove(&folder);
@@ -264,7 +261,7 @@ impl VolumeController {
         };
         let roomiest = roomiest(&nodes);
         let waiting: &Vec<String> = &waiting.iter().map(|p| p.object.name().to_owned()).collect();
-        let mut promised = self.promised();
+        let mut promised = self.promised.lock();
         let mut volumes = self.offered(&claim.value, class);
         volumes.retain(|volume| promised.get(volume.object.name()).is_none_or(|to| to == uid));
         let volumes: Vec<&PersistentVolume> = volumes.iter().map(|v| &*v.value).collect();
@@ -367,7 +364,7 @@ impl VolumeController {
             }
             Action::Volume(name, change) => {
                 let Some(volume) = known(name) else {
-                    self.promised().remove(name);
+                    self.promised.lock().remove(name);
                     return Ok(());
                 };
                 let edit = |volume: &mut Value| change.apply(volume);
@@ -376,7 +373,7 @@ impl VolumeController {
                     false => writer.update(volumes, &volume, edit).await,
                 };
                 if written.is_err() {
-                    self.promised().remove(name);
+                    self.promised.lock().remove(name);
                 }
                 written?;
             }
@@ -386,7 +383,7 @@ impl VolumeController {
                 object["kind"] = "PersistentVolume".into();
                 let made = self.writer.create(volumes, "", &object).await;
                 if let (Err(_), Some(folder)) = (&made, folder(volume)) {
-                    self.promised().remove(&folder);
+                    self.promised.lock().remove(&folder);
                 }
                 made?;
             }

@@ -1,9 +1,10 @@
 //! Watches for pods to remove. A key is the name of a node; the empty one stands for all ended pods.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::{ObjectKey, resource};
@@ -63,12 +64,12 @@ impl PodGcController {
     }
 
     fn missing_for(&self, node: &str) -> Duration {
-        let mut missing = self.missing_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut missing = self.missing_since.lock();
         missing.entry(node.to_owned()).or_insert_with(Instant::now).elapsed()
     }
 
     fn forget(&self, key: &ObjectKey) {
-        self.missing_since.lock().unwrap_or_else(PoisonError::into_inner).remove(&key.name);
+        self.missing_since.lock().remove(&key.name);
     }
 
     async fn remove_all(&self, pods: &[Pod], why: &str) -> Result<Activation> {

@@ -1,9 +1,10 @@
 //! Looks at the pods of each autoscaler once a minute, while there is one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
@@ -70,10 +71,6 @@ impl VerticalAutoscalerController {
         })
     }
 
-    fn learnt(&self) -> MutexGuard<'_, HashMap<ObjectKey, Learnt>> {
-        self.learnt.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The pods of the workload that run or are about to; an error says why there is no such workload.
     async fn pods(&self, of: &Autoscaler) -> std::result::Result<Vec<Arc<Object>>, String> {
         let target = &of.value.spec.target_ref;
@@ -105,7 +102,7 @@ impl VerticalAutoscalerController {
 
     /// What was learnt before, also by controllers that have ended since.
     async fn remember(&self, key: &ObjectKey, of: &Autoscaler) -> Result<Learnt> {
-        let known = self.learnt().remove(key).filter(|known| known.uid == of.object.uid());
+        let known = self.learnt.lock().remove(key).filter(|known| known.uid == of.object.uid());
         if let Some(known) = known {
             return Ok(known);
         }
@@ -321,7 +318,7 @@ impl Reconcile for VerticalAutoscalerController {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let autoscaler = self.caches.vertical_autoscalers.get(key);
         let Some(autoscaler) = autoscaler.filter(|one| is_ours(&one.value)) else {
-            self.learnt().remove(key);
+            self.learnt.lock().remove(key);
             return Ok(Activation::default());
         };
         let mut learnt = self.remember(key, &autoscaler).await?;
@@ -334,7 +331,7 @@ impl Reconcile for VerticalAutoscalerController {
         } else {
             Ok(())
         };
-        self.learnt().insert(key.clone(), learnt);
+        self.learnt.lock().insert(key.clone(), learnt);
         kept?;
         Ok(Activation::of(looked?).recheck(PERIOD))
     }

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -43,7 +44,7 @@ impl Upstream {
     }
 
     pub fn is_failing(&self) -> bool {
-        let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = self.failed.lock();
         failed.is_some_and(|at| at.elapsed() < FAILING_FOR)
     }
 
@@ -51,7 +52,7 @@ impl Upstream {
         let answer = timeout(ANSWER_WITHIN, self.exchange(question)).await;
         let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let failed = answer.is_err().then(Instant::now);
-        *self.failed.lock().unwrap_or_else(PoisonError::into_inner) = failed;
+        *self.failed.lock() = failed;
         answer.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", self.server)))
     }
 
@@ -78,13 +79,13 @@ impl Upstream {
     }
 
     fn rested(&self) -> Option<Box<dyn Stream>> {
-        let mut resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resting = self.resting.lock();
         resting.retain(|(since, _)| since.elapsed() < REST_MAX);
         resting.pop().map(|(_, stream)| stream)
     }
 
     fn rest(&self, stream: Box<dyn Stream>) {
-        let mut resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resting = self.resting.lock();
         if resting.len() < MAX_RESTING {
             resting.push((Instant::now(), stream));
         }

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use skiff_proto::resolv_conf::ResolvConf;
 
 use super::exchange::Upstream;
@@ -34,7 +35,7 @@ impl HostServers {
     }
 
     pub fn servers(&self) -> Upstreams {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.looked.is_none_or(|looked| looked.elapsed() >= LOOK_AGAIN) {
             seen.looked = Some(Instant::now());
             let stamp = std::fs::metadata(&self.path)

@@ -10,9 +10,10 @@ pub mod server;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
@@ -78,18 +79,18 @@ impl Forwarder {
         };
         let default = (!default.is_empty()).then(|| upstreams(default));
         let domains = domains.into_iter().map(|(name, servers)| (name, upstreams(servers)));
-        *lock(&self.routes) = Arc::new(Routes { default, domains: domains.collect() });
+        *self.routes.lock() = Arc::new(Routes { default, domains: domains.collect() });
     }
 
     /// Those of the longest domain that the name is in.
     fn of_domain(&self, name: &Name) -> Option<Upstreams> {
-        let routes = lock(&self.routes).clone();
+        let routes = self.routes.lock().clone();
         let of_domain = routes.domains.iter().filter(|(domain, _)| name.below(domain).is_some());
         of_domain.max_by_key(|(domain, _)| domain.labels()).map(|(_, upstreams)| upstreams.clone())
     }
 
     fn default(&self) -> Upstreams {
-        let configured = lock(&self.routes).default.clone();
+        let configured = self.routes.lock().default.clone();
         configured.unwrap_or_else(|| self.host.servers())
     }
 
@@ -99,15 +100,15 @@ impl Forwarder {
         let key = question.key();
         let Some(_flight) = self.take_off(&key).await else { return };
         // Another fetch may have finished since the caller's cache miss.
-        if lock(cache).is_fresh(&key, now()) {
+        if cache.lock().is_fresh(&key, now()) {
             return;
         }
-        let stale = lock(cache).has_stale(&key, now());
+        let stale = cache.lock().has_stale(&key, now());
         let patience = if stale { PATIENCE_WITH_STALE } else { PATIENCE };
         let answer = self.ask(question, patience).await;
         let question_bytes = question.name.as_bytes().len() + 4;
         let entry = answer.and_then(|message| Entry::read(&message, question_bytes, now()));
-        let mut cache = lock(cache);
+        let mut cache = cache.lock();
         match entry {
             Some(entry) if entry.is_good() => cache.store(&key, entry),
             _ if cache.revive(&key, now()) => {}
@@ -119,7 +120,7 @@ impl Forwarder {
     async fn take_off(&self, key: &[u8]) -> Option<Flight<'_>> {
         let (landed, wait) = watch::channel(());
         let other = {
-            let mut flying = lock(&self.flying);
+            let mut flying = self.flying.lock();
             match flying.get(key) {
                 Some(other) => Some(other.clone()),
                 None => {
@@ -137,7 +138,7 @@ impl Forwarder {
     }
 
     async fn ask(&self, question: &Question, patience: Duration) -> Option<Vec<u8>> {
-        if lock(&self.flying).len() > MAX_FLYING {
+        if self.flying.lock().len() > MAX_FLYING {
             return None;
         }
         if let Some(upstreams) = self.of_domain(&question.name) {
@@ -153,7 +154,7 @@ impl Forwarder {
     /// Upstreams are tried once with a name that nobody else asks for. Who is asked for it in turn
     /// would ask for ever.
     fn leads_back(&self, upstreams: &Upstreams, name: &Name) -> bool {
-        let mut check = lock(&self.check);
+        let mut check = self.check.lock();
         if check.of.as_ref().is_some_and(|(_, tried)| tried == name) {
             check.found = true;
             let servers: Vec<String> = upstreams.iter().map(|u| u.server.to_string()).collect();
@@ -190,7 +191,7 @@ struct Flight<'a> {
 
 impl Drop for Flight<'_> {
     fn drop(&mut self) {
-        lock(&self.forwarder.flying).remove(&self.key);
+        self.forwarder.flying.lock().remove(&self.key);
     }
 }
 
@@ -234,8 +235,4 @@ async fn ask_any(
             () = sleep_until(until) => if until == end { return worst },
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

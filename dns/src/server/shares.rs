@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 pub struct Shares {
     taken: Mutex<HashMap<IpAddr, usize>>,
@@ -24,7 +26,7 @@ impl Shares {
 
     /// `None`: the client has as many as it may.
     pub fn take(self: &Arc<Self>, client: IpAddr) -> Option<Share> {
-        let mut all = self.taken();
+        let mut all = self.taken.lock();
         let taken = all.entry(client).or_default();
         if *taken >= self.most {
             return None;
@@ -32,15 +34,11 @@ impl Shares {
         *taken += 1;
         Some(Share { shares: self.clone(), client })
     }
-
-    fn taken(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut all = self.shares.taken();
+        let mut all = self.shares.taken.lock();
         if let Some(taken) = all.get_mut(&self.client) {
             *taken -= 1;
             if *taken == 0 {
@@ -65,6 +63,6 @@ mod tests {
         let again = shares.take(greedy);
         assert!(again.is_some());
         drop((held, again));
-        assert!(shares.taken().is_empty(), "who has nothing takes no memory");
+        assert!(shares.taken.lock().is_empty(), "who has nothing takes no memory");
     }
 }

@@ -1,10 +1,11 @@
 //! Writes statuses one after the other, so that routes never wait for the API server.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::{Api, Patch, Queue, Target, WriteOptions};
 use skiff_proto::{Object, Timestamp};
@@ -26,33 +27,29 @@ impl StatusWriter {
         Arc::new(Self { queue: Queue::new(), pending: Mutex::default() })
     }
 
-    fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn add(&self, id: ObjectId, status: Status, object: Arc<Object>) {
-        self.pending().insert(id.clone(), (status, object));
+        self.pending.lock().insert(id.clone(), (status, object));
         self.queue.add(id);
     }
 
     pub async fn run(self: Arc<Self>, api: Arc<dyn Api>, leading: watch::Receiver<bool>) {
         loop {
             let id = self.queue.get().await;
-            let wanted = self.pending().remove(&id).filter(|_| *leading.borrow());
+            let wanted = self.pending.lock().remove(&id).filter(|_| *leading.borrow());
             let is_done = match &wanted {
                 Some(wanted) => write(&*api, &id, &wanted.0, &wanted.1).await,
                 None => true,
             };
             match wanted.filter(|_| !is_done) {
                 Some(wanted) => {
-                    self.pending().entry(id.clone()).or_insert(wanted);
+                    self.pending.lock().entry(id.clone()).or_insert(wanted);
                     self.queue.retry(id.clone());
                 }
                 None => self.queue.forget(&id),
             }
             self.queue.done(&id);
             if self.queue.is_empty() {
-                self.pending().shrink_to_fit();
+                self.pending.lock().shrink_to_fit();
             }
         }
     }

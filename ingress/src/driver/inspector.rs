@@ -3,11 +3,12 @@
 use std::cmp::Reverse;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::header::LOCATION;
 use http::{HeaderMap, Method, Uri};
+use parking_lot::RwLock;
 use skiff_proto::model::gateway::RouteKind;
 use skiff_proto::model::{IngressReport, TracedBackend, TracedIngress};
 
@@ -56,17 +57,17 @@ impl Inspector {
             ports: ports(server.local_addrs()),
             tls_ports: ports(server.tls_addrs()),
         };
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(serving);
+        *self.0.write() = Some(serving);
     }
 
     pub(super) fn set_report(&self, report: IngressReport) {
-        *self.1.write().unwrap_or_else(PoisonError::into_inner) = report;
+        *self.1.write() = report;
     }
 
     /// `None` if no ingress has started or failed to.
     pub fn report(&self) -> Option<IngressReport> {
-        let report = self.1.read().unwrap_or_else(PoisonError::into_inner).clone();
-        match &*self.0.read().unwrap_or_else(PoisonError::into_inner) {
+        let report = self.1.read().clone();
+        match &*self.0.read() {
             Some(serving) => Some(IngressReport { failures: serving.metrics.failures(), ..report }),
             None => (!report.error.is_empty()).then_some(report),
         }
@@ -74,14 +75,14 @@ impl Inspector {
 
     /// The text of the ingress's `/metrics`, or `None` if no ingress is running.
     pub fn metrics(&self) -> Option<String> {
-        let serving = self.0.read().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let serving = self.0.read().clone()?;
         Some(serving.metrics.render())
     }
 
     /// `None`: nothing serves the port of the URL by its scheme. For a Gateway with its own address,
     /// that is the port to which its Service forwards.
     pub fn ask(&self, url: &str, client: IpAddr) -> Option<TracedIngress> {
-        let serving = self.0.read().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let serving = self.0.read().clone()?;
         let (uri, (_, table)) = (url.parse::<Uri>().ok()?, serving.routes.load());
         let is_https = uri.scheme_str() == Some("https");
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });

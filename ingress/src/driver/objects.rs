@@ -3,9 +3,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::cache::Builder;
 use skiff_client::event::reference;
 use skiff_client::{Api, Cache};
@@ -67,18 +68,18 @@ pub struct News {
 
 impl News {
     pub fn note(&self, what: impl FnOnce(&mut Changed)) {
-        what(&mut self.changed.lock().unwrap_or_else(PoisonError::into_inner));
+        what(&mut self.changed.lock());
         self.came.notify_one();
     }
 
     /// What was noted, which is then to be looked at.
     pub fn take(&self) -> Changed {
-        std::mem::take(&mut self.changed.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.changed.lock())
     }
 
     /// By Service.
     fn slices(&self) -> MutexGuard<'_, HashMap<ObjectKey, Vec<Arc<Object>>>> {
-        self.slices.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slices.lock()
     }
 
     fn slice(&self, old: Option<&Arc<Object>>, new: Option<&Arc<Object>>) {
@@ -254,7 +255,7 @@ impl Services for Objects {
 pub fn compressed(api: &Arc<dyn Api>, resource: &Resource) -> Builder<()> {
     let dictionary = Mutex::new(Bytes::new());
     Cache::projected(api.clone(), resource, move |object| {
-        let mut dictionary = dictionary.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut dictionary = dictionary.lock();
         // An API server in this process compresses the objects that it shares.
         let is_own = Arc::strong_count(object) == 1;
         if is_own && object.json.is_plain() && !object.json.compress_with(&dictionary) {

@@ -4,8 +4,10 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::model::balancer::Moment;
 use crate::model::range::Range;
@@ -81,10 +83,6 @@ struct State {
 pub struct Slot(Arc<Limiter>, u64);
 
 impl Limiter {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts a request, unless it exceeds a limit.
     pub fn admit(
         self: &Arc<Self>,
@@ -97,7 +95,7 @@ impl Limiter {
             return Ok(None);
         }
         let key = |period_seconds: u64| self.hasher.hash_one((owner, client, period_seconds));
-        let (now, mut state) = (nanoseconds(now), self.state());
+        let (now, mut state) = (nanoseconds(now), self.state.lock());
         let mut filled = [None; 2];
         let rates = [(limits.per_second, 1), (limits.per_minute, 60)];
         for ((rate, seconds), filled) in rates.into_iter().zip(&mut filled) {
@@ -124,7 +122,7 @@ impl Limiter {
 
     /// Takes one of at most `limit` slots for a key.
     pub fn hold(self: &Arc<Self>, key: impl Hash, limit: usize) -> Result<Arc<Slot>, Exceeded> {
-        let (key, mut state) = (self.hasher.hash_one(key), self.state());
+        let (key, mut state) = (self.hasher.hash_one(key), self.state.lock());
         let active = state.active.entry(key).or_default();
         if *active >= limit {
             return Err(Exceeded::Connections);
@@ -146,7 +144,7 @@ impl State {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut state = self.0.state();
+        let mut state = self.0.state.lock();
         match state.active.get_mut(&self.1) {
             Some(active) if *active > 1 => *active -= 1,
             _ => _ = state.active.remove(&self.1),
@@ -210,6 +208,6 @@ mod tests {
             assert_eq!(admitted(&limiter, &limits, ip, 1, 1), 1);
         }
         assert_eq!(admitted(&limiter, &limits, 0, 2, 1), 0);
-        assert_eq!(limiter.state().buckets.len(), SETS);
+        assert_eq!(limiter.state.lock().buckets.len(), SETS);
     }
 }

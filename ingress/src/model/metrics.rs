@@ -2,11 +2,12 @@
 //! ingress-nginx' where it counts the same, so that its dashboards go on.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use skiff_kit::metrics::{MetricType, Page};
 use skiff_kit::panics;
 use skiff_proto::ObjectKey;
@@ -139,33 +140,25 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<Arc<ObjectKey>, Arc<Counts>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn of(&self, ingress: &Arc<ObjectKey>) -> Arc<Counts> {
-        self.all().entry(ingress.clone()).or_default().clone()
+        self.all.lock().entry(ingress.clone()).or_default().clone()
     }
 
     pub fn forget(&self, ingress: &ObjectKey) {
-        self.all().remove(ingress);
-    }
-
-    fn routes(&self) -> MutexGuard<'_, BTreeMap<Arc<RouteId>, Arc<Counts>>> {
-        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock().remove(ingress);
     }
 
     pub fn of_route(&self, route: &Arc<RouteId>) -> Arc<Counts> {
-        self.routes().entry(route.clone()).or_default().clone()
+        self.routes.lock().entry(route.clone()).or_default().clone()
     }
 
     pub fn forget_route(&self, route: &RouteId) {
-        self.routes().remove(route);
+        self.routes.lock().remove(route);
     }
 
     /// The Ingresses, which have no kind, and the routes with a recent server error.
     fn with_errors(&self) -> Vec<(Option<RouteKind>, ObjectKey, Arc<Counts>)> {
-        let (all, routes) = (self.all(), self.routes());
+        let (all, routes) = (self.all.lock(), self.routes.lock());
         let routes = routes.iter().map(|(id, counts)| (Some(id.kind), &id.key, counts));
         let both = all.iter().map(|(key, counts)| (None, &**key, counts)).chain(routes);
         let failed = both.filter(|(.., counts)| counts.recent.load(Relaxed) != 0);
@@ -188,7 +181,7 @@ impl Metrics {
 
     /// `None`: no Secret has one for the host any more.
     pub fn set_certificate_end(&self, host: &Arc<str>, end: Option<SystemTime>) {
-        let mut ends = self.certificate_ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = self.certificate_ends.lock();
         match end {
             Some(end) => ends.insert(host.clone(), end),
             None => ends.remove(host),
@@ -198,9 +191,9 @@ impl Metrics {
     pub fn render(&self) -> String {
         let mut page = Page::default();
         self.others.write_ingress(&mut page, &ObjectKey::default());
-        let all = self.all().clone();
+        let all = self.all.lock().clone();
         all.iter().for_each(|(ingress, counts)| counts.write_ingress(&mut page, ingress));
-        let routes = self.routes().clone();
+        let routes = self.routes.lock().clone();
         for (id, counts) in &routes {
             let RouteId { key, kind } = &**id;
             let labels =
@@ -210,7 +203,7 @@ impl Metrics {
         let name = "nginx_ingress_controller_ssl_expire_time_seconds";
         let help = "Expiry time of a host's certificate, as a Unix timestamp.";
         let mut expiry = page.family(name, help, MetricType::Gauge);
-        let ends = self.certificate_ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let ends = self.certificate_ends.lock();
         for (host, end) in ends.iter() {
             let end = end.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
             expiry.sample(&[("host", host)], &end);

@@ -1,9 +1,11 @@
 //! The route table in use. The driver replaces it as a whole; a request keeps the one it
 //! began with, so a change drops no connection.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, RwLock};
 use std::time::Instant;
+
+use parking_lot::RwLock;
 
 use crate::model::balancer::Moment;
 use crate::model::route::RouteTable;
@@ -23,7 +25,7 @@ impl Default for Routes {
 
 impl Routes {
     pub fn replace(&self, table: RouteTable) {
-        let mut current = self.table.write().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut current = self.table.write();
         *current = (current.0 + 1, Arc::new(table));
         self.version.store(current.0, Ordering::Release);
     }
@@ -33,7 +35,7 @@ impl Routes {
     }
 
     pub fn load(&self) -> (u64, Arc<RouteTable>) {
-        self.table.read().unwrap_or_else(|poisoned| poisoned.into_inner()).clone()
+        self.table.read().clone()
     }
 
     pub fn now(&self) -> Moment {

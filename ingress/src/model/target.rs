@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use skiff_proto::ObjectKey;
 use skiff_proto::endpoints::{Location, Nearness, Readiness, nearest};
 use skiff_proto::int_or_string::IntOrString;
@@ -90,11 +91,11 @@ impl Target {
     }
 
     pub fn backing(&self) -> Arc<Backing> {
-        self.backing.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.backing.read().clone()
     }
 
     fn exchange(&self, backing: Backing) {
-        *self.backing.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(backing);
+        *self.backing.write() = Arc::new(backing);
     }
 }
 

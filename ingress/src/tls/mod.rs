@@ -11,9 +11,10 @@ pub mod read;
 mod reserved;
 pub mod table;
 
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
 
+use parking_lot::RwLock;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::danger::ClientCertVerifier;
@@ -64,11 +65,11 @@ impl Certificates {
     /// `changed`: the hosts that are others than in the table before.
     pub fn replace<'h>(&self, table: Table<Key>, changed: impl Iterator<Item = &'h str>) {
         changed.filter(|host| !table.has_host(host)).for_each(|host| self.own.forget(host));
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(table);
+        *self.table.write() = Arc::new(table);
     }
 
     fn current(&self) -> Arc<Table<Key>> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.table.read().clone()
     }
 
     /// Whose certificate a client sees that asks for a host: a `Secret`'s, one that the `cluster` issues, or the

@@ -5,9 +5,10 @@ mod remote;
 use std::collections::HashMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use skiff_kit::pki::{self, Ca, Request};
@@ -65,7 +66,7 @@ impl Authority {
 
     /// For `host`; an empty one stands for this node.
     fn identity(&self, host: &str) -> Option<Arc<Live>> {
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = self.issued.lock();
         let ca = self.ca.borrow().clone();
         let good = |known: &&Issued| {
             known.fresh.contains(&SystemTime::now()) && known.ca.cert_pem == ca.cert_pem
@@ -101,7 +102,7 @@ impl Authority {
     }
 
     fn forget(&self, host: &str) {
-        self.issued.lock().unwrap_or_else(PoisonError::into_inner).remove(host);
+        self.issued.lock().remove(host);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Keeps the names for which the ingress issues no certificate up to date.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use skiff_client::{Api, Cache};
 use skiff_proto::reserved_names::ReservedNames;
 use skiff_proto::resource;
@@ -24,7 +25,7 @@ impl Reserved {
         Cache::projected(api, &resource::NODES, |_| Ok(()))
             .without_objects()
             .on_change(move |change| {
-                let mut names = names.write().unwrap_or_else(PoisonError::into_inner);
+                let mut names = names.write();
                 match change.new {
                     Some(_) => names.nodes.insert(change.key.name.clone()),
                     None => names.nodes.remove(&change.key.name),
@@ -35,6 +36,6 @@ impl Reserved {
 
     /// See [`ReservedNames::covers`].
     pub(crate) fn covers(&self, host: &str) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).covers(host)
+        self.0.read().covers(host)
     }
 }

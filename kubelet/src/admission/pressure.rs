@@ -1,8 +1,8 @@
 //! The node's pressure conditions. Eviction sets them, and the node status and admission read them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use skiff_proto::model::{Pod, Taint};
 use skiff_proto::placement::tolerates;
 use tokio::sync::Notify;
@@ -20,17 +20,13 @@ pub struct NodePressure {
 }
 
 impl NodePressure {
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<Pressure>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn current(&self) -> BTreeSet<Pressure> {
-        self.lock().clone()
+        self.current.lock().clone()
     }
 
     /// Conditions that are not in `conditions` stay as they are.
     pub fn update(&self, conditions: &BTreeMap<Pressure, bool>) {
-        let mut current = self.lock();
+        let mut current = self.current.lock();
         for (pressure, on) in conditions {
             let changed = if *on { current.insert(*pressure) } else { current.remove(pressure) };
             if changed {

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use skiff_client::event::Recorder;
 use skiff_proto::model::Pod;
@@ -99,7 +100,7 @@ impl Holds {
         gone: impl Future<Output = ()>,
     ) -> Result<(), HoldError> {
         let (uid, hold) = (&pod.metadata.uid, Active { id: id.to_owned(), ..Active::default() });
-        match self.lock().active.entry(uid.clone()) {
+        match self.state.lock().active.entry(uid.clone()) {
             std::collections::btree_map::Entry::Vacant(entry) => entry.insert(hold.clone()),
             _ => return Err(HoldError::Busy),
         };
@@ -113,7 +114,7 @@ impl Holds {
             }
         };
         let result = self.run(pod, on_held, ended).await;
-        self.lock().active.remove(uid);
+        self.state.lock().active.remove(uid);
         // A hook's output may contain secrets, so only the command gets the error.
         if result.is_err() {
             let message =
@@ -197,29 +198,30 @@ impl Holds {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Ends the hold with this ID, if it still exists.
     pub fn release(&self, id: &str) {
-        self.lock().active.values().filter(|hold| hold.id == id).for_each(|h| h.released.cancel());
+        self.state
+            .lock()
+            .active
+            .values()
+            .filter(|hold| hold.id == id)
+            .for_each(|h| h.released.cancel());
     }
 
     /// Fails the pod's hold, because a frozen process does not respond to signals.
     pub fn pod_stops(&self, uid: &str) {
-        self.lock().active.get(uid).iter().for_each(|hold| hold.stopped.cancel());
+        self.state.lock().active.get(uid).iter().for_each(|hold| hold.stopped.cancel());
     }
 
     /// True if the pod was frozen at any time from `start` until now.
     pub fn frozen_since(&self, uid: &str, start: Instant) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.active.get(uid).is_some_and(|hold| hold.is_frozen)
             || state.thawed.get(uid).is_some_and(|thawed| *thawed >= start)
     }
 
     fn set_frozen(&self, uid: &str, is_frozen: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.active.entry(uid.to_owned()).and_modify(|hold| hold.is_frozen = is_frozen);
         state.thawed.retain(|_, thawed| thawed.elapsed() < REMEMBER_THAW);
         state.thawed.insert(uid.to_owned(), Instant::now());

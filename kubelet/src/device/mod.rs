@@ -16,9 +16,10 @@ mod unary;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use skiff_proto::Quantity;
 use skiff_proto::grpc::deviceplugin::Device;
 use skiff_proto::model::{Container, NodeStatus, Pod};
@@ -148,12 +149,8 @@ impl Devices {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn connected(&self, name: &str, plugin: Arc<Plugin>) -> Result<(), DeviceError> {
-        let resources = &mut self.state().resources;
+        let resources = &mut self.state.lock().resources;
         if !resources.contains_key(name) {
             if resources.len() >= MAX_RESOURCES {
                 return Err(DeviceError::TooManyResources);
@@ -173,7 +170,7 @@ impl Devices {
     fn listed(&self, name: &str, plugin: &Arc<Plugin>, devices: Vec<Device>) {
         let health: BTreeMap<String, bool> =
             devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(resource) = state.served_by(name, plugin) else { return };
         let before = (resource.capacity, resource.healthy.len());
         resource.capacity = health.len();
@@ -188,7 +185,7 @@ impl Devices {
     }
 
     fn disconnected(&self, name: &str, plugin: &Arc<Plugin>) {
-        if let Some(resource) = self.state().served_by(name, plugin) {
+        if let Some(resource) = self.state.lock().served_by(name, plugin) {
             (resource.plugin, resource.is_listed) = (None, false);
             resource.away_since = Instant::now();
             resource.healthy.clear();
@@ -203,7 +200,7 @@ impl Devices {
 
     /// Adds all devices to the Node's capacity, and the healthy ones to its allocatable resources.
     pub fn advertise(&self, status: &mut NodeStatus) {
-        for (name, resource) in &self.state().resources {
+        for (name, resource) in &self.state.lock().resources {
             let quantity = |count: usize| {
                 let count = if resource.is_gone() { 0 } else { count };
                 Quantity::from_value(i64::try_from(count).unwrap_or(i64::MAX))
@@ -261,7 +258,7 @@ impl Devices {
 
     /// Frees the devices of a pod that has ended or is gone.
     pub fn release(&self, uid: &str) {
-        if self.state().pods.remove(uid).is_some() {
+        if self.state.lock().pods.remove(uid).is_some() {
             // A checkpoint that stays is released again after the next restart.
             let _ = std::fs::remove_file(checkpoint::pod_file(&self.root, uid));
         }
@@ -269,7 +266,7 @@ impl Devices {
 
     /// Extended resources that no plugin has ever registered are only the scheduler's concern.
     fn requests<'a>(&self, pod: &'a Pod, container: &'a Container) -> Vec<Request<'a>> {
-        let state = self.state();
+        let state = self.state.lock();
         let limits = container.resources.limits.iter();
         let requests = limits.map(|(resource, quantity)| Request {
             pod_uid: &pod.metadata.uid,
@@ -290,10 +287,10 @@ impl Devices {
         let away = || DeviceError::PluginAway(request.resource.to_owned());
         let is_same =
             |a: &Allocation| a.container == request.container && a.resource == request.resource;
-        let lock = self.state().resources.get(request.resource).map(|r| r.allocating.clone());
+        let lock = self.state.lock().resources.get(request.resource).map(|r| r.allocating.clone());
         let _allocating = lock.ok_or_else(away)?.lock_owned().await;
         let (plugin, candidates) = {
-            let state = self.state();
+            let state = self.state.lock();
             let resource = state.resources.get(request.resource).ok_or_else(away)?;
             let plugin = resource.plugin.clone().filter(|_| resource.is_listed);
             let known = state.pods.get(request.pod_uid).into_iter().flatten().find(|a| is_same(a));
@@ -324,14 +321,14 @@ impl Devices {
     /// Writes the checkpoint first, so that no container uses a device that a restart would forget.
     async fn record(&self, uid: &str, new: &Allocation) -> Result<(), DeviceError> {
         let _recording = self.recording.lock().await;
-        let mut all = self.state().pods.get(uid).cloned().unwrap_or_default();
+        let mut all = self.state.lock().pods.get(uid).cloned().unwrap_or_default();
         all.retain(|old| old.container != new.container || old.resource != new.resource);
         all.push(new.clone());
         let path = checkpoint::pod_file(&self.root, uid);
         let failed = DeviceError::io("write", &path);
         let write = move || checkpoint::write(&path, &all).map(|()| all);
         let written = edge::blocking("kubelet-devices", uid.to_owned(), write).await;
-        self.state().pods.insert(uid.to_owned(), written.flatten().map_err(failed)?);
+        self.state.lock().pods.insert(uid.to_owned(), written.flatten().map_err(failed)?);
         Ok(())
     }
 }

@@ -2,8 +2,9 @@
 //! started gets on, and of many pods at once the first run while the last still wait.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ impl StartLimit {
 
     pub async fn acquire(self: &Arc<Self>, priority: Priority) -> Permit {
         let receiver = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             if state.free > 0 {
                 state.free -= 1;
                 return Permit(Some(self.clone()));
@@ -52,7 +53,7 @@ impl StartLimit {
     fn release(self: &Arc<Self>) {
         loop {
             let next = {
-                let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut state = self.state.lock();
                 let next = state.high.pop_front();
                 match next.or_else(|| state.low.pop_front()) {
                     Some(next) => next,
@@ -102,6 +103,6 @@ mod tests {
         assert!(futures_util::poll!(&mut low).is_pending());
         drop(permit);
         drop(low.await);
-        assert_eq!(limit.state.lock().expect("not poisoned").free, 1);
+        assert_eq!(limit.state.lock().free, 1);
     }
 }

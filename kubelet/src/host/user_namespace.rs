@@ -9,12 +9,12 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, clone};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::waitpid;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub const IDS_PER_POD: u32 = 65_536;
@@ -36,7 +36,7 @@ pub struct IdRange {
 /// Returns the pod's range, and reserves the lowest free one if it has none. Blocking.
 pub fn allocate(pod_dir: &Path) -> io::Result<IdRange> {
     static ALLOCATING: Mutex<()> = Mutex::new(());
-    let _only = ALLOCATING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _only = ALLOCATING.lock();
     if let Some(range) = reserved(pod_dir)? {
         return Ok(range);
     }

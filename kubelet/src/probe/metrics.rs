@@ -1,9 +1,10 @@
 //! Probe results, for `/metrics/probes`. A series outlives container restarts, and ends with its pod.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_kit::metrics::{Counter, DEFAULT_BUCKETS, Histogram, Page};
 use skiff_proto::ObjectMeta;
 
@@ -38,7 +39,7 @@ impl ProbeSeries {
 
 impl ProbeMetrics {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Arc<ProbeSeries>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn series(&self, pod: &ObjectMeta, container: &str, kind: Kind) -> Arc<ProbeSeries> {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Pod, PodStatus, Probe};
@@ -55,18 +56,18 @@ impl Prober {
     }
 
     pub fn results(&self) -> Results {
-        lock(&self.results).clone()
+        self.results.lock().clone()
     }
 
     /// The container with this id has not started while its postStart hook runs.
     pub fn set_in_hook(&self, id: Option<String>) {
-        lock(&self.results).in_hook = id;
+        self.results.lock().in_hook = id;
     }
 
     /// What an earlier kubelet found about containers that still run: a restart of the
     /// kubelet makes no pod unready.
     pub fn inherit(&self, status: &PodStatus) {
-        let mut results = lock(&self.results);
+        let mut results = self.results.lock();
         let all = status.init_container_statuses.iter().chain(&status.container_statuses);
         for container in all.filter(|c| c.state.running.is_some()) {
             let id = container.container_id.trim_start_matches("containerd://");
@@ -81,7 +82,7 @@ impl Prober {
 
     /// Has exactly those tasks that the pod's running containers need.
     pub fn reconcile(&self, pod: &Pod, containers: &[ContainerState], ips: &[IpAddr]) {
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         let running = |id: &str| containers.iter().any(|c| c.id == id && c.phase == Phase::Running);
         tasks.running.retain(|(_, id), task| {
             let keep = running(id);
@@ -90,16 +91,16 @@ impl Prober {
             }
             keep
         });
-        lock(&self.results).retain(|id| running(id));
+        self.results.lock().retain(|id| running(id));
         if tasks.stopped {
             return;
         }
         for state in containers.iter().filter(|c| c.phase == Phase::Running) {
             let Some(container) = find_container(pod, &state.name) else { continue };
-            if role(pod, &state.name) == Role::Init || lock(&self.results).is_in_hook(&state.id) {
+            if role(pod, &state.name) == Role::Init || self.results.lock().is_in_hook(&state.id) {
                 continue;
             }
-            let started = lock(&self.results).started(container, &state.id);
+            let started = self.results.lock().started(container, &state.id);
             for (kind, probe) in wanted(container, started) {
                 if tasks.only_readiness && kind != Kind::Readiness {
                     continue;
@@ -140,7 +141,7 @@ impl Prober {
 
     /// A pod that ends is not restarted for its health, but may still become unready.
     pub fn only_readiness(&self) {
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         tasks.only_readiness = true;
         tasks.running.retain(|(kind, _), task| {
             if *kind != Kind::Readiness {
@@ -151,7 +152,7 @@ impl Prober {
     }
 
     pub fn stop(&self) {
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         tasks.stopped = true;
         tasks.running.values().for_each(AbortHandle::abort);
         tasks.running.clear();
@@ -162,10 +163,6 @@ impl Drop for Prober {
     fn drop(&mut self) {
         self.stop();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 /// The startup probe holds the others back until it succeeds.
@@ -199,7 +196,7 @@ impl Task {
     async fn run(self) {
         let mut machine = Machine::new(self.kind, &self.probe);
         let now = SystemTime::now();
-        let jitter = jitter(&lock(&self.results), self.kind, &self.id);
+        let jitter = jitter(&self.results.lock(), self.kind, &self.id);
         let first = machine.first_ask(self.started_at, now, jitter);
         tokio::time::sleep(first.duration_since(now).unwrap_or_default()).await;
         let mut ticks = tokio::time::interval(machine.period);
@@ -229,13 +226,13 @@ impl Task {
             self.metrics.record(answer.success(), start.elapsed());
             self.tell(&answer);
             if let Some(verdict) = machine.answer(answer.success())
-                && lock(&self.results).set(self.kind, &self.id, verdict)
+                && self.results.lock().set(self.kind, &self.id, verdict)
             {
                 self.wake.notify_one();
             }
             if answer.success() == Some(false)
                 && let Some(delay) =
-                    machine.early_retry(lock(&self.results).ready(&self.container, &self.id))
+                    machine.early_retry(self.results.lock().ready(&self.container, &self.id))
             {
                 ticks.reset_after(delay);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use containerd_client::services::v1::snapshots as snap;
@@ -96,7 +96,7 @@ impl Inner {
             (Ok(mounts), Ok(())) => {
                 let prepared =
                     Prepared { mounts, log_path: config.log_path.clone(), tty: config.tty };
-                let mut all = self.created.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut all = self.created.lock();
                 all.insert(id.clone(), prepared);
                 Ok(id)
             }
@@ -208,7 +208,7 @@ impl Inner {
     pub(super) async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
         let failed =
             |status: &Status| self.connection.failed(format!("start container {id}"), status);
-        let prepared = self.created.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+        let prepared = self.created.lock().remove(id);
         let prepared = match prepared {
             Some(prepared) => prepared,
             None => {
@@ -326,7 +326,7 @@ impl Inner {
     }
 
     pub(super) async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
-        let known = self.created.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+        let known = self.created.lock().remove(id);
         let maybe_interrupted = known.is_none() && self.started(id).is_none();
         // The shim of a container that is already removed may belong to the rest of its pod.
         if maybe_interrupted && matches!(self.record(id).await, Ok(Some(_))) {

@@ -2,7 +2,9 @@
 //! who makes images does not decide how much memory they take here.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 const ENTRIES_MAX: usize = 256;
 /// A larger one is read again each time.
@@ -21,7 +23,7 @@ impl<T> Default for DigestCache<T> {
 
 impl<T> DigestCache<T> {
     pub fn get(&self, digest: &str) -> Option<Arc<T>> {
-        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.entries.lock();
         entries.iter().find(|(one, _)| one == digest).map(|(_, value)| value.clone())
     }
 
@@ -30,7 +32,7 @@ impl<T> DigestCache<T> {
         if size_bytes > ENTRY_MAX_BYTES {
             return;
         }
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         if entries.iter().any(|(one, _)| one == digest) {
             return;
         }

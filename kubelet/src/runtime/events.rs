@@ -1,12 +1,13 @@
 //! containerd's event stream, as changes of pods. It connects again by itself; after every gap comes an
 //! event without a pod. An end is also recorded here, whoever caused it.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use containerd_client::events::{TaskExit, TaskOom, TaskStart};
 use containerd_client::services::v1 as api;
 use containerd_client::types::Envelope;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -29,13 +30,13 @@ pub(super) struct Subscribers {
 impl Subscribers {
     pub fn subscribe(&self) -> mpsc::Receiver<RuntimeEvent> {
         let (sender, receiver) = mpsc::channel(EVENTS_UNDER_WAY);
-        self.list.lock().unwrap_or_else(PoisonError::into_inner).push(sender);
+        self.list.lock().push(sender);
         receiver
     }
 
     /// The last place is kept for the event that says that some were lost.
     fn tell(&self, event: &RuntimeEvent) {
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.list.lock();
         list.retain(|sender| match sender.capacity() {
             0 => !sender.is_closed(),
             1 => !matches!(
@@ -168,7 +169,7 @@ pub(super) async fn reap(inner: &Weak<Inner>, id: &str) {
 impl Inner {
     pub(super) fn forget(&self, id: &str) {
         self.records.remove(id);
-        self.created.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+        self.created.lock().remove(id);
     }
 
     async fn pod_of(&self, id: &str) -> Option<PodRef> {
@@ -198,6 +199,6 @@ mod tests {
         assert!(!got[EVENTS_UNDER_WAY - 1], "the last says that some were lost");
         drop(receiver);
         subscribers.tell(&RuntimeEvent { pod: None });
-        assert!(subscribers.list.lock().expect("not poisoned").is_empty());
+        assert!(subscribers.list.lock().is_empty());
     }
 }

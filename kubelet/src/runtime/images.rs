@@ -16,12 +16,13 @@ mod retention;
 mod unpack;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use containerd_client::services::v1 as api;
 use containerd_client::types;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
+use parking_lot::Mutex;
 use skiff_kit::panics;
 use tonic::Status;
 
@@ -210,7 +211,7 @@ impl Images {
     }
 
     fn shared_pull(&self, key: (String, String), begin: impl FnOnce() -> Pull) -> Shared<Pull> {
-        let mut pulls = self.pulls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pulls = self.pulls.lock();
         pulls.retain(|_, pull| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
         if let Some(running) = pulls.get(&key).and_then(WeakShared::upgrade) {
             return running;

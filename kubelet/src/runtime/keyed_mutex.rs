@@ -1,8 +1,9 @@
 //! One lock per name: who wants the same thing waits for who is at it; others go on.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 #[derive(Default)]
@@ -13,7 +14,7 @@ pub(super) struct KeyedMutex {
 impl KeyedMutex {
     pub async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut locks = self.locks.lock();
             // Names of locks that nobody holds go away with the next call.
             locks.retain(|_, lock| lock.strong_count() > 0);
             match locks.get(key).and_then(Weak::upgrade) {
@@ -47,6 +48,6 @@ mod tests {
         }
         drop(_other);
         let _again = keyed.lock("c").await;
-        assert_eq!(keyed.locks.lock().expect("not poisoned").len(), 1);
+        assert_eq!(keyed.locks.lock().len(), 1);
     }
 }

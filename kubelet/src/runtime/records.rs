@@ -10,10 +10,11 @@
 //! answer, which has four megabytes for 200 pods.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use containerd_client::services::v1 as api;
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::Inner;
@@ -72,12 +73,8 @@ struct All {
 }
 
 impl Records {
-    fn all(&self) -> MutexGuard<'_, All> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change<T>(&self, change: impl FnOnce(&mut All) -> T) -> T {
-        let mut all = self.all();
+        let mut all = self.all.lock();
         all.changes += 1;
         change(&mut all)
     }
@@ -101,22 +98,22 @@ impl Records {
     }
 
     pub fn get(&self, id: &str) -> Option<Arc<Kept>> {
-        self.all().by_id.get(id).cloned()
+        self.all.lock().by_id.get(id).cloned()
     }
 
     /// `None`: there may be others.
     fn complete(&self) -> Option<Vec<Arc<Kept>>> {
-        let all = self.all();
+        let all = self.all.lock();
         all.complete.then(|| all.by_id.values().cloned().collect())
     }
 
     fn changes(&self) -> u64 {
-        self.all().changes
+        self.all.lock().changes
     }
 
     /// Takes an answer in, unless something changed since it was asked for.
     fn learn(&self, asked_at: u64, learn: impl FnOnce(&mut All)) {
-        let mut all = self.all();
+        let mut all = self.all.lock();
         if all.changes == asked_at {
             learn(&mut all);
         }

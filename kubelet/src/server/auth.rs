@@ -4,13 +4,14 @@
 //! Only allowed requests are cached, so a client without permission cannot fill the cache.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -150,17 +151,13 @@ impl Authorizer {
             }
         };
         let now = Instant::now();
-        if self.cache().contains(&key, now) {
+        if self.cache.lock().contains(&key, now) {
             return Ok(());
         }
         let reviewed = tokio::time::timeout(REVIEW_TIMEOUT, self.review(credential, subresources));
         reviewed.await.map_err(|_| AuthError::Review(Status::unavailable("timed out")))??;
-        self.cache().insert(key, now + ttl);
+        self.cache.lock().insert(key, now + ttl);
         Ok(())
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn review(

@@ -10,8 +10,9 @@ mod manifest;
 pub mod manifest_dir;
 mod plan;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::Change;
 use skiff_proto::model::Pod;
 use skiff_proto::static_pod::mirrored_uid;
@@ -35,7 +36,7 @@ pub struct StaticPods {
 
 impl StaticPods {
     fn state(&self) -> MutexGuard<'_, plan::State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Records a change to one of the node's pods in the API, and returns it without the sides

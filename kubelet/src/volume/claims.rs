@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::{Api, Target};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
 use skiff_proto::resource::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
@@ -92,7 +93,7 @@ struct Users {
 
 impl VolumesInUse {
     fn lock(&self) -> MutexGuard<'_, Users> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns whether the pod is the only one. Another may hold a volume that is for one pod alone:

@@ -7,11 +7,11 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
+use parking_lot::Mutex;
 use skiff_host::tree;
 
 /// `struct fsxattr` of the kernel.
@@ -44,7 +44,7 @@ static NUMBERING: Mutex<()> = Mutex::new(());
 pub fn limit(folder: &Path, bytes: i64) -> io::Result<bool> {
     let root = open(folder)?;
     let Some(mut project) = project_of(&root)? else { return Ok(false) };
-    let guard = NUMBERING.lock().unwrap_or_else(PoisonError::into_inner);
+    let guard = NUMBERING.lock();
     if project == 0 {
         let Some(free) = free_project(&root)? else { return Ok(false) };
         project = free;

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::{Api, Target, WriteOptions};
 use skiff_proto::model::{Pod, ServiceAccountTokenProjection};
@@ -84,12 +85,8 @@ impl Tokens {
         Self { api, held: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, BTreeMap<TokenRequest, Held>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn get(&self, pod: &Pod, wanted: &TokenRequest) -> Option<Held> {
-        self.lock().get(&pod.metadata.uid)?.get(wanted).cloned()
+        self.held.lock().get(&pod.metadata.uid)?.get(wanted).cloned()
     }
 
     /// The tokens of the pod's own volumes.
@@ -139,7 +136,7 @@ impl Tokens {
     }
 
     fn keep(&self, pod: &Pod, wanted: TokenRequest, held: Held) {
-        self.lock().entry(pod.metadata.uid.clone()).or_default().insert(wanted, held);
+        self.held.lock().entry(pod.metadata.uid.clone()).or_default().insert(wanted, held);
     }
 
     async fn request(&self, pod: &Pod, wanted: &TokenRequest) -> Result<Held, Status> {
@@ -174,12 +171,12 @@ impl Tokens {
 
     /// When the first of a pod's tokens is due.
     pub fn renew_at(&self, uid: &str) -> Option<SystemTime> {
-        self.lock().get(uid)?.values().map(|held| held.renew_at(SystemTime::now())).min()
+        self.held.lock().get(uid)?.values().map(|held| held.renew_at(SystemTime::now())).min()
     }
 
     /// The pod is gone.
     pub fn forget(&self, uid: &str) {
-        self.lock().remove(uid);
+        self.held.lock().remove(uid);
     }
 }
 

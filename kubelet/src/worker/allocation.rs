@@ -1,8 +1,9 @@
 //! Executes admission and resizing: the pod's share of the node's resources and devices.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Target};
 use skiff_proto::allocation::INFEASIBLE;
@@ -55,7 +56,7 @@ impl Allocation {
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The pod with the resources that the node has reserved for it.

@@ -1,9 +1,10 @@
 //! Observes and starts a pod's containers. `stop` stops and removes them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::event::Recorder;
 use skiff_proto::model::{Container, Pod};
 
@@ -84,7 +85,7 @@ impl Containers {
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Reads the pod's state from the runtime.

@@ -2,9 +2,10 @@
 //! followed while a pod here needs it, and its pods are woken when it changes.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::{Api, Cache};
 use skiff_proto::model::{ConfigMap, Pod, Referenced, Secret};
 use skiff_proto::{FieldSelector, Resource, resource};
@@ -76,7 +77,7 @@ impl Objects {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<(String, Reference), Followed>> {
-        self.followed.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.followed.lock()
     }
 
     /// From now on this pod is woken when one of these changes, and by no other.
@@ -165,5 +166,5 @@ impl Objects {
 }
 
 fn users(users: &Users) -> MutexGuard<'_, HashMap<String, Arc<Notify>>> {
-    users.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+    users.lock()
 }

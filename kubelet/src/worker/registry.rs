@@ -2,9 +2,10 @@
 //! cache and of the runtime's events, it only hands on what pods should be, and wakes.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::{Change, cache::Entry};
 use skiff_proto::model::Pod;
 use tokio::sync::{Notify, mpsc};
@@ -42,7 +43,7 @@ impl Workers {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<WorkerHandle>>> {
-        self.workers.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.workers.lock()
     }
 
     pub fn has(&self, uid: &str) -> bool {

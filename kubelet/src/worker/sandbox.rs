@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Target};
 use skiff_proto::model::{Pod, RuntimeClass};
@@ -57,10 +58,6 @@ impl Sandbox {
         Self { deps, pod_ref: pod_ref(pod), state: Mutex::new(State { pod_ips, network_of: None }) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn dir(&self) -> PathBuf {
         self.deps.config.pod_dir(&self.pod_ref.uid)
     }
@@ -68,8 +65,11 @@ impl Sandbox {
     /// The pod's addresses, and the other values of the downward API.
     pub fn facts(&self, pod: &Pod) -> Facts {
         let config = &self.deps.config;
-        let pod_ips =
-            if pod.spec.host_network { config.node_ips() } else { self.state().pod_ips.clone() };
+        let pod_ips = if pod.spec.host_network {
+            config.node_ips()
+        } else {
+            self.state.lock().pod_ips.clone()
+        };
         Facts {
             pod_ips,
             host_ips: config.node_ips(),
@@ -82,18 +82,18 @@ impl Sandbox {
     /// True if the running sandbox has an address outside the node's pod CIDRs.
     pub fn is_out_of_range(&self, observed: &Observed) -> bool {
         let Some(sandbox) = observed.live_sandbox() else { return false };
-        if self.state().network_of != Some(sandbox.attempt) {
+        if self.state.lock().network_of != Some(sandbox.attempt) {
             return false;
         }
         let ranges = self.deps.network.ranges();
         let is_outside = |ip: &IpAddr| !ranges.iter().any(|range| range.contains(*ip));
-        !ranges.is_empty() && self.state().pod_ips.iter().any(is_outside)
+        !ranges.is_empty() && self.state.lock().pod_ips.iter().any(is_outside)
     }
 
     /// Reads the addresses of a sandbox that an earlier kubelet created.
     pub async fn restore_addresses(&self, pod: &Pod, observed: &Observed) {
         let Some(sandbox) = observed.live_sandbox() else { return };
-        let known = self.state().network_of == Some(sandbox.attempt);
+        let known = self.state.lock().network_of == Some(sandbox.attempt);
         if known || pod.spec.host_network || sandbox.network_namespace.is_none() {
             return;
         }
@@ -101,7 +101,8 @@ impl Sandbox {
         let Ok(wanted) = capability_args(pod) else { return };
         match self.deps.network.set_up(&self.pod_ref, &key, &wanted).await {
             Ok(network) => {
-                *self.state() = State { pod_ips: network.ips, network_of: Some(sandbox.attempt) }
+                *self.state.lock() =
+                    State { pod_ips: network.ips, network_of: Some(sandbox.attempt) }
             }
             Err(why) => {
                 tracing::warn!(pod = %self.pod_ref.name, "failed to read the pod's IP addresses: {why}")
@@ -171,7 +172,7 @@ impl Sandbox {
             let wanted = CapabilityArgs { user_namespace, ..wanted };
             let network = self.attach(&key, wanted).await.map_err(SyncError::Network)?;
             network_namespace = Some(network.namespace_path);
-            *self.state() = State { pod_ips: network.ips, network_of: Some(attempt) };
+            *self.state.lock() = State { pod_ips: network.ips, network_of: Some(attempt) };
         }
         tracing::debug!(pod = %self.pod_ref, "network is ready");
         let sysctls = pod.spec.security_context.iter().flat_map(|s| &s.sysctls);
@@ -207,7 +208,7 @@ impl Sandbox {
 
     /// Prefers the pod's previous addresses: after a reboot without a server, Services still use them.
     async fn attach(&self, key: &str, wanted: CapabilityArgs) -> Result<PodNetwork, NetworkError> {
-        let as_before = CapabilityArgs { ips: self.state().pod_ips.clone(), ..wanted.clone() };
+        let as_before = CapabilityArgs { ips: self.state.lock().pod_ips.clone(), ..wanted.clone() };
         if !as_before.ips.is_empty() {
             match self.deps.network.set_up(&self.pod_ref, key, &as_before).await {
                 Ok(network) => return Ok(network),

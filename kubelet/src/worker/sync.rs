@@ -1,8 +1,9 @@
 //! The worker's loop: observe, plan, execute, and sleep when nothing is due.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::Api;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
@@ -88,7 +89,7 @@ impl Worker {
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn is_finished(&self) -> bool {

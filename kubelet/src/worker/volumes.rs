@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Queue};
 use skiff_proto::model::{PersistentVolume, Pod};
@@ -76,16 +77,12 @@ impl Volumes {
         Self { deps, pod_ref: pod_ref(pod), wake, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn mounted(&self) -> Arc<MountedVolumes> {
-        self.state().mounted.clone()
+        self.state.lock().mounted.clone()
     }
 
     pub fn stage(&self, pod: &Pod) -> VolumeStage {
-        match &*self.state() {
+        match &*self.state.lock() {
             State { released: true, .. } => VolumeStage::Released,
             State { versions: None, .. } => VolumeStage::Unknown,
             State { versions: Some(known), .. } if *known == self.versions(pod) => {
@@ -115,7 +112,7 @@ impl Volumes {
         match self.set_up(pod, facts).await {
             Err(SyncError::Volume(why)) if why.is_of_host() => Err(SyncError::Volume(why)),
             // A container restarts with what is mounted, even if the source or the server is gone.
-            Err(why) if self.state().versions.is_some() => {
+            Err(why) if self.state.lock().versions.is_some() => {
                 tracing::debug!(pod = %self.pod_ref, "failed to refresh volumes; using the existing mounts: {why}");
                 Ok(())
             }
@@ -171,7 +168,7 @@ impl Volumes {
             unmarked.iter().map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
         let mut lookups = Lookups { config_maps, secrets, tokens, claims, ..Lookups::default() };
         lookups.image_layers = self.image_layers(&used).await.map_err(failed)?;
-        let is_refresh = self.state().versions.is_some();
+        let is_refresh = self.state.lock().versions.is_some();
         let waiter = Arc::new(());
         lookups.iscsi =
             self.deps.csi.iscsi_logins(&used, &lookups, &waiter).await.map_err(failed)?;
@@ -189,7 +186,7 @@ impl Volumes {
         let mounted = mounted.map_err(|why| SyncError::Files { operation, what, why })?;
         let mounted = Arc::new(mounted.map_err(failed)?);
         unmarked.into_iter().for_each(|volume| self.deps.own_volumes.add(volume));
-        *self.state() = State { mounted, versions: Some(versions), released: false };
+        *self.state.lock() = State { mounted, versions: Some(versions), released: false };
         Ok(())
     }
 
@@ -274,7 +271,7 @@ impl Volumes {
             return tracing::warn!(pod = %self.pod_ref, "failed to clean up the volumes of a terminated pod: {why}");
         }
         self.deps.volumes_in_use.release(&self.pod_ref.uid);
-        self.state().released = true;
+        self.state.lock().released = true;
     }
 
     /// Updates the Node's `volumesInUse` after `unmount`.

@@ -11,9 +11,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -73,10 +74,6 @@ pub struct Connection {
     heard: Mutex<Instant>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Connections {
     pub fn new(limits: Limits) -> Arc<Self> {
         Arc::new(Self { limits, table: Mutex::default() })
@@ -84,7 +81,7 @@ impl Connections {
 
     /// Takes a connection in, in the room of a stranger if need be. `None`: there is no room.
     pub fn admit(self: &Arc<Self>, address: IpAddr) -> Option<Connection> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if !table.make_room(address, &self.limits) {
             return None;
         }
@@ -132,7 +129,7 @@ impl Connection {
         if *self.standing.borrow() != Standing::Stranger {
             return;
         }
-        let mut table = lock(&self.connections.table);
+        let mut table = self.connections.table.lock();
         let Some(address) = table.addresses.get_mut(&self.address) else { return };
         if let Some(sender) = address.strangers.remove(&self.number) {
             address.known += 1;
@@ -144,7 +141,7 @@ impl Connection {
     /// Something came; a stranger may be silent again from now on.
     pub fn hear(&self) {
         if *self.standing.borrow() == Standing::Stranger {
-            *lock(&self.heard) = Instant::now();
+            *self.heard.lock() = Instant::now();
         }
     }
 
@@ -152,7 +149,7 @@ impl Connection {
     pub async fn outstayed(&self) -> &'static str {
         let mut standing = self.standing.clone();
         loop {
-            let end = *lock(&self.heard) + self.connections.limits.silence;
+            let end = *self.heard.lock() + self.connections.limits.silence;
             let changed = standing.wait_for(|standing| *standing != Standing::Stranger);
             match tokio::time::timeout_at(end, changed).await {
                 Ok(Ok(now)) if *now == Standing::Displaced => {
@@ -160,7 +157,7 @@ impl Connection {
                 }
                 // The sender goes when it is known.
                 Ok(_) => break,
-                Err(_) if *lock(&self.heard) + self.connections.limits.silence <= end => {
+                Err(_) if *self.heard.lock() + self.connections.limits.silence <= end => {
                     return "the client did not authenticate in time";
                 }
                 Err(_) => {}
@@ -172,7 +169,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let mut table = lock(&self.connections.table);
+        let mut table = self.connections.table.lock();
         let table = &mut *table;
         let Some(address) = table.addresses.get_mut(&self.address) else { return };
         if address.strangers.remove(&self.number).is_some() {
@@ -201,7 +198,7 @@ mod tests {
     }
 
     fn counts(connections: &Connections) -> (usize, usize, usize) {
-        let table = lock(&connections.table);
+        let table = connections.table.lock();
         (table.all, table.strangers, table.addresses.len())
     }
 

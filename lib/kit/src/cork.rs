@@ -11,9 +11,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A full frame of HTTP/2 with its head, which is nine bytes more than a TLS record takes.
@@ -48,11 +49,6 @@ struct Shared<S> {
     left: bool,
 }
 
-/// Both ends belong to one task, so nobody ever waits for the lock.
-fn lock<S>(shared: &Mutex<Shared<S>>) -> MutexGuard<'_, Shared<S>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<S> Outlet<S> {
     /// `connection` runs over the stream that was made with this.
     pub fn run<C>(self, connection: C) -> Uncork<S, C> {
@@ -76,7 +72,7 @@ where
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let ended = self.connection.as_mut().poll(context);
-        let mut shared = lock(&self.outlet.0);
+        let mut shared = self.outlet.0.lock();
         shared.left = ended.is_ready();
         match (ended, shared.let_out(context)) {
             // Who ends a connection in order has shut the stream down, so nothing is left.
@@ -123,7 +119,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         let bytes = slices.iter().map(|slice| slice.len()).sum::<usize>();
         if shared.held.len() + bytes > LIMIT_BYTES {
             ready!(shared.let_out(context))?;
@@ -140,17 +136,17 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
     }
 
     fn is_write_vectored(&self) -> bool {
-        lock(&self.0).stream.is_write_vectored()
+        self.0.lock().stream.is_write_vectored()
     }
 
     /// Comes when the poll is over.
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         if shared.left { shared.let_out(context) } else { Poll::Ready(Ok(())) }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut shared = lock(&self.0);
+        let mut shared = self.0.lock();
         ready!(shared.let_out(context))?;
         Pin::new(&mut shared.stream).poll_shutdown(context)
     }
@@ -162,7 +158,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Corked<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_read(context, buffer)
+        Pin::new(&mut self.0.lock().stream).poll_read(context, buffer)
     }
 }
 
@@ -216,7 +212,7 @@ mod tests {
             })
             .await
             .expect("written");
-        assert_eq!(lock(&shared).stream.writes, [15, LIMIT_BYTES, 5, LIMIT_BYTES + 1, 4]);
+        assert_eq!(shared.lock().stream.writes, [15, LIMIT_BYTES, 5, LIMIT_BYTES + 1, 4]);
     }
 
     #[tokio::test]

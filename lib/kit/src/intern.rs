@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 const MIN_PURGE_LEN: usize = 64;
 
@@ -32,7 +34,7 @@ impl<T: PartialEq + Clone> Interner<T> {
     /// `hint`. A poor hint only costs memory.
     pub fn intern(&self, hint: impl Hash, value: &T) -> Arc<T> {
         let hint = BuildHasherDefault::<DefaultHasher>::default().hash_one(hint);
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.0.lock();
         let known = table.values.get(&hint).and_then(Weak::upgrade);
         if let Some(known) = known.filter(|known| **known == *value) {
             return known;
@@ -64,7 +66,7 @@ mod tests {
         let interner = Interner::new();
         let kept = interner.intern(0, &0);
         (1..10_000).for_each(|n| drop(interner.intern(n, &n)));
-        assert!(interner.0.lock().expect("not poisoned").values.len() <= MIN_PURGE_LEN);
+        assert!(interner.0.lock().values.len() <= MIN_PURGE_LEN);
         assert!(Arc::ptr_eq(&kept, &interner.intern(0, &0)));
     }
 }

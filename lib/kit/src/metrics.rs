@@ -9,7 +9,9 @@ pub mod process;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use labeled::{CounterVec, DEFAULT_BUCKETS, HistogramVec, Timer};
 
@@ -20,7 +22,7 @@ pub type Labels<'a> = &'a [(&'a str, &'a str)];
 static SOURCES: Mutex<Vec<Weak<Source>>> = Mutex::new(Vec::new());
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// The metrics are shown until this is dropped, as when a leader steps down.

@@ -14,12 +14,13 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::io::{Read, Write};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Less would save little, and a list of thousands would wait for each of them.
 const COMPRESSED_FROM_BYTES: usize = 4 << 10;
@@ -164,7 +165,7 @@ fn compressed(plain: &Bytes) -> Form {
 }
 
 fn lock(shared: &Shared) -> MutexGuard<'_, Form> {
-    shared.form.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.form.lock()
 }
 
 impl From<Bytes> for Json {

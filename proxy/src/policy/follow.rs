@@ -2,8 +2,9 @@
 //! pods of the cluster here.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::api::{Api, ListOptions, Target, WatchEvent};
 use skiff_client::watcher::{Step, Watcher};
 use skiff_kit::panics;
@@ -36,7 +37,7 @@ pub struct Shared {
 
 impl Shared {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -10,10 +10,11 @@ mod execute;
 mod metrics;
 mod volumes;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache};
 use skiff_kit::panics;
@@ -62,7 +63,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Scheduler> {
-        self.scheduler.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.scheduler.lock()
     }
 
     fn now(&self) -> Moment {

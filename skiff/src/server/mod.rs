@@ -27,10 +27,11 @@ mod trace;
 mod virtual_ip;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
+use parking_lot::Mutex;
 use skiff_apiserver::Core;
 use skiff_apiserver::authn::User;
 use skiff_apiserver::storage::encryption::Keyring;
@@ -117,7 +118,7 @@ impl Shared {
 
     /// For the one that answers them.
     fn take_calls(&self) -> Option<mpsc::Receiver<Link>> {
-        self.calls.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.calls.lock().take()
     }
 
     fn store(&self) -> anyhow::Result<Arc<dyn Kv>> {

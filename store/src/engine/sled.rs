@@ -15,10 +15,10 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 
 use ::sled::{Db, Error, Mode};
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use super::{Engine, EngineError, Meta, Tidy, Visit};
 use crate::kv::LeaseId;
@@ -105,7 +105,7 @@ impl SledEngine {
         operation: &'static str,
         call: impl FnOnce(&Db) -> Result<T, Error>,
     ) -> Result<T, EngineError> {
-        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        let db = self.db.read();
         let Some(db) = db.as_ref() else {
             return Err(EngineError::Failed { operation, fault: "the engine is closed".into() });
         };
@@ -207,7 +207,7 @@ impl Engine for SledEngine {
 
     fn close(&self) -> Result<(), EngineError> {
         let flushed = self.flush();
-        let db = self.db.write().unwrap_or_else(PoisonError::into_inner).take();
+        let db = self.db.write().take();
         guarded("close", || {
             drop(db);
             Ok(())

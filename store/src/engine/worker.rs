@@ -10,9 +10,10 @@
 //!
 //! Readers find held records in memory: [`EngineQueue::persisted`] keeps them there.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use skiff_kit::panics;
 use tokio::sync::{mpsc, oneshot};
 
@@ -88,15 +89,11 @@ impl EngineQueue {
         Ok((this, Some(thread)))
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// In this order; a crash may come between two of them.
     pub async fn write(&self, batches: Vec<(WriteBatch, Meta)>) -> Result<(), EngineStopped> {
         for (batch, meta) in batches {
             let due = {
-                let mut held = self.held();
+                let mut held = self.held.lock();
                 held.add(batch, meta);
                 held.is_due()
             };
@@ -112,7 +109,7 @@ impl EngineQueue {
     /// Gives the thread what is held. In order: it is sent under the lock that it was taken under.
     async fn pass_on(&self) -> Result<(), EngineStopped> {
         let place = self.jobs.reserve().await.map_err(|_| EngineStopped)?;
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if held.meta.is_some() {
             place.send(Job::Write(std::mem::take(&mut *held)));
         }

@@ -14,12 +14,13 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::rt::Executor;
+use parking_lot::Mutex;
 
 type Call = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -35,7 +36,7 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Beginner {
         let mut call = Box::pin(call);
         // Who has to wait is polled again among the running, and leaves its waker then.
         if call.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            self.begun.lock().unwrap_or_else(PoisonError::into_inner).push(call);
+            self.begun.lock().push(call);
         }
     }
 }
@@ -59,7 +60,7 @@ impl<C> WithCalls<C> {
 
     /// Whether any of them is done.
     fn advance(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut begun = self.beginner.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut begun = self.beginner.begun.lock();
         self.running.extend(begun.drain(..));
         drop(begun);
         let mut any = false;

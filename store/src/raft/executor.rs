@@ -7,8 +7,8 @@
 
 use std::future::Future;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -55,7 +55,7 @@ impl Executor {
     /// Ends the thread, and with it every task that still runs there. Blocks. Returns whether
     /// it ended well.
     pub fn stop(&self) -> bool {
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         thread.is_none_or(|Thread { _running, thread }| {
             drop(_running);
             thread.join().is_ok()

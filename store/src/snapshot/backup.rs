@@ -130,15 +130,15 @@ pub struct BackupReader {
     pub manifest: Option<Manifest>,
     pub files: Vec<Kept>,
     pub store: SnapshotReader<Box<dyn Read + Send>>,
-    whole: Option<std::sync::Arc<std::sync::Mutex<Hashed>>>,
+    whole: Option<std::sync::Arc<parking_lot::Mutex<Hashed>>>,
 }
 
 /// The reader of the store's part and the check of the whole read the same file.
-struct Shared(std::sync::Arc<std::sync::Mutex<Hashed>>);
+struct Shared(std::sync::Arc<parking_lot::Mutex<Hashed>>);
 
 impl Read for Shared {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).read(into)
+        self.0.lock().read(into)
     }
 }
 
@@ -187,7 +187,7 @@ impl BackupReader {
         let input = input.take(bytes.saturating_sub(HASH_BYTES));
         let mut hashed = Hashed { input, hash: Context::new(&SHA256) };
         let (manifest, files) = head(&mut hashed)?;
-        let whole = std::sync::Arc::new(std::sync::Mutex::new(hashed));
+        let whole = std::sync::Arc::new(parking_lot::Mutex::new(hashed));
         let shared = Box::new(Shared(whole.clone())) as Box<dyn Read + Send>;
         let store = SnapshotReader::start(shared)?;
         Ok(Self { manifest: Some(manifest), files, store, whole: Some(whole) })
@@ -196,7 +196,7 @@ impl BackupReader {
     /// Checks what follows the last record. All records must have been read.
     pub fn finish(self) -> Result<(), SnapshotError> {
         let Some(whole) = self.whole else { return Ok(()) };
-        let mut whole = whole.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut whole = whole.lock();
         io::copy(&mut *whole, &mut io::sink()).map_err(read_error)?;
         let computed = whole.hash.clone().finish();
         let mut hash = [0; HASH_BYTES as usize];

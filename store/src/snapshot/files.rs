@@ -7,8 +7,10 @@
 
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use super::format::{Header, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::wal::disk::{Disk, Stream, create_anew};
@@ -162,7 +164,7 @@ impl SnapshotFolder {
         index: u64,
         noted: impl FnOnce(SnapshotFile),
     ) -> Result<Option<SnapshotFile>, SnapshotError> {
-        let _one_at_a_time = self.keeping.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.keeping.lock();
         let path = self.path.join(format!("{term:08x}-{index:016x}.snap"));
         if self.all()?.last().is_some_and(|newest| *newest > path) {
             return Ok(None);

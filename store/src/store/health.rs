@@ -5,7 +5,7 @@
 //! hash comes from the in-memory index, so it reads and writes nothing on disk, and does not depend
 //! on compactions, snapshots or the engine.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -45,11 +45,11 @@ impl Store {
 
 impl Inner {
     fn agreement(&self) -> Agreement {
-        *self.agreement.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.agreement.lock()
     }
 
     fn set_agreement(&self, agreement: Agreement) {
-        *self.agreement.lock().unwrap_or_else(PoisonError::into_inner) = agreement;
+        *self.agreement.lock() = agreement;
     }
 
     pub(super) fn health(&self) -> Health {

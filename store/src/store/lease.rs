@@ -2,8 +2,8 @@
 //! the proposal, once applied, takes the lease away. Calls that depend on the clock are
 //! passed on to the leader.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -19,8 +19,8 @@ use crate::raft::network::transport::Method;
 use crate::replica::LeaseNews;
 
 impl Inner {
-    pub fn lease_clock(&self) -> std::sync::MutexGuard<'_, crate::mvcc::lease::LeaseClock> {
-        self.lease_clock.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn lease_clock(&self) -> parking_lot::MutexGuard<'_, crate::mvcc::lease::LeaseClock> {
+        self.lease_clock.lock()
     }
 
     /// Time of the leases' clock: monotonic, from the start of this process.

@@ -29,10 +29,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, PoisonError};
 
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 pub use self::identity::Identity;
@@ -187,7 +187,7 @@ impl Inner {
     }
 
     pub(crate) fn proposer(&self) -> Option<Proposer> {
-        self.proposer.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.proposer.lock().clone()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 
 use super::batch::{self, Proposer};
 use super::identity::{self, Identity, io_error};
@@ -185,13 +186,13 @@ impl Store {
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.take_proposer();
-            let tasks: Vec<_> = lock(&self.tasks).drain(..).collect();
+            let tasks: Vec<_> = self.tasks.lock().drain(..).collect();
             for task in tasks {
                 task.abort();
                 // Aborted on purpose.
                 let _ = task.await;
             }
-            let batcher = lock(&self.batcher).take();
+            let batcher = self.batcher.lock().take();
             if let Some(batcher) = batcher {
                 let _ = batcher.await;
             }
@@ -199,13 +200,13 @@ impl Store {
                 tracing::warn!(%error, "Raft did not stop cleanly");
             }
             self.inner.wal.close();
-            let log_writer = lock(&self.log_writer).take();
+            let log_writer = self.log_writer.lock().take();
             let mut well = match log_writer {
                 Some(writer) => writer.await.is_ok(),
                 None => true,
             };
             self.inner.replica.queue.close().await;
-            let engine_thread = lock(&self.engine_thread).take();
+            let engine_thread = self.engine_thread.lock().take();
             let (replica, executor) = (self.inner.replica.clone(), self.executor.clone());
             let joined = self.inner.replica.background.run("close", move || {
                 let stopped = executor.stop();
@@ -225,12 +226,8 @@ impl Store {
     }
 
     fn take_proposer(&self) {
-        lock(&self.inner.proposer).take();
+        self.inner.proposer.lock().take();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 struct Storage {

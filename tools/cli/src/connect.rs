@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::{GrpcApi, Said, Server};
 use skiff_client::rest::{Rest, RestApi};
@@ -160,12 +161,12 @@ pub fn told(written: skiff_client::Written) -> Arc<skiff_proto::Object> {
 
 /// Tells a warning of the server. None is told twice.
 pub fn warn(warning: &str) {
-    if TOLD.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+    if TOLD.lock().insert(warning.to_owned()) {
         errln!("Warning: {warning}");
     }
 }
 
 /// How many were told.
 pub fn warnings() -> usize {
-    TOLD.lock().unwrap_or_else(PoisonError::into_inner).len()
+    TOLD.lock().len()
 }

@@ -1,7 +1,8 @@
 //! The connection to the API server, and the kinds that it serves.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use skiff_client::grpc::Server;
@@ -56,12 +57,12 @@ impl Cluster {
     }
 
     pub(crate) fn kinds(&self) -> Arc<[ResourceInfo]> {
-        self.kinds.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.kinds.read().clone()
     }
 
     pub(crate) async fn discover(&self) -> Result<(), Status> {
         let kinds = self.api.discover().await?;
-        *self.kinds.write().unwrap_or_else(PoisonError::into_inner) = kinds.into();
+        *self.kinds.write() = kinds.into();
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use skiff_client::websocket;
@@ -96,7 +97,7 @@ impl Console {
 
     /// The token is in the fragment, which a browser neither sends nor puts in a Referer.
     pub fn link(&self) -> String {
-        let token = self.state.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let token = self.state.link.lock();
         format!("http://127.0.0.1:{}/#token={}", self.state.port, token.as_str())
     }
 
@@ -189,7 +190,7 @@ impl State {
     }
 
     fn sign_in(&self, headers: &HeaderMap) -> Result<Reply, Status> {
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut link = self.link.lock();
         if !link.is_in(headers) {
             return Err(Status::new(
                 reason::UNAUTHORIZED,

@@ -13,11 +13,12 @@ mod render;
 mod request;
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use skiff_client::Api;
 use skiff_proto::Status;
 use tokio_util::sync::CancellationToken;
@@ -128,5 +129,5 @@ async fn log_progress(simulation: Arc<Simulation>) {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }

@@ -2,11 +2,12 @@
 //! that issuer arrives.
 
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Empty;
+use parking_lot::RwLock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -93,7 +94,7 @@ impl KeySet {
     }
 
     pub fn cached(&self) -> Arc<[PublicKey]> {
-        self.keys.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.keys.read().clone()
     }
 
     /// Fetches the keys, or returns the result of a fetch that is running or has just ended.
@@ -127,7 +128,7 @@ impl KeySet {
             let limit = this.limits.fetch_timeout;
             let keys = tokio::time::timeout(limit, this.location.fetch_keys()).await;
             let result = keys.unwrap_or(Err(FetchError::Timeout(limit))).map(|keys| {
-                *this.keys.write().unwrap_or_else(PoisonError::into_inner) = keys;
+                *this.keys.write() = keys;
             });
             if let Err(error) = &result {
                 let (issuer, error) = (this.location.issuer.as_str(), error.to_string());

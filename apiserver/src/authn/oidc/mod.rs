@@ -13,13 +13,14 @@ mod tests;
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation};
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use skiff_kinds::path::Path;
 use skiff_kinds::validation::Errors;
@@ -120,7 +121,7 @@ impl Oidc {
     /// previous configuration stays in effect.
     pub fn reload(&self) -> Result<bool, ConfigError> {
         let Some((path, last_text)) = &self.file else { return Ok(false) };
-        let mut last_text = last_text.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_text = last_text.lock();
         let text = config_file::read(path)?;
         if text == *last_text {
             return Ok(false);
@@ -131,9 +132,9 @@ impl Oidc {
             let why = "anonymous: Forbidden: a change requires a restart";
             return Err(ConfigError::Invalid(vec![why.to_owned()]));
         }
-        let previous = self.issuers.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let previous = self.issuers.read().clone();
         let issuers = self.settings.compile(&configuration, &previous)?;
-        *self.issuers.write().unwrap_or_else(PoisonError::into_inner) = issuers;
+        *self.issuers.write() = issuers;
         Ok(true)
     }
 
@@ -177,7 +178,7 @@ impl Oidc {
         let Unverified { iss } = serde_json::from_slice(&payload).ok()?;
         // Google omits the scheme in some of its tokens.
         let url = if iss == "accounts.google.com" { "https://accounts.google.com" } else { &iss };
-        let issuers = self.issuers.read().unwrap_or_else(PoisonError::into_inner);
+        let issuers = self.issuers.read();
         issuers.iter().find(|issuer| issuer.keys.location.issuer == url).cloned()
     }
 }

@@ -1,8 +1,9 @@
 //! Issues service account tokens, verifies them, and publishes the keys for other verifiers.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_kit::metrics::{Counter, Page};
 use skiff_kit::pki::key::KeyError;
@@ -126,7 +127,7 @@ impl Issuer {
     }
 
     fn verify(&self, token: &str) -> Result<Arc<Claims>, String> {
-        let known = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.verified.lock();
         if let Some(claims) = known().get(token) {
             return Ok(claims.clone());
         }

@@ -6,8 +6,9 @@ pub mod graph;
 pub mod ingress;
 mod parallel;
 
-use std::sync::{Arc, LazyLock, RwLock, RwLockWriteGuard};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::{RwLock, RwLockWriteGuard};
 use skiff_kinds::KindRef;
 use skiff_proto::Resource;
 use skiff_proto::model::{PersistentVolume, PolicyRule, Referenced, SecretReference};
@@ -82,13 +83,13 @@ impl NodeAuthorizer {
 
     fn related(&self, node: &str, asked: &Attributes<'_>, of: Referenced) -> Verdict {
         only_if(!asked.name.is_empty(), "No Object name found")?;
-        let graph = self.graph.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let graph = self.graph.read();
         only_if(graph.links(node, of, asked.namespace, asked.name), &stranger(node))
     }
 
     fn secret(&self, node: &str, asked: &Attributes<'_>) -> Verdict {
         let read = self.read(node, asked, Referenced::Secret);
-        let graph = self.graph.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let graph = self.graph.read();
         let of_volume = asked.verb == "get"
             && asked.subresource.is_empty()
             && graph.links_by_volume(node, asked.namespace, asked.name);
@@ -148,13 +149,13 @@ impl NodeAuthorizer {
     }
 
     fn own_pod(&self, node: &str, asked: &Attributes<'_>) -> Verdict {
-        let graph = self.graph.read().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let graph = self.graph.read();
         let own = graph.has_pod(node, &key::path(asked.namespace, asked.name));
         only_if(own, &stranger(node))
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Graph> {
-        self.graph.write().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.graph.write()
     }
 }
 

@@ -5,8 +5,9 @@ pub mod bootstrap;
 pub mod index;
 pub mod rules;
 
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use skiff_proto::Resource;
 use skiff_proto::model::{PolicyRule, Role};
 use skiff_proto::resource::{CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES};
@@ -26,17 +27,13 @@ pub struct Rbac {
 
 impl Rbac {
     pub fn read(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Index> {
-        self.index.write().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.index.read()
     }
 
     /// Lets the roles that every cluster has count before they are written, so that no part has
     /// to wait for that. What is stored stays as it is.
     pub fn assume(&self, policy: &bootstrap::Policy) {
-        let mut index = self.write();
+        let mut index = self.index.write();
         for role in &policy.roles {
             if !index.has_role(&role.metadata.name) {
                 index.set_role(&role.metadata.name, role.rules.clone());
@@ -79,7 +76,7 @@ impl Observer for Rbac {
     }
 
     fn listed(&self, resource: &Resource, objects: &mut dyn Iterator<Item = &Arc<Entry>>) {
-        let mut index = self.write();
+        let mut index = self.index.write();
         let namespaced = [ROLES, ROLE_BINDINGS].contains(resource);
         match is_role(resource) {
             true => index.forget_roles(namespaced),
@@ -89,7 +86,7 @@ impl Observer for Rbac {
     }
 
     fn changed(&self, resource: &Resource, old: Option<&Entry>, new: Option<&Entry>) {
-        let mut index = self.write();
+        let mut index = self.index.write();
         match (new, old) {
             (Some(entry), _) => put(&mut index, resource, entry),
             (None, Some(entry)) if is_role(resource) => index.remove_role(&entry.path()),

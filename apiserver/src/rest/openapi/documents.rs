@@ -1,10 +1,11 @@
 //! The documents themselves, by the group and version they are of.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use skiff_client::{ListOptions, Target};
@@ -163,8 +164,8 @@ async fn made(
     Ok(bytes)
 }
 
-fn lock() -> std::sync::MutexGuard<'static, Vec<(String, Bytes)>> {
-    MADE.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock() -> parking_lot::MutexGuard<'static, Vec<(String, Bytes)>> {
+    MADE.lock()
 }
 
 /// The definitions of the custom kinds among these, as they were written.

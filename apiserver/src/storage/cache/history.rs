@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use skiff_client::WatchEvent;
 use skiff_proto::Object;
 
@@ -69,7 +70,7 @@ impl Change {
     }
 
     fn gone(&self, old: &Entry) -> Arc<Object> {
-        let mut gone = self.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = self.gone.lock();
         gone.upgrade().unwrap_or_else(|| {
             let made = old.object_at(self.revision);
             *gone = Arc::downgrade(&made);

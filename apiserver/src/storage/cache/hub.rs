@@ -5,10 +5,11 @@
 //! question per resource. A resource's cache is made when it is first asked for, and kept.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
 use skiff_proto::{Resource, Status};
@@ -66,7 +67,7 @@ pub struct InFlight<'a> {
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        let mut inflight = self.hub.inflight.lock().unwrap_or_else(|p| p.into_inner());
+        let mut inflight = self.hub.inflight.lock();
         let waits = self.prepared.revision().is_some_and(|written| written > self.hub.progress());
         if !waits && inflight.get(&self.key).is_some_and(|p| Arc::ptr_eq(p, &self.prepared)) {
             inflight.remove(&self.key);
@@ -197,32 +198,32 @@ impl Hub {
 
     /// Announces a write, so that its event need not be parsed again.
     pub fn announce(&self, key: &Bytes, prepared: &Arc<Prepared>) -> InFlight<'_> {
-        let mut inflight = self.inflight.lock().unwrap_or_else(|p| p.into_inner());
+        let mut inflight = self.inflight.lock();
         inflight.insert(key.clone(), prepared.clone());
         InFlight { hub: self, key: key.clone(), prepared: prepared.clone() }
     }
 
     /// The caches that exist, for metrics.
     pub fn caches(&self) -> Vec<Arc<ResourceCache>> {
-        let caches = self.caches.read().unwrap_or_else(|p| p.into_inner());
+        let caches = self.caches.read();
         caches.values().map(|cached| cached.cache.clone()).collect()
     }
 
     /// The cache of a resource, if it is filled already.
     pub fn filled(&self, resource: &Resource) -> Option<Arc<ResourceCache>> {
-        let caches = self.caches.read().unwrap_or_else(|p| p.into_inner());
+        let caches = self.caches.read();
         let cached = caches.get(&*key::segment(resource))?;
         cached.filled.initialized().then(|| cached.cache.clone())
     }
 
     fn cached(&self, kind: &KindRef) -> Arc<Cached> {
         let segment = key::segment(kind.resource());
-        let known = self.caches.read().unwrap_or_else(|p| p.into_inner());
+        let known = self.caches.read();
         if let Some(cached) = known.get(&*segment).filter(|cached| serves(cached, kind)) {
             return cached.clone();
         }
         drop(known);
-        let mut caches = self.caches.write().unwrap_or_else(|p| p.into_inner());
+        let mut caches = self.caches.write();
         match caches.get(&*segment) {
             Some(cached) if serves(cached, kind) => return cached.clone(),
             Some(outdated) => outdated.cache.close(false),
@@ -240,7 +241,7 @@ impl Hub {
     /// Drops the cache of a custom resource whose kinds have changed or are gone. Its watchers
     /// list again.
     pub fn retire(&self, resource: &Resource) {
-        let mut caches = self.caches.write().unwrap_or_else(|p| p.into_inner());
+        let mut caches = self.caches.write();
         let removed = caches.remove(&*key::segment(resource));
         drop(caches);
         if let Some(cached) = removed {
@@ -273,7 +274,7 @@ impl Hub {
                         self.forget();
                     }
                     self.progress.send_replace(revision);
-                    let mut inflight = self.inflight.lock().unwrap_or_else(|p| p.into_inner());
+                    let mut inflight = self.inflight.lock();
                     inflight.retain(|_, write| write.revision().is_none_or(|at| at > revision));
                 }
                 Some(WatchMessage::Progress { revision }) => {
@@ -348,7 +349,7 @@ impl Hub {
 
     /// Drops all caches; their watchers list again, which fills new ones.
     fn forget(&self) {
-        let caches = std::mem::take(&mut *self.caches.write().unwrap_or_else(|p| p.into_inner()));
+        let caches = std::mem::take(&mut *self.caches.write());
         for cached in caches.into_values() {
             cached.cache.close(false);
         }
@@ -363,7 +364,7 @@ impl Hub {
             let (cache, updates) = match batches.get_mut(segment) {
                 Some(batch) => batch,
                 None => {
-                    let caches = self.caches.read().unwrap_or_else(|p| p.into_inner());
+                    let caches = self.caches.read();
                     let Some(cached) = caches.get(segment) else { continue };
                     batches.entry(segment.to_owned()).or_insert((cached.cache.clone(), Vec::new()))
                 }
@@ -384,7 +385,7 @@ impl Hub {
     }
 
     fn drop_cache(&self, segment: &str, cache: &Arc<ResourceCache>) {
-        let mut caches = self.caches.write().unwrap_or_else(|p| p.into_inner());
+        let mut caches = self.caches.write();
         if caches.get(segment).is_some_and(|cached| Arc::ptr_eq(&cached.cache, cache)) {
             caches.remove(segment);
         }
@@ -395,7 +396,7 @@ impl Hub {
 
     fn entry(&self, cache: &ResourceCache, path: &str, event: &Event) -> Now {
         let kv = &event.kv;
-        let known = self.inflight.lock().unwrap_or_else(|p| p.into_inner()).get(&kv.key).cloned();
+        let known = self.inflight.lock().get(&kv.key).cloned();
         match known {
             Some(prepared) if prepared.is(&cache.kind, &kv.value) => {
                 Now::Object(prepared.entry(kv.mod_revision))

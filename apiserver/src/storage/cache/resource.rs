@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Instant;
 
+use parking_lot::RwLock;
 use skiff_proto::Status;
 use skiff_proto::object::Json;
 
@@ -124,7 +125,7 @@ impl ResourceCache {
 
     /// The first list. Changes that came in meanwhile follow.
     pub fn fill(&self, listed: Vec<Update>, revision: i64) {
-        let mut state = self.write();
+        let mut state = self.state.write();
         for update in listed {
             match update.now {
                 Now::Object(entry) => drop(state.objects.insert(update.path, entry)),
@@ -148,7 +149,7 @@ impl ResourceCache {
 
     /// The hub's entry point: changes of this resource in the order of their revisions.
     pub fn apply(&self, updates: Vec<Update>) {
-        let mut state = self.write();
+        let mut state = self.state.write();
         match &mut state.early {
             Some(early) => early.extend(updates),
             None => state.apply(updates, self),
@@ -157,16 +158,16 @@ impl ResourceCache {
 
     /// The revision of the last change to this resource, or of the first list.
     pub fn revision(&self) -> i64 {
-        self.read().revision
+        self.state.read().revision
     }
 
     pub fn get(&self, path: &str) -> Option<Arc<Entry>> {
-        self.read().objects.get(path).cloned()
+        self.state.read().objects.get(path).cloned()
     }
 
     /// Like `get`, but fails if the newest version cannot be read.
     pub fn find(&self, path: &str) -> Result<Option<Arc<Entry>>, Unread> {
-        let state = self.read();
+        let state = self.state.read();
         match state.unreadable.get(path) {
             Some(unread) => Err(unread.clone()),
             None => Ok(state.objects.get(path).cloned()),
@@ -175,12 +176,12 @@ impl ResourceCache {
 
     /// What is stored at `path`, if it is no object.
     pub fn unreadable(&self, path: &str) -> Option<Unread> {
-        self.read().unreadable.get(path).cloned()
+        self.state.read().unreadable.get(path).cloned()
     }
 
     /// The paths in a namespace, or in all, at which no object can be read.
     pub fn unreadable_paths(&self, namespace: &str) -> Vec<Box<str>> {
-        let state = self.read();
+        let state = self.state.read();
         let inside = |path: &str| {
             namespace.is_empty()
                 || path.strip_prefix(namespace).is_some_and(|rest| rest.starts_with('/'))
@@ -190,7 +191,7 @@ impl ResourceCache {
 
     /// `progress`: the hub's, read before.
     pub fn list(&self, filter: &Filter, after: Option<&str>, limit: usize, progress: i64) -> Page {
-        self.read().list(filter, after, limit, progress)
+        self.state.read().list(filter, after, limit, progress)
     }
 
     /// The page as of `revision`, if nothing of this resource changed since.
@@ -201,13 +202,13 @@ impl ResourceCache {
         limit: usize,
         revision: i64,
     ) -> Option<Page> {
-        let state = self.read();
+        let state = self.state.read();
         (state.revision <= revision).then(|| state.list(filter, after, limit, revision))
     }
 
     /// Calls `visit` for every object of a namespace, or of all.
     pub fn visit(&self, namespace: &str, mut visit: impl FnMut(&Arc<Entry>)) {
-        let state = self.read();
+        let state = self.state.read();
         for (_, entry) in state.range(namespace, None) {
             visit(entry);
         }
@@ -221,7 +222,7 @@ impl ResourceCache {
         bookmarks: bool,
         progress: i64,
     ) -> Result<Subscription, Status> {
-        let mut state = self.write();
+        let mut state = self.state.write();
         if self.is_closed() {
             let gone = Status::unavailable("the API server is shutting down");
             return Err(self.cut_off_reason().unwrap_or(gone));
@@ -247,26 +248,26 @@ impl ResourceCache {
 
     /// Forgets the changes before `before`; returns how many are left to forget.
     pub fn trim(&self, before: Instant) -> usize {
-        self.write().history.trim(before)
+        self.state.write().history.trim(before)
     }
 
     /// The JSON that is large and not yet compressed.
     pub fn compressible(&self) -> Vec<Json> {
-        let state = self.read();
+        let state = self.state.read();
         let all = state.objects.values().map(|entry| &entry.object.json);
         all.filter(|json| json.is_compressible()).cloned().collect()
     }
 
     pub fn unsubscribe(&self, id: u64, filter: &Filter) {
-        self.write().watchers.remove(id, filter);
+        self.state.write().watchers.remove(id, filter);
     }
 
     pub fn watchers(&self) -> usize {
-        self.read().watchers.count()
+        self.state.read().watchers.count()
     }
 
     pub fn len(&self) -> usize {
-        self.read().objects.len()
+        self.state.read().objects.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -276,7 +277,7 @@ impl ResourceCache {
     /// Ends all watches: `stopping` without an error, else telling them to list again.
     pub fn close(&self, stopping: bool) {
         self.stopping.store(stopping, Ordering::Relaxed);
-        let mut state = self.write();
+        let mut state = self.state.write();
         self.closed.store(true, Ordering::Release);
         state.watchers.clear();
     }
@@ -290,14 +291,6 @@ impl ResourceCache {
     pub fn cut_off_reason(&self) -> Option<Status> {
         let why = "The resourceVersion for the provided watch is too old.";
         (!self.stopping.load(Ordering::Relaxed)).then(|| Status::expired(why))
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
 

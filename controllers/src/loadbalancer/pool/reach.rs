@@ -8,9 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -55,12 +56,12 @@ impl Reach {
     }
 
     pub fn silent(&self) -> BTreeSet<String> {
-        let lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let lost = self.lost.lock();
         lost.iter().map(|(node, _)| node.clone()).collect()
     }
 
     fn tell(&self, line: &Line, is_lost: bool) {
-        let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lost = self.lost.lock();
         let is_silent = |lost: &BTreeSet<Line>| lost.iter().any(|(node, _)| *node == line.0);
         let before = is_silent(&lost);
         if is_lost {

@@ -6,11 +6,12 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use http::header::{HeaderValue, REFERER, USER_AGENT};
 use http::{Method, StatusCode, Uri, Version};
+use parking_lot::Mutex;
 use skiff_proto::Timestamp;
 
 use crate::dataplane::transport::message::{Request, Response};
@@ -220,7 +221,7 @@ pub struct AccessLog {
 
 impl AccessLog {
     fn write(&self, line: &[u8]) {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.waiting.lock();
         if waiting.text.len() >= MAX_WAITING_BYTES {
             waiting.dropped_lines += 1;
             let lost = waiting.dropped_lines;
@@ -251,7 +252,7 @@ impl AccessLog {
 
 fn copy(woken: &Receiver<()>, waiting: &Mutex<Waiting>, output: &mut impl Write) -> io::Result<()> {
     while woken.recv().is_ok() {
-        let text = std::mem::take(&mut waiting.lock().unwrap_or_else(PoisonError::into_inner).text);
+        let text = std::mem::take(&mut waiting.lock().text);
         output.write_all(&text)?;
         output.flush()?;
         std::thread::sleep(BATCH_INTERVAL);
@@ -309,9 +310,6 @@ mod tests {
         let (waiting, mut output) = (log.waiting.clone(), Vec::new());
         drop(log);
         copy(&woken, &waiting, &mut output).expect("writes");
-        assert_eq!(
-            (output.len(), waiting.lock().expect("locks").dropped_lines),
-            (MAX_WAITING_BYTES, 6)
-        );
+        assert_eq!((output.len(), waiting.lock().dropped_lines), (MAX_WAITING_BYTES, 6));
     }
 }

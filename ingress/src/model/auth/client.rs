@@ -2,11 +2,12 @@
 //! against that route's CAs, so a connection for one host grants nothing on another.
 
 use std::fmt::Write;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderName, HeaderValue};
+use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -100,7 +101,7 @@ impl ClientAuth {
     pub fn check(self: &Arc<Self>, session: Option<&TlsSession>) -> Verdict {
         let Some(session) = session else { return self.judge(&[]) };
         let chain = session.chain.as_ref().ok_or(Rejection::NotRequested)?;
-        let mut last = session.last_verdict.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = session.last_verdict.lock();
         match &*last {
             Some((auth, verdict)) if Arc::ptr_eq(auth, self) => verdict.clone(),
             _ => last.insert((self.clone(), self.judge(chain))).1.clone(),

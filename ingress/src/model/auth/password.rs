@@ -1,11 +1,11 @@
 //! The password hashes of htpasswd files. Pure.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 
 /// Each step doubles the time. At this cost, one check takes about a second.
@@ -89,7 +89,7 @@ pub struct User {
 impl User {
     pub fn is_verified(&self, password: &[u8]) -> bool {
         let fingerprint = Some(fingerprint(password));
-        *self.verified.lock().unwrap_or_else(PoisonError::into_inner) == fingerprint
+        *self.verified.lock() == fingerprint
     }
 
     /// May take a second.
@@ -97,7 +97,7 @@ impl User {
         let is_correct = self.is_verified(password) || self.hash.matches(password);
         if is_correct {
             let fingerprint = Some(fingerprint(password));
-            *self.verified.lock().unwrap_or_else(PoisonError::into_inner) = fingerprint;
+            *self.verified.lock() = fingerprint;
         }
         is_correct
     }

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rcgen::{CertificateParams, KeyPair};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::pki::{self, Identity};
@@ -98,24 +99,24 @@ impl Remote {
     }
 
     pub(super) fn identity(&self, host: &str) -> Arc<Live> {
-        let hosts = self.hosts();
+        let hosts = self.hosts.lock();
         let certificate = hosts.get(host).and_then(Host::unexpired);
         certificate.map_or(&self.fallback, |certificate| &certificate.identity).clone()
     }
 
     /// Only the server knows whether it signs for a host, so this is true until a request fails.
     pub(super) fn issues_for(&self, host: &str) -> bool {
-        self.hosts().get(host).is_none_or(|state| !state.failed || state.unexpired().is_some())
+        self.hosts.lock().get(host).is_none_or(|state| !state.failed || state.unexpired().is_some())
     }
 
     pub(super) fn forget(&self, host: &str) {
-        self.hosts().remove(host);
+        self.hosts.lock().remove(host);
     }
 
     /// Returns the request that a handshake should wait for. None waits for an ordinary renewal.
     fn request_if_due(self: &Arc<Self>, host: &str) -> Option<(Instant, watch::Receiver<()>)> {
         let (ca_pem, now) = (self.trust.pem(), Instant::now());
-        let mut hosts = self.hosts();
+        let mut hosts = self.hosts.lock();
         let state = hosts.entry(host.to_owned()).or_insert_with(Host::new);
         let usable = state.unexpired().filter(|certificate| certificate.ca_pem == ca_pem);
         let is_fresh = usable.map(|certificate| certificate.fresh.contains(&SystemTime::now()));
@@ -146,7 +147,7 @@ impl Remote {
     }
 
     fn record(&self, host: &str, result: Result<Certificate, RequestError>) {
-        let mut hosts = self.hosts();
+        let mut hosts = self.hosts.lock();
         let Some(state) = hosts.get_mut(host) else { return };
         let failed_before = std::mem::replace(&mut state.failed, result.is_err());
         match result {
@@ -162,10 +163,6 @@ impl Remote {
             }
         }
         state.retry_at = Instant::now() + state.backoff.next();
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, HashMap<String, Host>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -211,7 +208,7 @@ mod tests {
             let server = Arc::new(Mutex::new((behavior, 0)));
             let shared = server.clone();
             let signer: Signer = Box::new(move |host, csr| {
-                let mut server = shared.lock().expect("a lock");
+                let mut server = shared.lock();
                 server.1 += 1;
                 let csr = Asked::read(&csr).expect("a CSR");
                 let pem = ca.sign(&csr, &names(&host), Usage::Server, LIFETIME).expect("signed");
@@ -225,11 +222,11 @@ mod tests {
         }
 
         fn set_server(&self, behavior: Server) {
-            self.server.lock().expect("a lock").0 = behavior;
+            self.server.lock().0 = behavior;
         }
 
         fn change_certificate(&self, change: impl FnOnce(&mut Certificate)) {
-            let mut hosts = self.remote.hosts();
+            let mut hosts = self.remote.hosts.lock();
             change(hosts.get_mut(HOST).and_then(|host| host.certificate.as_mut()).expect("cached"));
         }
 
@@ -241,7 +238,7 @@ mod tests {
             let presented = self.remote.identity(HOST).pem().cert_pem;
             assert_eq!(pki::names(&presented).expect("a certificate").dns_names, [name]);
             sleep(Duration::from_millis(1)).await;
-            assert_eq!(self.server.lock().expect("a lock").1, requests);
+            assert_eq!(self.server.lock().1, requests);
         }
     }
 

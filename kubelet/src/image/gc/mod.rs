@@ -6,9 +6,10 @@
 pub mod plan;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::model::Pod;
@@ -68,7 +69,7 @@ impl ImageGc {
     }
 
     async fn set_references(&self, uid: &str, references: BTreeSet<String>) {
-        let changed = self.usage().set(uid, references, SystemTime::now());
+        let changed = self.usage.lock().set(uid, references, SystemTime::now());
         if !changed {
             return;
         }
@@ -80,7 +81,7 @@ impl ImageGc {
 
     async fn publish(&self) -> Result<(), RuntimeError> {
         let mut protected = self.protected.lock().await;
-        let needed = self.usage().needed();
+        let needed = self.usage.lock().needed();
         if protected.as_ref() != Some(&needed) {
             *protected = None;
             self.runtime.protect_images(&needed).await?;
@@ -182,7 +183,7 @@ impl ImageGc {
         self.publish().await?;
         let images = self.runtime.stored_images().await?;
         let candidates = {
-            let (mut usage, now) = (self.usage(), SystemTime::now());
+            let (mut usage, now) = (self.usage.lock(), SystemTime::now());
             usage.observe(&images, now);
             // Like a restart, a step of the clock makes the times of use meaningless.
             let since_step = skiff_kit::clock::since_last_step().unwrap_or(Duration::MAX);
@@ -224,10 +225,6 @@ impl ImageGc {
             self.recorder.warning(&node, reason, error.to_string());
         }
         tracing::warn!("image garbage collection failed: {error}");
-    }
-
-    fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, PoisonError};
 
+use parking_lot::{Condvar, Mutex};
 use sha2::{Digest, Sha256};
 
 use super::gone;
@@ -27,10 +27,8 @@ pub struct StagingLock(PathBuf);
 impl StagingLock {
     pub fn acquire(key: PathBuf) -> Self {
         let (busy, changed) = &BUSY;
-        let held = busy.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut free = changed
-            .wait_while(held, |busy| busy.contains(&key))
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut free = busy.lock();
+        changed.wait_while(&mut free, |busy| busy.contains(&key));
         free.insert(key.clone());
         Self(key)
     }
@@ -39,7 +37,7 @@ impl StagingLock {
 impl Drop for StagingLock {
     fn drop(&mut self) {
         let (busy, changed) = &BUSY;
-        busy.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+        busy.lock().remove(&self.0);
         changed.notify_all();
     }
 }

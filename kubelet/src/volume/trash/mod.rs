@@ -15,10 +15,11 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_host::disk::NotMounted;
 use skiff_host::file::{self, Survives};
 use skiff_host::tree;
@@ -327,12 +328,12 @@ impl Trash {
     }
 
     fn lock_erasing(&self) -> MutexGuard<'_, ()> {
-        self.erasing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.erasing.lock()
     }
 
     /// The first call that finds the disk mounted reads it.
     fn lock(&self) -> Result<MutexGuard<'_, State>, TrashError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !state.is_loaded {
             self.load(&mut state)?;
             state.is_loaded = true;

@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 pub struct Progress {
@@ -26,7 +26,7 @@ impl Progress {
 
     /// The current step, and how much of its archive has been transferred.
     pub fn line(&self) -> String {
-        let step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        let step = self.step.lock();
         match self.bytes.load(Ordering::Relaxed) {
             0 => step.clone(),
             bytes => format!("{step}: {}", format_bytes(bytes)),
@@ -34,7 +34,7 @@ impl Progress {
     }
 
     pub fn begin(&self, step: String) {
-        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = step;
+        *self.step.lock() = step;
         self.bytes.store(0, Ordering::Relaxed);
     }
 

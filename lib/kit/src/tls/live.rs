@@ -1,8 +1,9 @@
 //! An identity that is exchanged while it is in use: connections that exist go on, new ones show the new certificate.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -33,17 +34,17 @@ impl Live {
     /// From now on this one is shown.
     pub fn replace(&self, identity: &Identity) -> Result<(), TlsError> {
         let new = shown(identity)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.0.write() = new;
         Ok(())
     }
 
     /// For a library that reads it itself.
     pub fn pem(&self) -> Identity {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).identity.clone()
+        self.0.read().identity.clone()
     }
 
     fn current(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).key.clone()
+        self.0.read().key.clone()
     }
 }
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use skiff_proto::model::TracedStep;
 
 use super::kernel::{Listener, Meant};
@@ -23,7 +23,7 @@ static LISTENERS: Mutex<BTreeMap<u32, Listener>> = Mutex::new(BTreeMap::new());
 static NEXT: AtomicU32 = AtomicU32::new(1);
 
 fn listeners() -> MutexGuard<'static, BTreeMap<u32, Listener>> {
-    LISTENERS.lock().unwrap_or_else(PoisonError::into_inner)
+    LISTENERS.lock()
 }
 
 /// Returns the number by which [`heard`] finds what was heard.

@@ -32,9 +32,10 @@ pub mod table;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::frame::{FrameWriter, State};
 use self::table::{Extent, Table, reads};
@@ -138,15 +139,15 @@ impl SegmentEngine {
     }
 
     fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     fn content(&self) -> RwLockReadGuard<'_, Option<Content>> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
+        self.content.read()
     }
 
     fn content_mut(&self) -> RwLockWriteGuard<'_, Option<Content>> {
-        self.content.write().unwrap_or_else(PoisonError::into_inner)
+        self.content.write()
     }
 
     fn upto(&self) -> Result<Rev, EngineError> {

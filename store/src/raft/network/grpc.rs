@@ -4,11 +4,12 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::io::Read;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use skiff_proto::grpc::raft::SnapshotChunk;
 use skiff_proto::grpc::raft::raft_client::RaftClient;
 use tokio::runtime::Handle;
@@ -88,13 +89,9 @@ impl GrpcTransport {
         Self { tls, sockets: Handle::current(), connections: Mutex::default() }
     }
 
-    fn connections(&self) -> MutexGuard<'_, Connections> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The open connection or a new one, and its number.
     fn link(&self, to: &Target, lane: Lane) -> Result<(Arc<Link>, u64), CallError> {
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         if let Some(connection) = connections.open.get(&(to.id, lane))
             && connection.urls == to.urls
             && !connection.link.is_over()
@@ -141,7 +138,7 @@ impl GrpcTransport {
     }
 
     fn heard(&self, to: &Target, lane: Lane, number: u64) {
-        if let Some(connection) = self.connections().open.get_mut(&(to.id, lane))
+        if let Some(connection) = self.connections.lock().open.get_mut(&(to.id, lane))
             && connection.number == number
         {
             connection.heard = Instant::now();
@@ -151,7 +148,7 @@ impl GrpcTransport {
     /// Closes a connection, unless it has been replaced already or (with `silent`) the other
     /// has been heard on it lately.
     fn close(&self, to: &Target, lane: Lane, number: u64, silent: bool) {
-        let mut connections = self.connections();
+        let mut connections = self.connections.lock();
         let broken = connections.open.get(&(to.id, lane)).is_some_and(|connection| {
             connection.number == number && (!silent || connection.heard.elapsed() > SILENCE)
         });
@@ -233,7 +230,7 @@ impl Transport for GrpcTransport {
         file: SnapshotFile,
     ) -> Result<Bytes, CallError> {
         // A snapshot is rare: its connection, and the buffers that grow on it, are its own.
-        let (mut client, _) = self.client(to, &mut self.connections())?;
+        let (mut client, _) = self.client(to, &mut self.connections.lock())?;
         let chunks = ReceiverStream::new(read_chunks(file, header));
         let answer = client.install_snapshot(chunks).await;
         let failed = |status: Status| {

@@ -6,9 +6,10 @@
 //! ```
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use skiff_proto::grpc::raft::{self as wire, Answer, Call};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -51,10 +52,6 @@ struct Waiting {
     ended: Option<String>,
 }
 
-fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Link {
     /// Begins to open the stream, on the runtime where the sockets are.
     pub fn open(client: Client, sockets: &Handle) -> Self {
@@ -83,7 +80,7 @@ impl Link {
         }
         let (tell, answer) = oneshot::channel();
         let id = {
-            let mut waiting = lock(&self.waiting);
+            let mut waiting = self.waiting.lock();
             if let Some(cause) = &waiting.ended {
                 return Err(not_sent(cause));
             }
@@ -98,7 +95,7 @@ impl Link {
         place.map_err(|_| not_sent("the connection has ended"))?.send(call);
         *sent = true;
         answer.await.map_err(|_| {
-            let cause = lock(&self.waiting).ended.clone();
+            let cause = self.waiting.lock().ended.clone();
             Fault::Lost(cause.unwrap_or_else(|| "the connection has ended".to_owned()))
         })
     }
@@ -118,7 +115,7 @@ struct Forget<'a> {
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        lock(self.waiting).calls.remove(&self.id);
+        self.waiting.lock().calls.remove(&self.id);
     }
 }
 
@@ -140,7 +137,7 @@ async fn run(
         Ok(()) => "the peer closed the connection".to_owned(),
         Err(status) => chain(&status),
     };
-    let mut waiting = lock(&waiting);
+    let mut waiting = waiting.lock();
     waiting.ended = Some(cause);
     // Whoever waits hears of it by that.
     waiting.calls.clear();
@@ -148,7 +145,7 @@ async fn run(
 
 async fn read(mut answers: Streaming<Answer>, waiting: &Mutex<Waiting>) -> Result<(), Status> {
     while let Some(Answer { id, body }) = answers.message().await? {
-        if let Some(call) = lock(waiting).calls.remove(&id) {
+        if let Some(call) = waiting.lock().calls.remove(&id) {
             // Who has gone away does not want to know.
             let _ = call.send(body);
         }

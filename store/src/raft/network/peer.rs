@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -152,7 +153,7 @@ impl Peer {
     }
 
     fn may_campaign(&self, term: u64) -> bool {
-        let mut campaigns = self.timing.campaigns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut campaigns = self.timing.campaigns.lock();
         campaigns.allows(term, Instant::now(), random())
     }
 

@@ -1,9 +1,10 @@
 //! What the simulated processes share. Each run has an OS process of its own, so this is global.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
 use futures_util::FutureExt;
+use parking_lot::{Mutex, MutexGuard};
 use skiff_apiserver::Core;
 use skiff_kubelet::ports::{Phase, Runtime};
 use skiff_store::Store;
@@ -51,7 +52,7 @@ pub struct Shared {
 
 pub fn shared() -> MutexGuard<'static, Shared> {
     static SHARED: LazyLock<Mutex<Shared>> = LazyLock::new(Mutex::default);
-    SHARED.lock().unwrap_or_else(PoisonError::into_inner)
+    SHARED.lock()
 }
 
 pub fn has_bug(bug: Bug) -> bool {

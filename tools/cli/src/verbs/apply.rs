@@ -6,11 +6,10 @@ mod prune;
 mod record;
 mod server_side;
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use clap::Args;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use skiff_client::{DeleteOptions, Deleted, Patch, ResourceInfo, Target, WriteOptions};
 use skiff_kinds::three_way;
@@ -331,7 +330,7 @@ impl Apply {
         match printer.format {
             None | Some(Format::Name | Format::Wide) => printer.report(info, object, what),
             Some(_) => {
-                let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut shown = self.shown.lock();
                 shown.push(printer.shown(object.clone()));
                 Ok(())
             }
@@ -339,7 +338,7 @@ impl Apply {
     }
 
     fn print_shown(&self) -> anyhow::Result<()> {
-        let shown = std::mem::take(&mut *self.shown.lock().unwrap_or_else(PoisonError::into_inner));
+        let shown = std::mem::take(&mut *self.shown.lock());
         let printer = self.printing.printer()?;
         match &printer.format {
             Some(format) if !shown.is_empty() => {

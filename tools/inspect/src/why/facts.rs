@@ -1,8 +1,8 @@
 //! What the checks read. A method returns `None` for what is not known, and notes it as unchecked.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
 use skiff_proto::model::{DeniedRequest, IngressReport, TracedPod};
@@ -44,7 +44,7 @@ impl<'a> Facts<'a> {
         let notes = Mutex::default();
         let result =
             checks(Facts { objects: self.objects, now: self.now, notes: Some(&notes), depth: 0 });
-        (result, notes.into_inner().unwrap_or_else(PoisonError::into_inner))
+        (result, notes.into_inner())
     }
 
     /// For hints, on which no verdict depends.
@@ -83,7 +83,7 @@ impl<'a> Facts<'a> {
 
     fn ask(self, what: &str, query: Query) -> Option<&'a Answer> {
         let answer = self.objects.observed.answers.get(&query);
-        self.objects.observed.used.lock().unwrap_or_else(PoisonError::into_inner).insert(query);
+        self.objects.observed.used.lock().insert(query);
         let why = match answer {
             Some((Ok(answer), _)) => return Some(answer),
             Some((Err(status), _)) if status.code == 403 => "forbidden",

@@ -1,10 +1,11 @@
 //! Fetches what the checks have asked for. It is the only I/O of a diagnosis, and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::{Api, ListOptions, LogOptions, ResourceInfo, Target, WriteOptions};
 use skiff_proto::model::{Denials, NodeTrace, NodeTraceStatus};
@@ -76,7 +77,7 @@ pub(crate) struct Observations {
 
 impl Observations {
     fn take_used(&mut self) -> BTreeSet<Query> {
-        std::mem::take(self.used.get_mut().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(self.used.get_mut())
     }
 
     /// The objects that were fetched. One may occur twice.

@@ -3,8 +3,9 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use skiff_kit::text::{self, Format};
 
 use super::super::manifest::sha256;
@@ -51,7 +52,7 @@ impl RegistriesFile {
 
     /// Blocks. Fails only if the file is invalid and no valid version is known.
     pub fn load(&self) -> Result<Loaded, LoadError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let mut warnings = Vec::new();
         let registries = match read(&self.path) {
             Ok(file) => {

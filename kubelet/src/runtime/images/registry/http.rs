@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine;
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use skiff_kit::http::{
     ClientOptions, Dialer, MAX_REDIRECTS, RedirectError, Route, read_body, redirect_location,
@@ -146,14 +147,14 @@ impl<'a> Client<'a> {
             let is_https = uri.scheme_str() == Some("https");
             used_https |= is_https;
             let may_authorize = is_https || !used_https;
-            let known = lock(&self.authorizations).get(&host_of(&uri)).cloned();
+            let known = self.authorizations.lock().get(&host_of(&uri)).cloned();
             let known = known.filter(|_| may_authorize);
             let mut response = self.send(request(fetch, &uri)?, known).await?;
             if response.status() == StatusCode::UNAUTHORIZED && may_authorize {
                 let headers = response.headers().get_all(header::WWW_AUTHENTICATE);
                 let challenge = Challenge::choose(headers.iter().flat_map(HeaderValue::to_str));
                 if let Some(authorization) = self.authorize(&uri, challenge).await? {
-                    lock(&self.authorizations).insert(host_of(&uri), authorization.clone());
+                    self.authorizations.lock().insert(host_of(&uri), authorization.clone());
                     response = self.send(request(fetch, &uri)?, Some(authorization)).await?;
                 }
             }
@@ -249,7 +250,7 @@ impl<'a> Client<'a> {
     fn pool(&self, uri: &Uri) -> Result<Pool, HttpError> {
         let https = uri.scheme_str() == Some("https");
         let use_proxy = !uri.host().is_some_and(is_loopback);
-        let mut pools = lock(&self.pools);
+        let mut pools = self.pools.lock();
         if let Some(pool) = pools.get(&(https, use_proxy)) {
             return Ok(pool.clone());
         }
@@ -384,10 +385,6 @@ fn host_dialer(socket: &Path) -> Dialer {
             Ok(dial::connect(&socket, &to.to_string()).await?)
         })
     }))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn request(fetch: &Fetch<'_>, uri: &Uri) -> Result<Request<Full<Bytes>>, HttpError> {

@@ -1,7 +1,9 @@
 //! Where each member of a document goes in its message, worked out when the first of its kind is
 //! written.
 
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
 
 use crate::field_table::{Field, FieldTable, Scalar, Shape};
 use crate::protobuf::EXTRA;
@@ -41,7 +43,7 @@ static MESSAGES: Mutex<Vec<(&FieldTable, &Message)>> = Mutex::new(Vec::new());
 
 impl Message {
     pub fn of(table: &'static FieldTable) -> &'static Self {
-        let mut messages = MESSAGES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut messages = MESSAGES.lock();
         if let Some((_, known)) = messages.iter().find(|(of, _)| std::ptr::eq(*of, table)) {
             return known;
         }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::disk;
@@ -27,10 +27,6 @@ pub struct State {
     held: watch::Sender<Option<String>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl State {
     pub fn new(name: &str, data: &Path) -> Self {
         std::fs::create_dir_all(data).expect("a folder");
@@ -49,12 +45,12 @@ impl State {
     }
 
     pub fn volumes(&self) -> MutexGuard<'_, BTreeMap<String, Volume>> {
-        lock(&self.volumes)
+        self.volumes.lock()
     }
 
     /// From now on nobody hears of this call any more, though its work is done.
     pub fn hold(&self, call: &str) {
-        lock(&self.calls).clear();
+        self.calls.lock().clear();
         self.held.send_replace(Some(call.to_owned()));
     }
 
@@ -64,24 +60,24 @@ impl State {
 
     /// At the end of each call.
     pub async fn done(&self, call: &str) {
-        lock(&self.calls).push(call.to_owned());
+        self.calls.lock().push(call.to_owned());
         let mut held = self.held.subscribe();
         let _ = held.wait_for(|held| held.as_deref() != Some(call)).await;
     }
 
     pub fn calls(&self, call: &str) -> usize {
-        lock(&self.calls).iter().filter(|known| *known == call).count()
+        self.calls.lock().iter().filter(|known| *known == call).count()
     }
 
     /// The caller has to keep to this.
     pub fn expect(&self, holds: bool, what: &str) {
         if !holds {
-            lock(&self.faults).push(what.to_owned());
+            self.faults.lock().push(what.to_owned());
         }
     }
 
     pub fn faults(&self) -> Vec<String> {
-        lock(&self.faults).clone()
+        self.faults.lock().clone()
     }
 
     pub fn clean_up(&self) {

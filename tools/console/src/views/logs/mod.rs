@@ -4,10 +4,11 @@
 mod buffer;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use skiff_client::{Api, ListOptions, LogOptions, Target};
 use skiff_inspect::fields::{items, name, namespace, text};
@@ -39,7 +40,7 @@ struct Shared(Arc<Mutex<Output>>);
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Output> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
