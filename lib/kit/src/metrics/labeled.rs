@@ -1,7 +1,8 @@
 //! Counters and histograms with labels. They can be statics, and allocate only for a new series.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::{Histogram, MetricType, Page, lock};
 
