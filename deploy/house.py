@@ -47,7 +47,7 @@ LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-pl
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
 CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
-PLATFORM_FILES = {"tools/cli/src/platform/unix.rs", "lib/host/src/disk.rs", "lib/host/src/tree.rs", "lib/kit/src/memory.rs", "lib/kit/src/clock/timerfd.rs"}
+PLATFORM_FILES = {"tools/cli/src/platform/unix.rs", "lib/host/src/disk.rs", "lib/host/src/program.rs", "lib/host/src/tree.rs", "lib/kit/src/memory.rs", "lib/kit/src/clock/timerfd.rs"}
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 
 
