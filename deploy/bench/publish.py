@@ -1,4 +1,4 @@
-"""`./dev bench publish`: measures one release build, and rewrites the figures in docs/benchmarks.md and the README's chart."""
+"""`./dev bench publish`: measures one release build, and rewrites the figures in the docs and the README's chart."""
 
 import argparse
 import hashlib
@@ -20,6 +20,8 @@ from .rest import Size
 
 BEGIN, END = "<!-- ./dev bench publish writes from here -->\n", "<!-- to here -->\n"
 PROGRAMS = ("kube-apiserver", "etcd", "h2load", "nginx", "docker-registry", "ctr", *memory.RUNTIME, "skiff")
+# These rows go to docs/sizing.md, and the others to docs/benchmarks.md.
+SIZING = ("memory-limit", "memory", "overhead", "idle-three")
 CHARTED = ("Smallest", "Pod creates", "List", "Deployments", "Pod start", "Burst")
 
 
@@ -74,11 +76,17 @@ def tables(figures: list[tuple[str, Result]]) -> str:
     return "\n".join("".join(f"| {' | '.join(cells)} |\n" for cells in table) for table in groups.values())
 
 
+def write_figures(page: Path, host: str, figures: list[tuple[str, Result]]) -> None:
+    text = page.read_text()
+    page.write_text(f"{text.partition(BEGIN)[0]}{BEGIN}\n{host}\n{tables(figures)}\n{END}{text.partition(END)[2]}")
+
+
 def main(*arguments: str) -> None:
     parser = argparse.ArgumentParser("./dev bench publish", description="Measure every published figure, and update the docs.")
     parser.add_argument("--quick", action="store_true", help="use small sizes to try the benchmark, and change no docs")
-    size, page = Size(parser.parse_args(arguments).quick), ROOT / "docs/benchmarks.md"
-    require(BEGIN in page.read_text() and END in page.read_text(), f"{page} lacks the comments that mark its figures")
+    size, sizing, benchmarks = Size(parser.parse_args(arguments).quick), ROOT / "docs/sizing.md", ROOT / "docs/benchmarks.md"
+    for page in (sizing, benchmarks):
+        require(BEGIN in page.read_text() and END in page.read_text(), f"{page} lacks the comments that mark its figures")
     for name in PROGRAMS:
         program(name)
     host = describe_host()
@@ -100,7 +108,7 @@ def main(*arguments: str) -> None:
     require(not failed, f"the docs are unchanged, because these rows failed: {', '.join(failed)}")
     print(f"\n{tables(figures)}", end="")
     if not size.quick:
-        text = page.read_text()
-        page.write_text(f"{text.partition(BEGIN)[0]}{BEGIN}\n{host}\n{tables(figures)}\n{END}{text.partition(END)[2]}")
+        write_figures(sizing, host, [(name, result) for name, result in figures if name in SIZING])
+        write_figures(benchmarks, host, [(name, result) for name, result in figures if name not in SIZING])
         charted = [result for _, result in figures if result.label.startswith(CHARTED)]
-        page.with_name("compare.svg").write_text(report.chart("skiff and upstream Kubernetes on the same host", charted))
+        benchmarks.with_name("compare.svg").write_text(report.chart("skiff and upstream Kubernetes on the same host", charted))
