@@ -1,5 +1,8 @@
 //! Conditions of a status: at most one of each type, with the time of its last change.
 
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
 use skiff_proto::{Condition, Timestamp};
 
 pub fn find<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
@@ -39,6 +42,26 @@ pub fn condition(
         message: message.into(),
         last_transition_time: Some(now),
         ..Condition::default()
+    }
+}
+
+/// Tells in a pod's status that it was not its own fault.
+pub fn disruption_target(pod: &mut Value, reason: &str, message: &str, now: SystemTime) {
+    let condition = json!({
+        "type": "DisruptionTarget",
+        "observedGeneration": pod["metadata"]["generation"].as_i64().unwrap_or(0),
+        "status": "True",
+        "reason": reason,
+        "message": message,
+        "lastTransitionTime": Timestamp::seconds(now),
+    });
+    let conditions = &mut pod["status"]["conditions"];
+    match conditions.as_array_mut() {
+        Some(conditions) => {
+            conditions.retain(|c| c["type"] != "DisruptionTarget");
+            conditions.push(condition);
+        }
+        None => *conditions = json!([condition]),
     }
 }
 

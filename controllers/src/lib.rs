@@ -8,6 +8,7 @@ mod acme;
 mod adoption;
 mod apiservice;
 mod attachdetach;
+mod backends;
 mod caches;
 mod certificates;
 mod clusterautoscaler;
@@ -49,13 +50,13 @@ mod stored_time;
 mod testing;
 mod timers;
 mod verticalpodautoscaler;
+mod volumes;
 mod worker;
 mod write;
 
-pub use acme::{Challenge as AcmeChallenge, ExternalAccount, Settings as Acme};
 pub use clusterautoscaler::{
     Exec, Group as NodeGroup, Provider, Settings as Autoscaling, Simulator, Trial, run as autoscale,
 };
-pub use config::{Config, ConfigError, longest_share};
-pub use loadbalancer::pool::{Pool, Range};
+pub use config::acme::{Challenge as AcmeChallenge, ExternalAccount, Settings as Acme};
+pub use config::{Config, ConfigError, Pool, Range, longest_share};
 pub use run::{ControllersError, run};

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::error::{AcmeError, is_problem};
-use super::settings::{ExternalAccount, Settings};
 use super::state::State;
 use super::transport::{Transport, read_file};
+use crate::config::acme::{ExternalAccount, Settings};
 
 const MAX_KEY_CHARS: usize = 253;
 

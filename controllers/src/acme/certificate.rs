@@ -11,10 +11,9 @@ use skiff_proto::Timestamp;
 use skiff_proto::model::Secret;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 
+use crate::caches::acme::MANAGED_BY;
 use crate::write::set_meta;
 
-/// The label by which the controller watches its Secrets.
-pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "skiff-acme");
 const DIRECTORY: &str = "skiff.dev/acme-directory";
 /// Shows whether another program has replaced the certificate.
 const CERTIFICATE_ID: &str = "skiff.dev/acme-certificate-id";

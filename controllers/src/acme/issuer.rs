@@ -16,9 +16,9 @@ use super::certificate::Certificate;
 use super::error::{AcmeError, BoxError};
 use super::order::{self, Unfinished, Wanted};
 use super::plan::{RenewalInfo, Stored, renew_at};
-use super::settings::Settings;
 use super::state::State;
 use super::transport::Transport;
+use crate::config::acme::Settings;
 use crate::write::{Chain, Result, Writer};
 
 /// Shorter than the first backoff delay, so that a host has one order at a time.

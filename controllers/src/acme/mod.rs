@@ -11,19 +11,12 @@ mod order;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
-mod settings;
-mod source;
 mod sources;
 mod state;
 mod transport;
 mod unconfigured;
 
 use std::sync::Arc;
-
-pub use certificate::MANAGED_BY;
-pub use settings::{Challenge, ExternalAccount, Settings};
-pub use source::{Source, terms};
-pub use state::BACKOFF_NAME;
 
 use crate::context::Context;
 use crate::worker::Controller;

@@ -12,8 +12,8 @@ use skiff_proto::ObjectKey;
 use skiff_proto::model::acme::AcmeChallenge;
 
 use super::error::{AcmeError, is_problem};
-use super::settings::Challenge;
 use super::state::{Challenges, State};
+use crate::config::acme::Challenge;
 
 /// The time that the nodes get to see a challenge before the CA is told to validate it.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(2);

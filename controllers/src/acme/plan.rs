@@ -9,7 +9,7 @@ use skiff_client::cache::Entry;
 
 use super::backoff::{Record, Records};
 use super::certificate::Certificate;
-use super::source::Source;
+use crate::caches::acme::Source;
 
 /// Let's Encrypt's limit for one certificate.
 pub const MAX_HOSTS: usize = 100;

@@ -11,8 +11,8 @@ use skiff_proto::model::gateway::Gateway;
 use super::backoff::{Failed, Records};
 use super::certificate::Certificate;
 use super::plan::{Observed, RenewalInfo, Step, Stored, plan, rejection};
-use super::settings::Challenge;
-use super::source::{Request, Source};
+use crate::caches::acme::{Request, Source};
+use crate::config::acme::Challenge;
 use crate::testing::object;
 
 const DAY: u64 = 24 * 3600;

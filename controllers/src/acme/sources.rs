@@ -10,9 +10,9 @@ use skiff_proto::model::{INGRESS_CONTROLLER, IngressClass};
 
 use super::order::Wanted;
 use super::plan;
-use super::settings::Settings;
-use super::source::{Class, Source, term, terms};
 use crate::caches::Caches;
+use crate::caches::acme::{Class, Source, term, terms};
+use crate::config::acme::Settings;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 

@@ -12,9 +12,9 @@ use skiff_proto::{ObjectKey, Resource};
 use tokio::sync::Mutex;
 
 use super::backoff::Records;
+use crate::caches::acme::BACKOFF_NAME;
 use crate::write::{Result, Writer};
 
-pub const BACKOFF_NAME: &str = "skiff-acme-backoff";
 const ACCOUNTS_NAME: &str = "skiff-acme-account";
 
 type Data = BTreeMap<String, String>;

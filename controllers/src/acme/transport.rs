@@ -17,7 +17,7 @@ use skiff_kit::tls::bundle;
 use skiff_proto::Timestamp;
 
 use super::error::{AcmeError, BoxError};
-use super::settings::Settings;
+use crate::config::acme::Settings;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

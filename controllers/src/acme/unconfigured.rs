@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::COMPONENT;
-use super::source::{OPT_IN, opts_in_explicitly};
+use crate::caches::acme::{OPT_IN, opts_in_explicitly};
 use crate::context::Context;
 use crate::worker::Controller;
 

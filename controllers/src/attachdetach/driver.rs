@@ -8,16 +8,17 @@ use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::csi::{
-    ATTACHED_BY_DRIVER, ISCSI_ATTACHER, attachment_name, iscsi_handle, migration, unique_name,
+    ATTACHED_BY_DRIVER, ISCSI_ATTACHER, attachment_name, iscsi_handle, migration,
 };
 use skiff_proto::model::{CsiPersistentVolume, Node, PersistentVolume, VolumeAttachment};
 use skiff_proto::storage::LOCAL;
-use skiff_proto::{ObjectKey, Status, resource};
+use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Action, Users};
 use crate::caches::pod::{Pod, PodView};
 use crate::caches::{Caches, term};
 use crate::context::Context;
+use crate::volumes::{has_mounted, is_mounted};
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer, remove_finalizer};
 
@@ -213,20 +214,6 @@ impl AttachDetachController {
         let options = DeleteOptions::default();
         self.writer.delete(&target, known.object.uid(), options).await.map(drop)
     }
-}
-
-/// Whether a node has the volume mounted or is about to mount it, by the API itself: a cache may not have
-/// the kubelet's announcement yet.
-pub async fn is_mounted(writer: &Writer, node: &str, csi: &CsiPersistentVolume) -> Result<bool> {
-    match writer.get(&Target::one(&resource::NODES, "", node)).await {
-        Err(failure) if failure.status().is_some_and(Status::is_not_found) => Ok(false),
-        found => Ok(has_mounted(&writer.parse(&resource::NODES, &*found?)?, csi)),
-    }
-}
-
-/// A node that is out of service is known to be off, whatever it said last.
-fn has_mounted(node: &Node, csi: &CsiPersistentVolume) -> bool {
-    !node.is_out_of_service() && node.status.volumes_in_use.contains(&unique_name(csi))
 }
 
 /// What others have made is theirs. A name is made of a digest, see `attachment_name`.

@@ -5,4 +5,4 @@
 mod driver;
 mod plan;
 
-pub use driver::{AttachDetachController, is_mounted};
+pub use driver::AttachDetachController;

@@ -1,6 +1,10 @@
 //! The caches that all controllers share: one watch a resource, however many read it.
 
+pub mod acme;
+pub mod csi;
+pub mod endpoints;
 mod expectations;
+pub mod job;
 pub mod pod;
 pub mod selectors;
 pub mod store;
@@ -21,14 +25,8 @@ use skiff_proto::model::{
 use skiff_proto::{FieldSelector, Model, Object, ObjectKey, Selector, resource};
 use tokio_util::sync::CancellationToken;
 
-use crate::acme;
-use crate::csi;
-use crate::endpointslicemirroring::wants_mirror;
-use crate::job::{self, JobView};
-use crate::loadbalancer::ANNOUNCERS;
-use crate::serviceaccount::ROOT_CA;
-use crate::serviceaccounttoken;
 pub use expectations::{CACHE_TIMEOUT, Expectations};
+use job::JobView;
 pub use pod::{Pod, PodView};
 pub use store::Store;
 pub use workload::{Workload, compact};
@@ -36,6 +34,11 @@ use workload::{replication_controller, workload};
 
 /// Node heartbeats live here.
 pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+/// Namespace and name of the ConfigMap that nodes follow: a node's name, and its addresses with
+/// spaces between.
+pub const ANNOUNCERS: (&str, &str) = ("kube-system", "skiff-load-balancer");
+pub const ROOT_CA: &str = "kube-root-ca.crt";
+const TOKEN_SECRET_TYPE: &str = "kubernetes.io/service-account-token";
 
 /// One line a cache: its name, what it keeps of each object, and the store.
 macro_rules! caches {
@@ -82,9 +85,9 @@ caches! {
     controller_revisions: Unread = Store::new(&resource::CONTROLLER_REVISIONS, unread, owned);
     endpoint_slices: Unread = Store::new(&resource::ENDPOINT_SLICES, unread, of_service);
     /// Whether they may be mirrored. What else they say is asked for when it is needed
-    /// (`endpoints::current`): they are as large as the slices, and the server does not keep them.
+    /// (`backends::endpoints`): they are as large as the slices, and the server does not keep them.
     endpoints: bool =
-        Store::new(&resource::ENDPOINTS, |object| Ok(wants_mirror(object)), no_terms)
+        Store::new(&resource::ENDPOINTS, |object| Ok(endpoints::wants_mirror(object)), no_terms)
             .only(Builder::without_content);
     /// Read, a claim or volume takes five times its JSON. What a thousand of them leave when they
     /// are bound is in pieces between others, of no use to the system.
@@ -182,7 +185,7 @@ fn is_for_a_claim(volume: &PersistentVolume) -> bool {
 }
 
 fn of_tokens(secrets: Builder<Secret>) -> Builder<Secret> {
-    secrets.fields(FieldSelector::equal("type", serviceaccounttoken::SECRET_TYPE))
+    secrets.fields(FieldSelector::equal("type", TOKEN_SECRET_TYPE))
 }
 
 fn root_ca(config_maps: Builder<ConfigMap>) -> Builder<ConfigMap> {

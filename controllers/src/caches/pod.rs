@@ -11,7 +11,7 @@ use skiff_proto::model::{
 };
 use skiff_proto::{Model, Object, OwnerReference, Timestamp};
 
-use crate::job::Facts;
+use super::job::facts::Facts;
 
 /// A pod's object beside its view.
 pub type Pod = Entry<PodView>;

@@ -12,10 +12,10 @@ use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Observed, Plan};
 use super::zones;
+use crate::caches::job::{JobView, whole};
 use crate::caches::pod::controller_of;
 use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, read, term};
 use crate::context::Context;
-use crate::job::whole;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};
 
@@ -43,7 +43,7 @@ impl CronJobController {
         controller.caches.jobs.subscribe(move |change| {
             // Only its beginning and its end matter.
             let same = |old: &Entry<_>, new: &Entry<_>| {
-                let finished = |job: &Entry<crate::job::JobView>| job.value.finished;
+                let finished = |job: &Entry<JobView>| job.value.finished;
                 finished(old) == finished(new) && old.object.uid() == new.object.uid()
             };
             if change.old.zip(change.new).is_some_and(|(old, new)| same(old, new)) {

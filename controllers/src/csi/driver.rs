@@ -24,21 +24,19 @@ use skiff_proto::model::{
     VolumeAttachment,
 };
 use skiff_proto::storage::{
-    SELECTED_NODE, VOLUME_PROTECTION, class_of, is_bound, requested, selected_node,
-    waits_for_consumer,
+    SELECTED_NODE, class_of, is_bound, requested, selected_node, waits_for_consumer,
 };
 use skiff_proto::{ObjectKey, Quantity, Status, Timestamp, resource};
 
 use super::{places, requests};
-use crate::attachdetach::is_mounted;
+use crate::caches::csi::{PROVISIONER, concerns, is_going, is_growing};
 use crate::caches::pod::{Phase, PodView};
 use crate::caches::{Caches, term};
 use crate::context::Context;
-use crate::persistentvolume::{SELECTOR, has_selector, waiting};
+use crate::volumes::{SELECTOR, has_selector, is_mounted, waiting};
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Failure, Result, Writer, remove_finalizer};
 
-const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 /// gRPC's codes, as drivers use them.
 const NOT_FOUND: i32 = 5;
 const RESOURCE_EXHAUSTED: i32 = 8;
@@ -606,31 +604,6 @@ fn capability_of(volume: &PersistentVolume, csi: &CsiPersistentVolume) -> Volume
     let spec = &volume.spec;
     let is_block = spec.volume_mode == "Block";
     capability(&spec.access_modes, is_block, &csi.fs_type, &spec.mount_options)
-}
-
-fn is_growing(claim: &PersistentVolumeClaim) -> bool {
-    claim.status.conditions.iter().any(|c| c.type_ == RESIZE_PENDING && c.status == "True")
-}
-
-/// Whether a driver may have something to do for the claim.
-pub fn concerns(claim: &PersistentVolumeClaim) -> bool {
-    if claim.metadata.deletion_timestamp.is_some() {
-        return false;
-    }
-    if !is_bound(claim) {
-        let asked = claim.metadata.annotations.contains_key(PROVISIONER);
-        return claim.spec.volume_name.is_empty() && asked;
-    }
-    let has = claim.status.capacity.get("storage").map_or(0, Quantity::value);
-    is_growing(claim) || requested(claim) > has
-}
-
-/// Whether a volume waits for its driver alone.
-pub fn is_going(volume: &PersistentVolume) -> bool {
-    let holds = |finalizer: &str| volume.metadata.finalizers.iter().any(|f| f == finalizer);
-    volume.metadata.deletion_timestamp.is_some()
-        && holds(MADE_BY_DRIVER)
-        && !holds(VOLUME_PROTECTION)
 }
 
 impl Reconcile for CsiController {

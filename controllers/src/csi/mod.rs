@@ -7,4 +7,4 @@ mod driver;
 mod places;
 mod requests;
 
-pub use driver::{CsiController, concerns, is_going};
+pub use driver::CsiController;

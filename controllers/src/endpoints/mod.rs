@@ -3,4 +3,4 @@
 mod driver;
 mod plan;
 
-pub use driver::{EndpointsController, current};
+pub use driver::EndpointsController;

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_proto::model::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 
+use crate::backends::members;
 use crate::caches::pod::Pod;
-use crate::endpointslice::members;
 
 /// Upstream's limit on the addresses of one object.
 pub const MAX_ADDRESSES: usize = 1000;

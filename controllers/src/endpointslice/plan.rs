@@ -4,19 +4,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
 use skiff_client::cache::Entry;
-use skiff_proto::ObjectKey;
 use skiff_proto::model::{
     Endpoint, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, HintedName, Node,
     SERVICE_NAME_LABEL, Service,
 };
 
-use super::members;
+use crate::backends::members;
+use crate::backends::slice::{self, Content, MANAGED_BY_LABEL, same_ports};
 use crate::caches::pod::Pod;
-use crate::ownership::controller_reference;
 
-pub const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 pub const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Upstream's `--max-endpoints-per-slice`.
 pub const SLICE_ENDPOINTS: usize = 100;
@@ -31,21 +28,7 @@ pub struct Observed<'a> {
     pub node: &'a dyn Fn(&str) -> Option<Entry<Node>>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub enum Action {
-    Create(Box<Content>),
-    Update(ObjectKey, Box<Content>),
-    Delete(ObjectKey),
-}
-
-/// Everything of a slice that is ours to write.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Content {
-    pub labels: BTreeMap<String, String>,
-    pub address_type: &'static str,
-    pub ports: Vec<EndpointPort>,
-    pub endpoints: Vec<Endpoint>,
-}
+pub type Action = slice::Action<Content>;
 
 /// Endpoints that share ports, by the pod's uid; in the pods' order.
 type Group = (Vec<EndpointPort>, Vec<Endpoint>);
@@ -236,13 +219,6 @@ fn reconcile(
     actions
 }
 
-/// `b` is in order.
-pub fn same_ports(a: &[EndpointPort], b: &[EndpointPort]) -> bool {
-    let mut a: Vec<&EndpointPort> = a.iter().collect();
-    a.sort_by(|x, y| members::port_key(x).cmp(&members::port_key(y)));
-    a.len() == b.len() && a.iter().zip(b).all(|(x, y)| *x == y)
-}
-
 /// Keeps endpoints in their slices, and puts new ones where a write is due anyway, then
 /// where there is room; the rest needs slices of its own.
 fn place<'a>(
@@ -271,40 +247,6 @@ fn place<'a>(
         }
     }
     (drafts, rest.collect())
-}
-
-impl Content {
-    /// A new slice of the Service.
-    pub fn new_slice(&self, service: &Entry<Service>) -> Value {
-        let mut slice = json!({
-            "apiVersion": "discovery.k8s.io/v1",
-            "kind": "EndpointSlice",
-            "metadata": {
-                "generateName": format!("{}-", service.object.name()),
-                "namespace": service.object.namespace(),
-                "ownerReferences": [controller_reference(&service.object)],
-            },
-        });
-        self.write(&mut slice);
-        slice
-    }
-
-    pub fn write(&self, slice: &mut Value) {
-        slice["metadata"]["labels"] = json!(self.labels);
-        slice["addressType"] = self.address_type.into();
-        slice["ports"] = ports_json(&self.ports);
-        slice["endpoints"] = json!(self.endpoints);
-    }
-}
-
-/// The name is there even when it is empty: it tells a port from all ports.
-pub fn ports_json(ports: &[EndpointPort]) -> Value {
-    let named = |port: &EndpointPort| {
-        let mut json = json!(port);
-        json["name"] = port.name.clone().into();
-        json
-    };
-    ports.iter().map(named).collect()
 }
 
 #[cfg(test)]

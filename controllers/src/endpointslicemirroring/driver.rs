@@ -2,18 +2,16 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
+use skiff_client::Queue;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_proto::ObjectKey;
 use skiff_proto::model::{EndpointSlice, Service};
-use skiff_proto::{ObjectKey, resource};
 
-use super::plan::{self, Action, Plan};
-use crate::caches::store::Written;
-use crate::caches::{Caches, Unread, read, service_of, term};
+use super::plan::{self, Content, Plan};
+use crate::backends::{self, SliceWriter};
+use crate::caches::{Caches, Unread, read, term};
 use crate::context::Context;
-use crate::endpoints;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Failure, Result, Writer};
 
@@ -22,8 +20,7 @@ pub struct EndpointSliceMirroringController {
     caches: Arc<Caches>,
     queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
-    /// Slices, by the name that Service and Endpoints share.
-    written: Written,
+    slices: SliceWriter,
 }
 
 impl EndpointSliceMirroringController {
@@ -33,7 +30,7 @@ impl EndpointSliceMirroringController {
             caches: context.caches.clone(),
             queue: Queue::new(),
             recorder: context.recorder("endpoint-slice-mirroring-controller"),
-            written: Written::default(),
+            slices: SliceWriter::new(context),
         });
         let this = controller.clone();
         controller.caches.services.subscribe(move |change| this.service_changed(change));
@@ -65,15 +62,8 @@ impl EndpointSliceMirroringController {
 
     fn slice_changed(&self, change: &Change<'_, Unread>) {
         let mut versions = change.old.iter().chain(&change.new);
-        if !versions.any(|slice| plan::is_mirrored(&slice.object)) {
-            return;
-        }
-        for slice in change.old.iter().chain(&change.new) {
-            let Some(service) = service_of(&slice.object) else { continue };
-            let own = |slice: &Entry<Unread>| self.written.is_own(&service, &slice.object);
-            if !change.new.is_some_and(own) {
-                self.queue.add(service);
-            }
+        if versions.any(|slice| plan::is_mirrored(&slice.object)) {
+            self.slices.slice_changed(&self.queue, change);
         }
     }
 
@@ -82,30 +72,6 @@ impl EndpointSliceMirroringController {
         let mut slices = self.caches.endpoint_slices.by(&of_service);
         slices.retain(|slice| plan::is_mirrored(&slice.object));
         slices.iter().filter_map(read).collect()
-    }
-
-    async fn execute(&self, key: &ObjectKey, action: Action) -> Result<()> {
-        let slices = &resource::ENDPOINT_SLICES;
-        match action {
-            Action::Create(content) => {
-                let slice = content.new_slice(key);
-                let made = self.writer.create(slices, &key.namespace, &slice).await?;
-                self.written.remember(key, &made);
-            }
-            Action::Update(name, content) => {
-                let Some(slice) = self.caches.endpoint_slices.get(&name) else { return Ok(()) };
-                let edit = |value: &mut Value| content.write(value);
-                let made = self.writer.update(slices, &slice.object, edit).await?;
-                self.written.remember(key, &made);
-            }
-            Action::Delete(name) => {
-                let Some(slice) = self.caches.endpoint_slices.get(&name) else { return Ok(()) };
-                let target = Target::of(slices, &slice.object);
-                let options = DeleteOptions::default();
-                self.writer.delete(&target, slice.object.uid(), options).await?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -121,13 +87,13 @@ impl Reconcile for EndpointSliceMirroringController {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
-        if self.written.is_behind(key, &self.caches.endpoint_slices) {
+        if self.slices.is_behind(key) {
             return Err(Failure::Waiting(format!(
                 "the mirrored EndpointSlices of {key} to appear in the cache"
             )));
         }
         let service = self.caches.services.get(key);
-        let endpoints = endpoints::current(&self.writer, &self.caches, key).await?;
+        let endpoints = backends::endpoints(&self.writer, &self.caches, key).await?;
         let Plan { actions, warnings } =
             plan::plan(service.as_ref(), endpoints.as_ref(), &self.mirrored(key));
         if let Some(endpoints) = &endpoints {
@@ -137,7 +103,7 @@ impl Reconcile for EndpointSliceMirroringController {
         }
         let activation = Activation::of(actions.len());
         for action in actions {
-            self.execute(key, action).await?;
+            self.slices.execute(key, action, |new| new.new_slice(key), Content::write).await?;
         }
         Ok(activation)
     }

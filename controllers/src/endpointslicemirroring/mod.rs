@@ -6,4 +6,3 @@ mod plan;
 mod subsets;
 
 pub use driver::EndpointSliceMirroringController;
-pub use plan::wants_mirror;

@@ -6,21 +6,18 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_proto::model::{
-    Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Endpoints, PartialObjectMetadata,
-    SERVICE_NAME_LABEL, Service,
+    Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Endpoints, SERVICE_NAME_LABEL,
+    Service,
 };
 use skiff_proto::{Object, ObjectKey};
 
 use super::subsets::{self, Limits, Member, Repacked};
+use crate::backends::slice::{self, MANAGED_BY_LABEL, ports_json, same_ports};
+use crate::caches::endpoints::wants_mirror;
 use crate::caches::pod::controller_of;
-use crate::endpointslice::{MANAGED_BY_LABEL, ports_json, same_ports};
 use crate::ownership::controller_reference;
 
 pub const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
-/// Endpoints with `true` here are not mirrored.
-const SKIP_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// Endpoints that elect a leader and hold no addresses.
-const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// Annotations that tell of the Endpoints object alone.
 const OWN_ANNOTATIONS: [&str; 2] = [
     "endpoints.kubernetes.io/last-change-trigger-time",
@@ -38,12 +35,7 @@ pub struct Plan {
     pub warnings: Vec<(&'static str, String)>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub enum Action {
-    Create(Box<Content>),
-    Update(ObjectKey, Box<Content>),
-    Delete(ObjectKey),
-}
+pub type Action = slice::Action<Content>;
 
 /// Everything of a mirrored slice but its name.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -59,13 +51,6 @@ pub struct Content {
 /// Whether a slice is one of this controller's.
 pub fn is_mirrored(slice: &Object) -> bool {
     slice.labels().get(MANAGED_BY_LABEL).is_some_and(|by| by == MANAGER)
-}
-
-/// Endpoints that cannot be read are not mirrored either.
-pub fn wants_mirror(endpoints: &Object) -> bool {
-    let skipped = endpoints.labels().get(SKIP_LABEL).is_some_and(|skip| skip == "true");
-    let read = || endpoints.parse::<PartialObjectMetadata>().ok();
-    !skipped && read().is_some_and(|e| !e.metadata.annotations.contains_key(LEADER_ANNOTATION))
 }
 
 /// `slices` are those that this controller has made for the Service.

@@ -16,8 +16,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use skiff_proto::model::{EndpointAddress, EndpointPort, EndpointSubset};
 
+use crate::backends::members::port_key;
 use crate::caches::pod::protocol;
-use crate::endpointslice::members::port_key;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {

@@ -14,9 +14,9 @@ use skiff_proto::model::{
 use skiff_proto::resource::{ENDPOINT_SLICES, SERVICES};
 use skiff_proto::{IntOrString, Object, ObjectKey, ObjectMeta, Resource};
 
+use crate::backends::slice::{Content, MANAGED_BY_LABEL};
 use crate::caches::store::revision_of;
 use crate::config::Config;
-use crate::endpointslice::{Content, MANAGED_BY_LABEL};
 use crate::ownership::controller_reference;
 
 const MANAGER: &str = "gateway-controller.skiff.dev";

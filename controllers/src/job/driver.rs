@@ -14,12 +14,12 @@ use skiff_kit::clock::Stopwatch;
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, resource};
 
-use super::facts::{TRACKING, is_tracked};
 use super::plan::{self, Action, Observed, Plan};
 use super::template::new_pod;
 use super::tracking::untrack;
-use super::view::{JobView, whole};
 use crate::adoption;
+use crate::caches::job::facts::{TRACKING, is_tracked};
+use crate::caches::job::{JobView, whole};
 use crate::caches::pod::PodView;
 use crate::caches::store::removed;
 use crate::caches::{Caches, Expectations};

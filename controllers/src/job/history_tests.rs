@@ -11,10 +11,11 @@ use skiff_client::testing::random::{self, Random};
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, Timestamp};
 
-use super::facts::{TRACKING, is_tracked};
-use super::plan::{Action, Observed, finished_at, plan};
+use super::plan::{Action, Observed, plan};
 use super::scale::NewPod;
 use super::template::new_pod;
+use crate::caches::job::facts::{TRACKING, is_tracked};
+use crate::caches::job::finished_at;
 use crate::testing::{LatePods, entry};
 
 /// Of ten writes so many fail, and the controller dies at so many.

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use skiff_proto::Timestamp;
 use skiff_proto::model::JobSpec;
 
-use super::facts::{self, Facts};
 use super::policy::{self, Outcome};
+use crate::caches::job::facts::{self, Facts};
 use crate::caches::pod::{Phase, Pod, is_active};
 
 #[derive(Debug, Clone)]

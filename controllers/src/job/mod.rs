@@ -2,7 +2,6 @@
 
 mod backoff;
 mod driver;
-mod facts;
 #[cfg(test)]
 mod history_tests;
 mod indexes;
@@ -17,9 +16,6 @@ mod tally;
 mod template;
 mod tracking;
 mod verdict;
-mod view;
 
 pub use driver::JobController;
-pub use facts::Facts;
 pub use tracking::StrayPods;
-pub use view::{JobView, view, whole};

@@ -13,11 +13,11 @@ use super::per_index::PerIndex;
 use super::scale::{self, NewPod, Step};
 use super::tally::{End, Tally, count};
 use super::verdict::{self, Verdict};
+use crate::caches::job::finished_at;
 use crate::caches::pod::{Pod, is_active};
 use crate::conditions;
 use crate::ownership::Owner;
-use crate::podcontrol::{self, Claimed};
-use crate::replicaset::plan::BURST_PODS;
+use crate::podcontrol::{self, BURST_PODS, Claimed};
 
 /// Who looks after a Job that names nobody.
 const MANAGER: &str = "kubernetes.io/job-controller";
@@ -227,12 +227,6 @@ pub fn timer_start(job: &Job) -> Option<Timestamp> {
         Some(end) => job.spec.ttl_seconds_after_finished.and(Some(end)),
         None => job.spec.active_deadline_seconds.and(job.status.start_time),
     }
-}
-
-/// When the Job was done, one way or the other.
-pub fn finished_at(status: &JobStatus) -> Option<Timestamp> {
-    let mut done = status.conditions.iter().filter(|c| matches!(&*c.type_, "Complete" | "Failed"));
-    done.find(|c| c.status == "True")?.last_transition_time
 }
 
 fn after_the_end(job: &Entry<Job>, end: Timestamp, now: SystemTime) -> Plan {

@@ -8,9 +8,9 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::{Job, JobStatus};
 use skiff_proto::{ObjectKey, Timestamp};
 
-use super::facts::{COMPLETION_INDEX, INDEX_FAILURES, TRACKING};
 use super::plan::{Action, Observed, Plan, plan};
 use super::scale::NewPod;
+use crate::caches::job::facts::{COMPLETION_INDEX, INDEX_FAILURES, TRACKING};
 use crate::caches::pod::Pod;
 use crate::testing::{entry, pod};
 

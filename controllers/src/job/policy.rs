@@ -3,8 +3,8 @@
 
 use skiff_proto::model::{OnExitCodes, OnPodCondition, PodFailurePolicy, SuccessPolicy};
 
-use super::facts::{Exit, Facts};
 use super::indexes::Indexes;
+use crate::caches::job::facts::{Exit, Facts};
 use crate::caches::pod::Pod;
 
 /// What becomes of a pod's failure.
@@ -94,7 +94,7 @@ mod tests {
         let policy: PodFailurePolicy =
             serde_json::from_value(json!({"rules": rules})).expect("a policy");
         let pod = pod(json!({
-            "metadata": {"name": "p", "namespace": "shop", "finalizers": [super::super::facts::TRACKING]},
+            "metadata": {"name": "p", "namespace": "shop", "finalizers": [crate::caches::job::facts::TRACKING]},
             "status": {"phase": "Failed", "conditions": [{"type": "DisruptionTarget", "status": "True"}],
                 "containerStatuses": [{"name": "main", "state": {"terminated": {"exitCode": 42}}}]}
         }));

@@ -11,8 +11,7 @@ use super::member::{Member, State, replaces_only_failed};
 use super::per_index::{PerIndex, failures};
 use super::policy::Outcome;
 use super::tally::{Tally, completions, is_indexed};
-use crate::replicaset::plan::{BURST_PODS, burst};
-use crate::replicaset::rank;
+use crate::podcontrol::{BURST_PODS, burst, rank};
 
 /// A pod to be made; of a Job that is not Indexed it has nothing of its own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -4,8 +4,10 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_proto::model::Job;
 
-use super::facts::{COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING};
 use super::scale::NewPod;
+use crate::caches::job::facts::{
+    COMPLETION_INDEX, INDEX_FAILURES, INDEX_IGNORED_FAILURES, TRACKING,
+};
 use crate::ownership::controller_reference;
 
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";

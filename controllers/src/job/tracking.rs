@@ -7,8 +7,8 @@ use skiff_client::cache::Change;
 use skiff_client::{Queue, Target};
 use skiff_proto::{Object, ObjectKey, resource};
 
-use super::facts::{TRACKING, is_tracked};
-use super::view::JobView;
+use crate::caches::job::JobView;
+use crate::caches::job::facts::{TRACKING, is_tracked};
 use crate::caches::pod::{PodView, controller_of};
 use crate::caches::store::removed;
 use crate::caches::{Caches, term};

@@ -4,8 +4,8 @@
 
 mod driver;
 mod plan;
-pub mod pool;
+mod pool;
 mod publisher;
 
 pub use driver::LoadBalancerController;
-pub use pool::{ANNOUNCERS, Pool, PoolController};
+pub use pool::PoolController;

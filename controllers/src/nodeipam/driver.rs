@@ -12,8 +12,9 @@ use skiff_kit::cidr::Cidr;
 use skiff_proto::model::Node;
 use skiff_proto::{ObjectKey, resource};
 
-use super::pool::{Divided, Pool};
+use super::pool::Pool;
 use crate::caches::{Caches, needs_pod_cidr, term};
+use crate::config::Divided;
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};

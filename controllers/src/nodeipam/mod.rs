@@ -4,4 +4,3 @@ mod driver;
 mod pool;
 
 pub use driver::NodeIpamController;
-pub(crate) use pool::Divided;

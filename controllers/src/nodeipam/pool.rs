@@ -5,12 +5,7 @@ use std::net::IpAddr;
 
 use skiff_kit::cidr::Cidr;
 
-/// A cluster CIDR, and the prefix length of each node's part.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Divided {
-    pub range: Cidr,
-    pub bits: u8,
-}
+use crate::config::Divided;
 
 impl Divided {
     /// `None` for an address outside the range, such as that of a host-network pod.

@@ -19,9 +19,8 @@ use super::taints::{NO_EXECUTE, NOT_READY, UNREACHABLE};
 use super::zones::{self, Zone};
 use crate::caches::pod::{Pod, PodView};
 use crate::caches::{Caches, NODE_LEASE_NAMESPACE, term};
-use crate::conditions;
+use crate::conditions::{self, disruption_target};
 use crate::context::Context;
-use crate::podgc::disruption_target;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};
 

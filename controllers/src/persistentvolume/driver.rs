@@ -15,10 +15,11 @@ use skiff_proto::{Object, ObjectKey, resource};
 
 use super::changes::{ClaimChange, VolumeChange};
 use super::plan::{self, Action, Offer};
-use super::{reclaim, waiting};
+use super::reclaim;
 use crate::caches::pod::PodView;
 use crate::caches::{Caches, term};
 use crate::context::Context;
+use crate::volumes::waiting;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Failure, Result, Writer};
 

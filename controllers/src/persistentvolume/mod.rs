@@ -15,7 +15,5 @@ mod driver;
 mod history_tests;
 mod plan;
 mod reclaim;
-pub mod waiting;
 
 pub use driver::VolumeController;
-pub use plan::{SELECTOR, has_selector};

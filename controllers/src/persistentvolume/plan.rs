@@ -16,10 +16,7 @@ use skiff_proto::storage::{
 use skiff_proto::{Labels, ObjectMeta, Quantity};
 
 use super::changes::{ClaimChange, Provided, VolumeChange, is_asked, reference};
-
-/// Upstream's limit, too: who chooses by labels gets a volume that has them.
-pub const SELECTOR: &str =
-    "claim Selector is not supported: a claim with a selector cannot be dynamically provisioned";
+use crate::volumes::{SELECTOR, has_selector};
 
 /// The kernel's `NAME_MAX`.
 const FILE_NAME_MAX_BYTES: usize = 255;
@@ -269,10 +266,6 @@ fn wait_for(pods: &[String]) -> Action {
 fn is_too_large(claim: &PersistentVolumeClaim, class: &StorageClass, offer: &Offer<'_>) -> bool {
     let is_local = class.provisioner == LOCAL;
     is_local && offer.roomiest.is_some_and(|(_, free)| requested(claim) > free)
-}
-
-pub fn has_selector(claim: &PersistentVolumeClaim) -> bool {
-    claim.spec.selector.as_ref().is_some_and(|selector| !selector.is_empty())
 }
 
 /// No volume is there: one has to be made.

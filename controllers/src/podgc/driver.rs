@@ -10,9 +10,10 @@ use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::{ObjectKey, resource};
 use tokio::time::Instant;
 
-use super::plan::{self, Action, disruption_target};
+use super::plan::{self, Action};
 use crate::caches::pod::Pod;
 use crate::caches::{Caches, term};
+use crate::conditions::disruption_target;
 use crate::context::Context;
 use crate::worker::{Activation, Reconcile};
 use crate::write::{Result, Writer};

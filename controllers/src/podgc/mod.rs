@@ -5,4 +5,3 @@ mod driver;
 mod plan;
 
 pub use driver::PodGcController;
-pub use plan::disruption_target;

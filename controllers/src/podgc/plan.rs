@@ -1,9 +1,8 @@
 //! When the pods of a missing node go. Pure.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use serde_json::{Value, json};
-use skiff_proto::{ObjectKey, Timestamp};
+use skiff_proto::ObjectKey;
 
 use crate::caches::pod::Pod;
 
@@ -33,28 +32,10 @@ pub fn surplus(mut ended: Vec<Pod>, threshold: usize) -> Vec<Pod> {
     ended
 }
 
-/// Tells in a pod's status that it was not its own fault.
-pub fn disruption_target(pod: &mut Value, reason: &str, message: &str, now: SystemTime) {
-    let condition = json!({
-        "type": "DisruptionTarget",
-        "observedGeneration": pod["metadata"]["generation"].as_i64().unwrap_or(0),
-        "status": "True",
-        "reason": reason,
-        "message": message,
-        "lastTransitionTime": Timestamp::seconds(now),
-    });
-    let conditions = &mut pod["status"]["conditions"];
-    match conditions.as_array_mut() {
-        Some(conditions) => {
-            conditions.retain(|c| c["type"] != "DisruptionTarget");
-            conditions.push(condition);
-        }
-        None => *conditions = json!([condition]),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::testing::pod;
 

@@ -3,8 +3,7 @@
 mod driver;
 #[cfg(test)]
 mod history_tests;
-pub mod plan;
-pub mod rank;
+mod plan;
 mod status;
 
 pub use driver::ReplicaSetController;

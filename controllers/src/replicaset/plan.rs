@@ -6,15 +6,10 @@ use skiff_client::cache::Entry;
 use skiff_proto::model::{ReplicaSet, ReplicaSetStatus};
 use skiff_proto::{ObjectKey, Selector};
 
-use super::{rank, status};
+use super::status;
 use crate::caches::pod::{Phase, Pod, is_active};
 use crate::ownership::Owner;
-use crate::podcontrol::{Claimed, claim};
-
-/// Pods made or removed in one pass; the next pass brings the rest. Upstream's BurstReplicas.
-pub const BURST_PODS: usize = 500;
-/// Pods of one workload that wait for a node or for their start. More of them, as a Job of ten million has, would only fill the store.
-const MOST_WAITING: usize = 10_000;
+use crate::podcontrol::{BURST_PODS, Claimed, burst, claim, rank};
 
 pub struct Observed<'a> {
     pub set: &'a Entry<ReplicaSet>,
@@ -79,13 +74,6 @@ fn pause(pods: &[Pod], wanted: usize, now: SystemTime) -> Option<Duration> {
     let doublings = ages.len().checked_div(wanted)?.checked_sub(2)?;
     let pause = Duration::from_secs((1 << doublings.min(9)).min(300));
     pause.checked_sub(*ages.iter().min()?).filter(|left| !left.is_zero())
-}
-
-/// How many of the missing pods to make now.
-pub fn burst<'p>(missing: usize, pods: impl IntoIterator<Item = &'p Pod>) -> usize {
-    // By the phase, since a template may name a node, even one that is not there.
-    let waiting = pods.into_iter().filter(|pod| pod.value.phase == Phase::Pending).count();
-    missing.min(BURST_PODS).min(MOST_WAITING.saturating_sub(waiting))
 }
 
 fn scale(

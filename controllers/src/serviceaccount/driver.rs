@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::plan::{self, Action, DEFAULT_ACCOUNT, Observed, ROOT_CA};
-use crate::caches::Caches;
+use super::plan::{self, Action, DEFAULT_ACCOUNT, Observed};
+use crate::caches::{Caches, ROOT_CA};
 use crate::context::Context;
 use crate::worker::{Activation, Controller, Reconcile};
 use crate::write::{Result, Writer};

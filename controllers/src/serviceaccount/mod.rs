@@ -5,4 +5,3 @@ mod driver;
 mod plan;
 
 pub use driver::ServiceAccountController;
-pub use plan::ROOT_CA;

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use skiff_proto::model::ConfigMap;
 
+use crate::caches::ROOT_CA;
+
 pub const DEFAULT_ACCOUNT: &str = "default";
-pub const ROOT_CA: &str = "kube-root-ca.crt";
 const CA_KEY: &str = "ca.crt";
 const DESCRIPTION: &str = "The cluster's CA certificates. Pods use them to verify the API server's certificate when they connect through the kubernetes Service in the default namespace.";
 

@@ -6,5 +6,3 @@ mod driver;
 mod plan;
 
 pub use driver::TokenController;
-
-pub const SECRET_TYPE: &str = "kubernetes.io/service-account-token";

@@ -11,7 +11,7 @@ use skiff_proto::model::StatefulSet;
 
 use super::pod;
 use crate::caches::pod::{Phase, Pod};
-use crate::replicaset::plan::burst;
+use crate::podcontrol::burst;
 
 /// Pods made or removed in one pass.
 const MAX_BATCH: usize = 500;

@@ -11,18 +11,15 @@ use skiff_proto::model::{ConfigMap, Node, Service};
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{Announcers, Observed, Plan, is_ours, plan};
-use super::range::Pool;
 use super::reach::Reach;
-use crate::caches::Caches;
+use crate::caches::{ANNOUNCERS, Caches};
+use crate::config::Pool;
 use crate::context::Context;
 use crate::loadbalancer::plan::{matters, node_ips, takes_traffic};
 use crate::loadbalancer::publisher::Publisher;
 use crate::worker::{Activation, Controller, Reconcile};
 use crate::write::{Result, Writer};
 
-/// Namespace and name of the ConfigMap that nodes follow: a node's name, and its addresses with
-/// spaces between.
-pub const ANNOUNCERS: (&str, &str) = ("kube-system", "skiff-load-balancer");
 /// The only key: whose an address is can be said of all Services together alone.
 const ALL: &str = "all services";
 

@@ -13,8 +13,6 @@ mod driver;
 mod plan;
 #[cfg(test)]
 mod plan_tests;
-mod range;
 mod reach;
 
-pub use driver::{ANNOUNCERS, PoolController};
-pub use range::{Pool, Range};
+pub use driver::PoolController;

@@ -10,7 +10,7 @@ use skiff_client::cache::Entry;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::{LoadBalancerIngress, Node, Service};
 
-use super::range::Pool;
+use crate::config::Pool;
 use crate::loadbalancer::plan::{Action, is_local, ports, takes_traffic};
 
 /// The `spec.loadBalancerClass` of this controller, which also serves those that name none.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::plan::*;
-use super::range::Pool;
+use crate::config::Pool;
 use crate::loadbalancer::plan::Action;
 use crate::testing::entry;
 use skiff_client::cache::Entry;

@@ -1,5 +1,8 @@
 //! What the controllers can be told, and what of it cannot work.
 
+pub mod acme;
+mod pool;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -7,9 +10,7 @@ use skiff_kit::cidr::{Cidr, Ranges};
 
 use tokio::sync::watch;
 
-use crate::acme;
-use crate::loadbalancer::Pool;
-use crate::nodeipam::Divided;
+pub use pool::{Pool, Range};
 
 /// Settings of all controllers; the names follow upstream's controller manager.
 #[derive(Debug, Clone)]
@@ -71,6 +72,13 @@ impl Default for Config {
             acme: None,
         }
     }
+}
+
+/// A cluster CIDR, and the prefix length of each node's part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Divided {
+    pub range: Cidr,
+    pub bits: u8,
 }
 
 /// Every fault found, not just the first.

@@ -1,14 +1,15 @@
 //! What is kept of every Job: little, since there may be thousands that have ended. The rest is
 //! read when there is something to do.
 
+pub mod facts;
+
 use std::sync::Arc;
 
 use serde::Deserialize;
 use skiff_client::cache::Entry;
 use skiff_proto::model::{Job, JobStatus};
-use skiff_proto::{LabelSelector, Object, Selector};
+use skiff_proto::{LabelSelector, Object, Selector, Timestamp};
 
-use super::plan::finished_at;
 use crate::caches::compact;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -38,4 +39,10 @@ pub fn view(object: &Arc<Object>) -> Result<JobView, serde_json::Error> {
 /// The whole Job.
 pub fn whole(job: &Entry<JobView>) -> Result<Entry<Job>, serde_json::Error> {
     Ok(Entry { object: job.object.clone(), value: Arc::new(job.object.parse()?) })
+}
+
+/// When the Job was done, one way or the other.
+pub fn finished_at(status: &JobStatus) -> Option<Timestamp> {
+    let mut done = status.conditions.iter().filter(|c| matches!(&*c.type_, "Complete" | "Failed"));
+    done.find(|c| c.status == "True")?.last_transition_time
 }

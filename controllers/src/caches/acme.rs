@@ -7,8 +7,11 @@ use skiff_proto::model::Ingress;
 use skiff_proto::model::gateway::{Gateway, Listener, ListenerSet};
 use skiff_proto::{ObjectMeta, Timestamp};
 
-use super::settings::Challenge;
+use crate::config::acme::Challenge;
 
+/// The label by which the controller watches its Secrets.
+pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "skiff-acme");
+pub const BACKOFF_NAME: &str = "skiff-acme-backoff";
 pub const OPT_IN: &str = "skiff.dev/acme";
 /// Many charts set this one, but it may be meant for cert-manager.
 const TLS_ACME: &str = "kubernetes.io/tls-acme";

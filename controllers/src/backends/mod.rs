@@ -1,0 +1,9 @@
+//! Shared by the controllers that write Endpoints and EndpointSlices.
+
+pub mod members;
+mod queue;
+pub mod slice;
+mod writer;
+
+pub use queue::ServiceQueue;
+pub use writer::{SliceWriter, endpoints};
