@@ -19,10 +19,6 @@ fn breaks(pod: &PodInfo, when: &str) -> bool {
 }
 
 impl Filter for Brittle {
-    fn name(&self) -> &'static str {
-        "Brittle"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         assert!(!breaks(pod, "filter"), "cannot filter");
         Some(Box::new(move |node: &NodeState| {

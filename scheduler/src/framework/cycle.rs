@@ -16,7 +16,8 @@ const MIN_FEASIBLE_PERCENT: usize = 5;
 /// The plugins, in the order in which they judge.
 pub struct Framework {
     pub filters: Vec<Box<dyn Filter>>,
-    pub scores: Vec<Box<dyn Score>>,
+    /// Each with its weight.
+    pub scores: Vec<(Box<dyn Score>, i64)>,
 }
 
 /// How an attempt ended.
@@ -98,7 +99,7 @@ impl Framework {
     ) -> Vec<&'a NodeState> {
         let named: Vec<&NodeState> = names.iter().filter_map(|name| nodes.get(name)).collect();
         let absent = nodes.len().saturating_sub(named.len());
-        let affinity = self.filters.iter().position(|f| f.name() == "NodeAffinity");
+        let affinity = self.filters.iter().position(|f| f.rejects_unnamed_nodes());
         if absent > 0 {
             rejected.by |= affinity.map_or(0, |n| 1 << n);
             let reason = "node(s) didn't satisfy plugin(s) [NodeAffinity]";
@@ -115,12 +116,12 @@ impl Framework {
         random: &mut Random,
     ) -> NodeId {
         let mut totals = vec![0i64; feasible.len()];
-        for plugin in &self.scores {
+        for (plugin, weight) in &self.scores {
             let Some(prepared) = plugin.prepare(pod, nodes, feasible) else { continue };
             let raw: Vec<Option<i64>> =
                 feasible.iter().map(|node| (prepared.score)(node)).collect();
             for (total, score) in totals.iter_mut().zip(prepared.normalize.apply(&raw)) {
-                *total += score * plugin.weight();
+                *total += score * weight;
             }
         }
         let highest = totals.iter().copied().max().unwrap_or(0);

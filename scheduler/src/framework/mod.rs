@@ -23,8 +23,10 @@ pub type NodeFilter<'a> = Box<dyn Fn(&NodeState) -> Verdict + 'a>;
 
 /// Says which nodes can take a pod.
 pub trait Filter: Send + Sync {
-    /// Upstream's name of the plugin.
-    fn name(&self) -> &'static str;
+    /// True if a pod that names its nodes counts as rejected by this plugin on all the others.
+    fn rejects_unnamed_nodes(&self) -> bool {
+        false
+    }
 
     /// What keeps the pod from every node, whatever the nodes are.
     fn refuse(&self, _pod: &PodInfo, _nodes: &Nodes) -> Option<Reason> {
@@ -41,10 +43,6 @@ pub trait Filter: Send + Sync {
 
 /// Says which of the nodes that can take a pod should.
 pub trait Score: Send + Sync {
-    fn name(&self) -> &'static str;
-
-    fn weight(&self) -> i64;
-
     /// `None`: all nodes are alike. `feasible` are the nodes that passed the filters.
     fn prepare<'a>(
         &'a self,

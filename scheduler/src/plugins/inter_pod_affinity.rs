@@ -108,10 +108,6 @@ impl<'a> Required<'a> {
 }
 
 impl Filter for InterPodAffinity {
-    fn name(&self) -> &'static str {
-        "InterPodAffinity"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let required = Required::new(pod, nodes);
         let rules = &pod.rules;
@@ -134,14 +130,6 @@ impl Filter for InterPodAffinity {
 }
 
 impl Score for InterPodAffinity {
-    fn name(&self) -> &'static str {
-        "InterPodAffinity"
-    }
-
-    fn weight(&self) -> i64 {
-        2
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,

@@ -47,12 +47,12 @@ pub fn default_profile() -> Framework {
             Box::new(InterPodAffinity),
         ],
         scores: vec![
-            Box::new(TaintToleration),
-            Box::new(NodeAffinity),
-            Box::new(PodTopologySpread),
-            Box::new(InterPodAffinity),
-            Box::new(NodeResourcesFit),
-            Box::new(BalancedAllocation),
+            (Box::new(TaintToleration), 3),
+            (Box::new(NodeAffinity), 2),
+            (Box::new(PodTopologySpread), 2),
+            (Box::new(InterPodAffinity), 2),
+            (Box::new(NodeResourcesFit), 1),
+            (Box::new(BalancedAllocation), 1),
         ],
     }
 }

@@ -19,8 +19,8 @@ pub(super) fn matches(node: &NodeInfo, pod: &PodInfo) -> bool {
 }
 
 impl Filter for NodeAffinity {
-    fn name(&self) -> &'static str {
-        "NodeAffinity"
+    fn rejects_unnamed_nodes(&self) -> bool {
+        true
     }
 
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
@@ -36,14 +36,6 @@ impl Filter for NodeAffinity {
 }
 
 impl Score for NodeAffinity {
-    fn name(&self) -> &'static str {
-        "NodeAffinity"
-    }
-
-    fn weight(&self) -> i64 {
-        2
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,

@@ -9,10 +9,6 @@ pub struct NodeName;
 const REASON: &str = "node(s) didn't match the requested node name";
 
 impl Filter for NodeName {
-    fn name(&self) -> &'static str {
-        "NodeName"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         if pod.node_name.is_empty() {
             return None;

@@ -19,10 +19,6 @@ fn meets_the_cluster(pod: &PodInfo, node: &NodeInfo) -> bool {
 }
 
 impl Filter for NodePorts {
-    fn name(&self) -> &'static str {
-        "NodePorts"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         if pod.host_ports.is_empty() {
             return None;

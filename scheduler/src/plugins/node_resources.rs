@@ -78,10 +78,6 @@ fn fits_alone(pod: &PodInfo, node: &NodeInfo) -> bool {
 }
 
 impl Filter for NodeResourcesFit {
-    fn name(&self) -> &'static str {
-        "NodeResourcesFit"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         Some(Box::new(|node| fit(pod, node)))
     }
@@ -112,14 +108,6 @@ fn usage(node: &NodeState, used: &Resources, pod: &Resources) -> [(i64, i64); 2]
 }
 
 impl Score for NodeResourcesFit {
-    fn name(&self) -> &'static str {
-        "NodeResourcesFit"
-    }
-
-    fn weight(&self) -> i64 {
-        1
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,
@@ -141,14 +129,6 @@ impl Score for NodeResourcesFit {
 }
 
 impl Score for BalancedAllocation {
-    fn name(&self) -> &'static str {
-        "NodeResourcesBalancedAllocation"
-    }
-
-    fn weight(&self) -> i64 {
-        1
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,

@@ -24,10 +24,6 @@ fn takes(node: &NodeInfo, pod: &PodInfo) -> bool {
 }
 
 impl Filter for NodeUnschedulable {
-    fn name(&self) -> &'static str {
-        "NodeUnschedulable"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         Some(Box::new(|node| Verdict::required(takes(&node.info, pod), REASON)))
     }

@@ -39,10 +39,6 @@ fn add(all: &mut ByDriver, storage: &Storage, pod: &PodInfo) {
 }
 
 impl Filter for NodeVolumeLimits {
-    fn name(&self) -> &'static str {
-        "NodeVolumeLimits"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let (storage, mut wanted) = (&nodes.storage, ByDriver::new());
         add(&mut wanted, storage, pod);

@@ -85,10 +85,6 @@ impl<'a> Domains<'a> {
 }
 
 impl Filter for PodTopologySpread {
-    fn name(&self) -> &'static str {
-        "PodTopologySpread"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let hard = pod.rules.spread.iter().filter(|c| c.hard);
         let domains: Vec<Domains<'a>> = hard.map(|c| Domains::new(c, pod, nodes)).collect();
@@ -192,14 +188,6 @@ fn default_score<'a>(
 }
 
 impl Score for PodTopologySpread {
-    fn name(&self) -> &'static str {
-        "PodTopologySpread"
-    }
-
-    fn weight(&self) -> i64 {
-        2
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,

@@ -17,10 +17,6 @@ pub(super) fn untolerated<'n>(node: &'n NodeInfo, pod: &PodInfo) -> Option<&'n T
 }
 
 impl Filter for TaintToleration {
-    fn name(&self) -> &'static str {
-        "TaintToleration"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, _: &'a Nodes) -> Option<NodeFilter<'a>> {
         Some(Box::new(|node| match untolerated(&node.info, pod) {
             None => Verdict::Fits,
@@ -37,14 +33,6 @@ impl Filter for TaintToleration {
 }
 
 impl Score for TaintToleration {
-    fn name(&self) -> &'static str {
-        "TaintToleration"
-    }
-
-    fn weight(&self) -> i64 {
-        3
-    }
-
     fn prepare<'a>(
         &'a self,
         pod: &'a PodInfo,

@@ -85,10 +85,6 @@ fn has_room(class: &StorageClass, claim: &PersistentVolumeClaim, node: &NodeInfo
 }
 
 impl Filter for VolumeBinding {
-    fn name(&self) -> &'static str {
-        "VolumeBinding"
-    }
-
     fn refuse(&self, pod: &PodInfo, nodes: &Nodes) -> Option<Reason> {
         let storage = &nodes.storage;
         for (wanted, claim) in storage.claims(pod) {

@@ -15,10 +15,6 @@ fn uses_one_of(other: &PodInfo, claims: &[&str]) -> bool {
 }
 
 impl Filter for VolumeRestrictions {
-    fn name(&self) -> &'static str {
-        "VolumeRestrictions"
-    }
-
     /// The claim is in use wherever the other pod is, so all nodes are refused. Those from which the
     /// other can be preempted find out when they are asked without it.
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {

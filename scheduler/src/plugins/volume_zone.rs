@@ -14,10 +14,6 @@ const CONFLICT: &str = "node(s) had no available volume zone";
 const DELIMITER: &str = "__";
 
 impl Filter for VolumeZone {
-    fn name(&self) -> &'static str {
-        "VolumeZone"
-    }
-
     fn prepare<'a>(&'a self, pod: &'a PodInfo, nodes: &'a Nodes) -> Option<NodeFilter<'a>> {
         let storage = &nodes.storage;
         let claims = storage.claims(pod).filter_map(|(_, claim)| claim);
