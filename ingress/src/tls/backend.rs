@@ -4,15 +4,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use skiff_kit::tls::verifier::{Chain, client_builder};
 use skiff_kit::tls::{readable, unverified};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -63,17 +60,8 @@ impl Verifier {
             _ => false,
         })
     }
-}
 
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
+    fn verify(&self, (certificate, intermediates): Chain<'_>, now: UnixTime) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let all = PROVIDER.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)
@@ -81,33 +69,9 @@ impl ServerCertVerifier for Verifier {
         let mut hosts = self.hosts.iter().filter_map(|host| ServerName::try_from(&**host).ok());
         let has_host = hosts.any(|host| verify_server_name(&parsed, &host).is_ok());
         match has_host || self.has_literal_name(certificate) {
-            true => Ok(ServerCertVerified::assertion()),
+            true => Ok(()),
             false => Err(CertificateError::NotValidForName.into()),
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &PROVIDER.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms).map_err(readable)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &PROVIDER.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms).map_err(readable)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER.signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -133,13 +97,10 @@ impl BackendTls {
         stream: TcpStream,
         alpn: Option<&str>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        let mut config = match &self.verifier {
+        let mut config = match self.verifier.clone() {
             None => unverified::client().map_err(io::Error::other)?,
-            Some(verifier) => ClientConfig::builder_with_provider(PROVIDER.clone())
-                .with_safe_default_protocol_versions()
+            Some(verifier) => client_builder(move |chain, _, now| verifier.verify(chain, now))
                 .map_err(io::Error::other)?
-                .dangerous()
-                .with_custom_certificate_verifier(verifier.clone())
                 .with_no_client_auth(),
         };
         if let Some(key) = &self.client_key {

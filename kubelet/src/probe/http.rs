@@ -9,10 +9,8 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Bytes;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, InvalidMessage, SignatureScheme};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, InvalidMessage};
 use skiff_kit::http::{ConnectionOptions, handshake};
 use skiff_proto::model::HttpHeader;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -76,7 +74,7 @@ pub enum GetError {
     #[error("tls: {0}")]
     Tls(io::Error),
     #[error("tls: {0}")]
-    TlsConfig(#[from] rustls::Error),
+    TlsConfig(#[from] skiff_kit::tls::TlsError),
     #[error(transparent)]
     Request(#[from] http::Error),
     #[error(transparent)]
@@ -245,52 +243,8 @@ fn tls_config() -> Result<Arc<ClientConfig>, GetError> {
     if let Some(config) = CONFIG.get() {
         return Ok(config.clone());
     }
-    let provider = skiff_kit::tls::provider();
-    let config = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
-        .with_no_client_auth();
+    let config = skiff_kit::tls::unverified::probe_client()?;
     Ok(CONFIG.get_or_init(|| Arc::new(config)).clone())
-}
-
-/// Probes do not check certificates: a pod's own are seldom signed by anyone known here.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

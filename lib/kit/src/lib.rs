@@ -1,13 +1,16 @@
-//! Domain-free parts: addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection and tar header limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
+//! Domain-free parts: the accept loop, the health endpoint, addresses and their ranges, service graph, backoff, clock steps, caught panics, tasks, PKI and TLS, connection and tar header limits, corked streams, HTTP clients, metrics, telemetry, text decoding, versions.
 
+pub mod accept;
 pub mod address;
 pub mod backoff;
+pub mod causes;
 pub mod cidr;
 pub mod clock;
 pub mod connections;
 pub mod cork;
 pub mod graph;
 pub mod header_limit;
+pub mod health;
 pub mod http;
 pub mod intern;
 #[cfg(all(target_os = "linux", feature = "memory"))]

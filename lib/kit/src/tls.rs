@@ -5,6 +5,7 @@ pub mod bundle;
 pub mod live;
 pub mod trust;
 pub mod unverified;
+pub mod verifier;
 mod version1;
 
 use std::sync::Arc;
@@ -133,14 +134,13 @@ pub(crate) fn believes(
     name: &str,
     now: SystemTime,
 ) -> Result<(), String> {
-    use rustls::client::danger::ServerCertVerifier;
     let chain = certified_key(shown).map_err(|e| e.to_string())?.cert;
     let now = now.duration_since(SystemTime::UNIX_EPOCH).map_err(|e| e.to_string())?;
     let now = rustls_pki_types::UnixTime::since_unix_epoch(now);
     let name = name.try_into().map_err(|_| "invalid server name")?;
     let trust = Trust::new(ca_pem).map_err(|e| e.to_string())?;
-    let verified = trust.verify_server_cert(&chain[0], &chain[1..], &name, &[], now);
-    verified.map(drop).map_err(|e| e.to_string())
+    let verified = trust.verify_server((&chain[0], &chain[1..]), &name, now);
+    verified.map_err(|e| e.to_string())
 }
 
 fn roots(ca_pem: &str) -> Result<RootCertStore, TlsError> {

@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::danger::ServerCertVerifier;
 use rustls::{CertificateError, Error, ServerConnection};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
@@ -65,9 +64,7 @@ impl Files {
     fn verify_server(&self, name: &str) -> Result<(), Error> {
         let leaf = CertificateDer::from_pem_slice(self.read(&format!("{name}.crt")).as_bytes());
         let (trust, host) = (Trust::new(&self.read("ca.crt")).unwrap(), "a.test".try_into());
-        trust
-            .verify_server_cert(&leaf.unwrap(), &[], &host.unwrap(), &[], UnixTime::now())
-            .map(drop)
+        trust.verify_server((&leaf.unwrap(), &[]), &host.unwrap(), UnixTime::now())
     }
 
     /// Returns the user that a server sees if it trusts `ca.crt` for clients.

@@ -48,15 +48,10 @@ pub enum Verdict {
 
 /// Only what did not come from the server has a source.
 pub fn judge(status: &Status) -> Verdict {
-    let mut source = status.source();
-    let lost = source.is_some();
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return Verdict::NotSent;
-        }
-        source = error.source();
+    if skiff_kit::causes::iter(status).any(|cause| cause.is::<tonic::ConnectError>()) {
+        return Verdict::NotSent;
     }
-    if lost {
+    if status.source().is_some() {
         return Verdict::Lost;
     }
     match status.code() {

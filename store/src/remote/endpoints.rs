@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_kit::backoff::Backoff;
+use skiff_kit::causes;
 use skiff_kit::tls::Trust;
 use skiff_proto::grpc::etcdserverpb as pb;
 use tokio::sync::Mutex;
@@ -296,7 +297,7 @@ fn endpoint(url: &str, options: &Options) -> Result<(Arc<str>, Endpoint), Connec
     if let Some((cert, key)) = &tls.identity {
         config = config.identity(Identity::from_pem(cert, key));
     }
-    let endpoint = endpoint.tls_config_with_verifier(config, trust);
+    let endpoint = endpoint.tls_config_with_verifier(config, trust.of_servers());
     Ok((url.into(), endpoint.map_err(|error| unusable(reason(&error)))?))
 }
 
@@ -332,14 +333,7 @@ fn nobody_there(error: &(dyn Error + 'static)) -> bool {
     let refused = |error: &std::io::Error| {
         matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable | TimedOut)
     };
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        if error.downcast_ref().is_some_and(refused) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    causes::iter(error).any(|cause| cause.downcast_ref().is_some_and(refused))
 }
 
 fn lines(faults: &[Fault]) -> String {
@@ -355,16 +349,7 @@ fn refused(flags: &Flags, why: &str) -> String {
 
 /// An error and its sources in one line; a source that only repeats is left out.
 fn reason(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let more = error.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        source = error.source();
-    }
-    text.trim_start_matches("transport error: ").to_owned()
+    causes::text(error).trim_start_matches("transport error: ").to_owned()
 }
 
 /// Which flag a refusal of TLS is about.

@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{Accepted, Acceptor, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ServerConfig, SupportedProtocolVersion};
@@ -110,7 +109,7 @@ fn configure(
     tickets_of: Option<&IngressTls>,
     version: Option<&'static SupportedProtocolVersion>,
 ) -> io::Result<ServerConfig> {
-    let verifier = client_auth.map(|auth| auth.clone() as Arc<dyn ClientCertVerifier>);
+    let verifier = client_auth.map(ClientAuth::handshake_verifier);
     let mut config = server_config(certificates, verifier, version).map_err(io::Error::other)?;
     if let Some(ingress) = tickets_of.filter(|_| client_auth.is_none()) {
         config.ticketer = ingress.config.ticketer.clone();

@@ -8,11 +8,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{HeaderName, HeaderValue};
 use parking_lot::Mutex;
-use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{Error, RootCertStore};
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use skiff_kit::tls::verifier::{self, Chain};
 use skiff_kit::tls::{as_version_3, readable};
 use x509_parser::objects::{oid_registry, oid2abbrev};
 use x509_parser::x509::X509Name;
@@ -108,19 +108,26 @@ impl ClientAuth {
         }
     }
 
-    fn verify(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        self.verifier.verify_client_cert(&as_version_3(own), intermediates, now).map_err(readable)
+    /// The verifier for a handshake. In most modes it leaves the decision to `check`.
+    pub fn handshake_verifier(self: &Arc<Self>) -> Arc<dyn ClientCertVerifier> {
+        // With hints, a client would withhold a certificate from another CA.
+        let hints =
+            if self.mode == Mode::Unenforced { &[] } else { self.verifier.root_hint_subjects() };
+        let (auth, is_required) = (self.clone(), self.mode == Mode::RequiredInHandshake);
+        verifier::of_clients(is_required, hints.to_vec(), move |chain, now| {
+            if is_required { auth.verify(chain, now) } else { Ok(()) }
+        })
+    }
+
+    fn verify(&self, (own, intermediates): Chain<'_>, now: UnixTime) -> Result<(), Error> {
+        let verified = self.verifier.verify_client_cert(&as_version_3(own), intermediates, now);
+        verified.map(drop).map_err(readable)
     }
 
     fn judge(&self, chain: &[CertificateDer<'static>]) -> Verdict {
         let verified = chain.split_first().map(|(own, intermediates)| {
             let intermediates = &intermediates[..intermediates.len().min(self.max_intermediates)];
-            self.verify(own, intermediates, UnixTime::now())
+            self.verify((own, intermediates), UnixTime::now())
         });
         let result = match (verified, self.mode) {
             (Some(Ok(_)), _) => "SUCCESS".to_owned(),
@@ -148,55 +155,6 @@ impl ClientAuth {
             edits.replace(HeaderName::from_static(name), value);
         }
         Ok(edits)
-    }
-}
-
-impl ClientCertVerifier for ClientAuth {
-    fn client_auth_mandatory(&self) -> bool {
-        self.mode == Mode::RequiredInHandshake
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // With hints, a client would withhold a certificate from another CA.
-        if self.mode == Mode::Unenforced { &[] } else { self.verifier.root_hint_subjects() }
-    }
-
-    fn verify_client_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        match self.mode {
-            Mode::RequiredInHandshake => self.verify(own, intermediates, now),
-            _ => Ok(ClientCertVerified::assertion()),
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier
-            .verify_tls12_signature(message, &as_version_3(certificate), signature)
-            .map_err(readable)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier
-            .verify_tls13_signature(message, &as_version_3(certificate), signature)
-            .map_err(readable)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
     }
 }
 

@@ -86,6 +86,22 @@ pub async fn sleep_or_step(duration: Duration) {
     let _ = tokio::time::timeout(duration, Steps::subscribe().next()).await;
 }
 
+/// Never returns if `duration` is `None`.
+pub async fn sleep_or_forever(duration: Option<Duration>) {
+    match duration {
+        Some(duration) => tokio::time::sleep(duration).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Never returns if `deadline` is `None`.
+pub async fn sleep_until_or_forever(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Returns when the clock shows this time or a later one.
 pub async fn until(time: SystemTime) {
     until_outside(UNIX_EPOCH..time).await;

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use data_encoding::HEXLOWER;
 use rcgen::{CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyPair, SanType};
 use rustls_pki_types::CertificateSigningRequestDer;
 use sha2::{Digest, Sha256};
@@ -134,7 +135,7 @@ pub fn with_key_hash(bundle_pem: &str, wanted: &str) -> Option<String> {
 }
 
 pub(super) fn hash(key: &[u8]) -> String {
-    Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&Sha256::digest(key))
 }
 
 #[cfg(test)]

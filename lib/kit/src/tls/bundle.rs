@@ -5,19 +5,17 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
 use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::X509Certificate;
 
-use super::{TlsError, client_certificate, config, readable, roots};
+use super::verifier::{Chain, client_builder};
+use super::{TlsError, client_certificate, config, provider, readable, roots};
 use crate::pki::Identity;
 
 #[derive(Debug)]
@@ -28,20 +26,43 @@ pub(super) struct Vouched {
 }
 
 impl Vouched {
-    pub(super) fn new(bundle_pem: &str, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
-        Self::with_roots(roots(bundle_pem)?, &certificates(bundle_pem)?, provider)
+    pub(super) fn new(bundle_pem: &str) -> Result<Self, TlsError> {
+        Self::with_roots(roots(bundle_pem)?, &certificates(bundle_pem)?)
     }
 
-    fn with_roots(
-        roots: RootCertStore,
-        bundle: &[CertificateDer<'_>],
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Self, TlsError> {
-        let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+    fn with_roots(roots: RootCertStore, bundle: &[CertificateDer<'_>]) -> Result<Self, TlsError> {
+        let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider());
         Ok(Self {
             fingerprints: bundle.iter().map(fingerprint).collect(),
             issued: issued.build().map_err(config)?,
         })
+    }
+
+    pub(super) fn verify(
+        &self,
+        (certificate, intermediates): Chain<'_>,
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let issued = self.issued.verify_server_cert(certificate, intermediates, name, &[], now);
+        let error = match issued {
+            Ok(_) => return Ok(()),
+            Err(error) => readable(error),
+        };
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
+            return Err(error);
+        };
+        if !self.fingerprints.contains(&fingerprint(certificate)) {
+            // webpki reports `CaUsedAsEndEntity`, which hides that trusting the certificate helps.
+            let self_signed_ca = parsed.is_ca() && parsed.subject() == parsed.issuer();
+            return Err(if self_signed_ca {
+                CertificateError::UnknownIssuer.into()
+            } else {
+                error
+            });
+        }
+        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
+        Ok(check_usable(&parsed, now)?)
     }
 }
 
@@ -70,64 +91,9 @@ fn check_usable(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), 
     }
 }
 
-impl ServerCertVerifier for Vouched {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let issued = self.issued.verify_server_cert(certificate, intermediates, name, ocsp, now);
-        let error = match issued {
-            Ok(verified) => return Ok(verified),
-            Err(error) => readable(error),
-        };
-        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
-            return Err(error);
-        };
-        if !self.fingerprints.contains(&fingerprint(certificate)) {
-            // webpki reports `CaUsedAsEndEntity`, which hides that trusting the certificate helps.
-            let self_signed_ca = parsed.is_ca() && parsed.subject() == parsed.issuer();
-            return Err(if self_signed_ca {
-                CertificateError::UnknownIssuer.into()
-            } else {
-                error
-            });
-        }
-        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-        check_usable(&parsed, now)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls12_signature(message, certificate, signature).map_err(readable)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.issued.verify_tls13_signature(message, certificate, signature).map_err(readable)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.issued.supported_verify_schemes()
-    }
-}
-
 /// A client that trusts only the bundle, and presents `identity` if the server requests one.
 pub fn client(bundle_pem: &str, identity: Option<&Identity>) -> Result<ClientConfig, TlsError> {
-    let provider = crate::tls::provider();
-    client_with(Vouched::new(bundle_pem, provider.clone())?, provider, identity)
+    client_with(Vouched::new(bundle_pem)?, identity)
 }
 
 /// A client that trusts the host's certificates, which it reads on every call, and `extra_pem`.
@@ -143,20 +109,11 @@ pub fn host_client(
         return Err(config("this host has no trusted CA certificates: install ca-certificates"));
     }
     bundle.extend(certificates(extra_pem.unwrap_or_default())?);
-    let provider = crate::tls::provider();
-    client_with(Vouched::with_roots(store, &bundle, provider.clone())?, provider, identity)
+    client_with(Vouched::with_roots(store, &bundle)?, identity)
 }
 
-fn client_with(
-    vouched: Vouched,
-    provider: Arc<CryptoProvider>,
-    identity: Option<&Identity>,
-) -> Result<ClientConfig, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(config)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(vouched));
+fn client_with(vouched: Vouched, identity: Option<&Identity>) -> Result<ClientConfig, TlsError> {
+    let builder = client_builder(move |chain, name, now| vouched.verify(chain, name, now))?;
     let Some(identity) = identity else { return Ok(builder.with_no_client_auth()) };
     Ok(builder.with_client_cert_resolver(client_certificate(identity)?))
 }
@@ -180,12 +137,11 @@ mod tests {
             CertificateDer::from_pem_slice(identity.cert_pem.as_bytes()).expect("PEM")
         };
         let verified = |bundle: &str, shown: &CertificateDer<'_>, name: &str, later: u64| {
-            let provider = crate::tls::provider();
-            let vouched = Vouched::new(bundle, provider).expect("certificates");
+            let vouched = Vouched::new(bundle).expect("certificates");
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("a time");
             let now = UnixTime::since_unix_epoch(now + Duration::from_secs(later));
             let name = ServerName::try_from(name.to_owned()).expect("a name");
-            vouched.verify_server_cert(shown, &[], &name, &[], now).is_ok()
+            vouched.verify((shown, &[]), &name, now).is_ok()
         };
         let own = leaf(&ca);
         assert!(verified(&ca.cert_pem, &own, "a.b.svc", 0));
@@ -217,7 +173,7 @@ mod tests {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
             let name = ServerName::try_from(name).expect("a name");
             let trust = crate::tls::Trust::new(&trusted.pem()).expect("a bundle");
-            trust.verify_server_cert(served.der(), &[], &name, &[], now).map(drop)
+            trust.verify_server((served.der(), &[]), &name, now)
         };
         let (own, other) = (self_signed(Vec::new()), self_signed(Vec::new()));
         let client_only = self_signed(vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]);

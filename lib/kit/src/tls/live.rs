@@ -9,7 +9,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SignatureScheme};
 
-use super::{TlsError, Trust, certified_key, config};
+use super::{TlsError, Trust, certified_key, verifier};
 use crate::pki::Identity;
 
 /// A certificate and its key, of a server or a client.
@@ -70,11 +70,5 @@ impl ResolvesClientCert for Live {
 
 /// A client that trusts whom `servers` names, and shows whatever `identity` is at the time.
 pub fn client(servers: Arc<Trust>, identity: Arc<Live>) -> Result<ClientConfig, TlsError> {
-    let provider = crate::tls::provider();
-    Ok(ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(config)?
-        .dangerous()
-        .with_custom_certificate_verifier(servers)
-        .with_client_cert_resolver(identity))
+    Ok(verifier::builder(servers.of_servers())?.with_client_cert_resolver(identity))
 }

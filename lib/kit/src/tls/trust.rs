@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::Error;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::sync::watch;
 
 use super::bundle::Vouched;
+use super::verifier::{self, Chain};
 use super::{ClientAuth, TlsError, as_version_3, config, peer, readable, roots};
 
 /// Whom one believes.
@@ -29,7 +30,7 @@ impl Authorities {
     fn read(pem: &str) -> Result<Arc<Self>, TlsError> {
         let provider = crate::tls::provider();
         let roots = Arc::new(roots(pem)?);
-        let servers = Vouched::new(pem, provider.clone())?;
+        let servers = Vouched::new(pem)?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider);
         Ok(Arc::new(Self {
             pem: pem.to_owned(),
@@ -99,79 +100,34 @@ impl Trust {
         }
     }
 
-    pub(super) fn of_clients(self: Arc<Self>, auth: ClientAuth) -> Arc<dyn ClientCertVerifier> {
-        Arc::new(Clients { trust: self, auth })
-    }
-
-    fn current(&self) -> Arc<Authorities> {
-        self.0.borrow().clone()
-    }
-}
-
-impl ServerCertVerifier for Trust {
-    fn verify_server_cert(
+    /// Verifies a server against the current CAs.
+    pub fn verify_server(
         &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
+        chain: Chain<'_>,
         name: &ServerName<'_>,
-        ocsp: &[u8],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let servers = &self.current().servers;
-        servers.verify_server_cert(certificate, intermediates, name, ocsp, now)
+    ) -> Result<(), Error> {
+        self.current().servers.verify(chain, name, now)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().servers.verify_tls12_signature(message, certificate, signature)
+    /// A client's verifier, which follows changes of the CAs.
+    pub fn of_servers(self: Arc<Self>) -> Arc<dyn ServerCertVerifier> {
+        verifier::of_servers(move |chain, name, now| self.verify_server(chain, name, now))
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.current().servers.verify_tls13_signature(message, certificate, signature)
+    /// Sends no CA names as hints, because they could not change with the CAs.
+    pub(super) fn of_clients(self: Arc<Self>, auth: ClientAuth) -> Arc<dyn ClientCertVerifier> {
+        let is_mandatory = auth == ClientAuth::Required;
+        verifier::of_clients(is_mandatory, vec![], move |chain, now| self.verify_client(chain, now))
     }
 
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.current().servers.supported_verify_schemes()
-    }
-}
-
-/// A server's view of who calls it.
-#[derive(Debug)]
-struct Clients {
-    trust: Arc<Trust>,
-    auth: ClientAuth,
-}
-
-impl ClientCertVerifier for Clients {
-    fn client_auth_mandatory(&self) -> bool {
-        self.auth == ClientAuth::Required
-    }
-
-    /// None: a client shows what it has. What is named here could not change with the authorities.
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
+    fn verify_client(&self, chain: Chain<'_>, now: UnixTime) -> Result<(), Error> {
         /// The minute of the last warning.
         static WARNED: AtomicU64 = AtomicU64::new(0);
-        let clients = &self.trust.current().clients;
+        let (certificate, intermediates) = chain;
+        let clients = &self.current().clients;
         let verified = clients.verify_client_cert(&as_version_3(certificate), intermediates, now);
-        verified.map_err(readable).inspect_err(|error| {
+        verified.map(drop).map_err(readable).inspect_err(|error| {
             // The client gets only a TLS alert, which does not name these causes.
             let is_unclear = matches!(
                 error,
@@ -185,32 +141,8 @@ impl ClientCertVerifier for Clients {
         })
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let clients = &self.trust.current().clients;
-        clients
-            .verify_tls12_signature(message, &as_version_3(certificate), signature)
-            .map_err(readable)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let clients = &self.trust.current().clients;
-        clients
-            .verify_tls13_signature(message, &as_version_3(certificate), signature)
-            .map_err(readable)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.current().clients.supported_verify_schemes()
+    fn current(&self) -> Arc<Authorities> {
+        self.0.borrow().clone()
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use skiff_kit::causes;
 use skiff_proto::grpc::raft::SnapshotChunk;
 use skiff_proto::grpc::raft::raft_client::RaftClient;
 use tokio::runtime::Handle;
@@ -121,7 +122,7 @@ impl GrpcTransport {
     fn endpoint(&self, to: &Target, attempt: u64) -> Result<Endpoint, String> {
         let at = attempt as usize % to.urls.len().max(1);
         let url = to.urls.get(at).ok_or("it has no peer URL")?;
-        let text = |error: tonic::transport::Error| format!("{url}: {}", chain(&error));
+        let text = |error: tonic::transport::Error| format!("{url}: {}", causes::text(&error));
         let endpoint = Endpoint::from_shared(url.clone()).map_err(text)?;
         let endpoint = endpoint
             .connect_timeout(CONNECT_TIMEOUT)
@@ -134,7 +135,7 @@ impl GrpcTransport {
         let shown = tls.identity.pem();
         let config =
             ClientTlsConfig::new().identity(Identity::from_pem(&shown.cert_pem, &shown.key_pem));
-        endpoint.tls_config_with_verifier(config, tls.trust.clone()).map_err(text)
+        endpoint.tls_config_with_verifier(config, tls.trust.clone().of_servers()).map_err(text)
     }
 
     fn heard(&self, to: &Target, lane: Lane, number: u64) {
@@ -166,29 +167,8 @@ fn lost(to: &Target, cause: String) -> CallError {
     CallError::Lost { to: to.to_string(), cause }
 }
 
-/// An error and its causes, once each.
-pub(super) fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
-}
-
 fn never_connected(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(cause) = source {
-        if cause.is::<ConnectError>() {
-            return true;
-        }
-        source = cause.source();
-    }
-    false
+    causes::iter(status).any(|cause| cause.is::<ConnectError>())
 }
 
 #[async_trait]
@@ -234,7 +214,7 @@ impl Transport for GrpcTransport {
         let chunks = ReceiverStream::new(read_chunks(file, header));
         let answer = client.install_snapshot(chunks).await;
         let failed = |status: Status| {
-            let cause = chain(&status);
+            let cause = causes::text(&status);
             if never_connected(&status) { not_sent(to, cause) } else { lost(to, cause) }
         };
         Ok(answer.map_err(failed)?.into_inner().body)

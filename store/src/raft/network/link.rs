@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use skiff_kit::causes;
 use skiff_proto::grpc::raft::{self as wire, Answer, Call};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -17,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use super::grpc::{Client, chain};
+use super::grpc::Client;
 use super::transport::Method;
 
 /// Calls that may wait for the stream; more callers wait for a place.
@@ -128,14 +129,14 @@ async fn run(
     let answers = match client.exchange(ReceiverStream::new(calls)).await {
         Ok(answers) => answers.into_inner(),
         Err(status) => {
-            state.send_replace(State::Failed(chain(&status)));
+            state.send_replace(State::Failed(causes::text(&status)));
             return;
         }
     };
     state.send_replace(State::Open);
     let cause = match read(answers, &waiting).await {
         Ok(()) => "the peer closed the connection".to_owned(),
-        Err(status) => chain(&status),
+        Err(status) => causes::text(&status),
     };
     let mut waiting = waiting.lock();
     waiting.ended = Some(cause);

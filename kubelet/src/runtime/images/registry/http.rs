@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
+use skiff_kit::causes;
 use skiff_kit::http::{
     ClientOptions, Dialer, MAX_REDIRECTS, RedirectError, Route, read_body, redirect_location,
     resolve_redirect,
@@ -239,7 +240,7 @@ impl<'a> Client<'a> {
         match tokio::time::timeout(self.options.stall_timeout, response).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => {
-                let cause = chain(&error);
+                let cause = causes::text(&error);
                 let fault = format!("{cause}{}", self.hint(&cause));
                 Err(HttpError::Send { method, url, fault, connected: !error.is_connect() })
             }
@@ -356,7 +357,7 @@ impl<'a> Client<'a> {
     ) -> Result<Bytes, HttpError> {
         let fault = match tokio::time::timeout(timeout, body.frame()).await {
             Ok(Some(Ok(frame))) => return Ok(frame.into_data().unwrap_or_default()),
-            Ok(Some(Err(error))) => chain(&error),
+            Ok(Some(Err(error))) => causes::text(&error),
             Ok(None) => "the response ended early".to_owned(),
             Err(_) => return Err(self.stalled(url.to_owned())),
         };
@@ -484,21 +485,6 @@ fn message(body: &[u8]) -> String {
     let Ok(answer) = serde_json::from_slice::<Answer>(body) else { return String::new() };
     let lines = answer.errors.iter().map(|fault| format!("{}: {}", fault.code, fault.message));
     lines.collect::<Vec<_>>().join("; ")
-}
-
-/// An error with its causes: of a refused connection the first line alone says nothing.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut words = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_words = cause.to_string();
-        if !words.contains(&cause_words) {
-            words.push_str(": ");
-            words.push_str(&cause_words);
-        }
-        source = cause.source();
-    }
-    words
 }
 
 #[cfg(test)]
