@@ -53,8 +53,6 @@ const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
 const DRAIN: Duration = Duration::from_secs(5);
 /// The same, on a connection whose client is believed no more.
 const LAST_REQUESTS: Duration = Duration::from_secs(30);
-/// A pause when the process has no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
@@ -80,28 +78,20 @@ pub fn serve(
         let connections = Connections::new(core.config().connections);
         tracing::info!(address = %listener.local_addr()?, "serving the Kubernetes API");
         loop {
-            let accepted = tokio::select! {
+            let (stream, peer) = tokio::select! {
                 () = shutdown.cancelled() => break,
-                accepted = listener.accept() => accepted,
+                accepted = skiff_kit::accept::next("API", &listener) => accepted,
             };
-            match accepted {
-                Ok((stream, peer)) => {
-                    let Some(connection) = connections.admit(peer.ip().to_canonical()) else {
-                        tracing::debug!(%peer, "too many connections, closing a new one");
-                        continue;
-                    };
-                    let server = server.clone();
-                    tasks.spawn(async move {
-                        if let Err(error) = server.connection(stream, connection).await {
-                            tracing::debug!(%peer, "connection ended: {error}");
-                        }
-                    });
+            let Some(connection) = connections.admit(peer.ip().to_canonical()) else {
+                tracing::debug!(%peer, "too many connections, closing a new one");
+                continue;
+            };
+            let server = server.clone();
+            tasks.spawn(async move {
+                if let Err(error) = server.connection(stream, connection).await {
+                    tracing::debug!(%peer, "connection ended: {error}");
                 }
-                Err(error) => {
-                    tracing::warn!("accepting a connection failed: {error}");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
+            });
         }
         tasks.close();
         if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {

@@ -8,30 +8,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use http::header::{CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use http::{Response, StatusCode};
 use skiff_client::Cache;
 use skiff_client::event::Recorder;
 use skiff_kit::backoff::Backoff;
+use skiff_kit::health;
 use skiff_proto::ObjectKey;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::model::ServiceInfo;
 use crate::table::HealthChecks;
 
-/// Of one Service, at once: a few load balancers ask now and then.
-const MAX_CONNECTIONS: usize = 32;
-/// More is no question.
-const MAX_HEAD_BYTES: usize = 8 << 10;
-/// For one question and its answer.
-const PATIENCE: Duration = Duration::from_secs(5);
 /// Before a port that somebody else has is tried again.
 const LISTEN_AGAIN_FIRST: Duration = Duration::from_millis(100);
 const LISTEN_AGAIN_LAST: Duration = Duration::from_secs(30);
-/// Without descriptors, accepting fails until somebody closes one.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 pub struct HealthCheckServer {
     recorder: Recorder,
@@ -97,7 +90,7 @@ struct Check {
 }
 
 impl Check {
-    fn answer(&self) -> String {
+    fn answer(&self) -> Response<String> {
         let (endpoints, healthy) =
             (self.endpoints.load(Ordering::Relaxed), self.healthy.load(Ordering::Relaxed));
         let ObjectKey { namespace, name } = &self.service;
@@ -106,14 +99,15 @@ impl Check {
              \t\"localEndpoints\": {endpoints},\n\t\"serviceProxyHealthy\": {healthy}\n}}"
         );
         let status = match healthy && endpoints > 0 {
-            true => "200 OK",
-            false => "503 Service Unavailable",
+            true => StatusCode::OK,
+            false => StatusCode::SERVICE_UNAVAILABLE,
         };
-        format!(
-            "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nX-Content-Type-Options: nosniff\r\n\
-             X-Load-Balancing-Endpoint-Weight: {endpoints}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            body.len()
-        )
+        let mut response = health::text(status, body);
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        headers.insert("x-load-balancing-endpoint-weight", endpoints.into());
+        response
     }
 }
 
@@ -133,19 +127,7 @@ async fn serve(port: u16, check: Arc<Check>, tell: impl Fn(String)) {
         }
         sleep(backoff.next()).await;
     };
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    while let Ok(permit) = room.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
-            sleep(ACCEPT_AGAIN).await;
-            continue;
-        };
-        let check = check.clone();
-        skiff_kit::spawn(async move {
-            // Who gives up has no use for an answer.
-            let _ = timeout(PATIENCE, converse(stream, &check)).await;
-            drop(permit);
-        });
-    }
+    health::serve("healthCheckNodePort", listener, move |_, _| check.answer()).await;
 }
 
 /// At every address of the node, of both families where the kernel has both.
@@ -156,17 +138,6 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
         }
         bound => bound,
     }
-}
-
-async fn converse(mut stream: TcpStream, check: &Check) -> io::Result<()> {
-    let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        if head.len() > MAX_HEAD_BYTES || stream.read_buf(&mut head).await? == 0 {
-            return Ok(());
-        }
-    }
-    stream.write_all(check.answer().as_bytes()).await?;
-    stream.shutdown().await
 }
 
 #[cfg(test)]
@@ -183,9 +154,8 @@ mod tests {
         for (endpoints, healthy, status) in [(2, true, "200"), (0, true, "503"), (2, false, "503")]
         {
             let answer = check(endpoints, healthy).answer();
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
-            let (_, body) = answer.split_once("\r\n\r\n").unwrap();
-            let told: serde_json::Value = serde_json::from_str(body).unwrap();
+            assert_eq!(answer.status().as_str(), status);
+            let told: serde_json::Value = serde_json::from_str(answer.body()).unwrap();
             assert_eq!(told["service"]["name"], "web");
             assert_eq!(told["localEndpoints"], endpoints);
             assert_eq!(told["serviceProxyHealthy"], healthy);

@@ -13,11 +13,11 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use skiff_apiserver::join::Servers as _;
+use skiff_kit::accept;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::{ServersRequest, ServersResponse};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tonic::body::Body;
 
@@ -43,19 +43,12 @@ impl WaitingApi {
         let Ok(listener) = TcpListener::bind(self.address).await else {
             return std::future::pending().await;
         };
-        let (acceptor, mut connections) = (TlsAcceptor::from(self.tls), JoinSet::new());
-        loop {
-            tokio::select! {
-                Some(_) = connections.join_next() => {}
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((stream, _)) => {
-                        let served = serve_connection(acceptor.clone(), stream, members.clone());
-                        connections.spawn(timeout(CONNECTION_LIFETIME, served));
-                    }
-                    Err(_) => sleep(Duration::from_millis(100)).await,
-                },
-            }
-        }
+        let acceptor = TlsAcceptor::from(self.tls);
+        accept::serve("API", listener, MAX_CONNECTIONS, |stream, _| {
+            let served = serve_connection(acceptor.clone(), stream, members.clone());
+            async { timeout(CONNECTION_LIFETIME, served).await.unwrap_or(()) }
+        })
+        .await
     }
 }
 

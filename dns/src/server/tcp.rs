@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::shares::Shares;
 use crate::error::DnsError;
@@ -22,34 +21,22 @@ const MAX_CONNECTIONS_PER_CLIENT: usize = 64;
 const QUERY_MAX_BYTES: usize = 4096;
 /// From one question to the next, and for an answer to be taken.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// Without descriptors, accepting fails until somebody closes one.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 pub async fn bind(at: SocketAddr) -> Result<TcpListener, DnsError> {
     TcpListener::bind(at).await.map_err(|source| DnsError::Listen { at, source })
 }
 
 pub async fn serve(resolver: Arc<Resolver>, listener: TcpListener) {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let shares = Shares::new(MAX_CONNECTIONS_PER_CLIENT);
-    loop {
-        let Ok(permit) = room.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, from)) => {
-                let Some(share) = shares.take(from.ip()) else { continue };
-                let resolver = resolver.clone();
-                skiff_kit::spawn(async move {
-                    // How a client ends its connection is its own affair.
-                    let _ = converse(&resolver, stream, from).await;
-                    drop((permit, share));
-                });
-            }
-            Err(error) => {
-                tracing::debug!("failed to accept a DNS connection: {error}");
-                sleep(ACCEPT_AGAIN).await;
-            }
+    skiff_kit::accept::serve("DNS", listener, MAX_CONNECTIONS, |stream, from| {
+        let (resolver, share) = (resolver.clone(), shares.take(from.ip()));
+        async move {
+            let Some(_share) = share else { return };
+            // How a client ends its connection is its own affair.
+            let _ = converse(&resolver, stream, from).await;
         }
-    }
+    })
+    .await;
 }
 
 async fn converse(resolver: &Resolver, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {

@@ -21,8 +21,7 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use skiff_kit::backoff::Backoff;
-use tokio::net::UnixListener;
-use tokio::task::JoinSet;
+use tokio::net::{UnixListener, UnixStream};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -55,19 +54,16 @@ impl Cri {
         let _ = fs::remove_file(socket);
         let listener = UnixListener::bind(socket)?;
         fs::set_permissions(socket, Permissions::from_mode(0o600))?;
-        let mut connections = JoinSet::new();
-        loop {
-            let (stream, _) = tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => accepted?,
-                Some(_) = connections.join_next() => continue,
-            };
-            // Another user may have connected before the mode was set.
-            if stream.peer_cred().is_ok_and(|peer| peer.uid() == nix::unistd::geteuid().as_raw()) {
-                let cri = self.clone();
-                let service = hyper::service::service_fn(move |call| cri.clone().route(call));
-                let builder = http2::Builder::new(TokioExecutor::new());
-                connections.spawn(builder.serve_connection(TokioIo::new(stream), service));
-            }
+        let handle = |stream, _| self.clone().serve_connection(stream);
+        Ok(skiff_kit::accept::serve("CRI", listener, MAX_CONNECTIONS, handle).await)
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: UnixStream) {
+        // Another user may have connected before the mode was set.
+        if stream.peer_cred().is_ok_and(|peer| peer.uid() == nix::unistd::geteuid().as_raw()) {
+            let service = hyper::service::service_fn(move |call| self.clone().route(call));
+            let builder = http2::Builder::new(TokioExecutor::new());
+            let _ = builder.serve_connection(TokioIo::new(stream), service).await;
         }
     }
 

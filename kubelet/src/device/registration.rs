@@ -9,8 +9,6 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use prost::Message;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::grpc::deviceplugin::RegisterRequest;
@@ -64,24 +62,18 @@ async fn listen(
         }
     }
     let listener = UnixListener::bind(short.join(SOCKET))?;
-    let mut connections = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => {
-                connections.push(serve_connection(devices, shutdown, &short, accepted?.0));
-            }
-            Some(()) = connections.next() => {}
-        }
-    }
+    let serve =
+        |stream, _| serve_connection(devices.clone(), shutdown.clone(), short.clone(), stream);
+    Ok(skiff_kit::accept::serve("device plugins", listener, MAX_CONNECTIONS, serve).await)
 }
 
 async fn serve_connection(
-    devices: &Arc<Devices>,
-    shutdown: &CancellationToken,
-    dir: &Path,
+    devices: Arc<Devices>,
+    shutdown: CancellationToken,
+    dir: PathBuf,
     connection: UnixStream,
 ) {
-    let served = unary::serve(connection, |message| handle(devices, shutdown, dir, message));
+    let served = unary::serve(connection, |message| handle(&devices, &shutdown, &dir, message));
     if let Ok(Err(why)) = tokio::time::timeout(CONNECTION_LIFETIME, served).await {
         tracing::debug!("device plugin registration connection failed: {why}");
     }

@@ -4,7 +4,7 @@
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,8 +59,6 @@ pub mod volumes;
 /// connections count only during their handshake.
 const CONNECTION_LIMITS: Limits =
     Limits { all: 256, of_one_address: 64, strangers: 64, silence: Duration::from_secs(10) };
-/// After a failed accept, which mostly means that descriptors ran out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
 // These limits do not apply to the API server.
 const MAX_STREAMS: u32 = 16;
@@ -131,7 +129,10 @@ pub async fn serve(endpoints: Endpoints, node: NodeServer, shutdown: Cancellatio
     let (connections, mut links) = (Connections::new(CONNECTION_LIMITS), node.links);
     loop {
         let (link, address) = tokio::select! {
-            accepted = accept(&node.listener) => accepted,
+            (stream, peer) = skiff_kit::accept::next("kubelet", &node.listener) => {
+                let _ = stream.set_nodelay(true);
+                (Link::new(stream), peer.ip().to_canonical())
+            }
             Some(link) = next(&mut links) => (link, Ipv4Addr::UNSPECIFIED.into()),
             () = shutdown.cancelled() => return,
         };
@@ -257,21 +258,6 @@ struct Unsent {
 impl AsRef<[u8]> for Unsent {
     fn as_ref(&self) -> &[u8] {
         &self.data
-    }
-}
-
-async fn accept(listener: &TcpListener) -> (Link, IpAddr) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                let _ = stream.set_nodelay(true);
-                return (Link::new(stream), peer.ip().to_canonical());
-            }
-            Err(why) => {
-                tracing::warn!("node server: accept: {why}");
-                tokio::time::sleep(ACCEPT_RETRY).await;
-            }
-        }
     }
 }
 

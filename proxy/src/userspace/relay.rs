@@ -7,17 +7,16 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+use tokio_util::io::{InspectReader, InspectWriter};
 
 use crate::model::Protocol;
 use crate::policy::Gate;
@@ -33,8 +32,6 @@ const FLOW_IDLE: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// An endpoint that has just gone may still be listed: the next one is tried.
 const ATTEMPTS: usize = 3;
-/// Out of descriptors, for example.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const DATAGRAM_BYTES: usize = 64 << 10;
 
 /// What all listeners share.
@@ -123,16 +120,9 @@ pub async fn tcp(
 ) {
     loop {
         let Ok(permit) = limits.connections.clone().acquire_owned().await else { return };
-        match listener.accept().await {
-            Ok((stream, client)) => {
-                let targets = candidates(&route, &limits, (Protocol::Tcp, at.ip()), client);
-                skiff_kit::spawn(connection(stream, targets, served.clone(), permit));
-            }
-            Err(error) => {
-                tracing::debug!(address = %at, %error, "a connection could not be accepted");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let (stream, client) = skiff_kit::accept::next("proxy", &listener).await;
+        let targets = candidates(&route, &limits, (Protocol::Tcp, at.ip()), client);
+        skiff_kit::spawn(connection(stream, targets, served.clone(), permit));
     }
 }
 
@@ -146,52 +136,12 @@ async fn connection(
         if let Ok(Ok(endpoint)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
             let tally = served.begin(target);
             let _ = (client.set_nodelay(true), endpoint.set_nodelay(true));
-            let mut endpoint = Counted { stream: endpoint, tally };
+            let count = |bytes: &[u8]| tally.add(bytes.len());
+            let mut endpoint = InspectWriter::new(InspectReader::new(endpoint, count), count);
             // Either side may end it at any time.
             let _ = copy_bidirectional(&mut client, &mut endpoint).await;
             return;
         }
-    }
-}
-
-/// A connection to an endpoint that counts its bytes.
-struct Counted {
-    stream: TcpStream,
-    tally: Arc<Tally>,
-}
-
-impl AsyncRead for Counted {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.tally.add(buffer.filled().len() - before);
-        read
-    }
-}
-
-impl AsyncWrite for Counted {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        if let Poll::Ready(Ok(length)) = &written {
-            self.tally.add(*length);
-        }
-        written
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 

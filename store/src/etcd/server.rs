@@ -9,14 +9,12 @@ use futures_util::future::BoxFuture;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use skiff_kit::accept;
 use skiff_kit::cork::cork;
-use skiff_kit::panics;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::EtcdServer;
 use super::authority::Mended;
@@ -36,8 +34,6 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_STREAMS: u32 = 10_000;
 /// How long running calls may take once the server stops.
 const DRAIN: Duration = Duration::from_secs(2);
-/// A pause when the process has no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
@@ -98,61 +94,18 @@ fn listen(
             })),
             acceptor: tls.map(TlsAcceptor::from),
             shutdown: shutdown.clone(),
-            cut: CancellationToken::new(),
         };
-        let connections = TaskTracker::new();
-        let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         match serves {
             Serves::Everything => tracing::info!(%address, "serving the etcd API"),
             Serves::Monitors => tracing::info!(%address, "serving metrics and health checks"),
         }
-        let mut outcome = Ok(());
-        let mut failed = Box::pin(store.failed());
-        loop {
-            let accepted = tokio::select! {
-                () = shutdown.cancelled() => break,
-                fault = &mut failed => {
-                    outcome = Err(ServeError::Failed(fault));
-                    break;
-                }
-                accepted = accept(&listener, &limit) => accepted,
-            };
-            match accepted {
-                Ok((stream, permit)) => {
-                    let server = server.clone();
-                    connections.spawn(async move {
-                        match panics::caught(server.connection(stream)).await {
-                            Ok(Ok(())) => {}
-                            Ok(Err(error)) => tracing::debug!(error, "a client's connection ended"),
-                            Err(panicked) => panicked.tell("etcd", "a client's connection"),
-                        }
-                        drop(permit);
-                    });
-                }
-                Err(error) => {
-                    tracing::warn!(%address, %error, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-        connections.close();
-        if tokio::time::timeout(DRAIN, connections.wait()).await.is_err() {
-            tracing::debug!(
-                left = connections.len(),
-                "closing connections that are still open after the drain timeout"
-            );
-        }
-        server.cut.cancel();
-        outcome
+        let stop = async {
+            let fault = shutdown.run_until_cancelled(store.failed()).await;
+            fault.map_or(Ok(()), |fault| Err(ServeError::Failed(fault)))
+        };
+        let handle = |stream, _| server.clone().connection(stream);
+        accept::serve_until("etcd", listener, MAX_CONNECTIONS, stop, DRAIN, handle).await
     })
-}
-
-async fn accept(
-    listener: &TcpListener,
-    limit: &Arc<Semaphore>,
-) -> io::Result<(TcpStream, tokio::sync::OwnedSemaphorePermit)> {
-    let permit = limit.clone().acquire_owned().await.map_err(io::Error::other)?;
-    Ok((listener.accept().await?.0, permit))
 }
 
 #[derive(Clone)]
@@ -162,18 +115,14 @@ struct Server {
     acceptor: Option<TlsAcceptor>,
     /// Nothing new is taken on.
     shutdown: CancellationToken,
-    /// What still runs is given up.
-    cut: CancellationToken,
 }
 
 type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 impl Server {
-    async fn connection(self, stream: TcpStream) -> Result<(), String> {
-        let cut = self.cut.clone();
-        tokio::select! {
-            ended = self.serve(stream) => ended.map_err(|error| error.to_string()),
-            () = cut.cancelled() => Ok(()),
+    async fn connection(self, stream: TcpStream) {
+        if let Err(error) = self.serve(stream).await {
+            tracing::debug!(%error, "a client's connection ended");
         }
     }
 

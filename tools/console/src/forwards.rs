@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::num::NonZeroU16;
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::json;
@@ -24,7 +23,6 @@ use crate::socket::Socket;
 
 const MAX_FORWARDS: usize = 20;
 const MAX_CONNECTIONS: usize = 100;
-const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
 /// By local port.
 pub type Forwards = watch::Sender<BTreeMap<u16, Forward>>;
@@ -105,19 +103,17 @@ impl Remote {
     }
 
     async fn serve(self, listener: TcpListener, local_port: u16, forwards: Forwards) {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((connection, _)) => drop(connections.spawn(self.clone().connect(connection))),
-                    Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
-                },
-                Some(ended) = connections.join_next() => forwards.send_modify(|all| {
-                    if let (Some(forward), Ok(result)) = (all.get_mut(&local_port), ended) {
-                        forward.error = result.err().map(|status| status.message);
+        skiff_kit::accept::serve("port forward", listener, MAX_CONNECTIONS, |connection, _| {
+            let (connected, forwards) = (self.clone().connect(connection), forwards.clone());
+            async move {
+                let error = connected.await.err().map(|status| status.message);
+                forwards.send_modify(|all| {
+                    if let Some(forward) = all.get_mut(&local_port) {
+                        forward.error = error;
                     }
-                }),
+                });
             }
-        }
+        })
+        .await;
     }
 }

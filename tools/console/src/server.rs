@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use skiff_client::websocket;
+use skiff_kit::accept;
 use skiff_proto::Status;
 use skiff_proto::status::reason;
 use tokio::net::{TcpListener, TcpStream};
@@ -36,8 +37,6 @@ const MAX_SUBSCRIPTIONS: usize = 256;
 const MAX_BODY_BYTES: usize = 8 << 20;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After a failed accept, which mostly means that descriptors ran out.
-const ACCEPT_RETRY: Duration = Duration::from_millis(200);
 
 type Reply = Response<Full<Bytes>>;
 
@@ -95,41 +94,35 @@ impl Console {
         Ok(Self { listener, state: Arc::new(state) })
     }
 
-    /// The token is in the fragment, which a browser neither sends nor puts in a Referer.
     pub fn link(&self) -> String {
-        let token = self.state.link.lock();
-        format!("http://127.0.0.1:{}/#token={}", self.state.port, token.as_str())
+        self.state.link()
     }
 
     /// Serves until it is dropped. `on_sign_in` gets the link that replaces a used one.
     pub fn serve(self, on_sign_in: fn(&str)) -> BoxFuture<'static, Infallible> {
         Box::pin(async move {
-            let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-            loop {
-                let accepted = tokio::select! {
-                    accepted = self.listener.accept() => accepted,
-                    () = self.state.signed_in.notified() => {
-                        on_sign_in(&self.link());
-                        continue;
-                    }
-                };
-                let Ok((stream, _)) = accepted else {
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                    continue;
-                };
-                let Ok(permit) = connections.clone().try_acquire_owned() else { continue };
-                let state = self.state.clone();
-                skiff_kit::spawn(async move {
-                    state.serve(stream).await;
-                    drop(permit);
-                });
-            }
+            let Self { listener, state } = self;
+            let print_links = async {
+                loop {
+                    state.signed_in.notified().await;
+                    on_sign_in(&state.link());
+                }
+            };
+            let handle = |stream, _| state.clone().serve(stream);
+            let drain = Duration::ZERO;
+            accept::serve_until("console", listener, MAX_CONNECTIONS, print_links, drain, handle)
+                .await
         })
     }
 }
 
 impl State {
-    async fn serve(&self, stream: TcpStream) {
+    /// The token is in the fragment, which a browser neither sends nor puts in a Referer.
+    fn link(&self) -> String {
+        format!("http://127.0.0.1:{}/#token={}", self.port, self.link.lock().as_str())
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) {
         let _ = stream.set_nodelay(true);
         let service =
             service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });

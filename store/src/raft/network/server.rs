@@ -17,7 +17,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::receiver::Receiver;
@@ -112,8 +111,6 @@ const DRAIN: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that are being made; each member keeps three. Who comes later waits.
 const HANDSHAKES: usize = 64;
-/// A pause when the process has no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PeersError {
@@ -140,7 +137,7 @@ pub fn serve_peers(
         let stopped = shutdown.clone().cancelled_owned();
         let served: BoxFuture<'_, _> = match tls {
             None => {
-                let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+                let incoming = accepted(listener).map(io::Result::Ok);
                 Box::pin(server.serve_with_incoming_shutdown(incoming, stopped))
             }
             Some(tls) => {
@@ -160,27 +157,23 @@ pub fn serve_peers(
     })
 }
 
+fn accepted(listener: TcpListener) -> impl Stream<Item = TcpStream> + Send {
+    futures_util::stream::unfold(listener, |listener| async move {
+        let (stream, _) = skiff_kit::accept::next("store peers", &listener).await;
+        let _ = stream.set_nodelay(true);
+        Some((stream, listener))
+    })
+}
+
 /// Connections of members that have shown who they are. One that takes its time holds up no other.
 fn secured(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
 ) -> impl Stream<Item = io::Result<TlsStream<TcpStream>>> + Send {
     let acceptor = TlsAcceptor::from(tls);
-    let accepted = futures_util::stream::unfold(listener, |listener| async move {
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => return Some((stream, listener)),
-                Err(error) => {
-                    tracing::warn!(%error, "a member's connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-    });
-    let shaken = accepted.map(move |stream| {
+    let shaken = accepted(listener).map(move |stream| {
         let acceptor = acceptor.clone();
         async move {
-            let _ = stream.set_nodelay(true);
             let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
             shaken.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         }

@@ -129,17 +129,17 @@ async fn forward(
     remote: u16,
 ) -> anyhow::Result<()> {
     let local = listener.local_addr()?.port();
-    loop {
-        let (connection, _) = listener.accept().await.context("accept a connection")?;
+    let served = skiff_kit::accept::serve("port-forward", listener, usize::MAX, |connection, _| {
         outln!("Handling connection for {local}");
         flush();
         let (api, target) = (api.clone(), target.clone());
-        skiff_kit::spawn(async move {
+        async move {
             if let Err(why) = carry(&*api, &target, connection, remote).await {
                 errln!("error: an error occurred forwarding {local} -> {remote}: {why:#}");
             }
-        });
-    }
+        }
+    });
+    match served.await {}
 }
 
 /// `8080:80`, `80`, `:80`, `8080:http`

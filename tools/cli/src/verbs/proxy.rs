@@ -4,7 +4,6 @@
 mod filter;
 mod pages;
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::dialer_speaking;
+use skiff_kit::accept;
 use skiff_kit::http::SendRequest;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,9 +31,6 @@ use crate::kubeconfig::credentials::Caller;
 use crate::out::{flush, outln};
 use filter::Filter;
 use pages::Pages;
-
-/// Until the next try to accept a connection, when there are no descriptors left.
-const PAUSE: Duration = Duration::from_millis(100);
 
 type Body = BoxBody<Bytes, hyper::Error>;
 
@@ -89,9 +86,10 @@ impl Proxy {
                 .with_context(|| format!("cannot listen on {}", path.display()))?;
             outln!("Starting to serve on {}", path.display());
             flush();
-            loop {
-                serve(&gate, listener.accept().await.map(|(stream, _)| stream)).await;
-            }
+            match accept::serve("proxy", listener, usize::MAX, |stream, _| {
+                serve(gate.clone(), stream)
+            })
+            .await {}
         }
         let address = format!("{}:{}", self.address, self.port);
         let listener = TcpListener::bind((self.address.as_str(), self.port))
@@ -99,9 +97,8 @@ impl Proxy {
             .with_context(|| format!("cannot listen on {address}"))?;
         outln!("Starting to serve on {}", listener.local_addr()?);
         flush();
-        loop {
-            serve(&gate, listener.accept().await.map(|(stream, _)| stream)).await;
-        }
+        match accept::serve("proxy", listener, usize::MAX, |stream, _| serve(gate.clone(), stream))
+            .await {}
     }
 
     fn gate(&self, caller: &Caller) -> anyhow::Result<Gate> {
@@ -138,23 +135,16 @@ fn prefix(text: &str) -> String {
     }
 }
 
-async fn serve<S>(gate: &Arc<Gate>, accepted: io::Result<S>)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let Ok(stream) = accepted else { return tokio::time::sleep(PAUSE).await };
-    let gate = gate.clone();
-    skiff_kit::spawn(async move {
-        // A connection of the client has one to the server, which is made with its first request.
-        let link = Mutex::new(None);
-        let answer = service_fn(|request| async {
-            Ok::<_, std::convert::Infallible>(gate.answer(&link, request).await)
-        });
-        let connection = hyper::server::conn::http1::Builder::new()
-            .serve_connection(TokioIo::new(stream), answer);
-        // One that breaks off has got what it wanted.
-        let _ = connection.with_upgrades().await;
+async fn serve(gate: Arc<Gate>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    // A connection of the client has one to the server, which is made with its first request.
+    let link = Mutex::new(None);
+    let answer = service_fn(|request| async {
+        Ok::<_, std::convert::Infallible>(gate.answer(&link, request).await)
     });
+    let connection =
+        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), answer);
+    // One that breaks off has got what it wanted.
+    let _ = connection.with_upgrades().await;
 }
 
 type Link = Mutex<Option<SendRequest<Incoming>>>;
