@@ -57,8 +57,7 @@ impl<V: Clone> Hosts<V> {
 
 /// FNV-1a. Whoever makes hosts that meet in one part makes changes in it slower, nothing else.
 fn part(host: &str) -> usize {
-    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = host.bytes().fold(0x811c_9dc5, mix);
+    let hash = skiff_proto::fnv::hash32(host);
     (hash ^ hash >> 16) as usize % PARTS
 }
 

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use skiff_proto::Quantity;
 use skiff_proto::allocation::{DEFERRED, INFEASIBLE};
-use skiff_proto::model::{NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec};
+use skiff_proto::model::{NodeSelectorTerm, Pod, PodSpec};
+use skiff_proto::placement::NodeTerm;
 use tokio::sync::Notify;
 
 use crate::host::capacity::NodeSize;
@@ -267,29 +268,8 @@ fn required_terms(spec: &PodSpec) -> Option<&[NodeSelectorTerm]> {
 
 fn matches_node(spec: &PodSpec, name: &str, labels: &BTreeMap<String, String>) -> bool {
     let selected = spec.node_selector.iter().all(|(key, value)| labels.get(key) == Some(value));
-    let term = |term: &NodeSelectorTerm| {
-        let (labelled, fields) = (&term.match_expressions, &term.match_fields);
-        // A term without any requirement matches nothing.
-        !(labelled.is_empty() && fields.is_empty())
-            && labelled.iter().all(|r| holds(r, labels.get(&r.key).map(String::as_str)))
-            && fields.iter().all(|r| r.key == "metadata.name" && holds(r, Some(name)))
-    };
+    let term = |term: &NodeSelectorTerm| NodeTerm::compile(term).matches(name, labels);
     selected && required_terms(spec).is_none_or(|terms| terms.iter().any(term))
-}
-
-fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
-    let values = &requirement.values;
-    let number = |text: Option<&str>| text.and_then(|text| text.parse::<i64>().ok());
-    let bound = number(values.first().map(String::as_str));
-    match requirement.operator.as_str() {
-        "In" => value.is_some_and(|value| values.iter().any(|one| one == value)),
-        "NotIn" => value.is_none_or(|value| values.iter().all(|one| one != value)),
-        "Exists" => value.is_some(),
-        "DoesNotExist" => value.is_none(),
-        "Gt" => number(value).zip(bound).is_some_and(|(value, bound)| value > bound),
-        "Lt" => number(value).zip(bound).is_some_and(|(value, bound)| value < bound),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

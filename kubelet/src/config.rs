@@ -135,13 +135,7 @@ impl Config {
     /// Reports every fault at once.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let mut faults = Vec::new();
-        if self.node_name.is_empty()
-            || self.node_name.len() > 253
-            || !self
-                .node_name
-                .bytes()
-                .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.')
-        {
+        if !skiff_proto::names::is_subdomain(&self.node_name) {
             faults.push(format!(
                 "node name {:?} is not a valid DNS subdomain: use lower case letters, digits, - and .",
                 self.node_name

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+const SECOND: i64 = 1_000_000_000;
+
 /// Negative and zero have meanings of their own, which each flag says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration {
@@ -18,7 +20,6 @@ impl GoDuration {
 
     /// Whole seconds, a part of one as a whole one.
     pub fn seconds(self) -> i64 {
-        const SECOND: i64 = 1_000_000_000;
         self.nanos / SECOND + i64::from(self.nanos % SECOND > 0)
     }
 }
@@ -27,52 +28,80 @@ impl std::str::FromStr for GoDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fault =
-            || format!("invalid duration {text:?}: expected a form such as 5s, 2m or 1h30m");
-        let (sign, mut rest) = match text.as_bytes().first() {
-            Some(b'-') => (-1.0, &text[1..]),
-            Some(b'+') => (1.0, &text[1..]),
-            _ => (1.0, text),
-        };
-        if rest == "0" {
-            return Ok(Self::ZERO);
-        }
-        if rest.is_empty() {
-            return Err(fault());
-        }
-        let mut total = 0.0;
-        while !rest.is_empty() {
-            let digit = |c: char| c.is_ascii_digit() || c == '.';
-            let digits = rest.find(|c| !digit(c)).ok_or_else(fault)?;
-            let number: f64 = rest[..digits].parse().map_err(|_| fault())?;
-            rest = &rest[digits..];
-            let unit = rest.find(digit).unwrap_or(rest.len());
-            total += number * nanos(&rest[..unit]).ok_or_else(fault)?;
-            rest = &rest[unit..];
-        }
-        // Go's durations end after some 292 years.
-        if total > i64::MAX as f64 {
-            return Err(fault());
-        }
-        Ok(Self { nanos: (sign * total) as i64 })
+        parse_nanos(text).map(|nanos| Self { nanos }).ok_or_else(|| {
+            format!("invalid duration {text:?}: expected a form such as 5s, 2m or 1h30m")
+        })
     }
 }
 
-fn nanos(unit: &str) -> Option<f64> {
+/// Go's `time.ParseDuration`, in nanoseconds.
+pub fn parse_nanos(text: &str) -> Option<i64> {
+    let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
+    if rest == "0" {
+        return Some(0);
+    }
+    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
+    let mut nanos = 0i128;
+    loop {
+        let (number, after) = rest.split_at(rest.find(|c| !is_numeric(c))?);
+        let unit;
+        (unit, rest) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
+        let scale = i128::from(unit_nanos(unit)?);
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        if whole.len() + fraction.len() == 0 {
+            return None;
+        }
+        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
+        let add_digit = |below, c: char| Some((i128::from(c.to_digit(10)?) * scale + below) / 10);
+        nanos += i128::from(whole) * scale + fraction.chars().rev().try_fold(0, add_digit)?;
+        let signed = i64::try_from(if text.starts_with('-') { -nanos } else { nanos }).ok()?;
+        if rest.is_empty() {
+            return Some(signed);
+        }
+    }
+}
+
+fn unit_nanos(unit: &str) -> Option<i64> {
     Some(match unit {
-        "ns" => 1.0,
-        "us" | "µs" | "μs" => 1e3,
-        "ms" => 1e6,
-        "s" => 1e9,
-        "m" => 60e9,
-        "h" => 3600e9,
+        "ns" => 1,
+        "us" | "µs" | "μs" => 1_000,
+        "ms" => 1_000_000,
+        "s" => SECOND,
+        "m" => 60 * SECOND,
+        "h" => 3600 * SECOND,
         _ => return None,
     })
+}
+
+/// As Go prints a duration: `1h0m5s`, `15.23s`, `500ms`.
+pub fn format(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    // `Debug` chooses the same units as Go below a minute, and trims the same zeros.
+    let rest = Duration::new(seconds % 60, duration.subsec_nanos());
+    let rest_seconds = rest.as_nanos() as f64 / 1e9;
+    match (seconds / 3600, seconds / 60 % 60) {
+        (0, 0) if !rest.is_zero() => format!("{rest:?}"),
+        (0, 0) => "0s".to_owned(),
+        (0, minutes) => format!("{minutes}m{rest_seconds}s"),
+        (hours, minutes) => format!("{hours}h{minutes}m{rest_seconds}s"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parsing_and_printing_are_exact() {
+        for text in
+            ["0s", "1ns", "1.5µs", "500ms", "15.23s", "1m0s", "1m0.5s", "2562047h47m16.854775807s"]
+        {
+            let duration = text.parse::<GoDuration>().expect(text).positive().expect(text);
+            assert_eq!(format(duration), text);
+        }
+        assert_eq!(parse_nanos("-2562047h47m16.854775808s"), Some(i64::MIN));
+        assert_eq!(parse_nanos("2562047h47m16.854775808s"), None);
+    }
 
     #[test]
     fn durations_as_in_go() {

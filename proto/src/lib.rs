@@ -7,6 +7,7 @@ pub mod csi;
 pub mod duration;
 pub mod endpoints;
 pub mod field_validation;
+pub mod fnv;
 #[cfg(test)]
 mod fuzz;
 pub mod go_duration;
@@ -14,6 +15,7 @@ pub mod int_or_string;
 pub mod json;
 pub mod meta;
 pub mod model;
+pub mod names;
 pub mod object;
 pub mod placement;
 pub mod policy_rules;

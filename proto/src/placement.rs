@@ -1,59 +1,33 @@
 //! What draws pods to nodes and keeps them away: node selector terms, taints and tolerations.
 //! Compiled once, matched often.
 
+use std::cmp::Ordering;
+
 use crate::model::{NodeSelectorRequirement, NodeSelectorTerm, Taint, Toleration};
-use crate::selector::Labels;
+use crate::selector::{Labels, Requirement};
 
 /// One `nodeSelectorTerm`: all requirements must hold. An empty term matches no node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeTerm {
-    labels: Vec<NodeRequirement>,
-    fields: Vec<NodeRequirement>,
+    labels: Vec<Requirement>,
+    fields: Vec<Requirement>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-enum NodeRequirement {
-    In(String, Vec<String>),
-    NotIn(String, Vec<String>),
-    Exists(String),
-    NotExists(String),
-    Greater(String, i64),
-    Less(String, i64),
-    /// An operator or a number that cannot be read; validation refuses these.
-    Never,
-}
-
-impl NodeRequirement {
-    fn compile(r: &NodeSelectorRequirement) -> Self {
-        let number = || r.values.first().and_then(|v| v.parse().ok());
-        match r.operator.as_str() {
-            "In" => Self::In(r.key.clone(), r.values.clone()),
-            "NotIn" => Self::NotIn(r.key.clone(), r.values.clone()),
-            "Exists" => Self::Exists(r.key.clone()),
-            "DoesNotExist" => Self::NotExists(r.key.clone()),
-            "Gt" => number().map_or(Self::Never, |n| Self::Greater(r.key.clone(), n)),
-            "Lt" => number().map_or(Self::Never, |n| Self::Less(r.key.clone(), n)),
-            _ => Self::Never,
-        }
-    }
-
-    fn holds<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
-        let number = |key: &str| value(key).and_then(|v| v.parse::<i64>().ok());
-        match self {
-            Self::In(key, values) => value(key).is_some_and(|v| values.iter().any(|w| w == v)),
-            Self::NotIn(key, values) => value(key).is_none_or(|v| values.iter().all(|w| w != v)),
-            Self::Exists(key) => value(key).is_some(),
-            Self::NotExists(key) => value(key).is_none(),
-            Self::Greater(key, bound) => number(key).is_some_and(|n| n > *bound),
-            Self::Less(key, bound) => number(key).is_some_and(|n| n < *bound),
-            Self::Never => false,
-        }
-    }
+/// An operator or a number that cannot be read matches nothing. Validation rejects these.
+fn requirement(r: &NodeSelectorRequirement) -> Requirement {
+    let compares =
+        |order| Some(Requirement::Compares(r.key.clone(), order, r.values.first()?.parse().ok()?));
+    let compiled = match r.operator.as_str() {
+        "Gt" => compares(Ordering::Greater),
+        "Lt" => compares(Ordering::Less),
+        operator => Requirement::new(&r.key, operator, &r.values),
+    };
+    compiled.unwrap_or(Requirement::In(String::new(), Vec::new()))
 }
 
 impl NodeTerm {
     pub fn compile(term: &NodeSelectorTerm) -> Self {
-        let compile = |list: &[_]| list.iter().map(NodeRequirement::compile).collect();
+        let compile = |list: &[_]| list.iter().map(requirement).collect();
         Self { labels: compile(&term.match_expressions), fields: compile(&term.match_fields) }
     }
 
@@ -68,7 +42,7 @@ impl NodeTerm {
     /// The only nodes this term can match, if it names them.
     pub fn node_names(&self) -> Option<&[String]> {
         self.fields.iter().find_map(|r| match r {
-            NodeRequirement::In(key, names) if key == "metadata.name" => Some(names.as_slice()),
+            Requirement::In(key, names) if key == "metadata.name" => Some(names.as_slice()),
             _ => None,
         })
     }

@@ -20,7 +20,7 @@ pub enum Requirement {
     NotIn(String, Vec<String>),
     Exists(String),
     NotExists(String),
-    /// `key>1` and `key<1`, which only the text form has: the label is a whole number.
+    /// `key>1` and `key<1`, or `Gt` and `Lt` in a node selector: the label is a whole number.
     Compares(String, Ordering, i64),
 }
 
@@ -55,15 +55,30 @@ pub enum SelectorError {
 }
 
 impl Requirement {
-    fn matches(&self, labels: &Labels) -> bool {
+    /// From the object form. `None` for an operator other than those of a label selector.
+    pub fn new(key: &str, operator: &str, values: &[String]) -> Option<Self> {
+        Some(match operator {
+            "In" => Self::In(key.to_owned(), values.to_vec()),
+            "NotIn" => Self::NotIn(key.to_owned(), values.to_vec()),
+            "Exists" => Self::Exists(key.to_owned()),
+            "DoesNotExist" => Self::NotExists(key.to_owned()),
+            _ => return None,
+        })
+    }
+
+    /// `label` returns the value of a key.
+    pub fn holds<'a>(&self, label: impl Fn(&str) -> Option<&'a str>) -> bool {
+        let is_in = |key: &str, values: &[String]| {
+            label(key).is_some_and(|v| values.iter().any(|w| w == v))
+        };
         match self {
-            Self::In(key, values) => labels.get(key).is_some_and(|v| values.contains(v)),
+            Self::In(key, values) => is_in(key, values),
             // A missing key satisfies NotIn and !=, as upstream documents.
-            Self::NotIn(key, values) => labels.get(key).is_none_or(|v| !values.contains(v)),
-            Self::Exists(key) => labels.contains_key(key),
-            Self::NotExists(key) => !labels.contains_key(key),
+            Self::NotIn(key, values) => !is_in(key, values),
+            Self::Exists(key) => label(key).is_some(),
+            Self::NotExists(key) => label(key).is_none(),
             Self::Compares(key, order, to) => {
-                let number = labels.get(key).and_then(|text| text.parse::<i64>().ok());
+                let number = label(key).and_then(|text| text.parse::<i64>().ok());
                 number.is_some_and(|number| number.cmp(to) == *order)
             }
         }
@@ -83,7 +98,7 @@ impl Selector {
     }
 
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.requirements.iter().all(|r| r.matches(labels))
+        self.requirements.iter().all(|r| r.holds(|key| labels.get(key).map(String::as_str)))
     }
 
     /// Reads `a=b,c!=d,e in (f,g),h notin (i),j,!k,l>1`.
@@ -172,13 +187,9 @@ impl LabelSelector {
     pub fn compile(&self) -> Result<Selector, SelectorError> {
         let mut selector = Selector::from_labels(&self.match_labels);
         for e in &self.match_expressions {
-            selector.requirements.push(match e.operator.as_str() {
-                "In" => Requirement::In(e.key.clone(), e.values.clone()),
-                "NotIn" => Requirement::NotIn(e.key.clone(), e.values.clone()),
-                "Exists" => Requirement::Exists(e.key.clone()),
-                "DoesNotExist" => Requirement::NotExists(e.key.clone()),
-                other => return Err(SelectorError::Operator(other.to_owned())),
-            });
+            let requirement = Requirement::new(&e.key, &e.operator, &e.values);
+            let unknown = || SelectorError::Operator(e.operator.clone());
+            selector.requirements.push(requirement.ok_or_else(unknown)?);
         }
         Ok(selector)
     }

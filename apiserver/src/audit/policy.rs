@@ -1,9 +1,9 @@
 //! The audit.k8s.io/v1 Policy: which requests are logged, and in how much detail. Pure.
 
 use serde::{Deserialize, Serialize};
-use skiff_cel::syntax::names;
 use skiff_kinds::path::Path;
 use skiff_kinds::validation::Errors;
+use skiff_proto::names;
 
 use super::event::ObjectRef;
 use crate::authn::User;

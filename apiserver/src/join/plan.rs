@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_kit::address::is_special;
 use skiff_proto::model::{MACHINE_KEY, Node, Taint};
+use skiff_proto::names::is_subdomain;
 use skiff_proto::status::reason;
 use skiff_proto::{Status, resource};
 
@@ -146,17 +147,6 @@ pub fn taken(name: &str) -> Status {
          delete node {name}"
     );
     Status::new(reason::ALREADY_EXISTS, message)
-}
-
-/// RFC 1123 subdomain, as names of nodes are.
-fn is_subdomain(name: &str) -> bool {
-    let label = |label: &str| {
-        !label.is_empty()
-            && label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
-    name.len() <= 253 && name.split('.').all(label)
 }
 
 #[cfg(test)]

@@ -227,11 +227,10 @@ fn amounts(usage: &Usage) -> Value {
 
 /// As Go writes durations, to thousandths of a second: `15.23s`, `1m0s`.
 fn go_duration(time: Duration) -> String {
-    let (minutes, seconds) = (time.as_secs() / 60, time.as_secs() % 60);
-    let fraction = format!(".{:03}", time.subsec_millis());
-    let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-    let minutes = if minutes == 0 { String::new() } else { format!("{minutes}m") };
-    format!("{minutes}{seconds}{fraction}s")
+    skiff_proto::go_duration::format(Duration::new(
+        time.as_secs(),
+        time.subsec_millis() * 1_000_000,
+    ))
 }
 
 #[cfg(test)]

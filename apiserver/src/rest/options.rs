@@ -53,7 +53,7 @@ pub fn timeout(query: &Query) -> Result<Option<Duration>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
-    let nanos = skiff_cel::syntax::time::parse_duration(text).ok_or_else(|| {
+    let nanos = skiff_proto::go_duration::parse_nanos(text).ok_or_else(|| {
         Status::bad_request(format!(
             "invalid timeout specified in the request URL - time: invalid duration {text:?}"
         ))

@@ -1,7 +1,6 @@
 //! The names of the files, made of what was asked.
 
-use std::fmt::Write;
-
+use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use skiff_proto::{Resource, resource};
 
@@ -34,10 +33,7 @@ fn plain(whole: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || "-.=".contains(c) { c } else { '_' };
     let mut name: String = whole.chars().map(plain).take(MAX_BYTES).collect();
     if whole.len() > MAX_BYTES {
-        for byte in &digest(&SHA256, whole.as_bytes()).as_ref()[..16] {
-            // Writing to a string cannot fail.
-            let _ = write!(name, "{byte:02x}");
-        }
+        HEXLOWER.encode_append(&digest(&SHA256, whole.as_bytes()).as_ref()[..16], &mut name);
     }
     name
 }

@@ -43,14 +43,7 @@ impl FromStr for Group {
             return Err("it must be MIN:MAX:NAME, such as 1:5:workers".to_owned());
         };
         let name = parts.next().unwrap_or_default();
-        let good = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'-' | b'_' | b'.');
-        let ends = |c: Option<&u8>| c.is_some_and(u8::is_ascii_alphanumeric);
-        let bytes = name.as_bytes();
-        if !bytes.iter().all(|c| good(*c))
-            || !ends(bytes.first())
-            || !ends(bytes.last())
-            || bytes.len() > 63
-        {
+        if name.is_empty() || !skiff_proto::names::label_value(name).is_empty() {
             return Err(format!("the name {name:?} must be a valid label value"));
         }
         if most == 0 || least > most || most > MOST {

@@ -73,49 +73,37 @@ fn without_nulls(value: &Value) -> Value {
 /// letters that upstream allows in generated names (no vowels, hence no words).
 pub fn hash(template: &Value, collision_count: Option<i32>) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-    let mut hash = Fnv(0x811c_9dc5);
-    hash.value(&normal(template));
-    if let Some(count) = collision_count {
-        hash.bytes(&count.to_le_bytes());
-    }
-    let digits = hash.0.to_string();
+    let mut bytes = Vec::new();
+    write_sorted(&mut bytes, &normal(template));
+    bytes.extend(collision_count.iter().flat_map(|count| count.to_le_bytes()));
+    let digits = skiff_proto::fnv::hash32(bytes).to_string();
     digits.bytes().map(|c| char::from(LETTERS[usize::from(c) % LETTERS.len()])).collect()
 }
 
-struct Fnv(u32);
-
-impl Fnv {
-    fn bytes(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-        }
-    }
-
-    /// Keys are sorted here, since a map may also keep them as they came.
-    fn value(&mut self, value: &Value) {
-        match value {
-            Value::Object(map) => {
-                let mut keys: Vec<&String> = map.keys().collect();
-                keys.sort_unstable();
-                self.bytes(b"{");
-                for key in keys {
-                    self.bytes(key.as_bytes());
-                    self.bytes(b":");
-                    self.value(&map[key]);
-                    self.bytes(b",");
-                }
-                self.bytes(b"}");
+/// Keys are sorted here, since a map may also keep them as they came.
+fn write_sorted(bytes: &mut Vec<u8>, value: &Value) {
+    match value {
+        Value::Object(map) => {
+            let mut keys: Vec<&String> = map.keys().collect();
+            keys.sort_unstable();
+            bytes.push(b'{');
+            for key in keys {
+                bytes.extend(key.as_bytes());
+                bytes.push(b':');
+                write_sorted(bytes, &map[key]);
+                bytes.push(b',');
             }
-            Value::Array(items) => {
-                self.bytes(b"[");
-                for item in items {
-                    self.value(item);
-                    self.bytes(b",");
-                }
-                self.bytes(b"]");
-            }
-            plain => self.bytes(plain.to_string().as_bytes()),
+            bytes.push(b'}');
         }
+        Value::Array(items) => {
+            bytes.push(b'[');
+            for item in items {
+                write_sorted(bytes, item);
+                bytes.push(b',');
+            }
+            bytes.push(b']');
+        }
+        plain => bytes.extend(plain.to_string().as_bytes()),
     }
 }
 

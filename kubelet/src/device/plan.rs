@@ -107,21 +107,12 @@ impl Candidates {
 
 /// True for a name such as `example.com/gpu`, outside of Kubernetes' own domain.
 pub fn is_extended_resource(name: &str) -> bool {
-    let Some((domain, name)) = name.split_once('/') else { return false };
-    let is_word = |word: &str, punctuation: &str| {
-        let is_edge = |c: char| c.is_ascii_alphanumeric();
-        word.starts_with(is_edge)
-            && word.ends_with(is_edge)
-            && word.chars().all(|c| is_edge(c) || punctuation.contains(c))
-    };
+    let Some((domain, _)) = name.split_once('/') else { return false };
     // A quota puts `requests.` before the domain, and the result is limited to 253 characters.
     domain.len() <= 244
         && !domain.starts_with("requests.")
         && !domain.ends_with("kubernetes.io")
-        && !domain.contains(|c: char| c.is_ascii_uppercase())
-        && domain.split('.').all(|label| is_word(label, "-"))
-        && name.len() <= 63
-        && is_word(name, "-_.")
+        && skiff_proto::names::qualified_name(name).is_empty()
 }
 
 #[cfg(test)]

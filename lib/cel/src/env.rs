@@ -51,13 +51,6 @@ impl Env {
         self
     }
 
-    /// Declares `variables` without any field. [`Env::define`] implies it.
-    #[must_use]
-    pub fn with_variables(mut self) -> Self {
-        self.definitions.get_or_insert_default();
-        self
-    }
-
     /// Defines `variables.NAME` for the expressions compiled after this call. It is evaluated on
     /// first use, and at most once for each [`crate::Bindings`].
     ///

@@ -88,9 +88,7 @@ pub fn service_name(gateway: &str) -> String {
     if is_label && gateway.len() <= 57 {
         return format!("{gateway}-skiff");
     }
-    // FNV-1a, which is the same in every release.
-    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = gateway.bytes().fold(0x811c_9dc5, mix);
+    let hash = crate::fnv::hash32(gateway);
     let stem: String = gateway.replace('.', "-").chars().take(45).collect();
     format!("gw-{stem}-{hash:08x}-skiff")
 }

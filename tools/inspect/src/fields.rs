@@ -1,8 +1,8 @@
 //! Reads the fields of parsed objects. A missing or malformed field reads as empty.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use skiff_proto::{Quantity, Timestamp};
+use skiff_proto::{LabelSelector, Quantity, Timestamp};
 
 /// The annotation in which `apply` keeps the manifest, for the next time.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -104,18 +104,9 @@ pub fn selects(service: &Value, pod: &Value) -> bool {
 
 /// Whether a label selector matches an object. An empty one matches everything.
 pub fn matches_selector(selector: &Value, object: &Value) -> bool {
-    let labels = &object["metadata"]["labels"];
-    let holds = |requirement: &Value| {
-        let (value, values) = (&labels[text(requirement, &["key"])], items(&requirement["values"]));
-        match text(requirement, &["operator"]) {
-            "In" => values.contains(value),
-            "NotIn" => !values.contains(value),
-            operator => value.is_null() == (operator == "DoesNotExist"),
-        }
-    };
-    let mut wanted = selector["matchLabels"].as_object().into_iter().flatten();
-    wanted.all(|(key, value)| labels[key] == *value)
-        && items(&selector["matchExpressions"]).iter().all(holds)
+    let label = |key: &str| object["metadata"]["labels"][key].as_str();
+    let selector = LabelSelector::deserialize(selector).unwrap_or_default().compile();
+    selector.is_ok_and(|selector| selector.requirements.iter().all(|r| r.holds(label)))
 }
 
 /// The containers and init containers of a pod's spec.

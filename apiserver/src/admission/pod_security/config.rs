@@ -5,9 +5,9 @@ use std::path::{Path as FilePath, PathBuf};
 
 use serde::Deserialize;
 use serde_json::Value;
-use skiff_cel::syntax::names::{dns_label, subdomain};
 use skiff_kinds::path::Path;
 use skiff_kinds::validation::Errors;
+use skiff_proto::names::{dns_label, subdomain};
 
 use super::policy::Policy;
 use crate::config_file::{self, ConfigError};

@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 
 use serde_json::{Value, json};
-use skiff_cel::syntax::names;
 use skiff_cel::{Bindings, Budget, Env, EvalError, Program, RUNTIME_BUDGET, Type};
 use skiff_kinds::path::Path;
 use skiff_kinds::validation::Errors;
+use skiff_proto::names;
 
 use super::config::{ClaimMapping, ClaimRule, ExtraMapping, Jwt};
 use crate::authn::{AUTHENTICATED, UNAUTHENTICATED, User};

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use data_encoding::HEXUPPER;
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -40,7 +41,7 @@ pub struct Whole {
 }
 
 pub fn hash(content: &[u8]) -> String {
-    digest(&SHA256, content).as_ref().iter().map(|byte| format!("{byte:02X}")).collect()
+    HEXUPPER.encode(digest(&SHA256, content).as_ref())
 }
 
 /// The address under which a document never changes.

@@ -4,6 +4,7 @@
 //! "skiff:enc:v1:" | key ID, 16 hex digits | ":" | random nonce, 12 bytes | ChaCha20-Poly1305 ciphertext and tag
 //! ```
 
+use data_encoding::HEXLOWER;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -30,7 +31,7 @@ impl Key {
 
     pub fn new(bytes: [u8; KEY_BYTES]) -> Self {
         let hash = digest(&SHA256, &[PREFIX, &bytes].concat());
-        let id = hash.as_ref()[..ID_DIGITS / 2].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = HEXLOWER.encode(&hash.as_ref()[..ID_DIGITS / 2]);
         Self { id, bytes }
     }
 

@@ -240,9 +240,6 @@ fn announcer(address: IpAddr, of: &[&Entry<Service>], observed: &Observed) -> Op
 
 /// FNV-1a, which no release of a library changes, with its last bits spread.
 fn digest(address: IpAddr, node: &str) -> u64 {
-    let text = format!("{address} {node}");
-    let digest = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |digest, byte| {
-        (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let digest = skiff_proto::fnv::hash64(format!("{address} {node}"));
     (digest ^ (digest >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use skiff_proto::Timestamp;
+use skiff_proto::go_duration;
 use skiff_proto::model::{
     Container, ContainerStateRunning, ContainerStateStatus, ContainerStateTerminated,
     ContainerStateWaiting, ContainerStatus, ContainerUser, LinuxContainerUser, PodStatus,
@@ -221,7 +222,7 @@ pub fn crash_loop(input: &Input<'_>, container: &Container, exit: &Exit) -> Wait
         "CrashLoopBackOff",
         format!(
             "back-off {} restarting failed container={} pod={}_{}({})",
-            go_duration(exit.backoff),
+            go_duration::format(Duration::from_secs(exit.backoff.as_secs())),
             container.name,
             meta.name,
             meta.namespace,
@@ -259,16 +260,6 @@ fn terminated(exit: &Exit) -> ContainerStateStatus {
             container_id: if id.is_empty() { String::new() } else { format!("containerd://{id}") },
         }),
         ..Default::default()
-    }
-}
-
-/// As Go prints whole seconds: `10s`, `1m20s`, `5m0s`.
-pub fn go_duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
-        (0, 0, s) => format!("{s}s"),
-        (0, m, s) => format!("{m}m{s}s"),
-        (h, m, s) => format!("{h}h{m}m{s}s"),
     }
 }
 

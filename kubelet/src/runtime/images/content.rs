@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use containerd_client::services::v1 as api;
 use containerd_client::services::v1::WriteAction;
+use data_encoding::HEXLOWER;
 use futures_util::{Stream, StreamExt};
 use prost_types::FieldMask;
 use sha2::{Digest, Sha256};
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use super::super::connection::{Connection, Lease, already_exists, ignore_not_found};
-use super::super::record::{hex, nanos};
+use super::super::record::nanos;
 use super::manifest::sha256;
 
 /// Below containerd's message limit of 16 MiB, and big enough that the calls do not count.
@@ -318,7 +319,7 @@ impl Writer {
         labels: HashMap<String, String>,
     ) -> Result<String, Status> {
         if let Some(digest) = self.digest.take() {
-            self.expected = format!("sha256:{}", hex(&digest.finalize()));
+            self.expected = format!("sha256:{}", HEXLOWER.encode(&digest.finalize()));
             self.total = self.offset;
             forget_if_lost(connection, &self.expected).await?;
         }

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::super::record::hex;
 use crate::ports::ImageConfig;
 
 pub(in crate::runtime) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -220,7 +220,7 @@ pub(in crate::runtime) fn chain_ids(diff_ids: &[String]) -> Vec<String> {
 }
 
 pub(in crate::runtime) fn sha256(bytes: &[u8]) -> String {
-    format!("sha256:{}", hex(&Sha256::digest(bytes)))
+    format!("sha256:{}", HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
 #[cfg(test)]

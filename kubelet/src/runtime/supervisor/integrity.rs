@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use skiff_proto::fnv;
+
 const RECORDS: &str = "io.containerd.metadata.v1.bolt/meta.db";
 const BLOBS: &str = "io.containerd.content.v1.content/blobs/sha256";
 const OVERLAYFS: &str = "io.containerd.snapshotter.v1.overlayfs";
@@ -81,13 +83,8 @@ fn is_complete(database: &Path) -> bool {
 fn committed_bytes(page: &[u8; 80]) -> Option<u64> {
     let page_bytes = u32::from_ne_bytes(page[24..28].try_into().ok()?);
     let pages = u64::from_ne_bytes(page[56..64].try_into().ok()?);
-    let is_valid = page[72..] == fnv1a(&page[16..72]).to_ne_bytes();
+    let is_valid = page[72..] == fnv::hash64(&page[16..72]).to_ne_bytes();
     is_valid.then(|| pages.saturating_mul(page_bytes.into()))
-}
-
-fn fnv1a(bytes: &[u8]) -> u64 {
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
 #[cfg(test)]
@@ -100,7 +97,7 @@ mod tests {
         for (page, pages) in bytes.chunks_mut(4096).zip([4_u64, 6]) {
             page[24..28].copy_from_slice(&4096_u32.to_ne_bytes());
             page[56..64].copy_from_slice(&pages.to_ne_bytes());
-            let checksum = fnv1a(&page[16..72]);
+            let checksum = fnv::hash64(&page[16..72]);
             page[72..80].copy_from_slice(&checksum.to_ne_bytes());
         }
         bytes

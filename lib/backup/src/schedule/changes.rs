@@ -1,5 +1,6 @@
 //! A digest of what a snapshot would contain, without what an idle cluster writes.
 
+use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 use serde_json::Value;
 use skiff_store::kv::{KeyRange, Kv, KvError, RangeRequest};
@@ -31,7 +32,7 @@ impl Digest {
     }
 
     pub fn finish(self) -> String {
-        self.0.finish().as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&self.0.finish().as_ref()[..16])
     }
 
     /// Reads this member's data, which also works without a quorum.

@@ -1,10 +1,11 @@
 //! Authorization checks: `authorizer.group('apps').resource('deployments').check('get')`.
 
+use skiff_proto::names::{dns_label, subdomain};
+
 use super::{Cost, Function, UNIT};
 use crate::authorizer::{AccessRequest, Authorizer, Decision, ResourceAttributes, ServiceAccount};
 use crate::context::Context;
 use crate::error::{EvalError, Result};
-use crate::syntax::names::{dns_label, subdomain};
 use crate::types::Type;
 use crate::value::{Opaque, Value};
 

@@ -1,5 +1,6 @@
 //! Conversions between types.
 
+use skiff_proto::go_duration;
 use time::format_description::well_known::Rfc3339;
 
 use super::Cost::Scan;
@@ -8,7 +9,7 @@ use super::{Function, UNIT, times};
 use crate::context::Context;
 use crate::error::{EvalError, Result};
 use crate::syntax::format_float;
-use crate::syntax::time::{parse_duration, parse_rfc3339};
+use crate::syntax::time::parse_rfc3339;
 use crate::value::{Opaque, Value};
 
 pub(super) const FUNCTIONS: &[Function] = &[
@@ -30,7 +31,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     ("string(T) -> string for bool int uint double timestamp duration IP CIDR", UNIT, to_string),
     ("duration(duration) -> duration", UNIT, same),
     ("duration(string) -> duration", UNIT, |_, a| {
-        let nanos = parse_duration(a[0].as_str()?);
+        let nanos = go_duration::parse_nanos(a[0].as_str()?);
         nanos.map(Value::Duration).ok_or_else(|| invalid("google.protobuf.Duration"))
     }),
     ("timestamp(timestamp) -> timestamp", UNIT, same),

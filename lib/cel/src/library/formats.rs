@@ -1,10 +1,11 @@
 //! Named formats: `format.dns1123Label().validate(name)`.
 
+use skiff_proto::names::{dns_1035_label, dns_label, label_value, qualified_name, subdomain};
+
 use super::Cost::ScanSecond;
 use super::{Function, UNIT};
 use crate::context::Context;
 use crate::error::{EvalError, Result};
-use crate::syntax::names::{dns_1035_label, dns_label, label_value, qualified_name, subdomain};
 use crate::syntax::{Url, is_base64, is_uuid, time};
 use crate::value::{Opaque, Value};
 

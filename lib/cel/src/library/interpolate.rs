@@ -1,6 +1,6 @@
 //! `'%s has %d'.format([name, count])`
 
-use std::fmt::Write;
+use data_encoding::HEXLOWER;
 
 use super::Cost::Scan;
 use super::Function;
@@ -127,8 +127,8 @@ fn clause(cx: &mut Context, verb: char, precision: usize, value: &Value<'_>) -> 
         ('b', Some((sign, digits)), _) => format!("{sign}{digits:b}"),
         ('o', Some((sign, digits)), _) => format!("{sign}{digits:o}"),
         ('x', Some((sign, digits)), _) => format!("{sign}{digits:x}"),
-        ('x', _, Value::String(text)) => hex(text.as_bytes()),
-        ('x', _, Value::Bytes(bytes)) => hex(bytes),
+        ('x', _, Value::String(text)) => HEXLOWER.encode(text.as_bytes()),
+        ('x', _, Value::Bytes(bytes)) => HEXLOWER.encode(bytes),
         ('X', ..) => clause(cx, 'x', precision, value)?.to_ascii_uppercase(),
         ('f' | 'e', _, Value::Double(number)) => float(verb, precision, *number),
         ('f' | 'e', _, Value::String(text))
@@ -159,12 +159,6 @@ fn wrong_type(verb: char, type_name: &str) -> EvalError {
         }
     };
     EvalError::new(format!("{rule}, was given {type_name}"))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
-    text
 }
 
 /// Numbers are written for the locale en-US, as kube-apiserver does.

@@ -1,6 +1,5 @@
 //! Text formats as Go and Kubernetes read them. Schema validation shares them with the libraries.
 
-pub mod names;
 mod regex;
 pub mod time;
 mod url;

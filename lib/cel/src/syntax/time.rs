@@ -1,5 +1,6 @@
 //! Dates, times and durations.
 
+use skiff_proto::go_duration;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -60,40 +61,6 @@ pub(crate) fn parse_schema_time(text: &str) -> Option<OffsetDateTime> {
     }
 }
 
-/// Go's durations, such as `1h30m`, in nanoseconds.
-pub fn parse_duration(text: &str) -> Option<i64> {
-    let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
-    if rest == "0" {
-        return Some(0);
-    }
-    let is_numeric = |c: char| c.is_ascii_digit() || c == '.';
-    let mut nanos = 0i128;
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c| !is_numeric(c))?);
-        let unit;
-        (unit, rest) = after.split_at(after.find(is_numeric).unwrap_or(after.len()));
-        let (.., scale) =
-            UNITS[..6].iter().find(|(short, ..)| unit != "hr" && short.contains(&unit))?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.len() + fraction.len() == 0 {
-            return None;
-        }
-        let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-        nanos += i128::from(whole) * i128::from(*scale) + fraction_nanos(fraction, *scale)?;
-        let signed = i64::try_from(if text.starts_with('-') { -nanos } else { nanos }).ok()?;
-        if rest.is_empty() {
-            return Some(signed);
-        }
-    }
-}
-
-/// The nanoseconds of the digits after a decimal point, rounded down.
-fn fraction_nanos(digits: &str, scale: i64) -> Option<i128> {
-    digits.chars().rev().try_fold(0, |below, digit| {
-        Some((i128::from(digit.to_digit(10)?) * i128::from(scale) + below) / 10)
-    })
-}
-
 /// The short names of a unit, the start of its long name, and its nanoseconds.
 const UNITS: [(&[&str], &str, i64); 8] = [
     (&["ns"], "nano", 1),
@@ -109,7 +76,7 @@ const UNITS: [(&[&str], &str, i64); 8] = [
 /// A string of the format `duration`: Go's form, or numbers with units anywhere in the text, as in
 /// `3 hours`.
 pub fn parse_schema_duration(text: &str) -> Option<i64> {
-    if let Some(nanos) = parse_duration(text) {
+    if let Some(nanos) = go_duration::parse_nanos(text) {
         return Some(nanos);
     }
     let (mut total, mut rest) = (None::<i64>, text);

@@ -7,6 +7,7 @@ mod walk;
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER;
 use serde_json::{Map, Value};
 use skiff_proto::FieldValidation;
 use skiff_proto::Status;
@@ -94,8 +95,7 @@ fn unrecognized(identity: &Identity<'_>, why: &str, json: &[u8]) -> Status {
         String::from_utf8_lossy(&json[..json.len().min(SHOWN)]).into_owned() + dots
     } else {
         let dots = if json.len() > SHOWN { " ..." } else { "" };
-        let hex = json.iter().take(SHOWN).map(|b| format!("{b:02x}")).collect::<String>();
-        hex + dots
+        HEXLOWER.encode(&json[..json.len().min(SHOWN)]) + dots
     };
     Status::bad_request(format!(
         "the object provided is unrecognized (must be of type {}): {why} ({summary})",

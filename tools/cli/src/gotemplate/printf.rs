@@ -3,6 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use data_encoding::HEXLOWER;
 use serde_json::Value;
 
 use super::eval::Datum;
@@ -120,7 +121,7 @@ impl Directive {
         let text = match self.verb {
             'v' | 's' => text,
             'q' => format!("\"{}\"", text.chars().map(escaped).collect::<String>()),
-            'x' => text.bytes().map(|byte| format!("{byte:02x}")).collect(),
+            'x' => HEXLOWER.encode(text.as_bytes()),
             _ => return None,
         };
         Some(self.pad("", &text))

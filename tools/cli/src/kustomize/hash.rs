@@ -1,6 +1,7 @@
 //! The suffix of generated names: a digest of the content, so that a change is another object and
 //! its users are rolled out. The same as upstream's, letter for letter.
 
+use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -25,8 +26,7 @@ pub fn suffix(name: &str, object: &Value) -> String {
         }
     }
     let digest = Sha256::digest(gojson::text(&content));
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    hex.chars().take(CHARS).map(plain).collect()
+    HEXLOWER.encode(&digest).chars().take(CHARS).map(plain).collect()
 }
 
 /// No vowels, and nothing that looks like one: no word can come out.

@@ -17,17 +17,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::POD_TEMPLATES,
     kind: "PodTemplate",
     singular: "podtemplate",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &POD_TEMPLATE,
     columns: &COLUMNS,
     defaults: pod_template,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };

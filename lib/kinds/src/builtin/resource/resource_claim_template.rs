@@ -15,17 +15,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: super::RESOURCE_CLAIM_TEMPLATES,
     kind: "ResourceClaimTemplate",
     singular: "resourceclaimtemplate",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &RESOURCE_CLAIM_TEMPLATE,
     columns: &NAME_AND_AGE,
     defaults: |template| claim_spec::default_counts(template.pointer_mut("/spec/spec")),
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules =

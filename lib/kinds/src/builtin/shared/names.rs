@@ -1,7 +1,7 @@
 //! The syntax of names, labels, ports and addresses, with upstream's explanations. Each check
 //! returns the faults found; none means valid.
 
-pub(crate) use skiff_cel::syntax::names::{
+pub(crate) use skiff_proto::names::{
     config_key, dns_1035_label, dns_label, label_value, qualified_name, search_domain, subdomain,
     wildcard_subdomain,
 };

@@ -44,8 +44,7 @@ fn faults(long: bool, max: usize, shape: bool, explanation: &str) -> Vec<String>
 }
 
 pub fn dns_label(text: &str) -> Vec<String> {
-    let only_dots = text.split('.').all(is_label) && text.len() <= SUBDOMAIN_MAX;
-    let explanation = if only_dots { "must not contain dots" } else { LABEL_1123 };
+    let explanation = if is_subdomain(text) { "must not contain dots" } else { LABEL_1123 };
     faults(text.len() > LABEL_MAX, LABEL_MAX, is_label(text), explanation)
 }
 
@@ -57,6 +56,11 @@ pub fn dns_1035_label(text: &str) -> Vec<String> {
 pub fn subdomain(text: &str) -> Vec<String> {
     let shape = text.split('.').all(is_label);
     faults(text.len() > SUBDOMAIN_MAX, SUBDOMAIN_MAX, shape, SUBDOMAIN_1123)
+}
+
+/// True for an RFC 1123 subdomain, such as the name of a node.
+pub fn is_subdomain(text: &str) -> bool {
+    text.len() <= SUBDOMAIN_MAX && text.split('.').all(is_label)
 }
 
 /// A resolver takes underscores, which names of objects must not have.
