@@ -78,6 +78,30 @@ pub struct Kind {
     pub selectable: &'static [&'static str],
 }
 
+impl Kind {
+    /// The base of a kind's declaration. Every kind sets `resource`, `kind`, `singular`, `fields`
+    /// and `columns`, and states its scope and its default roles.
+    pub const DEFAULT: Self = Self {
+        // `Resource::new` would make the compiler reject the drop of this value in a static.
+        resource: Resource { group: EMPTY, version: EMPTY, plural: EMPTY },
+        kind: "",
+        singular: "",
+        short_names: &[],
+        categories: &[],
+        namespaced: false,
+        subresources: &[],
+        fields: &field_table::table("", "", &[]),
+        columns: &Columns { columns: &[], cells: |_, _| Vec::new() },
+        defaults: |_| {},
+        short_lived: false,
+        rules: &Rules::DEFAULT,
+        default_roles: DefaultRoles::None,
+        selectable: &[],
+    };
+}
+
+const EMPTY: Cow<'static, str> = Cow::Borrowed("");
+
 /// Which of the roles `view`, `edit` and `admin` get a kind. Each has all that the one before it has.
 /// Who reads the kind also reads its `status` and `scale`; who writes it also writes its `scale`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

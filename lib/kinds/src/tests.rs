@@ -74,3 +74,11 @@ fn fields_to_select_by() {
         assert_eq!(kind(name).field_text(&object, path).as_deref(), expected, "{name} {path}");
     }
 }
+
+#[test]
+fn no_kind_keeps_a_placeholder_of_the_default() {
+    for kind in crate::kinds() {
+        let names = [&*kind.resource.plural, kind.kind, kind.singular, kind.fields.name];
+        assert!(!names.contains(&"") && !kind.columns.columns.is_empty(), "{names:?}");
+    }
+}

@@ -23,10 +23,9 @@ pub(crate) static KIND: Kind = Kind {
     fields: &CUSTOM_RESOURCE_DEFINITION,
     columns: &columns::NAME_AND_CREATED_AT,
     defaults: definition::apply_defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

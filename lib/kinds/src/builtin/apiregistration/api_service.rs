@@ -17,17 +17,14 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::API_SERVICES,
     kind: "APIService",
     singular: "apiservice",
-    short_names: &[],
     categories: &["api-extensions"],
     namespaced: false,
     subresources: &["status"],
     fields: &API_SERVICE,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

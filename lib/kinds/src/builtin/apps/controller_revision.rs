@@ -14,17 +14,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CONTROLLER_REVISIONS,
     kind: "ControllerRevision",
     singular: "controllerrevision",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &CONTROLLER_REVISION,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_new, validate_change, ..Rules::DEFAULT };

@@ -27,10 +27,9 @@ pub(crate) static KIND: Kind = Kind {
     fields: &DAEMON_SET,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -29,10 +29,9 @@ pub(crate) static KIND: Kind = Kind {
     fields: &STATEFUL_SET,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

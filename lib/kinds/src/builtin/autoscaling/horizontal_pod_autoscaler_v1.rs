@@ -15,16 +15,14 @@ pub(crate) static KIND: Kind = Kind {
     singular: "horizontalpodautoscaler",
     short_names: &["hpa"],
     // Once is enough for `get all`.
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &HORIZONTAL_POD_AUTOSCALER_V1,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -16,16 +16,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "VerticalPodAutoscaler",
     singular: "verticalpodautoscaler",
     short_names: &["vpa"],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &VERTICAL_POD_AUTOSCALER,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

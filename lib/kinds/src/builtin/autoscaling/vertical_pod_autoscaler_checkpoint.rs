@@ -10,16 +10,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "VerticalPodAutoscalerCheckpoint",
     singular: "verticalpodautoscalercheckpoint",
     short_names: &["vpacheckpoint"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &VERTICAL_POD_AUTOSCALER_CHECKPOINT,
     columns: &columns::NAME_AND_AGE,
-    defaults: |_| {},
-    short_lived: false,
     rules: &Rules { has_generation: true, ..Rules::DEFAULT },
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 tables! {

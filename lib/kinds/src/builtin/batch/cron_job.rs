@@ -25,10 +25,9 @@ pub(crate) static KIND: Kind = Kind {
     fields: &CRON_JOB,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -22,16 +22,14 @@ pub(crate) static KIND: Kind = Kind {
     kind: "CertificateSigningRequest",
     singular: "certificatesigningrequest",
     short_names: &["csr"],
-    categories: &[],
     namespaced: false,
     subresources: &["approval", "status"],
     fields: &CERTIFICATE_SIGNING_REQUEST,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
     selectable: &["spec.signerName"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -14,17 +14,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::LEASES,
     kind: "Lease",
     singular: "lease",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &LEASE,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::Edit,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };

@@ -16,16 +16,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "ConfigMap",
     singular: "configmap",
     short_names: &["cm"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &CONFIG_MAP,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, spec_warnings, ..Rules::DEFAULT };

@@ -20,16 +20,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Endpoints",
     singular: "endpoints",
     short_names: &["ep"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &ENDPOINTS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };

@@ -19,12 +19,9 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Event",
     singular: "event",
     short_names: &["ev"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &EVENT,
     columns: &COLUMNS,
-    defaults: |_| {},
     short_lived: true,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
@@ -41,6 +38,7 @@ pub(crate) static KIND: Kind = Kind {
         "source",
         "type",
     ],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };

@@ -19,16 +19,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "LimitRange",
     singular: "limitrange",
     short_names: &["limits"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &LIMIT_RANGE,
     columns: &columns::NAME_AND_CREATED_AT,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };

@@ -16,16 +16,15 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Namespace",
     singular: "namespace",
     short_names: &["ns"],
-    categories: &[],
     namespaced: false,
     subresources: &["status", "finalize"],
     fields: &NAMESPACE,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
     selectable: &["status.phase"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -20,16 +20,15 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Node",
     singular: "node",
     short_names: &["no"],
-    categories: &[],
     namespaced: false,
     subresources: &["status", "proxy"],
     fields: &NODE,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
     selectable: &["spec.unschedulable"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -22,16 +22,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "PersistentVolumeClaim",
     singular: "persistentvolumeclaim",
     short_names: &["pvc"],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &PERSISTENT_VOLUME_CLAIM,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -19,16 +19,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "ResourceQuota",
     singular: "resourcequota",
     short_names: &["quota"],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &RESOURCE_QUOTA,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules =

@@ -19,17 +19,14 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::SECRETS,
     kind: "Secret",
     singular: "secret",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &SECRET,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::Edit,
     selectable: &["type"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -11,16 +11,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "ServiceAccount",
     singular: "serviceaccount",
     short_names: &["sa"],
-    categories: &[],
     namespaced: true,
     subresources: &["token"],
     fields: &SERVICE_ACCOUNT,
     columns: &columns::NAME_AND_AGE,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { ..Rules::DEFAULT };

@@ -22,17 +22,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::ENDPOINT_SLICES,
     kind: "EndpointSlice",
     singular: "endpointslice",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &ENDPOINT_SLICE,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReads,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -18,12 +18,9 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Event",
     singular: "event",
     short_names: &["ev"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &EVENT_V1,
     columns: &COLUMNS,
-    defaults: |_| {},
     short_lived: true,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
@@ -39,6 +36,7 @@ pub(crate) static KIND: Kind = Kind {
         "reportingController",
         "type",
     ],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

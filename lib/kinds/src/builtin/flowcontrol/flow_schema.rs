@@ -16,17 +16,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: FLOW_SCHEMAS,
     kind: "FlowSchema",
     singular: "flowschema",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
     subresources: &["status"],
     fields: &FLOW_SCHEMA,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

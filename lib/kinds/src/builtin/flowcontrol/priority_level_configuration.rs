@@ -15,17 +15,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: PRIORITY_LEVELS,
     kind: "PriorityLevelConfiguration",
     singular: "prioritylevelconfiguration",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
     subresources: &["status"],
     fields: &PRIORITY_LEVEL,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -20,16 +20,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "Ingress",
     singular: "ingress",
     short_names: &["ing"],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &INGRESS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

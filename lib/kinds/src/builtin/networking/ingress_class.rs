@@ -15,17 +15,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::INGRESS_CLASSES,
     kind: "IngressClass",
     singular: "ingressclass",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &INGRESS_CLASS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { has_generation: true, validate, validate_change, ..Rules::DEFAULT };

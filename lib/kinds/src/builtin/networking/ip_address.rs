@@ -18,16 +18,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "IPAddress",
     singular: "ipaddress",
     short_names: &["ip"],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &IP_ADDRESS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules =

@@ -19,16 +19,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "NetworkPolicy",
     singular: "networkpolicy",
     short_names: &["netpol"],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &NETWORK_POLICY,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };

@@ -16,17 +16,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::SERVICE_CIDRS,
     kind: "ServiceCIDR",
     singular: "servicecidr",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
     subresources: &["status"],
     fields: &SERVICE_CIDR,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -17,17 +17,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::RUNTIME_CLASSES,
     kind: "RuntimeClass",
     singular: "runtimeclass",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &RUNTIME_CLASS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };

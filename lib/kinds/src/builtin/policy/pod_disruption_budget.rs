@@ -18,16 +18,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "PodDisruptionBudget",
     singular: "poddisruptionbudget",
     short_names: &["pdb"],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &POD_DISRUPTION_BUDGET,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

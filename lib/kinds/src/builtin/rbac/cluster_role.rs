@@ -16,17 +16,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CLUSTER_ROLES,
     kind: "ClusterRole",
     singular: "clusterrole",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &CLUSTER_ROLE,
     columns: &columns::NAME_AND_CREATED_AT,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { name: NameRule::PathSegment, validate, ..Rules::DEFAULT };

@@ -12,17 +12,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CLUSTER_ROLE_BINDINGS,
     kind: "ClusterRoleBinding",
     singular: "clusterrolebinding",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &CLUSTER_ROLE_BINDING,
     columns: &role_binding::COLUMNS,
     defaults: role_binding::defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -13,17 +13,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::ROLES,
     kind: "Role",
     singular: "role",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &ROLE,
     columns: &columns::NAME_AND_CREATED_AT,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::Admin,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { name: NameRule::PathSegment, validate, ..Rules::DEFAULT };

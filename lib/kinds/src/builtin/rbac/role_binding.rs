@@ -15,17 +15,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::ROLE_BINDINGS,
     kind: "RoleBinding",
     singular: "rolebinding",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &ROLE_BINDING,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::Admin,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules =

@@ -17,17 +17,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: super::DEVICE_CLASSES,
     kind: "DeviceClass",
     singular: "deviceclass",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &DEVICE_CLASS,
     columns: &NAME_AND_AGE,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { has_generation: true, validate, ..Rules::DEFAULT };

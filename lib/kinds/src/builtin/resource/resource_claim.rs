@@ -16,17 +16,14 @@ pub(crate) static KIND: Kind = Kind {
     resource: super::RESOURCE_CLAIMS,
     kind: "ResourceClaim",
     singular: "resourceclaim",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
     subresources: &["status"],
     fields: &RESOURCE_CLAIM,
     columns: &COLUMNS,
     defaults: |claim| claim_spec::default_counts(claim.pointer_mut("/spec")),
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

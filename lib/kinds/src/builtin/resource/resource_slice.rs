@@ -18,17 +18,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: super::RESOURCE_SLICES,
     kind: "ResourceSlice",
     singular: "resourceslice",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &RESOURCE_SLICE,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
     selectable: &["spec.nodeName", "spec.driver"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules =

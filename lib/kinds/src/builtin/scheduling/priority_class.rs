@@ -16,16 +16,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "PriorityClass",
     singular: "priorityclass",
     short_names: &["pc"],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &PRIORITY_CLASS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { has_generation: true, validate, validate_change, ..Rules::DEFAULT };

@@ -17,17 +17,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CSI_DRIVERS,
     kind: "CSIDriver",
     singular: "csidriver",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &CSI_DRIVER,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, warnings, ..Rules::DEFAULT };

@@ -18,17 +18,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CSI_NODES,
     kind: "CSINode",
     singular: "csinode",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &CSI_NODE,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, ..Rules::DEFAULT };

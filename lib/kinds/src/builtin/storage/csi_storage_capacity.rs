@@ -18,17 +18,12 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::CSI_STORAGE_CAPACITIES,
     kind: "CSIStorageCapacity",
     singular: "csistoragecapacity",
-    short_names: &[],
-    categories: &[],
     namespaced: true,
-    subresources: &[],
     fields: &CSI_STORAGE_CAPACITY,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };

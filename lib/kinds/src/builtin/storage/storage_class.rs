@@ -18,16 +18,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "StorageClass",
     singular: "storageclass",
     short_names: &["sc"],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &STORAGE_CLASS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };

@@ -17,17 +17,13 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::VOLUME_ATTACHMENTS,
     kind: "VolumeAttachment",
     singular: "volumeattachment",
-    short_names: &[],
-    categories: &[],
     namespaced: false,
     subresources: &["status"],
     fields: &VOLUME_ATTACHMENT,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

@@ -16,16 +16,12 @@ pub(crate) static KIND: Kind = Kind {
     kind: "VolumeAttributesClass",
     singular: "volumeattributesclass",
     short_names: &["vac"],
-    categories: &[],
     namespaced: false,
-    subresources: &[],
     fields: &VOLUME_ATTRIBUTES_CLASS,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };

@@ -25,14 +25,11 @@ pub(crate) static VALIDATING: Kind = Kind {
     resource: VALIDATING_POLICIES,
     kind: "ValidatingAdmissionPolicy",
     singular: "validatingadmissionpolicy",
-    short_names: &[],
     categories: &["api-extensions"],
     namespaced: false,
     subresources: &["status"],
     fields: &fields::VALIDATING_POLICY,
     columns: &VALIDATING_COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &Rules {
         has_status: true,
         status_keeps: ALL_METADATA,
@@ -42,7 +39,7 @@ pub(crate) static VALIDATING: Kind = Kind {
         ..Rules::DEFAULT
     },
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 pub(crate) static VALIDATING_BINDING: Kind = Kind {

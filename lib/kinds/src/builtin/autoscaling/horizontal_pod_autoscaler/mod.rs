@@ -22,10 +22,9 @@ pub(crate) static KIND: Kind = Kind {
     fields: &HORIZONTAL_POD_AUTOSCALER,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

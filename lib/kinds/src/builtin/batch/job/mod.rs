@@ -26,17 +26,16 @@ pub(crate) static KIND: Kind = Kind {
     resource: skiff_proto::resource::JOBS,
     kind: "Job",
     singular: "job",
-    short_names: &[],
     categories: &["all"],
     namespaced: true,
     subresources: &["status"],
     fields: &JOB,
     columns: &COLUMNS,
     defaults,
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::ViewReadsEditWrites,
     selectable: &["status.successful"],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {

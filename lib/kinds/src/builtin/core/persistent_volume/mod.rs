@@ -32,16 +32,13 @@ pub(crate) static KIND: Kind = Kind {
     kind: "PersistentVolume",
     singular: "persistentvolume",
     short_names: &["pv"],
-    categories: &[],
     namespaced: false,
     subresources: &["status"],
     fields: &PERSISTENT_VOLUME,
     columns: &COLUMNS,
-    defaults: |_| {},
-    short_lived: false,
     rules: &RULES,
     default_roles: DefaultRoles::None,
-    selectable: &[],
+    ..Kind::DEFAULT
 };
 
 static RULES: Rules = Rules {
