@@ -1,7 +1,6 @@
 //! The HTTPS client for admission and conversion webhooks. It keeps connections open between calls.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,7 +12,6 @@ use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
 use http::{Request, StatusCode, Uri};
 use http_body_util::{Full, LengthLimitError};
-use hyper::rt::ReadBufCursor;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -186,7 +184,7 @@ impl Connector {
         };
         let io = self.tls.connect(ServerName::try_from(host)?, io).await;
         let io: Box<dyn Io> = Box::new(io.map_err(|error| format!("tls: {error}"))?);
-        Ok(Stream(TokioIo::new(io)))
+        Ok(TokioIo::new(io))
     }
 }
 
@@ -226,40 +224,12 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
-/// Any byte stream as a connection of hyper's pool.
-struct Stream(TokioIo<Box<dyn Io>>);
+type Stream = TokioIo<Box<dyn Io>>;
 
-impl Connection for Stream {
+/// Lets hyper's pool use any byte stream.
+impl Connection for Box<dyn Io> {
     fn connected(&self) -> Connected {
         Connected::new()
-    }
-}
-
-impl hyper::rt::Read for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: ReadBufCursor<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
-    }
-}
-
-impl hyper::rt::Write for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, buffer)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
     }
 }
 

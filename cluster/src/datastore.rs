@@ -142,14 +142,7 @@ fn foreign(found: &KeyValue) -> ForeignData {
 }
 
 fn put(key: &'static str, value: &'static [u8]) -> TxnRequest {
-    let put = PutRequest {
-        key: key.into(),
-        value: value.into(),
-        lease: 0,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    };
+    let put = PutRequest::new(key, value);
     TxnRequest { success: vec![Op::Put(put)], ..TxnRequest::default() }
 }
 

@@ -362,14 +362,7 @@ impl Presence {
 }
 
 fn put(key: Bytes, value: Bytes, lease: LeaseId) -> Op {
-    Op::Put(PutRequest {
-        key,
-        value,
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Op::Put(PutRequest { lease, ..PutRequest::new(key, value) })
 }
 
 fn unwritten_since(range: KeyRange, revision: Revision) -> Compare {

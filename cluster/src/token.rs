@@ -230,14 +230,7 @@ impl InitialToken<'_> {
         }
         if !was_applied {
             let value = bytes::Bytes::new();
-            let put = PutRequest {
-                key,
-                value,
-                lease: 0,
-                prev_kv: false,
-                ignore_value: false,
-                ignore_lease: false,
-            };
+            let put = PutRequest::new(key, value);
             // A full disk must not prevent the start.
             if let Err(error) =
                 kv.txn(TxnRequest { success: vec![Op::Put(put)], ..Default::default() }).await

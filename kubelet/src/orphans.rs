@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_kit::backoff::Backoff;
+use skiff_kit::clock::sleep_or_forever;
 use tokio::sync::Notify;
 
 use crate::config::Config;
@@ -68,7 +69,7 @@ impl Orphans {
             }
             tokio::select! {
                 () = wake.notified() => {}
-                () = sleep((!clean).then_some(pause)) => pause = backoff.next(),
+                () = sleep_or_forever((!clean).then_some(pause)) => pause = backoff.next(),
             }
         }
     }
@@ -156,13 +157,6 @@ impl Orphans {
             }
         }
         clean
-    }
-}
-
-async fn sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }
 

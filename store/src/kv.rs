@@ -108,6 +108,14 @@ pub struct PutRequest {
     pub ignore_lease: bool,
 }
 
+impl PutRequest {
+    /// Without a lease.
+    pub fn new(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+        let (key, value) = (key.into(), value.into());
+        Self { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false }
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct DeleteRequest {
     pub range: KeyRange,
@@ -136,6 +144,14 @@ pub struct Compare {
     pub range: KeyRange,
     pub target: CompareTarget,
     pub result: CompareResult,
+}
+
+impl Compare {
+    /// Holds if `key` was last modified at `revision`. 0 means that it does not exist.
+    pub fn unchanged(key: Bytes, revision: Revision) -> Self {
+        let (target, result) = (CompareTarget::Mod(revision), CompareResult::Equal);
+        Self { range: KeyRange::One(key), target, result }
+    }
 }
 
 #[derive(Debug, Clone)]

@@ -303,12 +303,7 @@ fn endpoints(slices: &[EndpointSlice], namespace: &str, port: &str) -> Vec<Servi
 /// Who writes endpoints must not reach what listens on this machine alone, nor what a cloud tells
 /// its machines.
 fn may_be_reached(address: IpAddr) -> bool {
-    let link_local = match address.to_canonical() {
-        IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
-    };
-    let address = address.to_canonical();
-    !(link_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+    !skiff_kit::address::is_special(address)
 }
 
 #[cfg(test)]

@@ -120,14 +120,7 @@ impl Revoked {
     /// All that the user has now.
     pub async fn revoke(&self, user: &str) -> Result<(), Status> {
         let (key, value) = self.record(user);
-        let put = PutRequest {
-            key,
-            value,
-            lease: 0,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        let put = PutRequest::new(key, value);
         let put = TxnRequest { success: vec![Op::Put(put)], ..TxnRequest::default() };
         self.kv.txn(put).await.map(drop).map_err(error::status)
     }

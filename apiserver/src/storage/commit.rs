@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use skiff_proto::Status;
 use skiff_store::kv::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Kv, LeaseId, Op,
-    OpResponse, PutRequest, RangeRequest, Revision, TxnRequest,
+    Compare, DeleteRequest, KeyRange, KeyValue, Kv, LeaseId, Op, OpResponse, PutRequest,
+    RangeRequest, Revision, TxnRequest,
 };
 
 use super::cache::Hub;
@@ -126,11 +126,7 @@ fn transaction(write: &Write, object: Op) -> TxnRequest {
 }
 
 pub(super) fn unchanged(key: &Bytes, revision: Revision) -> Compare {
-    Compare {
-        range: KeyRange::One(key.clone()),
-        target: CompareTarget::Mod(revision),
-        result: CompareResult::Equal,
-    }
+    Compare::unchanged(key.clone(), revision)
 }
 
 fn read(key: &Bytes) -> Op {
@@ -145,14 +141,7 @@ fn key_op(write: &KeyWrite) -> Op {
 }
 
 fn put(key: Bytes, value: Bytes, lease: LeaseId) -> Op {
-    Op::Put(PutRequest {
-        key,
-        value,
-        lease,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    })
+    Op::Put(PutRequest { lease, ..PutRequest::new(key, value) })
 }
 
 fn delete(key: Bytes) -> Op {

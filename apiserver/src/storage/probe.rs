@@ -16,14 +16,7 @@ pub async fn check_writes(kv: &dyn Kv) -> Result<(), Status> {
         target: CompareTarget::Version(0),
         result: CompareResult::Less,
     };
-    let put = Op::Put(PutRequest {
-        key: KEY,
-        value: Bytes::new(),
-        lease: 0,
-        prev_kv: false,
-        ignore_value: false,
-        ignore_lease: false,
-    });
+    let put = Op::Put(PutRequest::new(KEY, Bytes::new()));
     let probe = TxnRequest { compare: vec![never], success: vec![put], failure: Vec::new() };
     kv.txn(probe).await.map(drop).map_err(super::error::status)
 }

@@ -27,8 +27,8 @@ use skiff_proto::grpc::join::ChangeAuthoritiesResponse;
 use skiff_proto::model::{AUTHORITY_KEY, MACHINE_KEY, Node};
 use skiff_proto::{Status, resource};
 use skiff_store::kv::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op, RangeRequest,
-    Revision, TxnRequest, WatchMessage, WatchRequest,
+    Compare, DeleteRequest, KeyRange, Kv, KvError, Op, RangeRequest, Revision, TxnRequest,
+    WatchMessage, WatchRequest,
 };
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -263,11 +263,7 @@ impl Rotator {
 
     async fn write(&self, kv: &dyn Kv, next: &Exchange, since: Revision) -> Result<(), Status> {
         let text = serde_json::to_vec(next).map_err(Status::internal)?;
-        let unchanged = Compare {
-            range: KeyRange::One(RECORD.into()),
-            target: CompareTarget::Mod(since),
-            result: CompareResult::Equal,
-        };
+        let unchanged = Compare::unchanged(RECORD.into(), since);
         let put = Op::Put(put(RECORD.into(), text.into()));
         let write = TxnRequest { compare: vec![unchanged], success: vec![put], failure: vec![] };
         match kv.txn(write).await {

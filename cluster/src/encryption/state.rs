@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::Serialize;
 use skiff_apiserver::storage::encryption::STATE_KEY;
 use skiff_store::kv::{
-    Compare, CompareResult, CompareTarget, KeyRange, KeyValue, Kv, KvError, Op, PutRequest,
-    RangeRequest, Revision, TxnRequest, Watch, WatchMessage, WatchRequest,
+    Compare, KeyRange, KeyValue, Kv, KvError, Op, PutRequest, RangeRequest, Revision, TxnRequest,
+    Watch, WatchMessage, WatchRequest,
 };
 
 use super::plan::{Cluster, ServerState};
@@ -115,11 +115,9 @@ async fn replace(
 }
 
 pub fn unchanged(key: Bytes, revision: Revision) -> Compare {
-    let (target, result) = (CompareTarget::Mod(revision), CompareResult::Equal);
-    Compare { range: KeyRange::One(key), target, result }
+    Compare::unchanged(key, revision)
 }
 
 pub fn put(key: Bytes, value: Bytes) -> Op {
-    let (ignore_value, ignore_lease) = (false, false);
-    Op::Put(PutRequest { key, value, lease: 0, prev_kv: false, ignore_value, ignore_lease })
+    Op::Put(PutRequest::new(key, value))
 }

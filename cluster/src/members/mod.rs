@@ -23,8 +23,8 @@ use skiff_kit::version;
 use skiff_proto::Status;
 use skiff_proto::grpc::join::{Epoch, Server, ServerResponse, server};
 use skiff_store::kv::{
-    Alarm, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Kv, KvError, Op,
-    PutRequest, RangeRequest, Revision, TxnRequest,
+    Alarm, Compare, DeleteRequest, KeyRange, Kv, KvError, Op, PutRequest, RangeRequest, Revision,
+    TxnRequest,
 };
 use skiff_store::{
     Agreement, Member, MemberError, MemberReport, PeerTls, Problem, Store, WitnessCertificate,
@@ -76,7 +76,7 @@ pub(crate) fn machine_key(data_dir: &Path, name: &str) -> anyhow::Result<(Vec<u8
 }
 
 pub(crate) fn put(key: Bytes, value: Bytes) -> PutRequest {
-    PutRequest { key, value, lease: 0, prev_kv: false, ignore_value: false, ignore_lease: false }
+    PutRequest::new(key, value)
 }
 
 pub(crate) fn address_of(peer_url: &str) -> Option<IpAddr> {
@@ -275,19 +275,8 @@ impl Members {
         since: Revision,
     ) -> Result<bool, KvError> {
         let text = serde_json::to_vec(machine).map_err(|e| KvError::Internal(e.to_string()))?;
-        let unchanged = Compare {
-            range: KeyRange::One(key(name)),
-            target: CompareTarget::Mod(since),
-            result: CompareResult::Equal,
-        };
-        let put = PutRequest {
-            key: key(name),
-            value: text.into(),
-            lease: 0,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
-        };
+        let unchanged = Compare::unchanged(key(name), since);
+        let put = PutRequest::new(key(name), text);
         let write = TxnRequest {
             compare: vec![unchanged],
             success: vec![Op::Put(put)],

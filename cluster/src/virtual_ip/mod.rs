@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use skiff_kit::pki::write_private;
 use skiff_store::kv::{
     DeleteRequest, KeyRange, KeyValue, Kv, KvError, LeaseId, Op, PutRequest, RangeRequest,
@@ -134,12 +133,8 @@ impl Registry {
     fn put(&self, prefix: &str, address: IpAddr, lease: LeaseId) -> Op {
         let member = self.member.map(|member| format!(" {member}")).unwrap_or_default();
         Op::Put(PutRequest {
-            key: format!("{prefix}{}", self.server).into(),
-            value: Bytes::from(format!("{address}{member}")),
             lease,
-            prev_kv: false,
-            ignore_value: false,
-            ignore_lease: false,
+            ..PutRequest::new(format!("{prefix}{}", self.server), format!("{address}{member}"))
         })
     }
 }

@@ -10,8 +10,9 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{Api, Cache, DeleteOptions, Target};
+use skiff_client::{Api, Cache, Target};
 use skiff_kit::clock;
+use skiff_kit::clock::sleep_or_forever;
 use skiff_kit::panics;
 use skiff_proto::model::{Node, Pod, PodDisruptionBudget};
 use skiff_proto::resource::{
@@ -174,7 +175,7 @@ impl Autoscaler {
             });
             tokio::select! {
                 () = news.notified() => tokio::time::sleep(GATHER).await,
-                () = wait(again) => {}
+                () = sleep_or_forever(again) => {}
             }
         }
     }
@@ -417,8 +418,7 @@ impl Autoscaler {
                 "the cluster autoscaler removed a node"
             );
             self.recorder.normal(&about, "ScaleDown", "node removed by cluster autoscaler");
-            let target = Target::of(&NODES, object);
-            self.writer.delete(&target, object.uid(), DeleteOptions::default()).await?;
+            self.writer.delete_object(&NODES, object).await?;
         }
         Ok(any)
     }
@@ -443,11 +443,4 @@ fn upcoming(trial: &mut dyn Trial, choice: &Choice<'_>, there: usize) -> Vec<Str
         node.metadata.name
     });
     names.collect()
-}
-
-async fn wait(after: Option<Duration>) {
-    match after {
-        Some(after) => tokio::time::sleep(after).await,
-        None => std::future::pending().await,
-    }
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_client::Api;
+use skiff_kit::clock::sleep_until_or_forever;
 use skiff_proto::grpc::csi::v1 as csi;
 use skiff_proto::grpc::csi::v1::identity_client::IdentityClient;
 use skiff_proto::grpc::csi::v1::node_client::NodeClient;
@@ -119,7 +120,7 @@ impl PluginWatcher {
                 changed = watch.changed() => if let Err(why) = changed {
                     return tracing::error!("CSI driver discovery stopped: {why}");
                 },
-                () = sleep_until(next) => {}
+                () = sleep_until_or_forever(next) => {}
                 () = deleted => self.tell().await,
             }
         }
@@ -241,13 +242,6 @@ impl PluginWatcher {
         driver.register(&self.config.root_dir).map_err(RegistrationError::Keep)?;
         csi_node::write(&*self.api, &self.config).await.map_err(RegistrationError::Tell)?;
         Ok(driver.name)
-    }
-}
-
-async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }
 

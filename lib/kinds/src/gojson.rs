@@ -106,6 +106,18 @@ pub fn shown(value: &Value) -> String {
     }
 }
 
+/// The name of a JSON type in the errors of Go's decoder.
+pub fn json_type(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "bool",
+        Value::Number(_) => "number",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+    }
+}
+
 /// The Go type that holds a value of an unstructured object.
 pub fn type_name(value: &Value) -> &'static str {
     match value {

@@ -18,7 +18,6 @@ pub mod table;
 pub mod virtual_ip;
 
 use std::collections::HashMap;
-use std::future::pending;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,11 +25,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, ListOptions, Target};
+use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::panics;
 use skiff_proto::model::{ConfigMap, Service};
 use skiff_proto::{FieldSelector, resource};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::frame::{Mac, claims};
@@ -131,7 +131,7 @@ impl Announcer {
         tokio::select! {
             () = changed.notified() => self.give(),
             Some(said) = heard.recv() => self.hear(&said),
-            () = until(due) => self.work_due().await,
+            () = sleep_until_or_forever(due) => self.work_due().await,
         }
     }
 
@@ -289,13 +289,6 @@ impl Announcer {
                 self.recorder.warning(&reference(&object), "AddressConflict", words);
             }
         }
-    }
-}
-
-async fn until(due: Option<Instant>) {
-    match due {
-        Some(due) => sleep_until(due).await,
-        None => pending().await,
     }
 }
 

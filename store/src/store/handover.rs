@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use skiff_kit::clock::sleep_or_forever;
 use tokio::time::{Instant, timeout};
 
 use super::Inner;
-use super::lease::sleep_or_forever;
 use super::members::{Member, READY_LAG};
 use crate::raft::network::said::Said;
 

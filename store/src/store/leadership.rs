@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use skiff_kit::clock::sleep_until_or_forever;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -152,14 +153,7 @@ pub(super) async fn run(inner: Arc<Inner>) {
             changed = server.changed() => if changed.is_err() { return },
             changed = all.changed(), if isolated => if changed.is_err() { return },
             () = leadership.again.notified() => {}
-            () = until(verdict.until) => {}
+            () = sleep_until_or_forever(verdict.until) => {}
         }
-    }
-}
-
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
+use skiff_kit::clock::sleep_or_forever;
 
 use tokio::time::Instant;
 
@@ -96,13 +97,6 @@ pub(super) async fn run(inner: Arc<Inner>) {
             }
             () = sleep_or_forever(wait) => {}
         }
-    }
-}
-
-pub(super) async fn sleep_or_forever(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }
 

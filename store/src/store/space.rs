@@ -21,10 +21,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use skiff_kit::clock::sleep_or_forever;
 use tokio::time::Instant;
 
 use super::forward::TIMEOUT;
-use super::lease::sleep_or_forever;
 use super::{Inner, Store};
 use crate::command::{Command, Outcome, Proposal};
 use crate::kv::{Alarm, KvError};

@@ -1,14 +1,13 @@
 //! Connections that have switched to another protocol, joined end to end.
 
 use std::cell::Cell;
-use std::io;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::pin::pin;
 use std::time::Duration;
 
 use skiff_kit::panics;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::time::Instant;
+use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::Io;
 
@@ -16,7 +15,9 @@ use super::Io;
 /// Each direction holds 8 KiB at most: a side that reads slowly slows the other down.
 pub async fn relay(client: &mut dyn Io, upstream: &mut dyn Io, limit: Duration) {
     let last = Cell::new(Instant::now());
-    let mut client = Noted { inner: client, last: &last };
+    // One side is enough: everything passes through both.
+    let note = |_: &[u8]| last.set(Instant::now());
+    let mut client = InspectWriter::new(InspectReader::new(client, note), note);
     let copied = pin!(copy_bidirectional(&mut client, upstream));
     let copied = panics::caught_in_place(copied);
     tokio::select! {
@@ -36,43 +37,5 @@ pub async fn idle(last: &Cell<Instant>, limit: Duration) {
     while until > Instant::now() {
         tokio::time::sleep_until(until).await;
         until = last.get() + limit;
-    }
-}
-
-/// Notes when something passed. One side is enough: all that passes goes through both.
-struct Noted<'l, I> {
-    inner: I,
-    last: &'l Cell<Instant>,
-}
-
-impl<I: AsyncRead + Unpin> AsyncRead for Noted<'_, I> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let done = ready!(Pin::new(&mut self.inner).poll_read(cx, buffer));
-        self.last.set(Instant::now());
-        Poll::Ready(done)
-    }
-}
-
-impl<I: AsyncWrite + Unpin> AsyncWrite for Noted<'_, I> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let done = ready!(Pin::new(&mut self.inner).poll_write(cx, bytes));
-        self.last.set(Instant::now());
-        Poll::Ready(done)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

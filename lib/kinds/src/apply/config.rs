@@ -223,11 +223,7 @@ fn shown(value: &Value) -> String {
 fn go_type(value: &Value) -> &'static str {
     match value {
         Value::Null => "nil",
-        Value::Bool(_) => "bool",
-        Value::Number(number) if number.is_i64() || number.is_u64() => "int64",
-        Value::Number(_) => "float64",
-        Value::String(_) => "string",
-        Value::Array(_) => "[]interface {}",
-        Value::Object(_) => "map[string]interface {}",
+        Value::Number(number) if number.is_u64() => "int64",
+        _ => crate::gojson::type_name(value),
     }
 }

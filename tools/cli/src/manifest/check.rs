@@ -2,6 +2,7 @@
 //! this check, `metadata` is an object or absent, and names, labels and annotations are texts.
 
 use serde_json::Value;
+use skiff_kinds::gojson::json_type;
 
 /// Why an object cannot be taken, as kubectl puts it behind `unable to decode "x.yaml": `.
 pub fn fault(object: &Value) -> Option<String> {
@@ -51,18 +52,7 @@ fn metadata(metadata: &Value) -> Option<String> {
 }
 
 fn unfit(value: &Value, place: &str, wanted: &str) -> String {
-    format!("json: cannot unmarshal {} into Go {place} of type {wanted}", type_name(value))
-}
-
-pub fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    }
+    format!("json: cannot unmarshal {} into Go {place} of type {wanted}", json_type(value))
 }
 
 /// The fields that identify an object. The others may hold secrets.

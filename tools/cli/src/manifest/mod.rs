@@ -7,9 +7,8 @@ mod pattern;
 mod quotes;
 
 use serde_json::Value;
+use skiff_kinds::gojson::json_type;
 use skiff_kinds::tree::{self, Duplicates};
-
-pub use check::type_name;
 
 pub use skiff_inspect::fields::{LAST_APPLIED, text};
 
@@ -168,7 +167,7 @@ fn flatten(source: &str, mut object: Value, reader: Reader, documents: &mut Vec<
         Some(other) if kind == "List" => {
             return documents.push(refused(format!(
                 "json: cannot unmarshal {} into Go struct field decodeList.items of type []json.RawMessage",
-                type_name(other)
+                json_type(other)
             )));
         }
         _ => return documents.push(Ok(Document { source: source.to_owned(), object })),

@@ -7,6 +7,7 @@ use super::fields::{DEFINITION, SCHEMA, Shape, Table};
 use super::{GROUP, KIND};
 use crate::custom::metadata::{Document, cannot_be_handled, judge, read_document};
 use crate::decode::Identity;
+use crate::gojson::json_type;
 use crate::path::Path;
 use crate::rules::put;
 
@@ -109,7 +110,7 @@ impl Reader {
             }
             (Shape::SchemaOrSchemas, Value::Array(list)) => self.list(list, &SCHEMA, owner)?,
             (Shape::SchemaOrBool, _) => return Err("boolean or JSON schema expected".to_owned()),
-            (shape, value) => return Err(owner.wrong(name_of(&value), shape)),
+            (shape, value) => return Err(owner.wrong(json_type(&value), shape)),
         })
     }
 
@@ -149,7 +150,7 @@ fn texts(mut list: Vec<Value>, owner: Owner<'_>, shape: Shape) -> Result<Value, 
     // Go reads a null in a list as the zero value.
     list.iter_mut().filter(|value| value.is_null()).for_each(|null| *null = "".into());
     match list.iter().find(|value| !value.is_string()) {
-        Some(other) => Err(owner.wrong(name_of(other), shape)),
+        Some(other) => Err(owner.wrong(json_type(other), shape)),
         None => Ok(list.into()),
     }
 }
@@ -185,17 +186,6 @@ impl Owner<'_> {
         format!(
             "json: cannot unmarshal {found} into Go struct field {owner}.{path} of type {expected}"
         )
-    }
-}
-
-fn name_of(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "bool",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
     }
 }
 
