@@ -23,8 +23,9 @@ CONFINED = {
     "sled": {"skiff-store"},
     "openraft": {"skiff-store"},
     "containerd-client": {"skiff-kubelet"},
-    "netlink-sys": {"skiff-cni", "skiff-proxy", "skiff-kubelet"},
-    "netlink-packet-route": {"skiff-cni", "skiff-proxy", "skiff-kubelet"},
+    "netlink-sys": {"skiff-host"},
+    "netlink-packet-core": {"skiff-host"},
+    "netlink-packet-route": {"skiff-host"},
     "cni-plugin": {"skiff-cni"},
 }
 # Crates that must stay without async runtime.
@@ -47,7 +48,10 @@ LINUX_CRATES = r"netlink-.*|linux-raw-sys|inotify.*|procfs.*|libsystemd.*|cni-pl
 CLIENT_TARGETS = {"aarch64-apple-darwin": LINUX_CRATES, "x86_64-pc-windows-msvc": LINUX_CRATES + r"|nix|signal-hook.*"}
 CLIENT_CRATES = {"cel", "cli", "client", "console", "host", "inspect", "kinds", "kit", "proto"}
 # Within those crates, these files are compiled only for some systems.
-PLATFORM_FILES = {"tools/cli/src/platform/unix.rs", "lib/host/src/disk.rs", "lib/host/src/program.rs", "lib/host/src/tree.rs", "lib/kit/src/memory.rs", "lib/kit/src/clock/timerfd.rs"}
+PLATFORM_FILES = re.compile(
+    r"tools/cli/src/platform/unix\.rs|lib/kit/src/(memory|clock/timerfd)\.rs"
+    r"|lib/host/src/(disk|limits|netlink|netns|program|rtnetlink/\w+|tree)\.rs"
+)
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
 
 
@@ -111,11 +115,17 @@ def imports(path):
         yield from [one] if one else re.findall(r"(?:^|,)\s*(\w+)", group)
 
 
+def is_test_module(path: pathlib.Path) -> bool:
+    """Whether the file is declared under #[cfg(test)]."""
+    parents = [path.with_name("mod.rs"), path.with_name("lib.rs"), path.parent.with_suffix(".rs")]
+    return any(parent.is_file() and f"#[cfg(test)]\nmod {path.stem};" in parent.read_text() for parent in parents)
+
+
 def layering(crate):
     source, layer = ROOT / crate / "src", layers(crate)
     for path in source.rglob("*.rs"):
         module = path.relative_to(source).parts[0].removesuffix(".rs")
-        if module == "lib" or path.stem == "tests":
+        if module in ("lib", "main") or path.stem == "tests" or is_test_module(path):
             continue
         if module not in layer:
             yield f"{crate}/README.md: the table of modules lacks `{module}`"
@@ -197,7 +207,7 @@ def client_sources(sources):
     for path in sources:
         name, parts = path.relative_to(ROOT), in_crate(path)
         is_built = parts[0] in CLIENT_CRATES and parts[1] == "src" and not path.stem.endswith("tests")
-        if not is_built or str(name) in PLATFORM_FILES:
+        if not is_built or PLATFORM_FILES.fullmatch(str(name)):
             continue
         for (_, above), (number, line) in itertools.pairwise([(0, ""), *code(path)]):
             if (found := UNIX_API.search(line)) and above.strip() != "#[cfg(unix)]":
@@ -243,6 +253,7 @@ def main():
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
     faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     faults |= {*layering("apiserver"), *layering("cluster"), *layering("ingress")}
+    faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local")}
     faults |= {*layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
     faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
     for fault in sorted(faults):

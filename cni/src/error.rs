@@ -4,6 +4,8 @@
 
 use std::path::PathBuf;
 
+use skiff_host::program::ProgramError;
+
 /// A failure of one command, in words for the person who reads the runtime's log.
 #[derive(Debug, thiserror::Error)]
 pub enum CniError {
@@ -40,6 +42,20 @@ pub enum CniError {
 }
 
 impl CniError {
+    /// The failure of a firewall program. `remedy` applies if the program is missing.
+    pub(crate) fn of_program(error: ProgramError, remedy: &str) -> Self {
+        let (command, detail) = match error {
+            ProgramError::Run { program, source } => {
+                (program, format!("cannot be run ({source}); {remedy}"))
+            }
+            ProgramError::Timeout { program, timeout } => {
+                (program, format!("timed out after {timeout:?}"))
+            }
+            ProgramError::Failed { program, stderr, .. } => (program, stderr),
+        };
+        CniError::Firewall { command, detail }
+    }
+
     /// The error code of the specification, or one of ours from 100 up.
     pub fn code(&self) -> i32 {
         match self {

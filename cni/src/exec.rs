@@ -7,11 +7,14 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use skiff_host::netlink::ignore;
+use skiff_host::netns::within;
+use skiff_host::rtnetlink::{Address, Netlink, PairEnd};
+
 use crate::conf::{BridgeConf, DEFAULT_VLAN, Vlans};
 use crate::error::CniError;
 use crate::masquerade::Masquerade;
 use crate::names;
-use crate::netlink::{Netlink, PairEnd};
 use crate::netns;
 use crate::plan::{Attachment, Link, Links, Operation, Space};
 use crate::source_check;
@@ -45,7 +48,7 @@ impl World {
     pub fn open(netns_path: &Path) -> Result<World, CniError> {
         let netns = netns::open(netns_path)?;
         let name = netns_path.display().to_string();
-        let container = netns::within(&netns, Netlink::open).map_err(|error| {
+        let container = within(&netns, Netlink::open).map_err(|error| {
             if error.raw_os_error() == Some(libc::EINVAL) {
                 let fault = format!("CNI_NETNS {name} is not a network namespace");
                 return CniError::BadEnvironment(vec![fault]);
@@ -119,7 +122,8 @@ impl World {
     fn run(&mut self, operation: &Operation, masq_lock: &Path) -> Result<(), CniError> {
         match operation {
             Operation::CreateBridge { name, mac, mtu } => {
-                self.host.create_bridge(name, *mac, *mtu).map_err(kernel("create bridge", name))
+                let created = self.host.create_bridge(name, *mac, *mtu, name == names::POD_BRIDGE);
+                created.map_err(kernel("create bridge", name))
             }
             Operation::SetVlanFiltering { bridge } => self.set_vlan_filtering(bridge),
             Operation::SetPromiscuous { link } => {
@@ -139,7 +143,7 @@ impl World {
                 let index = self.index(*space, link)?;
                 let object = format!("{address} to {link}");
                 self.socket(*space)
-                    .add_address(index, *address)
+                    .add_address(Address::new(index, *address))
                     .map_err(kernel("add address", &object))
             }
             Operation::SetUp { space, link } => {
@@ -147,20 +151,23 @@ impl World {
                 self.socket(*space).set_up(index).map_err(kernel("bring up link", link))
             }
             Operation::CreatePair { host, host_mac, ifname, mac, mtu } => {
-                let ends =
-                    (PairEnd { name: host, mac: *host_mac }, PairEnd { name: ifname, mac: *mac });
+                let ends = (
+                    PairEnd { name: host, mac: Some(*host_mac) },
+                    PairEnd { name: ifname, mac: Some(*mac) },
+                );
                 let netns = self.netns.as_raw_fd();
                 let object = format!("{host} with {ifname}");
                 self.host
-                    .create_pair(ends.0, ends.1, netns, *mtu)
+                    .create_pair(ends.0, ends.1, Some(netns), *mtu)
                     .map_err(kernel("create veth pair", &object))
             }
             Operation::CreateHostPair { host, host_mac, other, mac, mtu } => {
-                let ends =
-                    (PairEnd { name: host, mac: *host_mac }, PairEnd { name: other, mac: *mac });
+                let ends = (
+                    PairEnd { name: host, mac: Some(*host_mac) },
+                    PairEnd { name: other, mac: Some(*mac) },
+                );
                 let object = format!("{host} with {other}");
-                self.host
-                    .create_host_pair(ends.0, ends.1, *mtu)
+                ignore(&[libc::EEXIST], self.host.create_pair(ends.0, ends.1, None, *mtu))
                     .map_err(kernel("create veth pair", &object))
             }
             Operation::CheckSource { link, mac } => source_check::write(link, *mac),
@@ -221,13 +228,10 @@ impl World {
     /// nothing to set then (a kernel without IPv6 has no `net/ipv6`).
     fn set_sysctl(&self, space: Space, key: &str, value: &str) -> Result<(), CniError> {
         let path = Path::new("/proc/sys").join(key);
-        let write = || match std::fs::write(&path, value) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
-        };
+        let write = || ignore(&[libc::ENOENT], std::fs::write(&path, value));
         let done = match space {
             Space::Host => write(),
-            Space::Container => netns::within(&self.netns, write),
+            Space::Container => within(&self.netns, write),
         };
         done.map_err(|source| CniError::Io { operation: "set", path, source })
     }

@@ -1,7 +1,6 @@
 //! Runs iptables on the nat table of the calling thread's network namespace.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
+use skiff_host::program::{Program, ProgramError};
 
 use crate::error::CniError;
 
@@ -39,44 +38,25 @@ fn program(ipv4: bool, suffix: &str) -> String {
 
 /// One command on the nat table. The outer error is that iptables cannot be run; the inner one is what it said.
 pub fn iptables(ipv4: bool, args: &[&str]) -> Result<Result<String, String>, CniError> {
-    let name = program(ipv4, "");
-    let output = Command::new(&name)
-        .args(["-w", LOCK_WAIT_SECONDS, "-t", "nat"])
-        .args(args)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| cannot_run(&name, &error))?;
-    if output.status.success() {
-        Ok(Ok(String::from_utf8_lossy(&output.stdout).into_owned()))
-    } else {
-        Ok(Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
-    }
+    let args = [&["-w", LOCK_WAIT_SECONDS, "-t", "nat"], args].concat();
+    run(Program::new(program(ipv4, ""), args))
 }
 
 /// Brings a batch in, all of it or nothing.
 pub fn restore(ipv4: bool, batch: &str) -> Result<(), CniError> {
     let name = program(ipv4, "-restore");
-    let mut child = Command::new(&name)
-        .args(["-w", LOCK_WAIT_SECONDS, "--noflush"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| cannot_run(&name, &error))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(batch.as_bytes()).map_err(|error| cannot_run(&name, &error))?;
-    }
-    let output = child.wait_with_output().map_err(|error| cannot_run(&name, &error))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let detail = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(CniError::Firewall { command: format!("{name} --noflush"), detail })
+    let result = run(Program::new(&name, ["-w", LOCK_WAIT_SECONDS, "--noflush"]).input(batch))?;
+    result
+        .map(drop)
+        .map_err(|detail| CniError::Firewall { command: format!("{name} --noflush"), detail })
 }
 
-fn cannot_run(name: &str, error: &std::io::Error) -> CniError {
-    let detail = format!("cannot be run ({error}); install the iptables package");
-    CniError::Firewall { command: name.to_owned(), detail }
+fn run(program: Program) -> Result<Result<String, String>, CniError> {
+    match program.run() {
+        Ok(stdout) => Ok(Ok(stdout)),
+        Err(ProgramError::Failed { stderr, .. }) => Ok(Err(stderr)),
+        Err(error) => Err(CniError::of_program(error, "install the iptables package")),
+    }
 }
 
 #[cfg(test)]

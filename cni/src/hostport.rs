@@ -15,11 +15,11 @@ use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use skiff_host::file::{self, Survives};
+use skiff_host::program::Program;
 
 use crate::addr::Cidr;
 use crate::error::CniError;
@@ -306,12 +306,9 @@ fn old_jumps(network: &str, ipv4: bool) -> Result<Vec<String>, CniError> {
 fn forget_flows(mapped: &Mapped) {
     for port in mapped.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
         // Found nothing is a failure to the program, and a host without it keeps old flows for half a minute.
-        let _ = std::process::Command::new("conntrack")
-            .args(["-D", "-p", "udp", "--dport", &port.host_port.to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status();
+        let _ =
+            Program::new("conntrack", ["-D", "-p", "udp", "--dport", &port.host_port.to_string()])
+                .run();
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! request  -> conf -> plan (pure) -> exec -> reply
-//! (shim)              ipam::range   netlink, netns, ipam::lease, masquerade
+//! (shim)              ipam::range   netns, ipam::lease, masquerade
 //! ```
 //!
 //! The `skiff` binary answers as this plugin when `CNI_COMMAND` is set; the plugin's type name is `skiff-bridge`.
@@ -24,7 +24,6 @@ pub mod ipam;
 pub mod masquerade;
 pub mod names;
 mod nat_rules;
-pub mod netlink;
 pub mod netns;
 pub mod plan;
 pub mod remove;
@@ -45,6 +44,7 @@ pub use error::CniError;
 pub use remove::{Removed, remove_network};
 pub use repair::repair_rules;
 pub use restore::restore;
+pub use skiff_host::rtnetlink as netlink;
 
 /// The name a conflist gives as `type`; a link of this name to the `skiff` binary lies in the CNI binary folder.
 pub const PLUGIN_TYPE: &str = "skiff-bridge";

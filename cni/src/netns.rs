@@ -1,14 +1,10 @@
-//! Work inside another network namespace, on a thread of its own that ends there.
-//!
-//! A thread that entered a namespace is never used for anything else: there is no going back that could fail.
+//! Opens the network namespace that the runtime names.
 
 use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use nix::sched::{CloneFlags, setns};
+pub use skiff_host::netns::within;
 
 use crate::error::CniError;
 
@@ -30,18 +26,5 @@ fn open_any(path: &Path) -> Result<File, CniError> {
         operation: "open the network namespace",
         path: path.to_owned(),
         source,
-    })
-}
-
-/// Runs `work` on a new thread in the namespace and waits for it.
-pub fn within<T: Send>(netns: &File, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
-            setns(netns.as_fd(), CloneFlags::CLONE_NEWNET)?;
-            work()
-        });
-        thread
-            .join()
-            .unwrap_or_else(|_| Err(io::Error::other("the thread in the namespace panicked")))
     })
 }

@@ -8,44 +8,14 @@
 
 use std::net::IpAddr;
 
+pub use skiff_host::rtnetlink::{Link, LinkKind};
+
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, RouteConf, Vlans};
 use crate::error::CniError;
 use crate::ipam::lease::Lease;
 use crate::masquerade::Masquerade;
 use crate::names;
-
-/// What kind of link the kernel says it is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkKind {
-    Bridge,
-    Veth,
-    Other,
-}
-
-/// A link as it was found.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link {
-    pub index: u32,
-    pub name: String,
-    pub kind: LinkKind,
-    pub mac: Vec<u8>,
-    pub mtu: u32,
-    pub up: bool,
-    pub alias: Option<String>,
-    /// Index of the bridge this link is a port of.
-    pub controller: Option<u32>,
-    /// Hairpin mode of the bridge port, when it is one.
-    pub hairpin: Option<bool>,
-    /// Whether the bridge port reaches no other isolated one.
-    pub isolated: Option<bool>,
-    pub promiscuous: bool,
-    /// Whether a bridge keeps VLANs apart.
-    pub vlan_filtering: bool,
-    /// Index of the other end of a pair, in the namespace of that end.
-    pub peer: Option<u32>,
-    pub addresses: Vec<Cidr>,
-}
 
 /// What was found before anything is touched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

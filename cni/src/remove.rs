@@ -3,13 +3,14 @@
 
 use std::path::Path;
 
+use skiff_host::rtnetlink::Netlink;
+
 use crate::error::CniError;
 use crate::exec::kernel;
 use crate::hostport;
 use crate::ipam::lease::{self, LeaseStore};
 use crate::masquerade;
 use crate::names;
-use crate::netlink::Netlink;
 use crate::plan::LinkKind;
 use crate::source_check;
 use crate::verb::gc::holders_of_links;

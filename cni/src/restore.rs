@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use crate::conf::BridgeConf;
 use crate::error::CniError;
-use crate::exec::{World, kernel};
+use crate::exec::World;
 use crate::hostport::{HostPorts, Mapped};
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::plan::Space;
@@ -21,11 +21,10 @@ pub fn restore(env: &dyn Fn(&str) -> Option<String>, stdin: &[u8]) -> Result<(),
     // Locked before the link is read: a concurrent DEL deletes the link first, and then waits for the lock.
     let leases = LeaseStore::open(&ipam.data_dir, &conf.name)?;
     let Some(link) = world.find(Space::Container, &holder.ifname)? else { return Ok(()) };
-    let found = world.container.addresses(link.index);
-    let found = found.map_err(kernel("list the addresses of", &holder.ifname))?;
     let mut addresses = Vec::new();
     for set in &ipam.sets {
-        let in_set = found.iter().map(|cidr| cidr.addr()).filter(|address| set.contains(*address));
+        let in_set =
+            link.addresses.iter().map(|cidr| cidr.addr()).filter(|address| set.contains(*address));
         addresses.extend(leases.restore(&in_set.collect::<Vec<IpAddr>>(), &holder)?);
     }
     if conf.port_mappings.is_empty() || addresses.is_empty() {

@@ -3,13 +3,12 @@
 //! One table of nftables' bridge family a port, named after the port's link: it is made and removed whole, whatever
 //! is there, and needs no note of it elsewhere. A table whose link is gone is nobody's.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use skiff_host::program::{Program, ProgramError};
+use skiff_host::rtnetlink::Netlink;
 
 use crate::error::CniError;
 use crate::exec::kernel;
 use crate::names::{mac_text, source_check_table};
-use crate::netlink::Netlink;
 
 /// Before everything else that looks at frames, as upstream's rules.
 const PRIORITY: i32 = -300;
@@ -34,19 +33,16 @@ fn render_removal(host_veth: &str) -> String {
 }
 
 pub fn write(host_veth: &str, mac: [u8; 6]) -> Result<(), CniError> {
-    let output = run(&["-f", "-"], &render(host_veth, mac)).map_err(|error| {
-        failed(format!("cannot be run ({error}); macspoofchk needs the nftables package"))
-    })?;
-    check(&output)
+    load(&render(host_veth, mac)).map_err(failed)
 }
 
 /// Removes a port's table; none is fine too, and so is a host without the program, or a kernel without such tables,
 /// where nothing was made.
 pub fn remove(host_veth: &str) -> Result<(), CniError> {
-    match run(&["-f", "-"], &render_removal(host_veth)) {
-        Ok(output) if output.status.success() || list(host_veth).is_none() => Ok(()),
-        Ok(output) => check(&output),
-        Err(_) => Ok(()),
+    match load(&render_removal(host_veth)) {
+        Err(ProgramError::Run { .. }) => Ok(()),
+        Err(ProgramError::Failed { .. }) if list(host_veth).is_none() => Ok(()),
+        result => result.map_err(failed),
     }
 }
 
@@ -56,9 +52,7 @@ pub fn is_present(host_veth: &str) -> bool {
 }
 
 fn list(host_veth: &str) -> Option<String> {
-    let table = source_check_table(host_veth);
-    let output = run(&["list", "table", "bridge", &table], "").ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    Program::new("nft", ["list", "table", "bridge", &source_check_table(host_veth)]).run().ok()
 }
 
 /// Removes the tables of ports that are gone: their DEL had another configuration, or never came.
@@ -76,34 +70,17 @@ pub fn remove_orphans(netlink: &mut Netlink) -> Result<(), CniError> {
 
 /// The ports that have a table.
 fn ports() -> Vec<String> {
-    let Ok(output) = run(&["list", "tables", "bridge"], "") else { return Vec::new() };
-    let text = String::from_utf8_lossy(&output.stdout);
+    let text = Program::new("nft", ["list", "tables", "bridge"]).run().unwrap_or_default();
     let prefix = format!("table bridge {}", source_check_table(""));
     text.lines().filter_map(|line| line.strip_prefix(&prefix)).map(str::to_owned).collect()
 }
 
-fn run(args: &[&str], input: &str) -> std::io::Result<Output> {
-    let mut child = Command::new("nft")
-        .args(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        stdin.write_all(input.as_bytes())?;
-    }
-    child.wait_with_output()
+fn load(script: &str) -> Result<(), ProgramError> {
+    Program::new("nft", ["-f", "-"]).input(script).run().map(drop)
 }
 
-fn check(output: &Output) -> Result<(), CniError> {
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
-}
-
-fn failed(detail: String) -> CniError {
-    CniError::Firewall { command: "nft".to_owned(), detail }
+fn failed(error: ProgramError) -> CniError {
+    CniError::of_program(error, "macspoofchk needs the nftables package")
 }
 
 #[cfg(test)]

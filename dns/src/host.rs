@@ -11,9 +11,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::io::{self, Write as _};
+use std::io;
 use std::net::IpAddr;
-use std::process::{Command, Stdio};
+
+use skiff_host::program::{Program, ProgramError};
+use skiff_host::rtnetlink::{Address, LOOPBACK, Netlink};
 
 use crate::error::DnsError;
 
@@ -23,7 +25,9 @@ const PORT: u16 = 53;
 /// Puts the addresses on this host. Blocking, in the calling thread's network namespace.
 pub fn prepare(addresses: &[IpAddr]) -> Result<(), DnsError> {
     for address in addresses {
-        ip("replace", *address)?;
+        let added = Netlink::open()
+            .and_then(|mut netlink| netlink.replace_address(Address::host_only(*address)));
+        added.map_err(failed("replace", *address))?;
     }
     // Without these rules everything works, but for the race.
     if let Err(error) = nft(&rules(addresses)) {
@@ -38,35 +42,24 @@ pub fn prepare(addresses: &[IpAddr]) -> Result<(), DnsError> {
 pub fn remove(addresses: &[IpAddr]) -> Result<(), DnsError> {
     let mut outcome = Ok(());
     for address in addresses {
-        let removed = match ip("del", *address) {
-            // Of IPv4, of newer kernels, and of IPv6.
-            Err(DnsError::Host { detail, .. })
-                if ["Cannot assign", "Address not found", "address not found"]
-                    .iter()
-                    .any(|no| detail.contains(no)) =>
-            {
-                Ok(())
-            }
-            removed => removed,
-        };
-        outcome = outcome.and(removed);
+        let removed = Netlink::open()
+            .and_then(|mut netlink| netlink.remove_address(LOOPBACK, (*address).into()));
+        outcome = outcome.and(removed.map_err(failed("del", *address)));
     }
     // Declared first, so that it can be deleted whether it was there or not.
     outcome.and(match nft(&format!("table {TABLE}\ndelete table {TABLE}\n")) {
-        Err(Missing::Program(_)) => Ok(()),
+        Ok(()) | Err(ProgramError::Run { .. }) => Ok(()),
         Err(error) => {
             Err(DnsError::Host { operation: "remove its rules".into(), detail: error.to_string() })
         }
-        Ok(()) => Ok(()),
     })
 }
 
 /// The same for whatever addresses a server before had. Says whether it had any.
 pub fn remove_left() -> Result<bool, DnsError> {
-    let listed = Command::new("nft").arg("list").arg("table").args(TABLE.split(' ')).output();
+    let listed = Program::new("nft", format!("list table {TABLE}").split(' ')).run();
     // Without nft nobody has made rules, and without rules nobody knows whose an address is.
-    let left = listed
-        .map_or_else(|_| Vec::new(), |listed| named(&String::from_utf8_lossy(&listed.stdout)));
+    let left = named(&listed.unwrap_or_default());
     if left.is_empty() {
         return Ok(false);
     }
@@ -103,54 +96,13 @@ fn rules(addresses: &[IpAddr]) -> String {
     text
 }
 
-fn ip(verb: &str, address: IpAddr) -> Result<(), DnsError> {
-    let bits = if address.is_ipv4() { 32 } else { 128 };
-    let cidr = format!("{address}/{bits}");
-    let failed = |detail: String| DnsError::Host {
-        operation: format!("{verb} its address {address} on lo"),
-        detail,
-    };
-    // The host must not call others from an address that each node has. For IPv4 the scope says so, for IPv6 the time
-    // for which it is preferred.
-    let never: &[&str] = match (verb, address) {
-        ("replace", IpAddr::V6(_)) => &["valid_lft", "forever", "preferred_lft", "0"],
-        _ => &[],
-    };
-    let done = Command::new("ip")
-        .args(["address", verb, &cidr, "dev", "lo", "scope", "host"])
-        .args(never)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| failed(format!("cannot run ip ({error}): install iproute2")))?;
-    match done.status.success() {
-        true => Ok(()),
-        false => Err(failed(String::from_utf8_lossy(&done.stderr).trim().to_owned())),
-    }
+fn failed(verb: &str, address: IpAddr) -> impl FnOnce(io::Error) -> DnsError {
+    let operation = format!("{verb} its address {address} on lo");
+    move |error| DnsError::Host { operation, detail: error.to_string() }
 }
 
-#[derive(Debug, thiserror::Error)]
-enum Missing {
-    #[error("cannot run nft ({0}): install nftables")]
-    Program(io::Error),
-    #[error("nft rejected the rules: {0}")]
-    Refused(String),
-}
-
-fn nft(text: &str) -> Result<(), Missing> {
-    let mut child = Command::new("nft")
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(Missing::Program)?;
-    // It may end early over a bad line; what it says about that is worth more than a broken pipe.
-    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(text.as_bytes()));
-    let output = child.wait_with_output().map_err(Missing::Program)?;
-    if !output.status.success() {
-        return Err(Missing::Refused(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
-    }
-    written.map_err(Missing::Program)
+fn nft(script: &str) -> Result<(), ProgramError> {
+    Program::new("nft", ["-f", "-"]).input(script).run().map(drop)
 }
 
 #[cfg(test)]

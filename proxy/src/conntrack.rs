@@ -9,9 +9,11 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use skiff_host::netlink::{attribute, ignore, nested, plain};
+use skiff_host::rtnetlink::Netlink;
+
 use crate::model::Protocol;
 use crate::netfilter::Connection;
-use crate::netlink::{attribute, nested, plain};
 use crate::settings::Family;
 use crate::table::{Retired, Table};
 
@@ -88,23 +90,15 @@ pub fn forget_stale(table: &Table, retired: &Retired, family: Family) -> io::Res
     let is_node_address = |address: IpAddr| address.is_loopback() || node.contains(&address);
     let stale = stale(table, retired, &flows, is_node_address);
     for flow in &stale {
-        match connection.command(DELETE, number, &flow.name) {
-            // It ended by itself meanwhile.
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
-            done => done?,
-        }
+        // It may have ended by itself meanwhile.
+        ignore(&[libc::ENOENT], connection.command(DELETE, number, &flow.name))?;
     }
     Ok(stale.len())
 }
 
 /// The addresses of the node's links.
 pub fn node_addresses() -> io::Result<HashSet<IpAddr>> {
-    let read = |address: nix::ifaddrs::InterfaceAddress| {
-        let storage = address.address?;
-        let v4 = storage.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
-        v4.or_else(|| storage.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
-    };
-    Ok(nix::ifaddrs::getifaddrs().map_err(io::Error::from)?.filter_map(read).collect())
+    Ok(Netlink::open()?.addresses()?.iter().map(|address| address.cidr.addr()).collect())
 }
 
 fn read_flow(attributes: &[u8]) -> Option<Flow> {

@@ -59,12 +59,14 @@ pub fn run(
     Box::pin(async move {
         let settings = config.settings()?;
         tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "starting the service proxy");
-        host::prepare(&settings, config.mode);
         let families = settings.iter().map(|of_family| of_family.family).collect();
         // A mode may ask programs what they know; meanwhile the caches fill.
         let (mode, scheduler) = (config.mode, config.ipvs_scheduler);
         let policies = config.policies.clone();
-        let opening = spawn_blocking(move || backend::open(mode, scheduler, settings, policies));
+        let opening = spawn_blocking(move || {
+            host::prepare(&settings, mode);
+            backend::open(mode, scheduler, settings, policies)
+        });
         let changes = Arc::new(Pending::default());
         let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
         let services = match follow(api, &config, &changes, &shutdown).await {

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use skiff_host::program::ProgramError;
+
 /// A failure, in words for the person who reads the log.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
@@ -11,6 +13,9 @@ pub enum ProxyError {
     CannotRun { program: &'static str, package: &'static str, source: io::Error },
     #[error("{program} rejected the rules: {detail}")]
     Refused { program: &'static str, detail: String },
+    /// The program may have committed its transaction, so the kernel's rules are unknown.
+    #[error(transparent)]
+    Timeout(ProgramError),
     #[error("{operation}: {source}")]
     Kernel { operation: &'static str, source: io::Error },
     #[error("{0}: the kernel's rules were written by another version")]
@@ -19,4 +24,19 @@ pub enum ProxyError {
     Panicked(skiff_kit::panics::Panicked),
     #[error("the proxy's rule writer exited: {0}")]
     Task(#[from] tokio::task::JoinError),
+}
+
+impl ProxyError {
+    /// Converts the error of a program that `package` provides.
+    pub(crate) fn of_program(
+        program: &'static str,
+        package: &'static str,
+        error: ProgramError,
+    ) -> Self {
+        match error {
+            ProgramError::Run { source, .. } => Self::CannotRun { program, package, source },
+            ProgramError::Failed { stderr, .. } => Self::Refused { program, detail: stderr },
+            ProgramError::Timeout { .. } => Self::Timeout(error),
+        }
+    }
 }

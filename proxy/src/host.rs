@@ -3,7 +3,8 @@
 
 use std::io;
 use std::path::Path;
-use std::process::Command;
+
+use skiff_host::program::Program;
 
 use crate::config::Mode;
 use crate::settings::{Family, Settings};
@@ -75,7 +76,7 @@ pub fn has_br_netfilter() -> bool {
 
 pub fn load_br_netfilter() {
     if !has_br_netfilter() {
-        let _ = Command::new("modprobe").args(["-q", "br_netfilter"]).status();
+        let _ = Program::new("modprobe", ["-q", "br_netfilter"]).run();
     }
 }
 

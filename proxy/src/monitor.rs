@@ -7,14 +7,11 @@
 use std::collections::VecDeque;
 use std::io;
 
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
+pub use skiff_host::netlink::Message as Announcement;
+use skiff_host::netlink::{Socket, messages, protocols, subscribe};
 use tokio::io::unix::AsyncFd;
-
-use crate::netlink::messages;
-
-pub use crate::netlink::Message as Announcement;
 
 /// NFNLGRP_NFTABLES.
 const GROUP: u32 = 7;
@@ -58,13 +55,10 @@ pub struct Monitor {
 impl Monitor {
     /// Subscribes to the changes that `concerns` tells. Needs a tokio runtime.
     pub fn open(concerns: fn(&Announcement) -> bool) -> io::Result<Monitor> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
-        socket.bind(&SocketAddr::new(0, 0))?;
+        let socket = subscribe(protocols::NETLINK_NETFILTER, [GROUP])?;
         // In a user namespace, the buffer cannot exceed the system's limit.
         setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)
             .or_else(|_| setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES))?;
-        socket.add_membership(GROUP)?;
-        socket.set_non_blocking(true)?;
         // SAFETY: the socket owns its descriptor, and nobody replaces or closes it while the AsyncFd has it.
         let socket = unsafe { AsyncFd::register(socket)? };
         Ok(Monitor { socket, concerns, buffer: Vec::with_capacity(DATAGRAM_BYTES) })

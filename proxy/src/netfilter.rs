@@ -5,11 +5,8 @@
 
 use std::io;
 
-use netlink_packet_core::NLM_F_ACK;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
-
-use crate::netlink::{self, NLMSG_ERROR, message, messages};
+use skiff_host::netlink::{self, NLM_F_ACK, NLMSG_ERROR, message, messages, protocols};
 
 const BATCH_BEGIN: u16 = 0x10;
 const BATCH_END: u16 = 0x11;
@@ -21,7 +18,7 @@ pub struct Connection(netlink::Connection);
 
 impl Connection {
     pub fn open() -> io::Result<Connection> {
-        netlink::Connection::open(NETLINK_NETFILTER).map(Connection)
+        netlink::Connection::open(protocols::NETLINK_NETFILTER).map(Connection)
     }
 
     /// The netlink port by which announcements name this connection.

@@ -10,6 +10,7 @@ mod announcer;
 mod conformance;
 mod drills;
 mod faults;
+mod hung_nft;
 mod ipvs;
 mod kernel;
 mod lab;

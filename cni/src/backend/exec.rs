@@ -3,11 +3,11 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::plan::{Backend, Change, Node, Peer, State, changes, inner_mtu, wanted_on};
-use crate::addr::Cidr;
+use skiff_host::rtnetlink::{KernelRoute, Link, NODE_ROUTE_PROTOCOL, Netlink};
+
+use super::plan::{Backend, Change, Hop, Node, Peer, State, changes, inner_mtu, wanted_on};
 use crate::error::CniError;
 use crate::exec::kernel;
-use crate::netlink::Netlink;
 
 const TUNNEL: &str = "skiff-vxlan";
 /// Ethernet's, where the node's address is on none of its links, as behind a cloud's NAT.
@@ -15,8 +15,8 @@ const USUAL_MTU: u32 = 1500;
 
 /// What packets of pods may have, with this backend, on a node with this address.
 pub fn mtu(backend: Backend, address: IpAddr) -> Result<u32, CniError> {
-    let link = open()?.link_of(address).map_err(kernel("look up the link of", "the node"))?;
-    Ok(inner_mtu(backend, address, link.map_or(USUAL_MTU, |(_, mtu)| mtu)))
+    let link = link_of(&mut open()?, address)?;
+    Ok(inner_mtu(backend, address, link.map_or(USUAL_MTU, |link| link.mtu)))
 }
 
 /// Makes the way to all peers, and removes that to all others. Says what was changed. One peer that cannot be
@@ -24,7 +24,8 @@ pub fn mtu(backend: Backend, address: IpAddr) -> Result<u32, CniError> {
 pub fn apply(backend: Backend, node: &Node, peers: &[Peer]) -> Result<Vec<Change>, CniError> {
     let mtu = mtu(backend, node.address)?;
     let mut netlink = open()?;
-    let networks = networks_of(&mut netlink, node.address)?;
+    let networks =
+        link_of(&mut netlink, node.address)?.map(|link| link.addresses).unwrap_or_default();
     let wanted = wanted_on(&networks, backend, node, mtu, peers);
     let found = observe(&mut netlink)?;
     let (mut done, mut errors) = (Vec::new(), Vec::new());
@@ -37,13 +38,13 @@ pub fn apply(backend: Backend, node: &Node, peers: &[Peer]) -> Result<Vec<Change
     CniError::gather(errors).map(|()| done)
 }
 
-/// Of the link with this address.
-fn networks_of(netlink: &mut Netlink, address: IpAddr) -> Result<Vec<Cidr>, CniError> {
-    let failed = |error| kernel("look up the link of", "the node")(error);
-    match netlink.link_of(address).map_err(failed)? {
-        Some((index, _)) => netlink.addresses(index).map_err(failed),
-        None => Ok(Vec::new()),
-    }
+/// The link that has this address.
+fn link_of(netlink: &mut Netlink, address: IpAddr) -> Result<Option<Link>, CniError> {
+    let link = netlink.addresses().and_then(|all| {
+        let found = all.iter().find(|found| found.cidr.addr() == address);
+        found.map_or(Ok(None), |found| netlink.link_at(found.link))
+    });
+    link.map_err(kernel("look up the link of", "the node"))
 }
 
 /// Takes tunnel and routes away; nothing there is fine. Says whether there was anything.
@@ -69,7 +70,11 @@ fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
         let mut state = State::default();
         let tunnel = netlink.tunnel(TUNNEL)?;
         let index = tunnel.as_ref().map(|(index, _)| *index);
-        state.routes = netlink.routes_to_nodes(index)?;
+        for KernelRoute { dst, gateway, link, protocol, .. } in netlink.routes()? {
+            if let Some(gateway) = gateway.filter(|_| protocol == NODE_ROUTE_PROTOCOL) {
+                state.routes.insert(dst, Hop { gateway, tunnel: Some(link) == index });
+            }
+        }
         if let Some((index, tunnel)) = tunnel {
             (state.neighbours, state.forwards) = netlink.entries(index)?;
             state.tunnel = Some(tunnel);
@@ -80,34 +85,30 @@ fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
 }
 
 fn carry_out(netlink: &mut Netlink, change: &Change) -> io::Result<()> {
-    let index = |netlink: &mut Netlink| {
-        let link = netlink.link(TUNNEL)?;
-        link.map(|link| link.index).ok_or_else(|| io::Error::from_raw_os_error(libc::ENODEV))
-    };
     match change {
         Change::RemoveTunnel => netlink.delete_link(TUNNEL).map(drop),
         Change::AddTunnel(tunnel) => netlink.add_tunnel(TUNNEL, tunnel),
         Change::SetForward(mac, node) => {
-            let tunnel = index(netlink)?;
+            let tunnel = netlink.index(TUNNEL)?;
             netlink.set_forward(tunnel, *mac, *node)
         }
         Change::RemoveForward(mac, node) => {
-            let tunnel = index(netlink)?;
+            let tunnel = netlink.index(TUNNEL)?;
             netlink.remove_forward(tunnel, *mac, *node)
         }
         Change::SetNeighbour(end, mac) => {
-            let tunnel = index(netlink)?;
+            let tunnel = netlink.index(TUNNEL)?;
             netlink.set_neighbour(tunnel, *end, *mac)
         }
         Change::RemoveNeighbour(end) => {
-            let tunnel = index(netlink)?;
+            let tunnel = netlink.index(TUNNEL)?;
             netlink.remove_neighbour(tunnel, *end)
         }
         Change::SetRoute(pods, hop) => {
-            let tunnel = if hop.tunnel { Some(index(netlink)?) } else { None };
-            netlink.set_route(*pods, hop.gateway, tunnel)
+            let tunnel = if hop.tunnel { Some(netlink.index(TUNNEL)?) } else { None };
+            netlink.set_node_route(*pods, hop.gateway, tunnel)
         }
-        Change::RemoveRoute(pods) => netlink.remove_route(*pods),
+        Change::RemoveRoute(pods) => netlink.remove_node_route(*pods),
     }
 }
 

@@ -13,10 +13,8 @@
 //! from packets. Names follow flannel's backends.
 
 mod exec;
-mod netlink;
 mod plan;
-mod watch;
 
 pub use exec::{apply, mtu, remove};
 pub use plan::{Backend, Change, Node, Peer, Tunnel};
-pub use watch::Changes;
+pub use skiff_host::rtnetlink::Changes;

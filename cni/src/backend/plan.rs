@@ -1,9 +1,11 @@
 //! What the kernel must have for the other nodes, and what to change for it. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
+
+pub use skiff_host::rtnetlink::Tunnel;
 
 use crate::addr::Cidr;
 
@@ -74,19 +76,6 @@ impl Peer {
     fn address(&self, is_ipv4: bool) -> Option<IpAddr> {
         self.addresses.iter().copied().find(|address| address.is_ipv4() == is_ipv4)
     }
-}
-
-/// The device at this end, as it must be.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tunnel {
-    pub vni: u32,
-    pub port: u16,
-    /// Where its packets come from.
-    pub local: IpAddr,
-    /// Its own addresses inside, one a family.
-    pub addresses: BTreeSet<Cidr>,
-    pub mac: [u8; 6],
-    pub mtu: u32,
 }
 
 /// Where packets for a range of pods go next.

@@ -13,22 +13,7 @@ use crate::request::before_0_3;
 const U32_MAX: i64 = u32::MAX as i64;
 
 /// A route inside the container. Without a gateway of its own it goes through the address's gateway.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RouteConf {
-    pub dst: Cidr,
-    pub gw: Option<IpAddr>,
-    pub mtu: Option<u32>,
-    pub advmss: Option<u32>,
-    pub priority: Option<u32>,
-    pub table: Option<u32>,
-    pub scope: Option<u8>,
-}
-
-impl RouteConf {
-    pub fn new(dst: Cidr, gw: Option<IpAddr>) -> RouteConf {
-        RouteConf { dst, gw, mtu: None, advmss: None, priority: None, table: None, scope: None }
-    }
-}
+pub type RouteConf = skiff_host::rtnetlink::Route;
 
 /// What host-local reads.
 #[derive(Clone, Debug)]

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use skiff_host::rtnetlink::MAIN_TABLE;
+
 use crate::addr::Cidr;
 use crate::conf::BridgeConf;
 use crate::error::CniError;
@@ -11,7 +13,6 @@ use crate::ipam::lease::{Holder, LeaseStore};
 use crate::ipam::range::Range;
 use crate::masquerade::Masquerade;
 use crate::names;
-use crate::netlink::MAIN_TABLE;
 use crate::plan::{Attachment, Link, LinkKind, Links, gateway_link};
 use crate::reply::{AddResult, read_previous};
 use crate::request::Request;

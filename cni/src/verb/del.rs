@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use skiff_host::rtnetlink::Netlink;
+
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, checks_sources, lease_data_dir};
 use crate::error::CniError;
@@ -13,7 +15,6 @@ use crate::exec::kernel;
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::names;
-use crate::netlink::Netlink;
 use crate::netns;
 use crate::plan::LinkKind;
 use crate::request::Request;
@@ -49,7 +50,7 @@ fn delete_link(name: &str) -> Result<bool, CniError> {
 fn delete_in_namespace(request: &Request) {
     let Some(path) = request.netns.as_deref().filter(|path| Path::exists(path)) else { return };
     let Ok(namespace) = netns::open(path) else { return };
-    let _ = netns::within(&namespace, || {
+    let _ = skiff_host::netns::within(&namespace, || {
         let mut netlink = Netlink::open()?;
         let found = netlink.link(&request.ifname)?;
         if found.is_some_and(|link| link.kind == LinkKind::Veth) {

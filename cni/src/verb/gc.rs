@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use skiff_host::rtnetlink::Netlink;
+
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, lease_data_dir};
 use crate::error::CniError;
@@ -12,7 +14,6 @@ use crate::exec::kernel;
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::names;
-use crate::netlink::Netlink;
 use crate::request::{Request, ValidAttachment, valid_attachments};
 use crate::source_check;
 

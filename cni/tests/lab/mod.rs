@@ -62,7 +62,7 @@ impl Space {
         &self,
         work: impl FnOnce() -> std::io::Result<T> + Send,
     ) -> std::io::Result<T> {
-        skiff_cni::netns::within(&File::open(self.path())?, work)
+        skiff_host::netns::within(&File::open(self.path())?, work)
     }
 
     pub fn links(&self) -> Vec<String> {

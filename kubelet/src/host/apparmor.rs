@@ -3,12 +3,9 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
+use skiff_host::program::Program;
 use skiff_proto::model::{AppArmorProfile, Container, Pod};
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
 /// The name in `apparmor/default.profile`. A loaded profile is not replaced, so changed rules need
 /// a new name.
@@ -17,7 +14,6 @@ const DEFAULT_RULES: &str = include_str!("apparmor/default.profile");
 /// Without it, AppArmor 4 also denies what the rules do not mention, such as user namespaces.
 const ABI_FILE: &str = "/etc/apparmor.d/abi/3.0";
 const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
-const PARSER_TIMEOUT: Duration = Duration::from_secs(120);
 const ANNOTATION_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -121,8 +117,7 @@ pub(crate) async fn resolve(
     let _only = LOADING.lock().await;
     if !is_loaded(DEFAULT_NAME)? {
         let Some(parser) = find_parser() else { return unavailable(AppArmorError::NoParser) };
-        let loaded = tokio::time::timeout(PARSER_TIMEOUT, load_default(&parser)).await;
-        loaded.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(AppArmorError::Load)?;
+        load_default(parser).await.map_err(AppArmorError::Load)?;
     }
     Ok(Some(DEFAULT_NAME.to_owned()))
 }
@@ -140,25 +135,11 @@ fn find_parser() -> Option<PathBuf> {
     dirs.map(|dir| dir.join("apparmor_parser")).find(|program| program.is_file())
 }
 
-async fn load_default(parser: &Path) -> io::Result<()> {
+async fn load_default(parser: PathBuf) -> io::Result<()> {
     let abi = if Path::new(ABI_FILE).exists() { "abi <abi/3.0>,\n" } else { "" };
-    let mut child = Command::new(parser)
-        .args(["--replace", "--skip-cache"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // If the parser exits early, its own message says more than the broken pipe.
-        let _ = stdin.write_all(format!("{abi}{DEFAULT_RULES}").as_bytes()).await;
-    }
-    let output = child.wait_with_output().await?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let message = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("apparmor_parser failed ({}): {}", output.status, message.trim())))
+    let profile = format!("{abi}{DEFAULT_RULES}");
+    let load = move || Program::new(parser, ["--replace", "--skip-cache"]).input(&profile).run();
+    tokio::task::spawn_blocking(load).await?.map(drop).map_err(io::Error::other)
 }
 
 #[cfg(test)]

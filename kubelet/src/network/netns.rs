@@ -3,14 +3,15 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::net::IpAddr;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statfs::{FsType, statfs};
+use skiff_host::netns::within;
+use skiff_host::rtnetlink::{Cidr, LOOPBACK, Netlink};
 
 use crate::host::user_namespace::{self, IdRange};
 
@@ -37,23 +38,11 @@ pub(super) async fn make(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
 /// The addresses of an interface in a namespace, with their prefix lengths. Omits link-local IPv6.
 pub(super) async fn addresses(path: &Path, interface: &'static str) -> io::Result<Vec<String>> {
     let namespace = File::open(path)?;
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().name("netns".to_owned()).spawn(move || {
-        let all = setns(namespace, CloneFlags::CLONE_NEWNET).and_then(|()| getifaddrs());
-        let _ = sender.send(all.map(|all| {
-            all.filter(|entry| entry.interface_name == interface).filter_map(cidr).collect()
-        }));
-    })?;
-    Ok(receiver.await.map_err(io::Error::other)??)
-}
-
-fn cidr(entry: InterfaceAddress) -> Option<String> {
-    let (address, mask) = (entry.address?, entry.netmask?);
-    if let (Some(address), Some(mask)) = (address.as_sockaddr_in(), mask.as_sockaddr_in()) {
-        return Some(format!("{}/{}", address.ip(), mask.ip().to_bits().count_ones()));
-    }
-    let (address, mask) = (address.as_sockaddr_in6()?.ip(), mask.as_sockaddr_in6()?.ip());
-    (!address.is_unicast_link_local()).then(|| format!("{address}/{}", mask.to_bits().count_ones()))
+    let read = move || within(&namespace, || Netlink::open()?.link(interface));
+    let all = tokio::task::spawn_blocking(read).await??.into_iter().flat_map(|link| link.addresses);
+    let is_global =
+        |cidr: &Cidr| !matches!(cidr.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+    Ok(all.filter(is_global).map(|cidr| cidr.to_string()).collect())
 }
 
 fn make_here(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
@@ -65,7 +54,7 @@ fn make_here(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
             }
             None => unshare(CloneFlags::CLONE_NEWNET)?,
         }
-        loopback_up()?;
+        Netlink::open()?.set_up(LOOPBACK)?;
         let own = format!("/proc/self/task/{}/ns/net", nix::unistd::gettid());
         mount(Some(own.as_str()), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
         Ok(())
@@ -74,25 +63,6 @@ fn make_here(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
         let _ = std::fs::remove_file(path);
     }
     pinned
-}
-
-fn loopback_up() -> io::Result<()> {
-    let socket = nix::sys::socket::socket(
-        nix::sys::socket::AddressFamily::Inet,
-        nix::sys::socket::SockType::Datagram,
-        nix::sys::socket::SockFlag::SOCK_CLOEXEC,
-        None,
-    )?;
-    // SAFETY: all zero is a valid request, and the kernel reads and writes only this one.
-    unsafe {
-        let mut request: libc::ifreq = std::mem::zeroed();
-        request.ifr_name[0] = b'l' as libc::c_char;
-        request.ifr_name[1] = b'o' as libc::c_char;
-        Errno::result(libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS as _, &mut request))?;
-        request.ifr_ifru.ifru_flags |= libc::IFF_UP as libc::c_short;
-        Errno::result(libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &mut request))?;
-    }
-    Ok(())
 }
 
 /// Nothing there is what is wanted. The kernel keeps the namespace as long as a process is in it.

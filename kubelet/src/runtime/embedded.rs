@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use skiff_host::file::{self, Survives};
+
 use super::images::manifest::sha256;
 
 static PAUSE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
@@ -22,10 +24,7 @@ impl Programs {
         for folder in ["proc", "dev", "sys"] {
             std::fs::create_dir_all(pause_rootfs.join(folder))?;
         }
-        // The pause program does not run as root, and the umask may exclude other users.
-        if pause_rootfs.metadata()?.permissions().mode() & 0o777 != 0o755 {
-            std::fs::set_permissions(&pause_rootfs, std::fs::Permissions::from_mode(0o755))?;
-        }
+        make_accessible(&pause_rootfs)?;
         let logger = dir.join(named("logger", LOGGER));
         write_program(&pause_rootfs.join("pause"), PAUSE)?;
         write_program(&logger, LOGGER)?;
@@ -41,14 +40,18 @@ fn named(name: &str, program: &[u8]) -> String {
 
 /// Whole or not at all: a power cut must not leave half a program behind.
 fn write_program(path: &Path, program: &[u8]) -> io::Result<()> {
-    if std::fs::read(path).is_ok_and(|there| there == program) {
-        return Ok(());
+    if !std::fs::read(path).is_ok_and(|there| there == program) {
+        file::replace(path, program, 0o755, Survives::PowerCut)?;
     }
-    let half = path.with_extension(format!("new-{}", std::process::id()));
-    std::fs::write(&half, program)?;
-    std::fs::set_permissions(&half, std::fs::Permissions::from_mode(0o755))?;
-    std::fs::File::open(&half)?.sync_all()?;
-    std::fs::rename(&half, path)
+    make_accessible(path)
+}
+
+/// The pause program does not run as root, and the umask may exclude other users.
+fn make_accessible(path: &Path) -> io::Result<()> {
+    if path.metadata()?.permissions().mode() & 0o777 != 0o755 {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(())
 }
 
 /// The log address of a container: its shim starts the logger with these arguments. In `taps` the

@@ -3,12 +3,9 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use skiff_host::program::{Program, ProgramError};
 
 use super::csi::StagingLock;
 use super::error::DiskError;
@@ -29,14 +26,11 @@ pub fn mount(
     // Of several pods with one disk, only the first formats it.
     let _lock = StagingLock::acquire(device.canonicalize().unwrap_or_else(|_| device.to_owned()));
     let mounted = || {
-        let mut mount = Command::new("mount");
-        if !fs_type.is_empty() {
-            mount.args(["-t", fs_type]);
-        }
-        if !options.is_empty() {
-            mount.args(["-o", &options.join(",")]);
-        }
-        run(mount.arg(device).arg(target), NO_TIMEOUT).map(drop)
+        let options = options.join(",");
+        let flags =
+            [["-t", fs_type], ["-o", &options]].into_iter().filter(|[_, value]| !value.is_empty());
+        let args = flags.flatten().map(Path::new).chain([device, target]);
+        run(Program::new("mount", args), NO_TIMEOUT).map(drop)
     };
     let Err(why) = mounted() else { return Ok(()) };
     let unreadable = |why| DiskError::Read { device: device.to_owned(), why };
@@ -47,38 +41,27 @@ pub fn mount(
         return Err(DiskError::ReadOnly(device.to_owned()));
     }
     let fs_type = if fs_type.is_empty() { DEFAULT } else { fs_type };
-    let mut make = Command::new(format!("mkfs.{fs_type}"));
     // Upstream's options. There is nobody to answer questions, and no room for root alone.
-    make.args(match fs_type {
+    let flags = match fs_type {
         "ext3" | "ext4" => &["-F", "-m0"][..],
         "xfs" => &["-f"],
         _ => &[],
-    });
-    run(make.arg(device), NO_TIMEOUT)?;
+    };
+    let args = flags.iter().map(Path::new).chain([device]);
+    run(Program::new(format!("mkfs.{fs_type}"), args), NO_TIMEOUT)?;
     tracing::info!("created a file system of type {fs_type} on {}", device.display());
     mounted()
 }
 
-/// Returns the standard output. Kills the program after `timeout`, without waiting for its exit.
-pub fn run(command: &mut Command, timeout: Duration) -> Result<String, DiskError> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let failed = |why| DiskError::Start { program: program.clone(), why };
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let child = command.spawn().map_err(failed)?;
-    let (pid, (sender, output)) = (Pid::from_raw(child.id() as i32), mpsc::channel());
-    std::thread::spawn(move || drop(sender.send(child.wait_with_output())));
-    let Ok(done) = output.recv_timeout(timeout) else {
-        let _ = kill(pid, Signal::SIGKILL);
-        return Err(DiskError::Timeout { program, timeout });
-    };
-    let done = done.map_err(failed)?;
-    match done.status.success() {
-        true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
-        false => {
-            let said = String::from_utf8_lossy(&done.stderr).trim().to_owned();
-            Err(DiskError::Program { program, said })
+/// Returns the standard output.
+pub fn run(program: Program, timeout: Duration) -> Result<String, DiskError> {
+    program.timeout(timeout).run().map_err(|error| match error {
+        ProgramError::Run { program, source } => DiskError::Start { program, why: source },
+        ProgramError::Timeout { program, timeout } => DiskError::Timeout { program, timeout },
+        ProgramError::Failed { program, stderr, .. } => {
+            DiskError::Program { program, said: stderr }
         }
-    }
+    })
 }
 
 /// Whether both of its ends are zeros.
@@ -102,9 +85,9 @@ mod tests {
 
     #[test]
     fn a_program_that_hangs_times_out() {
-        let hung = run(Command::new("sleep").arg("600"), Duration::ZERO);
+        let hung = run(Program::new("sleep", ["600"]), Duration::ZERO);
         assert!(matches!(hung, Err(DiskError::Timeout { .. })), "{hung:?}");
-        assert_eq!(run(Command::new("echo").arg("a"), NO_TIMEOUT).expect("runs"), "a\n");
+        assert_eq!(run(Program::new("echo", ["a"]), NO_TIMEOUT).expect("runs"), "a\n");
     }
 
     #[test]

@@ -11,17 +11,17 @@ mod plan;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::process::{Command, Stdio};
 
 use crate::error::ProxyError;
 use crate::live::firewalls::{self, Hook, Table};
 use crate::monitor::{Announcement, Monitor};
-use crate::netlink::attribute;
 use crate::nftables::exec::{self, SUBSYSTEM};
 use crate::nftables::ruleset::TABLE;
 use crate::settings::Family;
 pub use plan::{Finding, Node, Port, Uplink};
 use plan::{Firewall, Tool};
+use skiff_host::netlink::attribute;
+use skiff_host::program::{Program, ProgramError};
 
 /// NFT_MSG_NEWGEN, which ends every transaction and names no table.
 const NEW_GENERATION: u16 = 0x0a0f;
@@ -35,10 +35,8 @@ const TABLE_NAME: u16 = 1;
 pub enum FirewallError {
     #[error("list the kernel's firewall chains: {0}")]
     List(#[source] io::Error),
-    #[error("run {program}: {source}")]
-    Run { program: String, source: io::Error },
-    #[error("{program} failed: {detail}")]
-    Failed { program: String, detail: String },
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     #[error("parse the output of nft: {0}")]
     Parse(#[from] serde_json::Error),
     #[error(transparent)]
@@ -64,7 +62,7 @@ impl Firewalls {
         for table in tables {
             let mut firewall = match &table {
                 Table::Legacy { program, name } => {
-                    let saved = output(&format!("{program}-save"), &["-t", name])?;
+                    let saved = Program::new(format!("{program}-save"), ["-t", name]).run()?;
                     from_iptables(program, name, &saved)
                 }
                 Table::Nftables { family, name } => match read_iptables_nft(family, name) {
@@ -123,7 +121,7 @@ fn read_iptables_nft(family: &str, table: &str) -> Option<Firewall> {
         ("ip6", "filter" | "mangle" | "security") => "ip6tables",
         _ => return None,
     };
-    let saved = output(&format!("{program}-nft-save"), &["-t", table]).ok()?;
+    let saved = Program::new(format!("{program}-nft-save"), ["-t", table]).run().ok()?;
     if saved.lines().any(|line| line.starts_with('#') && line.contains("incompatible")) {
         return None;
     }
@@ -147,7 +145,7 @@ fn from_iptables(program: &str, table: &str, saved: &str) -> Firewall {
 }
 
 fn read_nftables(family: &str, table: &str) -> Result<Firewall, FirewallError> {
-    let listing = output("nft", &["--json", "list", "table", family, table])?;
+    let listing = Program::new("nft", ["--json", "list", "table", family, table]).run()?;
     let rules = nftables::parse(&serde_json::from_str(&listing)?);
     let tool = match table {
         "firewalld" => Tool::Firewalld,
@@ -156,23 +154,10 @@ fn read_nftables(family: &str, table: &str) -> Result<Firewall, FirewallError> {
     Ok(Firewall { tool, rules })
 }
 
-fn output(program: &str, args: &[&str]) -> Result<String, FirewallError> {
-    let output = Command::new(program).args(args).stdin(Stdio::null()).output();
-    let program = program.to_owned();
-    match output {
-        Err(source) => Err(FirewallError::Run { program, source }),
-        Ok(output) if !output.status.success() => {
-            let detail = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(FirewallError::Failed { program, detail })
-        }
-        Ok(output) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::netlink::plain;
+    use skiff_host::netlink::plain;
 
     #[test]
     fn only_changes_to_the_rules_of_other_tables_concern_the_firewall() {

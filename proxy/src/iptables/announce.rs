@@ -2,9 +2,10 @@
 
 use std::io;
 
+use skiff_host::netlink::attribute;
+
 use crate::iptables::transaction::{is_ours, is_pod_network};
 use crate::monitor::{Announcement, Monitor};
-use crate::netlink::attribute;
 
 /// NFNL_SUBSYS_NFTABLES in the high byte; tables, chains and rules in the low one.
 const DELETE_TABLE: u16 = 0x0a02;

@@ -1,13 +1,12 @@
 //! Runs iptables. Blocking: the driver calls it on a thread for that.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
+use skiff_host::netlink::attribute;
+use skiff_host::program::Program;
 
 use crate::error::ProxyError;
 use crate::iptables::transaction::{Observed, is_ours};
 use crate::monitor;
 use crate::netfilter::Connection;
-use crate::netlink::attribute;
 use crate::settings::Family;
 
 /// Seconds to wait for another program that holds the xtables lock (the legacy variant has one).
@@ -23,59 +22,34 @@ pub fn restore(family: Family, text: &str) -> Result<(), ProxyError> {
         Family::Ipv4 => "iptables-restore",
         Family::Ipv6 => "ip6tables-restore",
     };
-    let cannot_run = |source| ProxyError::CannotRun { program, package: "iptables", source };
-    let mut child = Command::new(program)
-        .args(["--noflush", "-w", LOCK_WAIT_SECONDS])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(cannot_run)?;
-    monitor::remember_own(child.id());
-    // It may end early over a bad line; what it says about that is worth more than the broken pipe.
-    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(text.as_bytes()));
-    let output = child.wait_with_output().map_err(cannot_run)?;
-    if !output.status.success() {
-        let detail = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(ProxyError::Refused { program, detail });
-    }
-    written.map_err(cannot_run)
+    let command = Program::new(program, ["--noflush", "-w", LOCK_WAIT_SECONDS]);
+    run(program, command.input(text).on_spawn(monitor::remember_own)).map(drop)
+}
+
+fn run(name: &'static str, program: Program) -> Result<String, ProxyError> {
+    program.run().map_err(|error| ProxyError::of_program(name, "iptables", error))
+}
+
+fn run_save(family: Family, args: &[&str]) -> Result<String, ProxyError> {
+    let program = match family {
+        Family::Ipv4 => "iptables-save",
+        Family::Ipv6 => "ip6tables-save",
+    };
+    run(program, Program::new(program, args))
 }
 
 /// What is there of ours.
 pub fn observe(family: Family) -> Result<Observed, ProxyError> {
-    let program = match family {
-        Family::Ipv4 => "iptables-save",
-        Family::Ipv6 => "ip6tables-save",
-    };
-    let mut saved = String::new();
-    for table in ["nat", "filter"] {
-        let output = Command::new(program)
-            .args(["-t", table])
-            .stdin(Stdio::null())
-            .output()
-            .map_err(|source| ProxyError::CannotRun { program, package: "iptables", source })?;
-        if !output.status.success() {
-            let detail = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(ProxyError::Refused { program, detail });
-        }
-        saved.push_str(&String::from_utf8_lossy(&output.stdout));
-    }
+    let saved = run_save(family, &["-t", "nat"])? + &run_save(family, &["-t", "filter"])?;
     Ok(Observed::parse(&saved))
 }
 
-/// All rules with their counters.
+/// All rules with their counters. Empty if the program fails, as on a host without the family.
 pub fn save(family: Family) -> Result<String, ProxyError> {
-    let program = match family {
-        Family::Ipv4 => "iptables-save",
-        Family::Ipv6 => "ip6tables-save",
-    };
-    let output = Command::new(program)
-        .arg("--counters")
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|source| ProxyError::CannotRun { program, package: "iptables", source })?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    match run_save(family, &["--counters"]) {
+        Err(ProxyError::Refused { .. }) => Ok(String::new()),
+        saved => saved,
+    }
 }
 
 /// `[12:720] -A SKIFF-SERVICES ...`: packets, chain, the rest.
@@ -109,10 +83,7 @@ pub fn may_have_chains() -> bool {
 
 /// Whether iptables works through nftables, whose changes the kernel announces.
 pub fn is_nft_variant() -> Result<bool, ProxyError> {
-    let program = "iptables";
-    let output = Command::new(program)
-        .arg("-V")
-        .output()
-        .map_err(|source| ProxyError::CannotRun { program, package: "iptables", source })?;
+    let output = Program::new("iptables", ["-V"]).output();
+    let output = output.map_err(|error| ProxyError::of_program("iptables", "iptables", error))?;
     Ok(String::from_utf8_lossy(&output.stdout).contains("nf_tables"))
 }

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
-use netlink_sys::protocols::NETLINK_GENERIC;
+use skiff_host::netlink::{Connection, attribute, ignore, protocols, put};
 
 use crate::error::ProxyError;
 use crate::ipvs::plan::{Action, At, Server, Servers};
 use crate::ipvs::wire::{self, Destination};
 use crate::model::Protocol;
-use crate::netlink::{Connection, attribute, put};
 
 /// The controller of generic netlink, which knows the numbers of families.
 const CONTROLLER: u16 = 16;
@@ -28,21 +27,13 @@ fn kernel(operation: &'static str) -> impl Fn(io::Error) -> ProxyError {
     move |source| ProxyError::Kernel { operation, source }
 }
 
-/// Is fine: an error that says that what is to be done has been done.
-fn unless(done: io::Result<()>, fine: &[i32]) -> io::Result<()> {
-    match done {
-        Err(error) if error.raw_os_error().is_some_and(|code| fine.contains(&code)) => Ok(()),
-        done => done,
-    }
-}
-
 impl Ipvs {
     /// Asking for the family loads the module where there is one.
     pub fn open() -> Result<Ipvs, ProxyError> {
         let open = kernel(
             "find IPVS in the kernel (load its module: modprobe ip_vs; or choose another proxy mode)",
         );
-        let mut connection = Connection::open(NETLINK_GENERIC).map_err(&open)?;
+        let mut connection = Connection::open(protocols::NETLINK_GENERIC).map_err(&open)?;
         let mut name = Vec::new();
         put(&mut name, FAMILY_NAME, b"IPVS\0");
         let mut family = None;
@@ -91,18 +82,18 @@ impl Ipvs {
         let done = match action {
             Action::AddServer(at, server) => {
                 let server = wire::server(*at, server);
-                unless(self.command(wire::NEW_SERVICE, &server), &[libc::EEXIST])
+                ignore(&[libc::EEXIST], self.command(wire::NEW_SERVICE, &server))
             }
             Action::SetServer(at, server) => {
                 self.command(wire::SET_SERVICE, &wire::server(*at, server))
             }
             Action::RemoveServer(at) => {
                 let gone = self.command(wire::DELETE_SERVICE, &wire::server_key(*at));
-                unless(gone, &[libc::ESRCH])
+                ignore(&[libc::ESRCH], gone)
             }
             Action::AddEndpoint(at, endpoint) => {
                 let endpoint = wire::destination(*at, *endpoint, 1);
-                unless(self.command(wire::NEW_DESTINATION, &endpoint), &[libc::EEXIST])
+                ignore(&[libc::EEXIST], self.command(wire::NEW_DESTINATION, &endpoint))
             }
             Action::ReviveEndpoint(at, endpoint) => {
                 self.command(wire::SET_DESTINATION, &wire::destination(*at, *endpoint, 1))
@@ -121,7 +112,7 @@ impl Ipvs {
             return Ok(false);
         }
         let gone = self.command(wire::DELETE_DESTINATION, &wire::destination(at, endpoint, 0));
-        unless(gone, &[libc::ENOENT, libc::ESRCH]).map_err(kernel("change IPVS"))?;
+        ignore(&[libc::ENOENT, libc::ESRCH], gone).map_err(kernel("change IPVS"))?;
         Ok(true)
     }
 }

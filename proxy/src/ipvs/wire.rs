@@ -4,9 +4,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_host::netlink::{attribute, nest, put};
+
 use crate::ipvs::plan::{At, Server};
 use crate::model::Protocol;
-use crate::netlink::{attribute, nest, put};
 
 pub const NEW_SERVICE: u8 = 1;
 pub const SET_SERVICE: u8 = 2;

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::process::{Command, Stdio};
+
+use skiff_host::netlink::{attribute, attributes, put};
+use skiff_host::program::Program;
 
 use crate::netfilter::Connection;
-use crate::netlink::{attribute, attributes, put};
 use crate::settings::Family;
 
 const GET_CHAIN: u16 = 0x0a04;
@@ -182,9 +183,9 @@ fn of_legacy(family: Family) -> io::Result<Vec<Firewall>> {
     let mut found = Vec::new();
     // The table nat cannot drop, and it may be very large.
     for table in tables.unwrap_or_default().lines().filter(|table| *table != "nat") {
-        let save = format!("{program}-save");
-        let saved = Command::new(&save).args(["-t", table]).stdin(Stdio::null()).output();
-        let saved = saved.map_err(|why| io::Error::new(why.kind(), format!("{save}: {why}")))?;
+        let saved = Program::new(format!("{program}-save"), ["-t", table])
+            .output()
+            .map_err(io::Error::other)?;
         let saved = String::from_utf8_lossy(&saved.stdout);
         found.extend(of_saved(&saved, program, table)?);
     }

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::path::Path;
 
-use nix::sched::{CloneFlags, setns};
 use skiff_proto::model::{NodeTraceSpec, TracedPod};
 
 use super::Sandbox;
@@ -27,16 +25,7 @@ pub fn within<T: Send>(
     network: &Path,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
-    let space = File::open(network)?;
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
-            setns(space.as_fd(), CloneFlags::CLONE_NEWNET)?;
-            work()
-        });
-        thread.join().unwrap_or_else(|_| {
-            Err(io::Error::other("the thread in the network namespace panicked"))
-        })
-    })
+    skiff_host::netns::within(&File::open(network)?, work)
 }
 
 pub fn look(sandbox: &Sandbox, question: &NodeTraceSpec, unknown: &mut Vec<String>) -> TracedPod {

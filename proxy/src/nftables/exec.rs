@@ -4,15 +4,16 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Write};
+use std::io;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
-use std::process::{Command, Stdio};
+
+use skiff_host::netlink::{attribute, ignore, put};
+use skiff_host::program::{Program, ProgramError};
 
 use crate::error::ProxyError;
 use crate::monitor::{self, Announcement};
 use crate::netfilter::Connection;
-use crate::netlink::{attribute, put};
 use crate::nftables::element::{Element, MAPS, Phase};
 use crate::nftables::plan::Change;
 use crate::nftables::ruleset::TABLE;
@@ -115,25 +116,14 @@ pub fn check(script: &str) -> Result<(), ProxyError> {
 }
 
 fn run(args: &[&str], script: &str) -> Result<(), ProxyError> {
-    let cannot_run =
-        |source| ProxyError::CannotRun { program: PROGRAM, package: "nftables", source };
-    let mut child = Command::new(PROGRAM)
-        .args(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(cannot_run)?;
-    monitor::remember_own(child.id());
-    // It may end early over a bad line; what it says about that is worth more than the broken pipe.
-    let written = child.stdin.take().map_or(Ok(()), |mut stdin| stdin.write_all(script.as_bytes()));
-    let output = child.wait_with_output().map_err(cannot_run)?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let detail = said.lines().take(4).collect::<Vec<_>>().join("; ");
-        return Err(ProxyError::Refused { program: PROGRAM, detail });
-    }
-    written.map_err(cannot_run)
+    let program = Program::new(PROGRAM, args).input(script).on_spawn(monitor::remember_own);
+    program.run().map(drop).map_err(|mut error| {
+        // nft reports every bad line of a script.
+        if let ProgramError::Failed { stderr, .. } = &mut error {
+            *stderr = stderr.lines().take(4).collect::<Vec<_>>().join("; ");
+        }
+        ProxyError::of_program(PROGRAM, "nftables", error)
+    })
 }
 
 /// What is there of a table of ours.
@@ -264,21 +254,10 @@ pub fn has(family: Family, table: &str) -> Result<bool, ProxyError> {
 /// reads all elements nevertheless (1.0.6), for that of all it does not.
 pub fn listing(family: Family, table: Option<&str>) -> Result<String, ProxyError> {
     let what = if table.is_some() { "table" } else { "ruleset" };
-    let output = Command::new(PROGRAM)
-        .args(["--terse", "list", what, family.nft()])
-        .args(table)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|source| ProxyError::CannotRun {
-            program: PROGRAM,
-            package: "nftables",
-            source,
-        })?;
-    if !output.status.success() {
-        let detail = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        return Err(ProxyError::Refused { program: PROGRAM, detail });
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    let args = ["--terse", "list", what, family.nft()].into_iter().chain(table);
+    Program::new(PROGRAM, args)
+        .run()
+        .map_err(|error| ProxyError::of_program(PROGRAM, "nftables", error))
 }
 
 /// The operations of some changes.
@@ -484,10 +463,8 @@ pub fn forget_clients(
         for raw in stale {
             let attributes = wire::write(TABLE, "affinity", std::iter::once(raw), false);
             let messages = [(DELETE_ELEMENTS, 0, attributes)];
-            match connection.transact(SUBSYSTEM, family.number(), &messages) {
-                Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
-                done => done.map_err(kernel("delete a session affinity entry from nftables"))?,
-            }
+            ignore(&[libc::ENOENT], connection.transact(SUBSYSTEM, family.number(), &messages))
+                .map_err(kernel("delete a session affinity entry from nftables"))?;
         }
     }
     Ok(())

@@ -5,8 +5,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_host::netlink::{attribute, attributes, nest, put};
+
 use crate::model::{Front, Protocol};
-use crate::netlink::{attribute, attributes, nest, put};
 use crate::nftables::element::{Element, Key, Value, Verdict};
 use crate::range::Range;
 

@@ -139,7 +139,8 @@ impl Enforcer {
         watching: &CancellationToken,
         ready: &mut Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<(), ProxyError> {
-        host::show_bridged(&self.families);
+        let families = self.families.clone();
+        spawn_blocking(move || host::show_bridged(&families)).await?;
         let [mut namespaces, mut nodes, mut pods] = [NAMESPACES, NODES, PODS]
             .map(|kind| follow(self.api.clone(), kind, self.shared.clone(), watching));
         let known = async {

@@ -7,11 +7,11 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use skiff_host::program::Program;
 use skiff_proto::model::IscsiVolume;
 
 use crate::volume::csi::StagingLock;
@@ -134,7 +134,10 @@ impl Lun {
             }
         }
         if let Some(device) = self.multipath_device() {
-            disk::run(Command::new("multipath").arg("-f").arg(device), COMMAND_TIMEOUT)?;
+            disk::run(
+                Program::new("multipath", [Path::new("-f"), device.as_ref()]),
+                COMMAND_TIMEOUT,
+            )?;
         }
         Ok(self.scsi_devices().try_for_each(|device| fs::write(device.join("delete"), "1"))?)
     }
@@ -214,7 +217,7 @@ fn update(record: &[&str], settings: &[(impl AsRef<str>, &str)]) -> Result {
 }
 
 fn iscsiadm(record: &[&str], action: &[&str]) -> Result<String> {
-    let output = disk::run(Command::new("iscsiadm").args(record).args(action), COMMAND_TIMEOUT);
+    let output = disk::run(Program::new("iscsiadm", [record, action].concat()), COMMAND_TIMEOUT);
     output.map_err(|why| match why {
         DiskError::Start { why, .. } => IscsiError::NoIscsiadm(why),
         other => other.into(),

@@ -66,7 +66,7 @@ impl Upload for Partial {
 
 pub fn rename(file: &Path, dir: &Path, name: &str) -> io::Result<()> {
     std::fs::rename(file, dir.join(name))?;
-    File::open(or_current(dir))?.sync_all()
+    skiff_host::file::sync_entry(&dir.join(name))
 }
 
 impl Drop for Partial {

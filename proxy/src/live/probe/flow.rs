@@ -4,10 +4,11 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_host::netlink::{attribute, nested, plain};
+
 use crate::conntrack::{DELETE, GET, TUPLE_ORIGINAL, TUPLE_REPLY};
 use crate::model::Protocol;
 use crate::netfilter::Connection;
-use crate::netlink::{attribute, nested, plain};
 use crate::nftables::wire::{put_address, read_address};
 use crate::settings::Family;
 

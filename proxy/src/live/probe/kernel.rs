@@ -8,16 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::process::{Command, Stdio};
 
-use netlink_sys::protocols::NETLINK_NETFILTER;
-use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
+use skiff_host::netlink::{Message, Socket, attribute, messages, nest, protocols, put, subscribe};
+use skiff_host::program::Program;
 use skiff_proto::model::TracedStep;
 
 use crate::model::Protocol;
 use crate::monitor;
 use crate::netfilter::Connection;
-use crate::netlink::{Message, attribute, messages, nest, put};
 use crate::nftables::exec::SUBSYSTEM;
 use crate::nftables::ruleset::{COUNTING, TABLE as SERVICES, TRAFFIC};
 use crate::nftables::wire::{put_address, read_address};
@@ -108,10 +106,7 @@ pub struct Heard {
 
 impl Listener {
     pub fn open(protocol: Protocol, meant: Meant) -> io::Result<Listener> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
-        socket.bind(&NetlinkAddr::new(0, 0))?;
-        socket.add_membership(GROUP)?;
-        socket.set_non_blocking(true)?;
+        let socket = subscribe(protocols::NETLINK_NETFILTER, [GROUP])?;
         let mut owner = Connection::open()?;
         monitor::remember_own(owner.port());
         let table = format!("{TABLE}{}", owner.port());
@@ -291,12 +286,9 @@ impl Texts {
             return Texts(BTreeMap::new());
         }
         // All at once: for the listing of one chain nft reads the elements of all maps beside it.
-        let listed = Command::new("nft")
-            .args(["--terse", "--stateless", "--handle", "list", "ruleset"])
-            .stdin(Stdio::null())
-            .output();
-        let listed = listed.map(|output| output.stdout).unwrap_or_default();
-        Texts::read(&String::from_utf8_lossy(&listed), |family, table, chain| {
+        let listed =
+            Program::new("nft", ["--terse", "--stateless", "--handle", "list", "ruleset"]).run();
+        Texts::read(&listed.unwrap_or_default(), |family, table, chain| {
             events.iter().any(|of| (of.family, &*of.table, &*of.chain) == (family, table, chain))
         })
     }

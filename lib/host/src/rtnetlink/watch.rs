@@ -7,9 +7,10 @@ use std::os::fd::{AsRawFd, RawFd};
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
+use nix::libc;
 
-use super::netlink::PROTOCOL;
+use super::NODE_ROUTE_PROTOCOL;
+use crate::netlink::{Socket, protocols, subscribe};
 
 /// The kernel's RTNLGRP_ groups.
 const LINK: u32 = 1;
@@ -45,12 +46,7 @@ impl Changes {
     }
 
     fn of_groups(groups: impl IntoIterator<Item = u32>) -> io::Result<Changes> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
-        socket.bind(&SocketAddr::new(0, 0))?;
-        for group in groups {
-            socket.add_membership(group)?;
-        }
-        socket.set_non_blocking(true)?;
+        let socket = subscribe(protocols::NETLINK_ROUTE, groups)?;
         Ok(Changes { socket, buffer: Vec::with_capacity(DATAGRAM_BYTES) })
     }
 
@@ -78,7 +74,7 @@ fn concerns_us(datagram: &[u8]) -> bool {
     };
     match packet.payload {
         NetlinkPayload::InnerMessage(RouteNetlinkMessage::DelRoute(message)) => {
-            message.header.protocol == PROTOCOL
+            u8::from(message.header.protocol) == NODE_ROUTE_PROTOCOL
         }
         NetlinkPayload::InnerMessage(
             RouteNetlinkMessage::NewLink(message) | RouteNetlinkMessage::DelLink(message),

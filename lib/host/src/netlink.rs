@@ -1,14 +1,14 @@
-//! Netlink: messages, attributes, and a connection that asks and waits. Netfilter, addresses and IPVS share it.
+//! Netlink: messages, attributes, and a connection that asks and waits. Netfilter, rtnetlink and IPVS share it.
 //!
 //! Source: linux/netlink.h. A message is the netlink header (16 bytes, host order), a header of its family, then
 //! attributes.
 
 use std::io;
 
-use netlink_packet_core::{
-    NLA_F_NESTED, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NlaBuffer, NlasIterator,
-};
-use netlink_sys::{Socket, SocketAddr};
+pub use netlink_packet_core::NLM_F_ACK;
+use netlink_packet_core::{NLA_F_NESTED, NLM_F_DUMP, NLM_F_REQUEST, NlaBuffer, NlasIterator};
+use netlink_sys::SocketAddr;
+pub use netlink_sys::{Socket, protocols};
 
 const HEADER_BYTES: usize = 16;
 /// Netfilter and generic netlink both have a header of this size before the attributes.
@@ -122,6 +122,23 @@ pub fn message(
     bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
+/// Opens a non-blocking socket that receives the notifications of these groups.
+pub fn subscribe(protocol: isize, groups: impl IntoIterator<Item = u32>) -> io::Result<Socket> {
+    let mut socket = Socket::new(protocol)?;
+    socket.bind(&SocketAddr::new(0, 0))?;
+    groups.into_iter().try_for_each(|group| socket.add_membership(group))?;
+    socket.set_non_blocking(true)?;
+    Ok(socket)
+}
+
+/// Treats these error codes as success. Use it for those that mean that there is nothing to do.
+pub fn ignore(codes: &[i32], result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.raw_os_error().is_some_and(|code| codes.contains(&code)) => Ok(()),
+        result => result,
+    }
+}
+
 /// A blocking connection to one of the kernel's protocols, in the calling thread's network namespace.
 pub struct Connection {
     pub socket: Socket,
@@ -144,9 +161,9 @@ impl Connection {
         kind: u16,
         header: &[u8],
         attributes: &[u8],
-        each: impl FnMut(&[u8]),
+        mut each: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        self.exchange((kind, NLM_F_DUMP), header, attributes, each)
+        self.exchange((kind, NLM_F_DUMP), header, attributes, |message| each(message.body))
     }
 
     /// Asks for one thing and hands what follows the netlink header of the answer to `each`.
@@ -155,9 +172,9 @@ impl Connection {
         kind: u16,
         header: &[u8],
         attributes: &[u8],
-        each: impl FnMut(&[u8]),
+        mut each: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        self.exchange((kind, NLM_F_ACK), header, attributes, each)
+        self.exchange((kind, NLM_F_ACK), header, attributes, |message| each(message.body))
     }
 
     /// Sends one request and waits for its acknowledgement.
@@ -171,12 +188,12 @@ impl Connection {
         self.exchange((kind, flags | NLM_F_ACK), header, attributes, |_| ())
     }
 
-    fn exchange(
+    pub(crate) fn exchange(
         &mut self,
         what: (u16, u16),
         header: &[u8],
         attributes: &[u8],
-        mut each: impl FnMut(&[u8]),
+        mut each: impl FnMut(Message),
     ) -> io::Result<()> {
         self.sequence += 1;
         let mut request = Vec::new();
@@ -188,7 +205,7 @@ impl Connection {
                 match message.kind {
                     NLMSG_DONE => return Ok(()),
                     NLMSG_ERROR => return message.result(),
-                    _ => each(message.body),
+                    _ => each(message),
                 }
             }
         }
@@ -204,7 +221,7 @@ mod tests {
         let inner = [plain(1, &[10, 0, 0, 1]), plain(2, b"abc")].concat();
         let outer = nested(7, &inner);
         assert_eq!(outer.len(), 4 + 8 + 8);
-        let value = attribute(&outer, 7).unwrap();
+        let value = attribute(&outer, 7).expect("found");
         assert_eq!(attribute(value, 2), Some(&b"abc"[..]));
         assert_eq!(attribute(value, 3), None);
     }
