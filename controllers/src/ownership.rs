@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use skiff_proto::{Object, Selector};
 
 use crate::caches::pod::controller_of;
+use crate::write::push;
 
 /// What to do about one candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,11 +51,7 @@ pub fn controller_reference(owner: &Object) -> Value {
 
 /// Adds the controller reference to an orphan.
 pub fn adopt(object: &mut Value, owner: &Object) {
-    let references = &mut object["metadata"]["ownerReferences"];
-    match references.as_array_mut() {
-        Some(references) => references.push(controller_reference(owner)),
-        None => *references = json!([controller_reference(owner)]),
-    }
+    push(&mut object["metadata"]["ownerReferences"], controller_reference(owner));
 }
 
 /// Takes away all references to an owner.

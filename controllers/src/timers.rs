@@ -24,7 +24,7 @@ const RING_AGAIN: Duration = Duration::from_secs(1);
 
 /// Adds keys to a queue when their time has come.
 pub struct Timers<K> {
-    queue: Arc<Queue<K>>,
+    pub queue: Arc<Queue<K>>,
     state: Mutex<State<K>>,
     earlier: Notify,
 }

@@ -22,8 +22,8 @@ use crate::write::{Chain, Failure};
 /// Bounds of the histogram of a reconcile's duration.
 const WORK_SECONDS: &[f64] = &[0.00001, 0.0001, 0.001, 0.01, 0.1, 1.0, 10.0];
 
-/// One controller: a queue of keys and what is done for a key. A key carries no data; the
-/// reconcile reads what is there now, so repeats are harmless.
+/// What a controller does for each key of its queue. A key carries no data; the reconcile reads
+/// what is there now, so repeats are harmless.
 pub trait Reconcile: Send + Sync + 'static {
     type Key: Clone + Eq + Hash + Display + Send + Sync + 'static;
     /// Workers beyond these are of no use, or do harm.
@@ -31,12 +31,6 @@ pub trait Reconcile: Send + Sync + 'static {
     /// So many times the usual number of workers, for short steps that mostly wait for the disk.
     const OVERBOOKED: usize = 1;
 
-    fn name(&self) -> &'static str;
-    fn queue(&self) -> &Arc<Queue<Self::Key>>;
-    /// Wake-ups that the controller's listeners set, when it has such.
-    fn delayed(&self) -> Option<&Arc<Timers<Self::Key>>> {
-        None
-    }
     fn reconcile(
         &self,
         key: &Self::Key,
@@ -92,33 +86,58 @@ pub trait Controller: Send + Sync {
     );
 }
 
-impl<R: Reconcile> Controller for R {
+/// Reconciles the keys of a queue.
+pub struct Workers<R: Reconcile> {
+    /// For logs and metrics.
+    name: &'static str,
+    pub controller: Arc<R>,
+    queue: Arc<Queue<R::Key>>,
+    timers: Option<Arc<Timers<R::Key>>>,
+}
+
+impl<R: Reconcile> Workers<R> {
+    pub fn new(name: &'static str, controller: &Arc<R>, queue: &Arc<Queue<R::Key>>) -> Arc<Self> {
+        Arc::new(Self { name, controller: controller.clone(), queue: queue.clone(), timers: None })
+    }
+
+    /// Works on the queue of `timers`, and runs them.
+    pub fn timed(
+        name: &'static str,
+        controller: &Arc<R>,
+        timers: &Arc<Timers<R::Key>>,
+    ) -> Arc<Self> {
+        let (controller, queue) = (controller.clone(), timers.queue.clone());
+        Arc::new(Self { name, controller, queue, timers: Some(timers.clone()) })
+    }
+}
+
+impl<R: Reconcile> Controller for Workers<R> {
     fn start(
         self: Arc<Self>,
         tasks: &mut JoinSet<()>,
         workers: usize,
         shutdown: &CancellationToken,
     ) {
-        let rechecks = Timers::new(self.queue());
-        for timers in self.delayed().into_iter().chain([&rechecks]) {
+        let rechecks = Timers::new(&self.queue);
+        for timers in self.timers.iter().chain([&rechecks]) {
             let (timers, shutdown) = (timers.clone(), shutdown.clone());
             tasks.spawn(async move { timers.run(&shutdown).await }.boxed());
         }
         let took = Arc::new(Histogram::new(WORK_SECONDS));
-        let (name, queue, shown) = (self.name(), self.queue().clone(), took.clone());
+        let (name, queue, shown) = (self.name, self.queue.clone(), took.clone());
         let registration = Arc::new(metrics::register(move |page| {
             write_metrics(page, name, queue.counts(), &shown)
         }));
         for _ in 0..(workers * R::OVERBOOKED).min(R::MAX_WORKERS) {
-            let (controller, rechecks) = (self.clone(), rechecks.clone());
+            let (this, rechecks) = (self.clone(), rechecks.clone());
             let (shutdown, took) = (shutdown.clone(), took.clone());
             let registration = registration.clone();
             let working = async move {
                 // The metrics are shown until the last worker ends.
                 let _registration = registration;
-                while let Some(key) = shutdown.run_until_cancelled(controller.queue().get()).await {
+                while let Some(key) = shutdown.run_until_cancelled(this.queue.get()).await {
                     let begin = Instant::now();
-                    work(&*controller, &rechecks, key).await;
+                    work(&this, &rechecks, key).await;
                     took.observe(begin.elapsed().as_secs_f64());
                 }
             };
@@ -157,8 +176,8 @@ fn write_metrics(page: &mut Page, name: &str, counts: Counts, took: &Histogram) 
     );
 }
 
-async fn work<R: Reconcile>(controller: &R, rechecks: &Timers<R::Key>, key: R::Key) {
-    let (name, queue) = (controller.name(), controller.queue());
+async fn work<R: Reconcile>(workers: &Workers<R>, rechecks: &Timers<R::Key>, key: R::Key) {
+    let Workers { name, controller, queue, .. } = workers;
     let work = async {
         panics::drill(name, &key);
         controller.reconcile(&key).await
@@ -226,7 +245,6 @@ mod tests {
 
     /// Panics over one key as often as it is told to.
     struct Trial {
-        queue: Arc<Queue<&'static str>>,
         panics: usize,
         tries: Mutex<HashMap<&'static str, usize>>,
         done: tokio::sync::mpsc::UnboundedSender<&'static str>,
@@ -234,14 +252,6 @@ mod tests {
 
     impl Reconcile for Trial {
         type Key = &'static str;
-
-        fn name(&self) -> &'static str {
-            "test"
-        }
-
-        fn queue(&self) -> &Arc<Queue<&'static str>> {
-            &self.queue
-        }
 
         async fn reconcile(&self, key: &&'static str) -> crate::write::Result<Activation> {
             tokio::task::yield_now().await;
@@ -262,9 +272,9 @@ mod tests {
     fn start() -> (Arc<Queue<&'static str>>, Seen, JoinSet<()>, CancellationToken) {
         let (done, seen) = tokio::sync::mpsc::unbounded_channel();
         let (queue, tries) = (Queue::new(), Mutex::default());
-        let controller = Arc::new(Trial { queue: queue.clone(), panics: 5, tries, done });
+        let controller = Arc::new(Trial { panics: 5, tries, done });
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
-        controller.start(&mut tasks, 1, &shutdown);
+        Workers::new("test", &controller, &queue).start(&mut tasks, 1, &shutdown);
         (queue, seen, tasks, shutdown)
     }
 

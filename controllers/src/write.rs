@@ -7,13 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use serde::Serialize;
 use serde_json::{Value, json};
+use skiff_client::cache::Entry;
 use skiff_client::{
     Api, DeleteOptions, Deleted, FieldValidation, ListOptions, Target, WriteOptions,
 };
 use skiff_proto::resource::PODS;
 use skiff_proto::status::reason;
-use skiff_proto::{Model, Object, ObjectKey, Resource, Status};
+use skiff_proto::{LabelSelector, Model, Object, ObjectKey, Resource, Selector, Status};
 
 /// What kept a reconcile from finishing. It is tried again.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +58,14 @@ impl Failure {
             Self::Api { status, .. } => Some(status),
             _ => None,
         }
+    }
+
+    pub fn is_not_found(&self) -> bool {
+        self.status().is_some_and(Status::is_not_found)
+    }
+
+    pub fn is_already_exists(&self) -> bool {
+        self.status().is_some_and(Status::is_already_exists)
     }
 
     /// Others wrote first, or the cache is behind: worth a retry, not a warning.
@@ -128,14 +138,6 @@ impl Writer {
         listed.map(|list| list.items).map_err(|status| failed("list", all, status))
     }
 
-    pub fn parse<T: Model>(&self, resource: &Resource, object: &Object) -> Result<T> {
-        object.parse().map_err(|error| Failure::Json {
-            resource: resource.clone(),
-            object: object.key().to_string(),
-            error,
-        })
-    }
-
     pub async fn create(
         &self,
         resource: &Resource,
@@ -175,13 +177,23 @@ impl Writer {
         self.update_at(target, observed, edit)
     }
 
+    /// Replaces the whole status.
+    pub fn set_status(
+        &self,
+        resource: &Resource,
+        observed: &Object,
+        status: &impl Serialize,
+    ) -> BoxFuture<'_, Result<Arc<Object>>> {
+        self.update_status(resource, observed, |value| value["status"] = json!(status))
+    }
+
     pub fn update_at(
         &self,
         target: Target,
         observed: &Object,
         edit: impl FnOnce(&mut Value),
     ) -> BoxFuture<'_, Result<Arc<Object>>> {
-        let mut edited = self.parse(&target.resource, observed);
+        let mut edited = parse(&target.resource, observed);
         if let Ok(value) = &mut edited {
             edit(value);
         }
@@ -219,8 +231,14 @@ impl Writer {
         let body = Bytes::from(request.to_string());
         let answer = self.api.create(&target, body, &WriteOptions::default()).await;
         let answer = answer.map_err(|status| failed("request a token for", &target, status))?;
-        let answer: Value = self.parse(&account.resource, &answer.object)?;
+        let answer: Value = parse(&account.resource, &answer.object)?;
         Ok(answer["status"]["token"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// `delete` with the default options.
+    pub async fn delete_object(&self, resource: &Resource, object: &Object) -> Result<()> {
+        let target = Target::of(resource, object);
+        self.delete(&target, object.uid(), DeleteOptions::default()).await.map(drop)
     }
 
     /// Deletes exactly this object: one of the same name that came later stays.
@@ -239,6 +257,24 @@ impl Writer {
             Err(status) => Err(failed("delete", target, status)),
         }
     }
+}
+
+pub fn parse<T: Model>(resource: &Resource, object: &Object) -> Result<T> {
+    object.parse().map_err(|error| Failure::Json {
+        resource: resource.clone(),
+        object: object.key().to_string(),
+        error,
+    })
+}
+
+/// Parses an object, and keeps it beside its value.
+pub fn parse_entry<T: Model>(resource: &Resource, object: Arc<Object>) -> Result<Entry<T>> {
+    Ok(Entry { value: Arc::new(parse(resource, &object)?), object })
+}
+
+/// Compiles the selector of a workload.
+pub fn compile(selector: &LabelSelector, workload: &ObjectKey) -> Result<Selector> {
+    selector.compile().map_err(|error| Failure::Selector { object: workload.clone(), error })
 }
 
 /// Does a call in a task of its own: of the many that a controller makes at once each processor does some.
@@ -273,6 +309,25 @@ pub fn remove_finalizer(object: &mut Value, finalizer: &str) {
     let finalizers = object.pointer_mut("/metadata/finalizers").and_then(Value::as_array_mut);
     if let Some(finalizers) = finalizers {
         finalizers.retain(|f| f != finalizer);
+    }
+}
+
+pub fn add_finalizer(object: &mut Value, finalizer: &str) {
+    push(&mut object["metadata"]["finalizers"], finalizer.into());
+}
+
+/// Appends to a list that may be absent.
+pub fn push(list: &mut Value, item: Value) {
+    match list.as_array_mut() {
+        Some(list) => list.push(item),
+        None => *list = json!([item]),
+    }
+}
+
+pub fn drop_annotation(object: &mut Value, key: &str) {
+    let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
+    if let Some(annotations) = annotations {
+        annotations.remove(key);
     }
 }
 

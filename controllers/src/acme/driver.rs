@@ -18,7 +18,7 @@ use crate::caches::Caches;
 use crate::caches::acme::{Class, Source, term};
 use crate::config::acme::Settings;
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Failure, Result};
 
 /// For what no watch reports: a foreign Secret, and another order for the same host.
@@ -63,6 +63,10 @@ pub struct AcmeController {
     started: Instant,
 }
 
+fn all_sources() -> Key {
+    Key::Sources(term::REQUESTING.into())
+}
+
 /// Queues a source and its Secrets.
 fn enqueue(queue: &Queue<Key>, source: &Entry<Source>) {
     if source.value.request.is_none() {
@@ -90,49 +94,47 @@ fn source_changed(queue: &Queue<Key>, old: Option<&Entry<Source>>, new: Option<&
 }
 
 impl AcmeController {
-    pub fn new(context: &Context, settings: Settings) -> Arc<Self> {
+    pub fn new(context: &Context, settings: Settings) -> Arc<Workers<Self>> {
         let (caches, queue) = (&context.caches, Queue::new());
-        let all = || Key::Sources(term::REQUESTING.into());
-        let own = queue.clone();
-        caches.ingresses.subscribe(move |change| source_changed(&own, change.old, change.new));
-        let own = queue.clone();
-        caches.gateways.subscribe(move |change| {
+
+        caches
+            .ingresses
+            .notify(&queue, |queue, change| source_changed(queue, change.old, change.new));
+        caches.gateways.notify(&queue, |queue, change| {
             let (old, new) = (change.old.map(of_gateway), change.new.map(of_gateway));
-            source_changed(&own, old.as_ref(), new.as_ref());
+            source_changed(queue, old.as_ref(), new.as_ref());
         });
-        let own = queue.clone();
-        caches.listener_sets.subscribe(move |change| {
+        caches.listener_sets.notify(&queue, |queue, change| {
             let (old, new) = (change.old.map(of_listener_set), change.new.map(of_listener_set));
             // A `Source` does not show a change of the Gateway.
             let [before, after] = [change.old, change.new].map(|set| set?.value.gateway());
             if let Some(new) = new.as_ref().filter(|_| before != after) {
-                enqueue(&own, new);
+                enqueue(queue, new);
             }
-            source_changed(&own, old.as_ref(), new.as_ref());
+            source_changed(queue, old.as_ref(), new.as_ref());
         });
         let own = queue.clone();
-        caches.on_listener_set_admission(move || own.add(all()));
-        let own = queue.clone();
-        caches.ingress_classes.subscribe(move |_| own.add(all()));
-        let own = queue.clone();
-        caches.gateway_classes.subscribe(move |_| own.add(all()));
-        let own = queue.clone();
-        caches.acme_secrets.subscribe(move |change| own.add(Key::Secret(change.key.clone())));
-        let own = queue.clone();
-        caches.acme_backoff.subscribe(move |change| {
+        caches.on_listener_set_admission(move || own.add(all_sources()));
+        caches.ingress_classes.notify(&queue, |queue, _| queue.add(all_sources()));
+        caches.gateway_classes.notify(&queue, |queue, _| queue.add(all_sources()));
+        caches
+            .acme_secrets
+            .notify(&queue, |queue, change| queue.add(Key::Secret(change.key.clone())));
+        caches.acme_backoff.notify(&queue, |queue, change| {
             if change.new.is_none() {
-                own.add(all());
+                queue.add(all_sources());
             }
         });
         queue.add(Key::Challenges);
-        queue.add(all());
-        Arc::new(Self {
+        queue.add(all_sources());
+        let controller = Arc::new(Self {
             caches: caches.clone(),
             queue,
             recorder: context.recorder(COMPONENT),
             issuer: Issuer::new(context.writer.clone(), settings),
             started: Instant::now(),
-        })
+        });
+        Workers::new("acme", &controller, &controller.queue)
     }
 
     /// Starts the watches. Fails until they show who has which host.
@@ -250,14 +252,6 @@ impl Reconcile for AcmeController {
     type Key = Key;
     /// The number of concurrent orders.
     const MAX_WORKERS: usize = 4;
-
-    fn name(&self) -> &'static str {
-        "acme"
-    }
-
-    fn queue(&self) -> &Arc<Queue<Key>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &Key) -> Result<Activation> {
         match key {

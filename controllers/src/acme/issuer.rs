@@ -19,7 +19,7 @@ use super::plan::{RenewalInfo, Stored, renew_at};
 use super::state::State;
 use super::transport::Transport;
 use crate::config::acme::Settings;
-use crate::write::{Chain, Result, Writer};
+use crate::write::{Chain, Result, Writer, parse};
 
 /// Shorter than the first backoff delay, so that a host has one order at a time.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(4 * 60);
@@ -94,7 +94,7 @@ impl Issuer {
     }
 
     fn classify(&self, secret: &Object) -> Result<Stored> {
-        let certificate = Certificate::of_secret(&self.writer.parse(&SECRETS, secret)?);
+        let certificate = Certificate::of_secret(&parse(&SECRETS, secret)?);
         Ok(certificate.map_or(Stored::Foreign, Stored::Ours))
     }
 

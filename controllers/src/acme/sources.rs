@@ -55,7 +55,7 @@ impl<'a> Sources<'a> {
                 gateway.is_some_and(|gateway| self.is_served(&of_gateway(&gateway)))
             }
             Class::Gateway(name) => {
-                let class = self.caches.gateway_classes.get(&ObjectKey::new("", name));
+                let class = self.caches.gateway_classes.named(name);
                 class.is_some_and(|class| class.value.spec.controller_name == CONTROLLER)
             }
             Class::Ingress(name) => self.caches.ingress_classes.list().iter().any(|class| {

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 
 use super::backoff::Records;
 use crate::caches::acme::BACKOFF_NAME;
-use crate::write::{Result, Writer};
+use crate::write::{Result, Writer, parse};
 
 const ACCOUNTS_NAME: &str = "skiff-acme-account";
 
@@ -84,7 +84,7 @@ impl State {
         let found = self.writer.find(&Target::one(resource, CHALLENGES_NAMESPACE, name)).await?;
         let Some(object) = found else { return Ok(Data::new()) };
         // A Secret's `data` has the same type.
-        Ok(self.writer.parse::<ConfigMap>(resource, &object)?.data)
+        Ok(parse::<ConfigMap>(resource, &object)?.data)
     }
 
     async fn edit(
@@ -95,7 +95,7 @@ impl State {
     ) -> Result<()> {
         let _editing = self.editing.lock().await;
         let found = self.writer.find(&Target::one(resource, CHALLENGES_NAMESPACE, name)).await?;
-        let old = found.as_ref().map(|object| self.writer.parse::<ConfigMap>(resource, object));
+        let old = found.as_ref().map(|object| parse::<ConfigMap>(resource, object));
         let old = old.transpose()?.unwrap_or_default().data;
         let mut data = old.clone();
         edit(&mut data);

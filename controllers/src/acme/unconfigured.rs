@@ -26,15 +26,13 @@ impl Reporter {
     pub fn new(context: &Context) -> Arc<Self> {
         let (api, recorder) = (context.writer.api.clone(), context.recorder(COMPONENT));
         let reporter = Arc::new(Self { api, recorder });
-        let this = reporter.clone();
-        context.caches.gateways.subscribe(move |change| {
+        context.caches.gateways.notify(&reporter, |this, change| {
             let opts_in = |gateway: &&Entry<Gateway>| opts_in_explicitly(&gateway.value.metadata);
             if let (None, Some(new)) = (change.old.filter(opts_in), change.new.filter(opts_in)) {
                 this.report(&new.object);
             }
         });
-        let this = reporter.clone();
-        context.caches.listener_sets.subscribe(move |change| {
+        context.caches.listener_sets.notify(&reporter, |this, change| {
             let opts_in = |set: &&Entry<ListenerSet>| opts_in_explicitly(&set.value.metadata);
             if let (None, Some(new)) = (change.old.filter(opts_in), change.new.filter(opts_in)) {
                 this.report(&new.object);

@@ -3,7 +3,6 @@
 use std::sync::{Arc, LazyLock};
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
 use skiff_client::{Queue, Target};
 use skiff_kit::metrics::{self, CounterVec, Registration};
 use skiff_proto::model::{ApiService, EndpointSlice};
@@ -14,7 +13,7 @@ use super::plan::{Fault, check, retry_delay};
 use crate::caches::{Caches, read, service_of, term};
 use crate::conditions;
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 static OUTAGES: CounterVec<2> = CounterVec::new(
@@ -32,7 +31,7 @@ pub struct ApiServiceController {
 }
 
 impl ApiServiceController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         LazyLock::force(&REGISTRATION);
         let queue = Queue::new();
         context.caches.api_services.wake(&queue, |service| &service.spec);
@@ -41,14 +40,12 @@ impl ApiServiceController {
             caches: context.caches.clone(),
             queue,
         });
-        let this = controller.clone();
-        controller.caches.services.subscribe(move |change| this.wake(change.key));
-        let this = controller.clone();
-        controller.caches.endpoint_slices.subscribe(move |change| {
+        context.caches.services.notify(&controller, |this, change| this.wake(change.key));
+        context.caches.endpoint_slices.notify(&controller, |this, change| {
             let slice = change.new.or(change.old).and_then(|slice| service_of(&slice.object));
             slice.iter().for_each(|service| this.wake(service));
         });
-        controller
+        Workers::new("apiservice", &controller, &controller.queue)
     }
 
     /// Something has changed at a Service.
@@ -91,14 +88,6 @@ impl ApiServiceController {
 impl Reconcile for ApiServiceController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "apiservice"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(service) = self.caches.api_services.get(key) else {
             OUTAGES.remove(&key.name);
@@ -121,8 +110,7 @@ impl Reconcile for ApiServiceController {
         let available = conditions::find(&status.conditions, "Available");
         let since = available.and_then(|condition| condition.last_transition_time).unwrap_or(now);
         if status != service.value.status {
-            let write = |value: &mut Value| value["status"] = json!(status);
-            self.writer.update_status(&API_SERVICES, &service.object, write).await?;
+            self.writer.set_status(&API_SERVICES, &service.object, &status).await?;
             let mut before = service.value.status.conditions.iter();
             if let Err(fault) = &looked
                 && before.any(|known| known.type_ == "Available" && known.status == "True")

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{Queue, Target};
 use skiff_proto::csi::{
     ATTACHED_BY_DRIVER, ISCSI_ATTACHER, attachment_name, iscsi_handle, migration,
 };
@@ -19,8 +19,8 @@ use crate::caches::pod::{Pod, PodView};
 use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::volumes::{has_mounted, is_mounted};
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Result, Writer, remove_finalizer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, parse, remove_finalizer};
 
 pub struct AttachDetachController {
     writer: Writer,
@@ -31,24 +31,22 @@ pub struct AttachDetachController {
 }
 
 impl AttachDetachController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
             recorder: context.recorder("attachdetach-controller"),
         });
-        let (this, caches) = (controller.clone(), &controller.caches);
-        caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        caches.volumes.subscribe(move |change| {
+        let caches = &controller.caches;
+        caches.pods.notify(&controller, Self::pod_changed);
+        caches.volumes.notify(&controller, |this, change| {
             // Nobody detaches what nobody knows any more, but for this.
             if change.new.is_none_or(|volume| is_of_driver(&volume.value)) {
                 this.queue.add(change.key.name.clone());
             }
         });
-        let this = controller.clone();
-        caches.claims.subscribe(move |change| {
+        caches.claims.notify(&controller, |this, change| {
             // Its pod may have been seen before.
             let volume = change.new.map_or("", |claim| &claim.value.spec.volume_name);
             let before = change.old.map_or("", |claim| &claim.value.spec.volume_name);
@@ -56,12 +54,11 @@ impl AttachDetachController {
                 this.queue.add(volume.to_owned());
             }
         });
-        let this = controller.clone();
-        caches.attachments.subscribe(move |change| this.attachment_changed(change));
-        let this = controller.clone();
-        caches.csi_drivers.subscribe(move |change| this.driver_changed(&change.key.name));
-        let this = controller.clone();
-        caches.nodes.subscribe(move |change| {
+        caches.attachments.notify(&controller, Self::attachment_changed);
+        caches
+            .csi_drivers
+            .notify(&controller, |this, change| this.driver_changed(&change.key.name));
+        caches.nodes.notify(&controller, |this, change| {
             let used = |node: Option<&Entry<Node>>| {
                 let node = node.filter(|node| !node.value.is_out_of_service());
                 node.map(|node| node.value.status.volumes_in_use.clone()).unwrap_or_default()
@@ -70,7 +67,7 @@ impl AttachDetachController {
                 this.node_changed(&change.key.name);
             }
         });
-        controller
+        Workers::new("attachdetach", &controller, &controller.queue)
     }
 
     /// A pod has its volumes from the moment that it has a node until it is over.
@@ -133,7 +130,7 @@ impl AttachDetachController {
     }
 
     fn users(&self, volume: &str) -> Vec<Pod> {
-        let volume = self.caches.volumes.get(&ObjectKey::new("", volume));
+        let volume = self.caches.volumes.named(volume);
         let claim = volume.and_then(|volume| volume.value.spec.claim_ref.clone());
         let Some(claim) = claim else { return Vec::new() };
         let pods = self.caches.pods.by(&term::claim(&claim.namespace, &claim.name));
@@ -142,7 +139,7 @@ impl AttachDetachController {
     }
 
     fn is_attached_first(&self, csi: &CsiPersistentVolume) -> bool {
-        let driver = self.caches.csi_drivers.get(&ObjectKey::new("", &*csi.driver));
+        let driver = self.caches.csi_drivers.named(&csi.driver);
         driver.is_none_or(|driver| driver.value.spec.attach_required.unwrap_or(true))
     }
 
@@ -194,7 +191,7 @@ impl AttachDetachController {
         } else if let Some(volume) = volume.filter(|_| !attachment.value.status.attached) {
             // A stale cache can cause a second attachment, and a target accepts both logins.
             for other in self.writer.list(&Target::all(resource, "")).await? {
-                let other: VolumeAttachment = self.writer.parse(resource, &other)?;
+                let other: VolumeAttachment = parse(resource, &other)?;
                 let is_granted = other.status.attached && other.spec.source == spec.source;
                 if is_granted && !plan::is_for_many(volume) {
                     return Ok(());
@@ -207,12 +204,10 @@ impl AttachDetachController {
     }
 
     async fn detach(&self, name: &str) -> Result<()> {
-        let Some(known) = self.caches.attachments.get(&ObjectKey::new("", name)) else {
+        let Some(known) = self.caches.attachments.named(name) else {
             return Ok(());
         };
-        let target = Target::of(&resource::VOLUME_ATTACHMENTS, &known.object);
-        let options = DeleteOptions::default();
-        self.writer.delete(&target, known.object.uid(), options).await.map(drop)
+        self.writer.delete_object(&resource::VOLUME_ATTACHMENTS, &known.object).await
     }
 }
 
@@ -233,18 +228,10 @@ fn handle(volume: &PersistentVolume) -> Option<Cow<'_, CsiPersistentVolume>> {
 impl Reconcile for AttachDetachController {
     type Key = String;
 
-    fn name(&self) -> &'static str {
-        "attachdetach"
-    }
-
-    fn queue(&self) -> &Arc<Queue<String>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, name: &String) -> Result<Activation> {
         let mut attachments = self.caches.attachments.by(&term::volume(name));
         attachments.retain(|attachment| is_ours(attachment.object.name()));
-        let volume = self.caches.volumes.get(&ObjectKey::new("", &**name));
+        let volume = self.caches.volumes.named(name);
         for attachment in attachments.iter().filter(|a| a.value.spec.attacher == ISCSI_ATTACHER) {
             self.sync_iscsi(attachment, volume.as_ref().map(|volume| &*volume.value)).await?;
         }
@@ -263,7 +250,7 @@ impl Reconcile for AttachDetachController {
         }
         for attachment in &attachments {
             let node = &attachment.value.spec.node_name;
-            let known = self.caches.nodes.get(&ObjectKey::new("", &**node));
+            let known = self.caches.nodes.named(node);
             // The cache is enough to keep a volume attached, but not to detach it.
             let is_going = attachment.object.is_terminating();
             let may_detach = !users.pods.contains_key(node) && !is_going;

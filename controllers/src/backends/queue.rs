@@ -6,9 +6,10 @@ use std::time::Duration;
 use skiff_client::Queue;
 use skiff_client::cache::Change;
 use skiff_proto::ObjectKey;
+use skiff_proto::model::Service;
 
 use super::members;
-use crate::caches::{Caches, PodView, selectors};
+use crate::caches::{Caches, PodView, Store, selectors};
 use crate::pace::Pace;
 use crate::timers::Timers;
 
@@ -20,20 +21,25 @@ const BATCH: Duration = Duration::from_secs(1);
 pub struct ServiceQueue {
     pub queue: Arc<Queue<ObjectKey>>,
     pub timers: Arc<Timers<ObjectKey>>,
+    services: Arc<Store<Service>>,
     pace: Pace,
     together: Pace,
 }
 
 impl ServiceQueue {
     /// `pace` limits the writes for each Service, and `together` those for all that have a ready pod.
-    pub fn new(pace: Pace, together: Pace) -> Self {
+    pub fn new(caches: &Caches, pace: Pace, together: Pace) -> Arc<Self> {
         let queue = Queue::new();
-        Self { timers: Timers::new(&queue), queue, pace, together }
+        caches.services.enqueue(&queue);
+        let (timers, services) = (Timers::new(&queue), caches.services.clone());
+        let this = Arc::new(Self { queue, timers, services, pace, together });
+        caches.pods.notify(&this, Self::pod_changed);
+        this
     }
 
     /// Wakes the Services that select a pod before or after its change: at once when it took traffic,
     /// for that may have to end; when it begins to, as soon as the others let them.
-    pub fn pod_changed(&self, caches: &Caches, change: &Change<'_, PodView>) {
+    fn pod_changed(&self, change: &Change<'_, PodView>) {
         let same = change.old.zip(change.new).is_some_and(|(old, new)| !members::differs(old, new));
         if same {
             return;
@@ -42,7 +48,7 @@ impl ServiceQueue {
             [change.old, change.new].map(|pod| pod.is_some_and(|pod| pod.value.ready));
         // A pod without an IP is in no slice.
         let members = change.old.iter().chain(&change.new).filter(|pod| members::is_member(pod));
-        for service in members.flat_map(|pod| selectors::selecting(&caches.services, &pod.object)) {
+        for service in members.flat_map(|pod| selectors::selecting(&self.services, &pod.object)) {
             let key = service.object.key();
             let others = self.together.left(&key).unwrap_or_default();
             let took = took || service.value.spec.publish_not_ready_addresses;

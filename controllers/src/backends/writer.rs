@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{Queue, Target};
 use skiff_proto::model::Endpoints;
 use skiff_proto::{ObjectKey, resource};
 
@@ -62,9 +62,7 @@ impl SliceWriter {
             }
             Action::Delete(name) => {
                 let Some(slice) = self.caches.endpoint_slices.get(&name) else { return Ok(()) };
-                let target = Target::of(slices, &slice.object);
-                self.writer.delete(&target, slice.object.uid(), DeleteOptions::default()).await?;
-                return Ok(());
+                return self.writer.delete_object(slices, &slice.object).await;
             }
         };
         self.written.remember(service, &written);

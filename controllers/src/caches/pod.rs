@@ -9,7 +9,7 @@ use skiff_kit::intern::Interner;
 use skiff_proto::model::{
     PodOutline, PodOutlineMeta, PodOutlineSpec, PodStatus, Toleration, VolumeOutline,
 };
-use skiff_proto::{Model, Object, OwnerReference, Timestamp};
+use skiff_proto::{Model, Object, ObjectKey, OwnerReference, Timestamp};
 
 use super::job::facts::Facts;
 
@@ -187,6 +187,12 @@ pub fn controller_of(object: &Object) -> Option<&OwnerReference> {
 /// The default protocol is TCP.
 pub fn protocol(text: &str) -> &str {
     if text.is_empty() { "TCP" } else { text }
+}
+
+/// The key of an object's controller, if that is of this kind.
+pub fn controller_key(object: &Object, kind: &str) -> Option<ObjectKey> {
+    let owner = controller_of(object).filter(|owner| owner.kind == kind)?;
+    Some(ObjectKey::new(object.namespace(), &*owner.name))
 }
 
 #[cfg(test)]

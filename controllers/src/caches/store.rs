@@ -83,6 +83,21 @@ impl<T: Send + Sync + 'static> Store<T> {
         handlers.push(Box::new(handler));
     }
 
+    /// Subscribes a method of `listener`.
+    pub fn notify<L: Send + Sync + 'static>(
+        &self,
+        listener: &Arc<L>,
+        handler: fn(&L, &Change<'_, T>),
+    ) {
+        let listener = listener.clone();
+        self.subscribe(move |change| handler(&listener, change));
+    }
+
+    /// Queues the key of each object that changes.
+    pub fn enqueue(&self, queue: &Arc<Queue<ObjectKey>>) {
+        self.notify(queue, |queue, change| queue.add(change.key.clone()));
+    }
+
     /// Has a controller look at each object that asks for something else than before, and at those
     /// that are gone; not for the status that it writes itself.
     pub fn wake<S: PartialEq + 'static>(&self, queue: &Arc<Queue<ObjectKey>>, spec: fn(&T) -> &S) {
@@ -137,6 +152,11 @@ impl<T: Send + Sync + 'static> Store<T> {
 
     pub fn get(&self, key: &ObjectKey) -> Option<Entry<T>> {
         self.cache.get()?.get_key(key)
+    }
+
+    /// Gets a cluster-scoped object.
+    pub fn named(&self, name: &str) -> Option<Entry<T>> {
+        self.get(&ObjectKey::new("", name))
     }
 
     /// Reads an object from the server. It uses a list, which the cache's account may always do.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::Queue;
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan;
 use crate::caches::{Caches, read};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 pub struct CertificateController {
@@ -20,30 +20,19 @@ pub struct CertificateController {
 }
 
 impl CertificateController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
         });
-        let this = controller.clone();
-        controller.caches.signing_requests.subscribe(move |change| {
-            this.queue.add(change.key.clone());
-        });
-        controller
+        context.caches.signing_requests.enqueue(&controller.queue);
+        Workers::new("certificates", &controller, &controller.queue)
     }
 }
 
 impl Reconcile for CertificateController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "certificates"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let found = self.caches.signing_requests.get(key);
@@ -54,8 +43,7 @@ impl Reconcile for CertificateController {
         if !left.is_zero() {
             return Ok(Activation::default().recheck(left));
         }
-        let target = Target::of(&resource::CERTIFICATE_SIGNING_REQUESTS, &request.object);
-        self.writer.delete(&target, request.object.uid(), DeleteOptions::default()).await?;
+        self.writer.delete_object(&resource::CERTIFICATE_SIGNING_REQUESTS, &request.object).await?;
         Ok(Activation::of(1))
     }
 }

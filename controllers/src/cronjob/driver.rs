@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Propagation, Queue, Target};
@@ -12,12 +12,12 @@ use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Observed, Plan};
 use super::zones;
-use crate::caches::job::{JobView, whole};
-use crate::caches::pod::controller_of;
+use crate::caches::job::JobView;
+use crate::caches::pod::{controller_key, controller_of};
 use crate::caches::{CACHE_TIMEOUT, Caches, Expectations, read, term};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, parse_entry};
 
 pub struct CronJobController {
     writer: Writer,
@@ -29,7 +29,7 @@ pub struct CronJobController {
 }
 
 impl CronJobController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -37,10 +37,8 @@ impl CronJobController {
             recorder: context.recorder("cronjob-controller"),
             written: Expectations::default(),
         });
-        let this = controller.clone();
-        controller.caches.cron_jobs.subscribe(move |change| this.queue.add(change.key.clone()));
-        let this = controller.clone();
-        controller.caches.jobs.subscribe(move |change| {
+        context.caches.cron_jobs.enqueue(&controller.queue);
+        context.caches.jobs.notify(&controller, |this, change| {
             // Only its beginning and its end matter.
             let same = |old: &Entry<_>, new: &Entry<_>| {
                 let finished = |job: &Entry<JobView>| job.value.finished;
@@ -50,25 +48,22 @@ impl CronJobController {
                 return;
             }
             let job = change.new.or(change.old);
-            let owner = job.and_then(|job| controller_of(&job.object));
-            if let Some(owner) = owner.filter(|owner| owner.kind == "CronJob") {
-                this.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
+            if let Some(owner) = job.and_then(|job| controller_key(&job.object, "CronJob")) {
+                this.queue.add(owner);
             }
         });
-        controller
+        Workers::new("cronjob", &controller, &controller.queue)
     }
 
     /// Whole, since there are few of each.
     async fn jobs(&self, cron_job: &Entry<CronJob>) -> Result<Vec<Entry<Job>>> {
         let (owner, namespace) = (cron_job.object.uid(), cron_job.object.namespace());
         let cached = self.caches.jobs.by(&term::owner(owner));
-        let mut jobs: Vec<_> = cached.iter().filter_map(|job| whole(job).ok()).collect();
+        let jobs = cached.into_iter().map(|job| parse_entry(&resource::JOBS, job.object));
+        let mut jobs: Vec<_> = jobs.flatten().collect();
         for unseen in plan::unseen(cron_job, &jobs) {
             let target = Target::one(&resource::JOBS, namespace, &unseen.name);
-            let object = match self.writer.get(&target).await {
-                Err(failure) if failure.status().is_some_and(|s| s.is_not_found()) => continue,
-                found => found?,
-            };
+            let Some(object) = self.writer.find(&target).await? else { continue };
             if object.uid() == unseen.uid && controller_of(&object).is_some_and(|c| c.uid == owner)
             {
                 let value = Arc::new(object.parse().unwrap_or_default());
@@ -101,7 +96,7 @@ impl CronJobController {
                 job
             }
             // Made before, and then the time was not written down.
-            Err(failure) if failure.status().is_some_and(|status| status.is_already_exists()) => {
+            Err(failure) if failure.is_already_exists() => {
                 let name = job["metadata"]["name"].as_str().unwrap_or_default();
                 let target = Target::one(&resource::JOBS, namespace, name);
                 let found = self.writer.get(&target).await?;
@@ -130,9 +125,8 @@ impl CronJobController {
         if cron_job.value.status == status {
             return Ok(());
         }
-        let write = |value: &mut Value| value["status"] = json!(status);
-        let cron_jobs = &resource::CRON_JOBS;
-        let written = self.writer.update_status(cron_jobs, &cron_job.object, write).await?;
+        let written =
+            self.writer.set_status(&resource::CRON_JOBS, &cron_job.object, &status).await?;
         self.written.wrote(&cron_job.object, &written);
         Ok(())
     }
@@ -140,14 +134,6 @@ impl CronJobController {
 
 impl Reconcile for CronJobController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "cronjob"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(cron_job) = self.caches.cron_jobs.get(key) else {

@@ -4,7 +4,10 @@
 //! kubelets say on their CSINodes.
 
 mod driver;
+mod edit;
 mod places;
+mod plan;
 mod requests;
+mod rpc;
 
 pub use driver::CsiController;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use skiff_client::Queue;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
@@ -17,17 +16,17 @@ use tokio::time::Instant;
 use super::plan::{self, Action, Observed, Plan};
 use super::pod::new_daemon_pod;
 use crate::adoption;
-use crate::caches::pod::{PodView, controller_of};
+use crate::caches::pod::PodView;
 use crate::caches::store::removed;
 use crate::caches::workload::keeps_spec;
-use crate::caches::{Caches, Unread, Workload, read};
+use crate::caches::{Caches, Workload, read};
 use crate::context::Context;
 use crate::pace::Pace;
 use crate::podcontrol::PodControl;
 use crate::revisions::{History, REVISION_LABEL, Revision, RevisionControl};
 use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Failure, Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, compile};
 
 /// As for ReplicaSets: pods that change one after the other are counted together.
 const EACH: Duration = Duration::from_millis(5);
@@ -51,7 +50,7 @@ pub struct DaemonSetController {
 type Failed = HashMap<String, HashMap<String, (Backoff, Instant)>>;
 
 impl DaemonSetController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let (sets, queue) = (&resource::DAEMON_SETS, Queue::new());
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
@@ -63,15 +62,11 @@ impl DaemonSetController {
             queue,
             failed: Mutex::default(),
         });
-        let this = controller.clone();
-        controller.caches.daemon_sets.subscribe(move |change| this.set_changed(change));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
-        let this = controller.clone();
-        controller.caches.controller_revisions.subscribe(move |change| this.revision_gone(change));
-        controller
+        context.caches.daemon_sets.notify(&controller, Self::set_changed);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        context.caches.nodes.notify(&controller, Self::node_changed);
+        controller.revisions.wake_on_deletion(&controller.queue, "DaemonSet");
+        Workers::timed("daemonset", &controller, &controller.paced)
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
@@ -106,13 +101,6 @@ impl DaemonSetController {
         });
         if !same {
             self.caches.daemon_sets.list().iter().for_each(|set| self.wake(set.object.key()));
-        }
-    }
-
-    fn revision_gone(&self, change: &Change<'_, Unread>) {
-        let Some(old) = removed(change) else { return };
-        if let Some(owner) = controller_of(&old.object).filter(|o| o.kind == "DaemonSet") {
-            self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
         }
     }
 
@@ -173,8 +161,7 @@ impl DaemonSetController {
         }
         let pods = usize::try_from(new.desired_number_scheduled).unwrap_or(0);
         self.pace.wrote(&set.object.key(), pods);
-        let edit = |value: &mut Value| value["status"] = json!(new);
-        self.writer.update_status(&resource::DAEMON_SETS, &set.object, edit).await.map(drop)
+        self.writer.set_status(&resource::DAEMON_SETS, &set.object, &new).await.map(drop)
     }
 
     /// Makes pods what they are to be, with the set's revisions at hand.
@@ -223,18 +210,6 @@ fn hash_of(revision: &Revision) -> &str {
 impl Reconcile for DaemonSetController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "daemonset"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.paced)
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         // What belongs to one that is being removed is the garbage collector's.
         let set = self.caches.daemon_sets.get(key).filter(|set| !set.object.is_terminating());
@@ -244,10 +219,7 @@ impl Reconcile for DaemonSetController {
             return Ok(Activation::default());
         };
         let spec = &set.value.spec;
-        let selector = spec
-            .selector
-            .compile()
-            .map_err(|error| Failure::Selector { object: key.clone(), error })?;
+        let selector = compile(&spec.selector, key)?;
         let collisions = set.value.status.collision_count;
         let history = self.revisions.history(&set.object, &selector, &spec.template, collisions);
         match history.await? {

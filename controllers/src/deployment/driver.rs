@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{Queue, Target};
 use skiff_proto::model::{Deployment, DeploymentStatus, ReplicaSet};
 use skiff_proto::{Object, ObjectKey, Timestamp, resource};
 
@@ -15,13 +15,13 @@ use super::progress;
 use super::set::REVISION;
 use super::sizes::is_recreate;
 use crate::adoption;
-use crate::caches::pod::{Pod, PodView, controller_of};
+use crate::caches::pod::{Pod, PodView, controller_key, controller_of};
 use crate::caches::{Caches, Expectations, Workload, read, term};
 use crate::context::Context;
 use crate::ownership::{Claim, Owner};
 use crate::podcontrol::template;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Failure, Result, Writer, set_meta};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Failure, Result, Writer, compile, parse, set_meta};
 
 pub struct DeploymentController {
     writer: Writer,
@@ -33,7 +33,7 @@ pub struct DeploymentController {
 }
 
 impl DeploymentController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -41,19 +41,16 @@ impl DeploymentController {
             written: Expectations::default(),
             recorder: context.recorder("deployment-controller"),
         });
-        let this = controller.clone();
-        controller.caches.deployments.subscribe(move |change| this.queue.add(change.key.clone()));
-        let this = controller.clone();
-        controller.caches.replica_sets.subscribe(move |change| this.set_changed(change));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        controller
+        context.caches.deployments.enqueue(&controller.queue);
+        context.caches.replica_sets.notify(&controller, Self::set_changed);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        Workers::new("deployment", &controller, &controller.queue)
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
         for set in change.old.iter().chain(&change.new) {
-            if let Some(owner) = controller_of(&set.object).filter(|o| o.kind == "Deployment") {
-                self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
+            if let Some(owner) = controller_key(&set.object, "Deployment") {
+                self.queue.add(owner);
             }
         }
         let Some(set) = change.new else { return };
@@ -74,11 +71,8 @@ impl DeploymentController {
     }
 
     fn deployment_of(&self, pod: &Pod) -> Option<Entry<Deployment>> {
-        let owner = controller_of(&pod.object).filter(|owner| owner.kind == "ReplicaSet")?;
-        let namespace = pod.object.namespace();
-        let set = self.caches.replica_sets.get(&ObjectKey::new(namespace, &*owner.name))?;
-        let owner = controller_of(&set.object).filter(|owner| owner.kind == "Deployment")?;
-        read(&self.caches.deployments.get(&ObjectKey::new(namespace, &*owner.name))?)
+        let set = self.caches.replica_sets.get(&controller_key(&pod.object, "ReplicaSet")?)?;
+        read(&self.caches.deployments.get(&controller_key(&set.object, "Deployment")?)?)
     }
 
     fn running_sets(
@@ -125,9 +119,7 @@ impl DeploymentController {
                 Action::UpdateSet(update) => self.update_set(&latest, update).await?,
                 Action::DeleteSet(name) => {
                     let set = self.set(&latest, &name)?;
-                    let target = Target::of(&resource::REPLICA_SETS, &set.object);
-                    let options = DeleteOptions::default();
-                    self.writer.delete(&target, set.object.uid(), options).await?;
+                    self.writer.delete_object(&resource::REPLICA_SETS, &set.object).await?;
                 }
                 Action::SetRevision(revision) => {
                     let edit = |v: &mut Value| set_meta(v, "annotations", REVISION, &revision);
@@ -143,9 +135,7 @@ impl DeploymentController {
     }
 
     async fn write_status(&self, deployment: &Object, status: &DeploymentStatus) -> Result<()> {
-        let edit = |value: &mut Value| value["status"] = json!(status);
-        self.writer.update_status(&resource::DEPLOYMENTS, deployment, edit).await?;
-        Ok(())
+        self.writer.set_status(&resource::DEPLOYMENTS, deployment, status).await.map(drop)
     }
 
     async fn create_set(
@@ -194,11 +184,7 @@ impl DeploymentController {
         let about = &deployment.object;
         let target = Target::one(&resource::REPLICA_SETS, about.namespace(), name);
         let taken = self.writer.get(&target).await?;
-        let value: ReplicaSet = taken.parse().map_err(|error| Failure::Json {
-            resource: resource::REPLICA_SETS,
-            object: taken.key().to_string(),
-            error,
-        })?;
+        let value: ReplicaSet = parse(&resource::REPLICA_SETS, &taken)?;
         let selector = deployment.value.spec.selector.compile().unwrap_or_default();
         let owner = Owner { uid: about.uid(), selector: &selector, terminating: false };
         let ours = owner.claim(&taken) != Claim::Foreign;
@@ -246,26 +232,13 @@ impl DeploymentController {
 impl Reconcile for DeploymentController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "deployment"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let deployment = self.caches.deployments.get(key);
         let Some(deployment) = deployment.as_ref().and_then(read::<Deployment, _>) else {
             self.written.forget(key);
             return Ok(Activation::default());
         };
-        let selector = deployment
-            .value
-            .spec
-            .selector
-            .compile()
-            .map_err(|error| Failure::Selector { object: key.clone(), error })?;
+        let selector = compile(&deployment.value.spec.selector, key)?;
         let candidates = adoption::candidates(&self.caches.replica_sets, &deployment.object);
         if !self.written.settled(&deployment.object, &candidates, &self.caches.replica_sets).await?
         {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target};
@@ -17,7 +17,7 @@ use crate::caches::pod::{Pod, PodView, controller_of};
 use crate::caches::{Caches, selectors, term};
 use crate::context::Context;
 use crate::graph::Feed;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Failure, Result, Writer};
 
 pub struct DisruptionController {
@@ -29,7 +29,7 @@ pub struct DisruptionController {
 }
 
 impl DisruptionController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -37,13 +37,9 @@ impl DisruptionController {
             queue: Queue::new(),
             recorder: context.recorder("controllermanager"),
         });
-        let this = controller.clone();
-        controller.caches.disruption_budgets.subscribe(move |change| {
-            this.queue.add(change.key.clone());
-        });
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        controller
+        context.caches.disruption_budgets.enqueue(&controller.queue);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        Workers::new("disruption", &controller, &controller.queue)
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
@@ -141,9 +137,8 @@ impl DisruptionController {
         if budget.value.status == status {
             return Ok(());
         }
-        let write = |value: &mut Value| value["status"] = json!(status);
         let budgets = &resource::POD_DISRUPTION_BUDGETS;
-        self.writer.update_status(budgets, &budget.object, write).await.map(drop)
+        self.writer.set_status(budgets, &budget.object, &status).await.map(drop)
     }
 }
 
@@ -165,14 +160,6 @@ fn selects(budget: &Entry<PodDisruptionBudget>, pod: &Pod) -> bool {
 
 impl Reconcile for DisruptionController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "disruption"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(budget) = self.caches.disruption_budgets.get(key) else {

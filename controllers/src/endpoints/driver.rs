@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Action};
@@ -12,8 +11,7 @@ use crate::caches::Caches;
 use crate::caches::store::Written;
 use crate::context::Context;
 use crate::pace::Pace;
-use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Failure, Result, Writer};
 
 /// Five times those of EndpointSlices: proxies read slices, and these are for what is older.
@@ -25,53 +23,32 @@ const LONGEST_TOGETHER: Duration = Duration::from_secs(30);
 pub struct EndpointsController {
     writer: Writer,
     caches: Arc<Caches>,
-    services: ServiceQueue,
+    services: Arc<ServiceQueue>,
     written: Written,
 }
 
 impl EndpointsController {
-    pub fn new(context: &Context) -> Arc<Self> {
-        let pace = Pace::new(EACH, LONGEST);
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
+        let together = Pace::in_line(EACH_TOGETHER, LONGEST_TOGETHER);
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            services: ServiceQueue::new(pace, Pace::in_line(EACH_TOGETHER, LONGEST_TOGETHER)),
+            services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
             written: Written::default(),
         });
-        let this = controller.clone();
-        controller
-            .caches
-            .services
-            .subscribe(move |change| this.services.queue.add(change.key.clone()));
-        let this = controller.clone();
-        controller.caches.endpoints.subscribe(move |change| {
+
+        context.caches.endpoints.notify(&controller, |this, change| {
             if !change.new.is_some_and(|new| this.written.is_own(change.key, &new.object)) {
                 this.services.queue.add(change.key.clone());
             }
         });
-        let this = controller.clone();
-        controller
-            .caches
-            .pods
-            .subscribe(move |change| this.services.pod_changed(&this.caches, change));
-        controller
+
+        Workers::timed("endpoints", &controller, &controller.services.timers)
     }
 }
 
 impl Reconcile for EndpointsController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "endpoints"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.services.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.services.timers)
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let service = self.caches.services.get(key);
@@ -103,9 +80,7 @@ impl Reconcile for EndpointsController {
                 self.written.remember(key, &made);
             }
             (Action::Delete, _, Some(observed)) => {
-                let target = Target::of(endpoints, &observed.object);
-                let uid = observed.object.uid();
-                self.writer.delete(&target, uid, DeleteOptions::default()).await?;
+                self.writer.delete_object(endpoints, &observed.object).await?;
             }
             _ => {}
         }

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skiff_client::Queue;
-use skiff_client::cache::Entry;
 use skiff_proto::ObjectKey;
-use skiff_proto::model::Node;
 
 use super::plan::{self, Observed};
 use crate::backends::slice::Content;
@@ -14,40 +11,28 @@ use crate::backends::{ServiceQueue, SliceWriter, members};
 use crate::caches::{Caches, read, term};
 use crate::context::Context;
 use crate::pace::Pace;
-use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Failure, Result};
 
 pub struct EndpointSliceController {
     caches: Arc<Caches>,
-    services: ServiceQueue,
+    services: Arc<ServiceQueue>,
     slices: SliceWriter,
 }
 
 impl EndpointSliceController {
-    pub fn new(context: &Context) -> Arc<Self> {
-        let pace = Pace::new(EACH, LONGEST);
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
+        let together = Pace::in_line(EACH_TOGETHER, LONGEST_TOGETHER);
         let controller = Arc::new(Self {
             caches: context.caches.clone(),
-            services: ServiceQueue::new(pace, Pace::in_line(EACH_TOGETHER, LONGEST_TOGETHER)),
+            services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
             slices: SliceWriter::new(context),
         });
-        let this = controller.clone();
-        controller
-            .caches
-            .services
-            .subscribe(move |change| this.services.queue.add(change.key.clone()));
-        let this = controller.clone();
-        controller
-            .caches
-            .pods
-            .subscribe(move |change| this.services.pod_changed(&this.caches, change));
-        let this = controller.clone();
-        controller
-            .caches
-            .endpoint_slices
-            .subscribe(move |change| this.slices.slice_changed(&this.services.queue, change));
-        controller
+
+        context.caches.endpoint_slices.notify(&controller, |this, change| {
+            this.slices.slice_changed(&this.services.queue, change);
+        });
+        Workers::timed("endpointslice", &controller, &controller.services.timers)
     }
 }
 
@@ -62,18 +47,6 @@ const LONGEST_TOGETHER: Duration = Duration::from_secs(10);
 
 impl Reconcile for EndpointSliceController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "endpointslice"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.services.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.services.timers)
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(service) = self.caches.services.get(key) else {
@@ -94,9 +67,7 @@ impl Reconcile for EndpointSliceController {
         let slices = self.caches.endpoint_slices.by(&term::service(&key.namespace, &key.name));
         let slices = slices.iter().filter_map(read).collect();
         let pods = members::pods_of(&self.caches, &service);
-        let node = |name: &str| -> Option<Entry<Node>> {
-            self.caches.nodes.get(&ObjectKey::new("", name))
-        };
+        let node = |name: &str| self.caches.nodes.named(name);
         let (count, serves) = (pods.len(), pods.iter().any(|pod| pod.value.ready));
         let actions = plan::plan(Observed { service: &service, pods, slices, node: &node });
         if !actions.is_empty() {

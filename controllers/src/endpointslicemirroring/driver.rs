@@ -12,7 +12,7 @@ use super::plan::{self, Content, Plan};
 use crate::backends::{self, SliceWriter};
 use crate::caches::{Caches, Unread, read, term};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Failure, Result, Writer};
 
 pub struct EndpointSliceMirroringController {
@@ -24,7 +24,7 @@ pub struct EndpointSliceMirroringController {
 }
 
 impl EndpointSliceMirroringController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -32,13 +32,10 @@ impl EndpointSliceMirroringController {
             recorder: context.recorder("endpoint-slice-mirroring-controller"),
             slices: SliceWriter::new(context),
         });
-        let this = controller.clone();
-        controller.caches.services.subscribe(move |change| this.service_changed(change));
-        let this = controller.clone();
-        controller.caches.endpoints.subscribe(move |change| this.endpoints_changed(change));
-        let this = controller.clone();
-        controller.caches.endpoint_slices.subscribe(move |change| this.slice_changed(change));
-        controller
+        context.caches.services.notify(&controller, Self::service_changed);
+        context.caches.endpoints.notify(&controller, Self::endpoints_changed);
+        context.caches.endpoint_slices.notify(&controller, Self::slice_changed);
+        Workers::new("endpointslicemirroring", &controller, &controller.queue)
     }
 
     fn service_changed(&self, change: &Change<'_, Service>) {
@@ -77,14 +74,6 @@ impl EndpointSliceMirroringController {
 
 impl Reconcile for EndpointSliceMirroringController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "endpointslicemirroring"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         if self.slices.is_behind(key) {

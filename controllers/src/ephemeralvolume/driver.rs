@@ -7,14 +7,14 @@ use skiff_client::Queue;
 use skiff_client::cache::Change;
 use skiff_client::event::{Recorder, reference};
 use skiff_proto::model::{PersistentVolumeClaim, Pod};
-use skiff_proto::{ObjectKey, Status, resource};
+use skiff_proto::{ObjectKey, resource};
 
 use super::plan::{self, Missing};
 use crate::caches::Caches;
-use crate::caches::pod::{PodView, controller_of};
+use crate::caches::pod::{PodView, controller_key};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, parse};
 
 /// A cache is seldom later.
 const LATE: Duration = Duration::from_secs(1);
@@ -27,18 +27,16 @@ pub struct EphemeralVolumeController {
 }
 
 impl EphemeralVolumeController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
             recorder: context.recorder("ephemeral_volume"),
         });
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        controller.caches.claims.subscribe(move |change| this.claim_changed(change));
-        controller
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        context.caches.claims.notify(&controller, Self::claim_changed);
+        Workers::new("ephemeral-volume", &controller, &controller.queue)
     }
 
     /// A pod's volumes never change, so it is looked at once.
@@ -51,8 +49,8 @@ impl EphemeralVolumeController {
 
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
         let (Some(old), None) = (change.old, change.new) else { return };
-        if let Some(owner) = controller_of(&old.object).filter(|owner| owner.kind == "Pod") {
-            self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
+        if let Some(owner) = controller_key(&old.object, "Pod") {
+            self.queue.add(owner);
         }
     }
 }
@@ -60,19 +58,11 @@ impl EphemeralVolumeController {
 impl Reconcile for EphemeralVolumeController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "ephemeral-volume"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let pod = self.caches.pods.get(key).filter(|pod| !pod.object.is_terminating());
         let Some(pod) = pod else { return Ok(Activation::default()) };
         let (pods, claims) = (&resource::PODS, &resource::PERSISTENT_VOLUME_CLAIMS);
-        let spec: Pod = self.writer.parse(pods, &pod.object)?;
+        let spec: Pod = parse(pods, &pod.object)?;
         let known = |name: &str| {
             let claim = self.caches.claims.get(&ObjectKey::new(&*key.namespace, name));
             claim.map(|claim| claim.value)
@@ -83,7 +73,7 @@ impl Reconcile for EphemeralVolumeController {
             match self.writer.create(claims, &key.namespace, claim).await {
                 Ok(_) => {}
                 // The cache does not show yet whose it is.
-                Err(failure) if failure.status().is_some_and(Status::is_already_exists) => {
+                Err(failure) if failure.is_already_exists() => {
                     is_late = true;
                 }
                 Err(failure) => {

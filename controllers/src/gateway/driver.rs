@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use skiff_client::Queue;
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::model::gateway::{CONTROLLER, Gateway};
 use skiff_proto::model::{Node, ends_ingress_tls};
 use skiff_proto::{Object, ObjectKey, resource};
@@ -16,7 +16,7 @@ use crate::caches::store::Written;
 use crate::caches::{Caches, read, service_of, term};
 use crate::config::Config;
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Failure, Result, Writer};
 
 /// The only key, because target ports are allocated across all Gateways.
@@ -27,7 +27,6 @@ const SERVICE_SUFFIX: &str = "-skiff";
 pub struct GatewayController {
     writer: Writer,
     caches: Arc<Caches>,
-    queue: Arc<Queue<&'static str>>,
     recorder: Recorder,
     config: Config,
     written_services: Written,
@@ -36,60 +35,55 @@ pub struct GatewayController {
     reported: Mutex<HashSet<(String, String)>>,
 }
 
+fn wake_if(queue: &Queue<&'static str>, is_relevant: bool) {
+    if is_relevant {
+        queue.add(ALL);
+    }
+}
+
 impl GatewayController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let (caches, queue) = (&context.caches, Queue::new());
-        let wake = || {
-            let queue = queue.clone();
-            move |is_relevant: bool| {
-                if is_relevant {
-                    queue.add(ALL);
-                }
-            }
-        };
-        let wake_if = wake();
-        caches.gateways.subscribe(move |change| {
+        caches.gateways.notify(&queue, |queue, change| {
             let desired = |gateway: &Entry<Gateway>| {
                 (gateway.object.uid().to_owned(), gateway.value.spec.clone())
             };
-            wake_if(change.old.map(desired) != change.new.map(desired));
+            wake_if(queue, change.old.map(desired) != change.new.map(desired));
         });
-        let wake_if = wake();
-        caches.listener_sets.subscribe(move |change| {
-            wake_if(change.old.map(|set| &set.value.spec) != change.new.map(|set| &set.value.spec));
+        caches.listener_sets.notify(&queue, |queue, change| {
+            let [old, new] = [change.old, change.new].map(|set| set.map(|set| &set.value.spec));
+            wake_if(queue, old != new);
         });
-        let wake_if = wake();
-        caches.on_listener_set_admission(move || wake_if(true));
-        let wake_if = wake();
-        caches.gateway_classes.subscribe(move |_| wake_if(true));
-        let wake_if = wake();
-        caches.services.subscribe(move |change| wake_if(change.key.name.ends_with(SERVICE_SUFFIX)));
-        let wake_if = wake();
-        caches.endpoint_slices.subscribe(move |change| {
+        let own = queue.clone();
+        caches.on_listener_set_admission(move || own.add(ALL));
+        caches.gateway_classes.notify(&queue, |queue, _| queue.add(ALL));
+        caches.services.notify(&queue, |queue, change| {
+            wake_if(queue, change.key.name.ends_with(SERVICE_SUFFIX))
+        });
+        caches.endpoint_slices.notify(&queue, |queue, change| {
             let slices = change.old.into_iter().chain(change.new);
             let mut services = slices.filter_map(|slice| service_of(&slice.object));
-            wake_if(services.any(|service| service.name.ends_with(SERVICE_SUFFIX)));
+            wake_if(queue, services.any(|service| service.name.ends_with(SERVICE_SUFFIX)));
         });
-        let wake_if = wake();
-        caches.nodes.subscribe(move |change| {
+        caches.nodes.notify(&queue, |queue, change| {
             let endpoints = |node: &Entry<Node>| {
                 let endpoints = ["IPv4", "IPv6"].map(|family| plan::endpoint(&node.value, family));
                 (endpoints, ends_ingress_tls(&node.object))
             };
-            wake_if(change.old.map(endpoints) != change.new.map(endpoints));
+            wake_if(queue, change.old.map(endpoints) != change.new.map(endpoints));
         });
         // The first reconcile starts the watch of Gateways.
         queue.add(ALL);
-        Arc::new(Self {
+        let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: caches.clone(),
-            queue,
             recorder: context.recorder("gateway-controller"),
             config: context.config.clone(),
             written_services: Written::default(),
             written_slices: Written::default(),
             reported: Mutex::default(),
-        })
+        });
+        Workers::new("gateway", &controller, &queue)
     }
 
     fn plan(&self, mut gateways: Vec<Entry<Gateway>>) -> Vec<(Arc<Object>, Action)> {
@@ -131,8 +125,7 @@ impl GatewayController {
                 (self.writer.update(&resource, &object, |old| *old = value).await?, resource)
             }
             Action::Delete(resource, object) => {
-                let target = Target::of(&resource, &object);
-                self.writer.delete(&target, object.uid(), DeleteOptions::default()).await?;
+                self.writer.delete_object(&resource, &object).await?;
                 return Ok(None);
             }
             Action::Warn(reason, message) => return Ok(Some((reason, message))),
@@ -149,14 +142,6 @@ impl GatewayController {
 impl Reconcile for GatewayController {
     type Key = &'static str;
     const MAX_WORKERS: usize = 1;
-
-    fn name(&self) -> &'static str {
-        "gateway"
-    }
-
-    fn queue(&self) -> &Arc<Queue<&'static str>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, _: &&'static str) -> Result<Activation> {
         let (caches, key) = (&self.caches, ObjectKey::new("", ALL));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{DeleteOptions, Target};
 use skiff_proto::status::reason;
 use skiff_proto::{Object, OwnerReference};
 
@@ -12,7 +12,7 @@ use super::plan::{self, Action, Observed, Owner};
 use crate::context::Context;
 use crate::graph::{FOREGROUND, Feed, ORPHAN, OwnerState, Uid};
 use crate::ownership;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, remove_finalizer};
 
 pub struct GarbageCollector {
@@ -21,9 +21,10 @@ pub struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let Context { writer, feed, .. } = context;
-        Arc::new(Self { writer: writer.clone(), feed: feed.clone() })
+        let controller = Arc::new(Self { writer: writer.clone(), feed: feed.clone() });
+        Workers::new("garbage-collector", &controller, &controller.feed.suspects)
     }
 
     fn target(&self, uid: &str) -> Option<Target> {
@@ -127,14 +128,6 @@ fn unblock(object: &mut Value, owner_uid: &str) {
 
 impl Reconcile for GarbageCollector {
     type Key = Uid;
-
-    fn name(&self) -> &'static str {
-        "garbage-collector"
-    }
-
-    fn queue(&self) -> &Arc<Queue<Uid>> {
-        &self.feed.suspects
-    }
 
     async fn reconcile(&self, uid: &Uid) -> Result<Activation> {
         let Some((target, live)) = self.live(uid).await? else {

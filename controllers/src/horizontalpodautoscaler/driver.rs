@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target};
@@ -23,8 +23,8 @@ use super::status::Report;
 use crate::caches::Caches;
 use crate::context::Context;
 use crate::graph::Feed;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Chain, Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Chain, Result, Writer, parse};
 
 /// Upstream's `--horizontal-pod-autoscaler-sync-period`.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -40,7 +40,6 @@ pub struct AutoscalerController {
     writer: Writer,
     caches: Arc<Caches>,
     feed: Arc<Feed>,
-    queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
     remembered: Mutex<HashMap<ObjectKey, Remembered>>,
 }
@@ -69,17 +68,17 @@ struct Wanted {
 }
 
 impl AutoscalerController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let queue = Queue::new();
         context.caches.autoscalers.wake(&queue, |autoscaler| &autoscaler.spec);
-        Arc::new(Self {
+        let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             feed: context.feed.clone(),
-            queue,
             recorder: context.recorder("horizontal-pod-autoscaler"),
             remembered: Mutex::default(),
-        })
+        });
+        Workers::new("horizontalpodautoscaler", &controller, &queue)
     }
 
     fn warn(&self, of: &Autoscaler, reason: &str, why: &str) {
@@ -283,7 +282,7 @@ impl AutoscalerController {
             match self.writer.update_at(scale.target.clone(), &observed, edit).await {
                 Err(failure) if failure.status().is_some_and(Status::is_conflict) => {
                     observed = self.writer.get(&scale.target).await?;
-                    let now: Value = self.writer.parse(&scale.target.resource, &observed)?;
+                    let now: Value = parse(&scale.target.resource, &observed)?;
                     if replicas_of(&now) != scale.replicas {
                         return Err(failure);
                     }
@@ -342,14 +341,6 @@ fn tolerance(behavior: Option<&HorizontalPodAutoscalerBehavior>) -> Tolerance {
 impl Reconcile for AutoscalerController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "horizontalpodautoscaler"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(autoscaler) = self.caches.autoscalers.get(key) else {
             self.remembered.lock().remove(key);
@@ -357,9 +348,8 @@ impl Reconcile for AutoscalerController {
         };
         let status = self.look(key, &autoscaler).await;
         if status != autoscaler.value.status {
-            let write = |value: &mut Value| value["status"] = json!(status);
             let autoscalers = &resource::HORIZONTAL_POD_AUTOSCALERS;
-            let written = self.writer.update_status(autoscalers, &autoscaler.object, write).await;
+            let written = self.writer.set_status(autoscalers, &autoscaler.object, &status).await;
             // The next look writes it again; a retry at once would only measure the same.
             if let Err(failure) = written {
                 tracing::debug!(%key, "failed to update the HorizontalPodAutoscaler status: {}", Chain(&failure));

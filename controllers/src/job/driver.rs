@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
 use skiff_client::{DeleteOptions, Propagation, Queue, Target};
@@ -18,8 +18,8 @@ use super::plan::{self, Action, Observed, Plan};
 use super::template::new_pod;
 use super::tracking::untrack;
 use crate::adoption;
+use crate::caches::job::JobView;
 use crate::caches::job::facts::{TRACKING, is_tracked};
-use crate::caches::job::{JobView, whole};
 use crate::caches::pod::PodView;
 use crate::caches::store::removed;
 use crate::caches::{Caches, Expectations};
@@ -27,8 +27,8 @@ use crate::context::Context;
 use crate::pace::Pace;
 use crate::podcontrol::PodControl;
 use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Failure, Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, add_finalizer, compile, parse_entry};
 
 /// Pods of a large Job end one after the other: those that do so within this time, for each pod
 /// that runs, are counted together.
@@ -52,7 +52,7 @@ pub struct JobController {
 }
 
 impl JobController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let queue = Queue::new();
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
@@ -66,11 +66,9 @@ impl JobController {
             untracked: Mutex::default(),
             stopwatches: Mutex::default(),
         });
-        let this = controller.clone();
-        controller.caches.jobs.subscribe(move |change| this.job_changed(change));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        controller
+        context.caches.jobs.notify(&controller, Self::job_changed);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        Workers::timed("job", &controller, &controller.paced)
     }
 
     /// See [`Observed::timer_now`].
@@ -150,10 +148,7 @@ impl JobController {
     /// The finalizer comes with the owner: from then on the pod is counted.
     async fn adopt(&self, job: &Entry<Job>, pod: &ObjectKey) -> Result<()> {
         let Some(pod) = self.caches.pods.get(pod) else { return Ok(()) };
-        let track = |value: &mut Value| match value["metadata"]["finalizers"].as_array_mut() {
-            Some(finalizers) => finalizers.push(json!(TRACKING)),
-            None => value["metadata"]["finalizers"] = json!([TRACKING]),
-        };
+        let track = |value: &mut Value| add_finalizer(value, TRACKING);
         let (job, pod) = ((&resource::JOBS, &*job.object), (&resource::PODS, &*pod.object));
         adoption::adopt_with(&self.writer, job, pod, track).await
     }
@@ -177,8 +172,7 @@ impl JobController {
 
     async fn report(&self, job: &Entry<Job>, status: JobStatus) -> Result<()> {
         let pods = usize::try_from(status.active).unwrap_or(0);
-        let write = |value: &mut Value| value["status"] = json!(status);
-        let written = self.writer.update_status(&resource::JOBS, &job.object, write).await?;
+        let written = self.writer.set_status(&resource::JOBS, &job.object, &status).await?;
         let key = job.object.key();
         self.pace.wrote(&key, pods);
         self.written.wrote(&job.object, &written);
@@ -203,18 +197,6 @@ impl JobController {
 impl Reconcile for JobController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "job"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.paced)
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(job) = self.caches.jobs.get(key) else {
             self.written.forget(key);
@@ -225,14 +207,8 @@ impl Reconcile for JobController {
         {
             return Ok(Activation::default().recheck(self.written.recheck(key)));
         }
-        let job = whole(&job).map_err(|error| Failure::Json {
-            resource: resource::JOBS,
-            object: key.to_string(),
-            error,
-        })?;
-        let selector = &job.value.spec.selector;
-        let selector =
-            selector.compile().map_err(|error| Failure::Selector { object: key.clone(), error })?;
+        let job = parse_entry::<Job>(&resource::JOBS, job.object)?;
+        let selector = compile(&job.value.spec.selector, key)?;
         // Before the pods are read: an event in between is then seen twice, not lost.
         let untracked = self.untracked.lock().get(job.object.uid()).cloned().unwrap_or_default();
         let candidates = adoption::candidates(&self.caches.pods, &job.object);

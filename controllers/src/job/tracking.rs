@@ -13,7 +13,7 @@ use crate::caches::pod::{PodView, controller_of};
 use crate::caches::store::removed;
 use crate::caches::{Caches, term};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, remove_finalizer};
 
 /// Others write to a pod as well: its kubelet, who deletes it.
@@ -45,17 +45,15 @@ pub struct StrayPods {
 }
 
 impl StrayPods {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             queue: Queue::new(),
         });
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        controller.caches.jobs.subscribe(move |change| this.job_changed(change));
-        controller
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        context.caches.jobs.notify(&controller, Self::job_changed);
+        Workers::new("job-stray-pods", &controller, &controller.queue)
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
@@ -84,14 +82,6 @@ impl StrayPods {
 
 impl Reconcile for StrayPods {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "job-stray-pods"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(pod) = self.caches.pods.get(key) else { return Ok(Activation::default()) };

@@ -11,7 +11,7 @@ use super::plan::{self, Observed};
 use super::publisher::Publisher;
 use crate::caches::{Caches, term};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::Result;
 
 /// The only key: whose a port is can be said of all Services together alone.
@@ -26,7 +26,7 @@ pub struct LoadBalancerController {
 }
 
 impl LoadBalancerController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             caches: context.caches.clone(),
             queue: Queue::new(),
@@ -34,20 +34,17 @@ impl LoadBalancerController {
             listening: context.config.listening.clone(),
             has_pool: !context.config.load_balancer_pool.is_empty(),
         });
-        if !context.config.load_balancer {
-            return controller;
+        if context.config.load_balancer {
+            context.caches.services.notify(&controller, Self::service_changed);
+            context.caches.nodes.notify(&controller, Self::node_changed);
+            context.caches.endpoint_slices.notify(&controller, |this, change| {
+                if this.publisher.concerns(change, |service| plan::is_ours(service, this.has_pool))
+                {
+                    this.queue.add(ALL);
+                }
+            });
         }
-        let this = controller.clone();
-        controller.caches.services.subscribe(move |change| this.service_changed(change));
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
-        let this = controller.clone();
-        controller.caches.endpoint_slices.subscribe(move |change| {
-            if this.publisher.concerns(change, |service| plan::is_ours(service, this.has_pool)) {
-                this.queue.add(ALL);
-            }
-        });
-        controller
+        Workers::new("loadbalancer", &controller, &controller.queue)
     }
 
     fn service_changed(&self, change: &Change<'_, Service>) {
@@ -78,14 +75,6 @@ impl LoadBalancerController {
 impl Reconcile for LoadBalancerController {
     type Key = &'static str;
     const MAX_WORKERS: usize = 1;
-
-    fn name(&self) -> &'static str {
-        "loadbalancer"
-    }
-
-    fn queue(&self) -> &Arc<Queue<&'static str>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, _: &&'static str) -> Result<Activation> {
         let actions = plan::plan(&self.observe(), &self.listening);

@@ -4,11 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::Entry;
-use skiff_client::{
-    DeleteOptions, ListOptions, Propagation, Queue, ResourceInfo, Target, VersionMatch,
-};
+use skiff_client::{DeleteOptions, ListOptions, Propagation, ResourceInfo, Target, VersionMatch};
 use skiff_proto::model::Namespace;
 use skiff_proto::{Object, ObjectKey, Status, resource};
 
@@ -16,7 +14,7 @@ use super::plan::{self, Action, Contents, FINALIZER};
 use crate::caches::Caches;
 use crate::context::Context;
 use crate::graph::{Feed, preferred};
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 /// For what no event tells about: kinds that are not followed, and requests that failed.
@@ -33,7 +31,7 @@ pub struct NamespaceController {
 }
 
 impl NamespaceController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let Context { writer, caches, feed, .. } = context;
         let queue = feed.namespaces.clone();
         caches.namespaces.subscribe(move |change| {
@@ -42,7 +40,8 @@ impl NamespaceController {
             }
         });
         let (writer, caches, feed) = (writer.clone(), caches.clone(), feed.clone());
-        Arc::new(Self { writer, caches, feed })
+        let controller = Arc::new(Self { writer, caches, feed });
+        Workers::new("namespace", &controller, &controller.feed.namespaces)
     }
 
     /// One pass: pods first, since other objects (secrets, network policies) serve them
@@ -143,8 +142,7 @@ impl NamespaceController {
         let namespaces = &resource::NAMESPACES;
         match action {
             Action::UpdateStatus(status) => {
-                let edit = |value: &mut Value| value["status"] = json!(status);
-                self.writer.update_status(namespaces, &namespace.object, edit).await?;
+                self.writer.set_status(namespaces, &namespace.object, &status).await?;
             }
             Action::Finalize => {
                 let target = Target::of(namespaces, &namespace.object).subresource("finalize");
@@ -164,19 +162,11 @@ impl NamespaceController {
 impl Reconcile for NamespaceController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "namespace"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.feed.namespaces
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         if key.name.is_empty() {
             let all = self.caches.namespaces.list();
             let terminating = all.iter().filter(|namespace| namespace.object.is_terminating());
-            terminating.for_each(|namespace| self.queue().add(namespace.object.key()));
+            terminating.for_each(|namespace| self.feed.namespaces.add(namespace.object.key()));
         }
         let Some(namespace) = self.caches.namespaces.get(key) else {
             return Ok(Activation::default());
@@ -198,7 +188,7 @@ impl Reconcile for NamespaceController {
         for action in actions {
             match self.execute(&namespace, action).await {
                 // Gone, or finalized by another.
-                Err(failure) if failure.status().is_some_and(|s| s.is_not_found()) => {}
+                Err(failure) if failure.is_not_found() => {}
                 other => other?,
             }
         }

@@ -16,7 +16,7 @@ use super::pool::Pool;
 use crate::caches::{Caches, needs_pod_cidr, term};
 use crate::config::Divided;
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 pub struct NodeIpamController {
@@ -28,7 +28,7 @@ pub struct NodeIpamController {
 }
 
 impl NodeIpamController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let cluster = context.config.divided();
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
@@ -37,13 +37,11 @@ impl NodeIpamController {
             recorder: context.recorder("cidrAllocator"),
             pool: Mutex::new(Pool::new(&cluster)),
         });
-        // Nodes bring their own networks.
-        if cluster.is_empty() {
-            return controller;
+        // Without a cluster CIDR, nodes bring their own networks.
+        if !cluster.is_empty() {
+            context.caches.nodes.notify(&controller, Self::node_changed);
         }
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
-        controller
+        Workers::new("nodeipam", &controller, &controller.queue)
     }
 
     fn node_changed(&self, change: &Change<'_, Node>) {
@@ -79,14 +77,6 @@ impl Reconcile for NodeIpamController {
     type Key = ObjectKey;
     /// Two would assign the same share twice.
     const MAX_WORKERS: usize = 1;
-
-    fn name(&self) -> &'static str {
-        "nodeipam"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(node) = self.caches.nodes.get(key).filter(needs_pod_cidr) else {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{Queue, Target};
 use skiff_proto::model::{Lease, Node, Taint};
 use skiff_proto::{Condition, Object, ObjectKey, Timestamp, resource};
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use crate::caches::pod::{Pod, PodView};
 use crate::caches::{Caches, NODE_LEASE_NAMESPACE, term};
 use crate::conditions::{self, disruption_target};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 pub struct NodeLifecycleController {
@@ -56,7 +56,7 @@ impl Default for Heard {
 }
 
 impl NodeLifecycleController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -69,13 +69,10 @@ impl NodeLifecycleController {
             zones: Mutex::default(),
             given_up: Mutex::default(),
         });
-        let this = controller.clone();
-        controller.caches.leases.subscribe(move |change| this.lease_changed(change));
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        controller
+        context.caches.leases.notify(&controller, Self::lease_changed);
+        context.caches.nodes.notify(&controller, Self::node_changed);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        Workers::new("nodelifecycle", &controller, &controller.queue)
     }
 
     fn hear(&self, node: &str) {
@@ -85,7 +82,7 @@ impl NodeLifecycleController {
     fn lease_changed(&self, change: &Change<'_, Lease>) {
         let name = &*change.key.name;
         let Some(lease) = change.new else {
-            if self.caches.nodes.get(&ObjectKey::new("", name)).is_none() {
+            if self.caches.nodes.named(name).is_none() {
                 self.heard.lock().remove(name);
             }
             return;
@@ -299,9 +296,7 @@ impl NodeLifecycleController {
         if let Some(target) = self.live(&pod).await? {
             unless_gone(self.writer.update_status(&resource::PODS, &target, edit).await)?;
         }
-        let target = Target::of(&resource::PODS, &pod.object);
-        self.writer.delete(&target, pod.object.uid(), DeleteOptions::default()).await?;
-        Ok(())
+        self.writer.delete_object(&resource::PODS, &pod.object).await
     }
 
     /// Marking it not ready may just have changed it.
@@ -318,7 +313,7 @@ fn is_ready(node: &Entry<Node>) -> bool {
 
 fn unless_gone(result: Result<Arc<Object>>) -> Result<()> {
     match result {
-        Err(failure) if failure.status().is_some_and(|s| s.is_not_found()) => Ok(()),
+        Err(failure) if failure.is_not_found() => Ok(()),
         other => other.map(drop),
     }
 }
@@ -341,14 +336,6 @@ fn merge_conditions(node: &mut Value, conditions: &[Condition]) {
 
 impl Reconcile for NodeLifecycleController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "nodelifecycle"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(node) = self.caches.nodes.get(key) else { return Ok(Activation::default()) };
@@ -392,7 +379,7 @@ mod tests {
             config,
         );
         let (caches, grace) = (context.caches.clone(), context.config.node_monitor_grace);
-        let controller = NodeLifecycleController::new(&context);
+        let controller = NodeLifecycleController::new(&context).controller.clone();
         let (sender, mut heard) = tokio::sync::mpsc::unbounded_channel();
         let also = sender.clone();
         caches.nodes.subscribe(move |change| sender.send(change.new.is_some()).expect("heard"));

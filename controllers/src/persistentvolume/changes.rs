@@ -10,7 +10,7 @@ use skiff_proto::storage::{
 };
 use skiff_proto::{ObjectReference, Quantity, resource};
 
-use crate::write::{remove_finalizer, set_meta};
+use crate::write::{add_finalizer, drop_annotation, remove_finalizer, set_meta};
 
 const PROVISIONERS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
@@ -114,11 +114,7 @@ impl VolumeChange {
             Self::Recycle(node) => {
                 set_meta(volume, "labels", LOCAL_NODE, node);
                 set_meta(volume, "annotations", RECYCLING, "yes");
-                let finalizers = &mut volume["metadata"]["finalizers"];
-                match finalizers.as_array_mut() {
-                    Some(given) => given.push(LOCAL_FOLDER.into()),
-                    None => *finalizers = json!([LOCAL_FOLDER]),
-                }
+                add_finalizer(volume, LOCAL_FOLDER);
             }
             Self::Recycled => {
                 drop_annotation(volume, RECYCLING);
@@ -143,13 +139,6 @@ impl VolumeChange {
                 volume["status"]["message"] = message.as_str().into();
             }
         }
-    }
-}
-
-fn drop_annotation(object: &mut Value, key: &str) {
-    let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
-    if let Some(annotations) = annotations {
-        annotations.remove(key);
     }
 }
 

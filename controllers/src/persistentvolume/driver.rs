@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Queue, Target};
@@ -19,8 +19,8 @@ use super::reclaim;
 use crate::caches::pod::PodView;
 use crate::caches::{Caches, term};
 use crate::context::Context;
-use crate::volumes::waiting;
-use crate::worker::{Activation, Reconcile};
+use crate::volumes::{create_volume, waiting};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Failure, Result, Writer};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -53,7 +53,7 @@ pub struct VolumeController {
 }
 
 impl VolumeController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             claim_protection: context.of("pvc-protection-controller").writer,
@@ -64,17 +64,12 @@ impl VolumeController {
             recorder: context.recorder("persistentvolume-controller"),
             promised: Mutex::default(),
         });
-        let this = controller.clone();
-        controller.caches.claims.subscribe(move |change| this.claim_changed(change));
-        let this = controller.clone();
-        controller.caches.volumes.subscribe(move |change| this.volume_changed(change));
-        let this = controller.clone();
-        controller.caches.storage_classes.subscribe(move |_| this.wake_waiting());
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| this.node_changed(change));
-        controller
+        context.caches.claims.notify(&controller, Self::claim_changed);
+        context.caches.volumes.notify(&controller, Self::volume_changed);
+        context.caches.storage_classes.notify(&controller, |this, _| this.wake_waiting());
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        context.caches.nodes.notify(&controller, Self::node_changed);
+        Workers::new("persistentvolume", &controller, &controller.queue)
     }
 
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
@@ -162,7 +157,7 @@ impl VolumeController {
     /// Whether the one node that can remove the volume's folder is no longer in the cluster.
     fn is_forsaken(&self, volume: &PersistentVolume) -> bool {
         let home = volume.metadata.labels.get(LOCAL_NODE);
-        home.is_some_and(|home| self.caches.nodes.get(&ObjectKey::new("", &**home)).is_none())
+        home.is_some_and(|home| self.caches.nodes.named(home).is_none())
     }
 
     async fn plan_claim(&self, claim: &Entry<PersistentVolumeClaim>) -> Result<Vec<Action>> {
@@ -202,12 +197,12 @@ impl VolumeController {
         if !claim.value.spec.volume_name.is_empty() || selected_node(&claim.value).is_some() {
             return Ok(None);
         }
-        let class = self.caches.storage_classes.get(&ObjectKey::new("", class_of(&claim.value)));
+        let class = self.caches.storage_classes.named(class_of(&claim.value));
         let Some(class) = class.filter(|class| class.value.provisioner == LOCAL) else {
             return Ok(None);
         };
         for pod in self.cached_users(claim) {
-            let node = self.caches.nodes.get(&ObjectKey::new("", &*pod.value.node_name));
+            let node = self.caches.nodes.named(&pod.value.node_name);
             if node.is_some_and(|node| storage::is_made_for(&class.value, node.object.labels()))
                 // The cache may still have the pod of an earlier claim.
                 && let Some(live) = self.writer.find(&Target::of(&resource::PODS, &pod.object)).await?
@@ -228,13 +223,13 @@ impl VolumeController {
     ) -> Vec<Entry<PersistentVolume>> {
         let (volumes, name) = (&self.caches.volumes, &claim.spec.volume_name);
         if !name.is_empty() {
-            return volumes.get(&ObjectKey::new("", name)).into_iter().collect();
+            return volumes.named(name).into_iter().collect();
         }
         let mut offered = volumes.by(&term::free(class_of(claim)));
         // A folder's name must be new among those of all volumes.
         if let Some(folder) = class.and_then(|class| plan::named_folder(claim, class)) {
             offered.extend(volumes.by(&term::folder(&folder)));
-            offered.extend(volumes.get(&ObjectKey::new("", folder)));
+            offered.extend(volumes.named(&folder));
         }
         offered.extend(volumes.by(&term::kept(&claim.metadata.namespace, &claim.metadata.name)));
         offered
@@ -242,8 +237,8 @@ impl VolumeController {
 
     /// The node that has the claim's folder.
     fn home_of(&self, claim: &PersistentVolumeClaim) -> Option<Entry<Node>> {
-        let volume = self.caches.volumes.get(&ObjectKey::new("", &claim.spec.volume_name))?;
-        self.caches.nodes.get(&ObjectKey::new("", volume.object.labels().get(LOCAL_NODE)?))
+        let volume = self.caches.volumes.named(&claim.spec.volume_name)?;
+        self.caches.nodes.named(volume.object.labels().get(LOCAL_NODE)?)
     }
 
     fn choose(&self, claim: &Entry<PersistentVolumeClaim>) -> Result<Vec<Action>> {
@@ -252,7 +247,7 @@ impl VolumeController {
         let class = classes.iter().find(|c| c.metadata.name == class_of(&claim.value)).copied();
         let uid = claim.object.uid();
         let node = selected_node(&claim.value);
-        let node = node.and_then(|node| self.caches.nodes.get(&ObjectKey::new("", node)));
+        let node = node.and_then(|node| self.caches.nodes.named(node));
         let node = node.as_ref().map(|node| node.object.labels());
         // Waiting pods and the room of all nodes matter only until the claim has a node or a volume.
         let is_open = node.is_none() && claim.value.spec.volume_name.is_empty();
@@ -347,7 +342,7 @@ impl VolumeController {
         // A volume's plan holds only for the version that it was made from.
         let known = |name: &str| match about.index.kind == "PersistentVolume" {
             true => Some(about.clone()),
-            false => self.caches.volumes.get(&ObjectKey::new("", name)).map(|known| known.object),
+            false => self.caches.volumes.named(name).map(|known| known.object),
         };
         let writer = match action {
             Action::Claim(ClaimChange::Unprotect) => &self.claim_protection,
@@ -379,10 +374,7 @@ impl VolumeController {
                 written?;
             }
             Action::Make(volume) => {
-                let mut object = json!(volume);
-                object["apiVersion"] = volumes.api_version().into();
-                object["kind"] = "PersistentVolume".into();
-                let made = self.writer.create(volumes, "", &object).await;
+                let made = create_volume(&self.writer, volume).await;
                 if let (Err(_), Some(folder)) = (&made, folder(volume)) {
                     self.promised.lock().remove(&folder);
                 }
@@ -424,14 +416,6 @@ impl Reconcile for VolumeController {
     type Key = Key;
     const OVERBOOKED: usize = 4;
 
-    fn name(&self) -> &'static str {
-        "persistentvolume"
-    }
-
-    fn queue(&self) -> &Arc<Queue<Key>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &Key) -> Result<Activation> {
         let (object, actions) = match key {
             Key::Claim(key) => {
@@ -442,7 +426,7 @@ impl Reconcile for VolumeController {
                 (claim.object, actions)
             }
             Key::Volume(name) => {
-                let Some(volume) = self.caches.volumes.get(&ObjectKey::new("", name)) else {
+                let Some(volume) = self.caches.volumes.named(name) else {
                     return Ok(Activation::default());
                 };
                 let claim = self.claim_of(&volume.value).await?;

@@ -11,7 +11,7 @@ use skiff_client::{DeleteOptions, Target};
 use skiff_proto::{Object, ObjectKey, Resource, Status, resource};
 
 use crate::adoption;
-use crate::caches::pod::{Pod, PodView, controller_of};
+use crate::caches::pod::{Pod, PodView, controller_key};
 use crate::caches::store::removed;
 use crate::caches::{Caches, Expectations};
 use crate::context::Context;
@@ -81,10 +81,7 @@ impl PodControl {
     /// Notes what a pod's event fulfils. Returns the owners to wake: the one before and the one
     /// after the change.
     pub fn observe(&self, change: &Change<'_, PodView>) -> Vec<ObjectKey> {
-        let owner = |pod: &Pod| {
-            let owner = controller_of(&pod.object).filter(|owner| owner.kind == self.owner_kind)?;
-            Some(ObjectKey::new(&*change.key.namespace, &*owner.name))
-        };
+        let owner = |pod: &Pod| controller_key(&pod.object, self.owner_kind);
         let (before, after) = (change.old.and_then(owner), change.new.and_then(owner));
         if let (Some(owner), Some(pod)) = (&before, removed(change)) {
             self.expectations.removed(owner, pod.object.uid());

@@ -15,7 +15,7 @@ use crate::caches::pod::Pod;
 use crate::caches::{Caches, term};
 use crate::conditions::disruption_target;
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 pub struct PodGcController {
@@ -28,7 +28,7 @@ pub struct PodGcController {
 }
 
 impl PodGcController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -37,15 +37,13 @@ impl PodGcController {
             threshold: context.config.terminated_pod_gc_threshold,
             missing_since: Mutex::default(),
         });
-        let this = controller.clone();
-        controller.caches.nodes.subscribe(move |change| {
+        context.caches.nodes.notify(&controller, |this, change| {
             if change.old.is_none() || change.new.is_none_or(|node| node.value.is_out_of_service())
             {
                 this.queue.add(change.key.clone());
             }
         });
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| {
+        context.caches.pods.notify(&controller, |this, change| {
             if change.new.is_some_and(|pod| pod.value.phase.is_terminal()) {
                 this.queue.add(ObjectKey::default());
             }
@@ -61,7 +59,7 @@ impl PodGcController {
                 this.queue.add(node);
             }
         });
-        controller
+        Workers::new("podgc", &controller, &controller.queue)
     }
 
     fn missing_for(&self, node: &str) -> Duration {
@@ -103,14 +101,6 @@ impl PodGcController {
 
 impl Reconcile for PodGcController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "podgc"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         if key.name.is_empty() {

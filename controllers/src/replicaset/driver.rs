@@ -19,8 +19,8 @@ use crate::context::Context;
 use crate::pace::Pace;
 use crate::podcontrol::{PodControl, new_pod};
 use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Failure, Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Failure, Result, Writer, compile};
 
 /// A set of six pods waits 30 ms after its status was written, one of a hundred half a second:
 /// while they become ready one after the other, each would write its status and its Deployment's.
@@ -31,7 +31,6 @@ type Parse = fn(&Object) -> std::result::Result<ReplicaSet, serde_json::Error>;
 
 /// Of ReplicaSets, or of ReplicationControllers, which are the same but for their selector.
 pub struct ReplicaSetController {
-    name: &'static str,
     writer: Writer,
     resource: Resource,
     sets: Arc<Store<Workload>>,
@@ -45,7 +44,7 @@ pub struct ReplicaSetController {
 }
 
 impl ReplicaSetController {
-    pub fn replica_sets(context: &Context) -> Arc<Self> {
+    pub fn replica_sets(context: &Context) -> Arc<Workers<Self>> {
         let pods = PodControl::new(
             context,
             &resource::REPLICA_SETS,
@@ -56,7 +55,7 @@ impl ReplicaSetController {
         Self::new("replicaset", context, resource::REPLICA_SETS, (sets, parse), pods)
     }
 
-    pub fn replication_controllers(context: &Context) -> Arc<Self> {
+    pub fn replication_controllers(context: &Context) -> Arc<Workers<Self>> {
         let pods = PodControl::new(
             context,
             &resource::REPLICATION_CONTROLLERS,
@@ -74,10 +73,9 @@ impl ReplicaSetController {
         resource: Resource,
         (sets, parse): (&Arc<Store<Workload>>, Parse),
         pods: PodControl,
-    ) -> Arc<Self> {
+    ) -> Arc<Workers<Self>> {
         let queue = Queue::new();
         let controller = Arc::new(Self {
-            name,
             writer: context.writer.clone(),
             resource,
             sets: sets.clone(),
@@ -88,11 +86,9 @@ impl ReplicaSetController {
             paced: Timers::new(&queue),
             queue,
         });
-        let this = controller.clone();
-        controller.sets.subscribe(move |change| this.set_changed(change));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        controller
+        controller.sets.notify(&controller, Self::set_changed);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        Workers::timed(name, &controller, &controller.paced)
     }
 
     fn set_changed(&self, change: &Change<'_, Workload>) {
@@ -153,8 +149,7 @@ impl ReplicaSetController {
         }
         let replicas = usize::try_from(status.replicas).unwrap_or(0);
         self.pace.wrote(&set.object.key(), replicas);
-        let write = |value: &mut Value| value["status"] = json!(status);
-        self.writer.update_status(&self.resource, &set.object, write).await?;
+        self.writer.set_status(&self.resource, &set.object, &status).await?;
         Ok(())
     }
 }
@@ -170,30 +165,13 @@ fn as_replica_set(controller: &Object) -> std::result::Result<ReplicaSet, serde_
 impl Reconcile for ReplicaSetController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.paced)
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let set = self.sets.get(key).and_then(|set| read_as(&set, self.parse));
         let Some(set) = set else {
             self.pods.expectations.forget(key);
             return Ok(Activation::default());
         };
-        let selector = set
-            .value
-            .spec
-            .selector
-            .compile()
-            .map_err(|error| Failure::Selector { object: key.clone(), error })?;
+        let selector = compile(&set.value.spec.selector, key)?;
         let now = SystemTime::now();
         let candidates = adoption::candidates(&self.caches.pods, &set.object);
         self.pace.scanned(key, candidates.len());

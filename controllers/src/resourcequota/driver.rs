@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::{Queue, Target};
 use skiff_proto::model::{ResourceQuota, Service};
@@ -21,8 +21,8 @@ use crate::context::Context;
 use crate::graph::Feed;
 use crate::pace::Pace;
 use crate::timers::Timers;
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Result, Writer, parse};
 
 /// Counting takes some ten microseconds for each object; it may take a tenth of the time.
 const PAUSE_EACH: Duration = Duration::from_micros(200);
@@ -44,7 +44,7 @@ pub struct QuotaController {
 }
 
 impl QuotaController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -53,16 +53,14 @@ impl QuotaController {
             overdue: Timers::new(&context.feed.relieved),
             pace: Pace::new(PAUSE_EACH, LONGEST_PAUSE),
         });
-        let this = controller.clone();
-        controller.caches.quotas.subscribe(move |change| {
+        context.caches.quotas.notify(&controller, |this, change| {
             let asks = |quota: &Entry<ResourceQuota>| quota.value.spec.clone();
             // What is charged tells nothing new.
             if change.new.is_some_and(|new| change.old.map(asks) != Some(asks(new))) {
                 this.look_at(change.key);
             }
         });
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| {
+        context.caches.pods.notify(&controller, |this, change| {
             if has_ended(change) || was_edited(change) {
                 this.look_at(change.key);
             }
@@ -71,20 +69,18 @@ impl QuotaController {
                 this.overdue.at_latest(&namespace_of(change.key), left);
             }
         });
-        let this = controller.clone();
-        controller.caches.services.subscribe(move |change| {
+        context.caches.services.notify(&controller, |this, change| {
             if has_shrunk(change) {
                 this.look_at(change.key);
             }
         });
-        let this = controller.clone();
         // An update can lower a claim's size or change its VolumeAttributesClass.
-        controller.caches.claims.subscribe(move |change| {
+        context.caches.claims.notify(&controller, |this, change| {
             if change.old.is_some() {
                 this.look_at(change.key);
             }
         });
-        controller
+        Workers::timed("resourcequota", &controller, &controller.overdue)
     }
 
     fn look_at(&self, of: &ObjectKey) {
@@ -97,7 +93,7 @@ impl QuotaController {
         let quotas = &resource::RESOURCE_QUOTAS;
         let listed = self.writer.list(&Target::all(quotas, namespace)).await?;
         let parsed = listed.into_iter().map(|object| {
-            let quota = self.writer.parse(quotas, &object)?;
+            let quota = parse(quotas, &object)?;
             Ok((object, quota))
         });
         parsed.collect()
@@ -113,7 +109,7 @@ impl QuotaController {
             let objects = self.writer.list(&Target::all(&resource, namespace)).await?;
             let mut found = Vec::with_capacity(objects.len());
             for object in objects {
-                let value: Value = self.writer.parse(&resource, &object)?;
+                let value: Value = parse(&resource, &object)?;
                 found.push(Charge::of(&resource, &value, now));
             }
             charges.insert(name.to_owned(), found);
@@ -158,18 +154,6 @@ impl Reconcile for QuotaController {
     // One namespace after the other: there is no hurry, and counting is work.
     const MAX_WORKERS: usize = 1;
 
-    fn name(&self) -> &'static str {
-        "resourcequota"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
-    fn delayed(&self) -> Option<&Arc<Timers<ObjectKey>>> {
-        Some(&self.overdue)
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         if key.name.is_empty() {
             self.caches.quotas.list().iter().for_each(|quota| self.look_at(&quota.object.key()));
@@ -200,9 +184,7 @@ impl Reconcile for QuotaController {
             if status.hard != quota.status.hard {
                 sooner(SETTLED);
             }
-            let write = |value: &mut Value| value["status"] = json!(status);
-            let quotas = &resource::RESOURCE_QUOTAS;
-            match self.writer.update_status(quotas, object, write).await {
+            match self.writer.set_status(&resource::RESOURCE_QUOTAS, object, &status).await {
                 Ok(_) => written += 1,
                 Err(failure) if failure.is_race() => sooner(TRY_AGAIN),
                 Err(failure) => return Err(failure),

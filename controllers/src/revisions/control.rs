@@ -4,16 +4,17 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use skiff_client::cache::Entry;
-use skiff_client::{DeleteOptions, Target};
-use skiff_proto::{Object, Resource, Selector, resource};
+use skiff_client::{Queue, Target};
+use skiff_proto::{Object, ObjectKey, Resource, Selector, resource};
 
 use super::plan::{self, Revision, Step};
 use crate::adoption;
 use crate::caches::Caches;
+use crate::caches::pod::controller_key;
+use crate::caches::store::removed;
 use crate::context::Context;
 use crate::ownership::{Claim, Owner};
-use crate::write::{Failure, Result, Writer};
+use crate::write::{Result, Writer, parse_entry};
 
 const REVISIONS: &Resource = &resource::CONTROLLER_REVISIONS;
 
@@ -37,6 +38,17 @@ impl RevisionControl {
         Self { writer, caches, owners: owners.clone() }
     }
 
+    /// Queues the owner of each revision that is deleted.
+    pub fn wake_on_deletion(&self, queue: &Arc<Queue<ObjectKey>>, owner_kind: &'static str) {
+        let queue = queue.clone();
+        self.caches.controller_revisions.subscribe(move |change| {
+            let Some(old) = removed(change) else { return };
+            if let Some(owner) = controller_key(&old.object, owner_kind) {
+                queue.add(owner);
+            }
+        });
+    }
+
     /// Claims the owner's revisions and sees to it that one says `template`.
     pub async fn history(
         &self,
@@ -56,7 +68,7 @@ impl RevisionControl {
                 let earlier = revisions.remove(at);
                 let edit = |value: &mut Value| value["revision"] = json!(revision);
                 let newest = self.writer.update(REVISIONS, &earlier.object, edit).await?;
-                revisions.push(read(newest)?);
+                revisions.push(parse_entry(REVISIONS, newest)?);
             }
             Step::Create { name, object } => {
                 match self.create(owner, selector, template, &name, &object).await? {
@@ -87,7 +99,7 @@ impl RevisionControl {
                 }
                 Claim::Foreign => continue,
             }
-            revisions.push(read(revision.object)?);
+            revisions.push(parse_entry(REVISIONS, revision.object)?);
         }
         Ok(revisions)
     }
@@ -103,10 +115,10 @@ impl RevisionControl {
     ) -> Result<Option<Revision>> {
         let created = self.writer.create(REVISIONS, owner.namespace(), object).await;
         let taken = match created {
-            Err(failure) if failure.status().is_some_and(|s| s.is_already_exists()) => {
+            Err(failure) if failure.is_already_exists() => {
                 self.writer.get(&Target::one(REVISIONS, owner.namespace(), name)).await?
             }
-            created => return read(created?).map(Some),
+            created => return parse_entry(REVISIONS, created?).map(Some),
         };
         // The cache may not show yet that it is ours, or an orphan to adopt.
         let claim = Owner { uid: owner.uid(), selector, terminating: false }.claim(&taken);
@@ -114,7 +126,7 @@ impl RevisionControl {
             adoption::adopt(&self.writer, (&self.owners, owner), (REVISIONS, &*taken)).await?;
         }
         let ours = claim != Claim::Foreign;
-        let taken = read(taken)?;
+        let taken = parse_entry(REVISIONS, taken)?;
         Ok((ours && plan::says(&taken, template)).then_some(taken))
     }
 
@@ -127,18 +139,8 @@ impl RevisionControl {
     ) -> Result<()> {
         for name in plan::expired(revisions, live, limit) {
             let Some(old) = revisions.iter().find(|r| r.object.name() == name) else { continue };
-            let target = Target::of(REVISIONS, &old.object);
-            self.writer.delete(&target, old.object.uid(), DeleteOptions::default()).await?;
+            self.writer.delete_object(REVISIONS, &old.object).await?;
         }
         Ok(())
     }
-}
-
-fn read(object: Arc<Object>) -> Result<Revision> {
-    let value = object.parse().map_err(|error| Failure::Json {
-        resource: REVISIONS.clone(),
-        object: object.key().to_string(),
-        error,
-    })?;
-    Ok(Entry { object, value: Arc::new(value) })
 }

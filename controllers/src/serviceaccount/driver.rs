@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::plan::{self, Action, DEFAULT_ACCOUNT, Observed};
 use crate::caches::{Caches, ROOT_CA};
 use crate::context::Context;
-use crate::worker::{Activation, Controller, Reconcile};
+use crate::worker::{Activation, Controller, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 pub struct ServiceAccountController {
@@ -45,11 +45,11 @@ impl Controller for RootCa {
 
 impl ServiceAccountController {
     pub fn with_root_ca(context: &Context) -> [Arc<dyn Controller>; 2] {
-        let controller = Self::new(context);
-        [controller.clone(), Arc::new(RootCa(controller))]
+        let workers = Self::new(context);
+        [workers.clone(), Arc::new(RootCa(workers.controller.clone()))]
     }
 
-    fn new(context: &Context) -> Arc<Self> {
+    fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             ca_writer: context.of("root-ca-cert-publisher").writer,
@@ -57,8 +57,7 @@ impl ServiceAccountController {
             queue: Queue::new(),
             ca_pem: context.config.root_ca_pem.clone(),
         });
-        let this = controller.clone();
-        controller.caches.namespaces.subscribe(move |change| {
+        context.caches.namespaces.notify(&controller, |this, change| {
             // Later changes of a namespace matter only when it has lost its accounts,
             // which the accounts' own events tell. One of the same name made anew between two
             // lists is another one.
@@ -67,30 +66,20 @@ impl ServiceAccountController {
                 this.queue.add(change.key.clone());
             }
         });
-        let this = controller.clone();
-        controller.caches.service_accounts.subscribe(move |change| {
+        context.caches.service_accounts.notify(&controller, |this, change| {
             if change.new.is_none() && change.key.name == DEFAULT_ACCOUNT {
                 this.queue.add(ObjectKey::new("", &*change.key.namespace));
             }
         });
-        let this = controller.clone();
-        controller.caches.root_cas.subscribe(move |change| {
+        context.caches.root_cas.notify(&controller, |this, change| {
             this.queue.add(ObjectKey::new("", &*change.key.namespace));
         });
-        controller
+        Workers::new("serviceaccount", &controller, &controller.queue)
     }
 }
 
 impl Reconcile for ServiceAccountController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "serviceaccount"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let Some(namespace) = self.caches.namespaces.get(key) else {
@@ -132,7 +121,7 @@ impl Reconcile for ServiceAccountController {
             };
             match written {
                 // Somebody else gave it one: its event brings the rest.
-                Err(failure) if failure.status().is_some_and(|s| s.is_already_exists()) => {}
+                Err(failure) if failure.is_already_exists() => {}
                 other => failed = failed.or(other.err()),
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use skiff_client::{DeleteOptions, Queue, Target};
+use skiff_client::{Queue, Target};
 use skiff_proto::ObjectKey;
 use skiff_proto::resource::{SECRETS, SERVICE_ACCOUNTS};
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::plan::{self, ACCOUNT_UID, Action, TOKEN};
 use crate::caches::{Caches, term};
 use crate::context::Context;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Result, Writer, set_meta};
 
 pub struct TokenController {
@@ -24,7 +24,7 @@ pub struct TokenController {
 }
 
 impl TokenController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
@@ -32,14 +32,13 @@ impl TokenController {
             ca_pem: context.config.root_ca_pem.clone(),
         });
         let caches = &controller.caches;
-        let this = controller.clone();
-        caches.token_secrets.subscribe(move |change| this.queue.add(change.key.clone()));
-        let this = controller.clone();
-        caches.service_accounts.subscribe(move |change| this.wake(&change.key.namespace));
+        caches.token_secrets.enqueue(&controller.queue);
+        caches
+            .service_accounts
+            .notify(&controller, |this, change| this.wake(&change.key.namespace));
         // The authority is another one now.
-        let this = controller.clone();
-        caches.root_cas.subscribe(move |change| this.wake(&change.key.namespace));
-        controller
+        caches.root_cas.notify(&controller, |this, change| this.wake(&change.key.namespace));
+        Workers::new("serviceaccount-token", &controller, &controller.queue)
     }
 
     fn wake(&self, namespace: &str) {
@@ -51,14 +50,6 @@ impl TokenController {
 
 impl Reconcile for TokenController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "serviceaccount-token"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let secret = self.caches.token_secrets.get(key);
@@ -74,8 +65,7 @@ impl Reconcile for TokenController {
         match plan::plan(&secret.value, uid, ca_pem.as_deref()) {
             None => return Ok(Activation::default()),
             Some(Action::Delete) => {
-                let target = Target::of(&SECRETS, &secret.object);
-                self.writer.delete(&target, secret.object.uid(), DeleteOptions::default()).await?;
+                self.writer.delete_object(&SECRETS, &secret.object).await?;
             }
             Some(Action::Fill { mut data, token }) => {
                 if token {

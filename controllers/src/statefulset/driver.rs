@@ -4,26 +4,26 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use skiff_client::Queue;
 use skiff_client::cache::{Change, Entry};
 use skiff_client::event::reference;
 use skiff_proto::model::{PersistentVolumeClaim, StatefulSet, StatefulSetStatus};
-use skiff_proto::{Object, ObjectKey, Selector, Status, resource};
+use skiff_proto::{Object, ObjectKey, Selector, resource};
 
 use super::members::Members;
 use super::plan::{self, Action, NewMember, Observed, Plan, Revisions};
 use super::retention::Member;
 use super::{claims, pod, retention};
 use crate::adoption;
-use crate::caches::pod::{Pod, PodView, controller_of};
+use crate::caches::pod::{Pod, PodView};
 use crate::caches::store::removed;
-use crate::caches::{Caches, Unread, read, term};
+use crate::caches::{Caches, read, term};
 use crate::context::Context;
 use crate::podcontrol::{PodControl, Told};
 use crate::revisions::{History, Revision, RevisionControl, template_of};
-use crate::worker::{Activation, Reconcile};
-use crate::write::{Failure, Result, Writer};
+use crate::worker::{Activation, Reconcile, Workers};
+use crate::write::{Failure, Result, Writer, compile};
 
 pub struct StatefulSetController {
     writer: Writer,
@@ -34,7 +34,7 @@ pub struct StatefulSetController {
 }
 
 impl StatefulSetController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let sets = &resource::STATEFUL_SETS;
         let pods = PodControl::new(context, sets, "StatefulSet", "statefulset-controller");
         let controller = Arc::new(Self {
@@ -44,15 +44,11 @@ impl StatefulSetController {
             revisions: RevisionControl::new(context, sets),
             queue: Queue::new(),
         });
-        let this = controller.clone();
-        controller.caches.stateful_sets.subscribe(move |change| this.queue.add(change.key.clone()));
-        let this = controller.clone();
-        controller.caches.pods.subscribe(move |change| this.pod_changed(change));
-        let this = controller.clone();
-        controller.caches.controller_revisions.subscribe(move |change| this.revision_gone(change));
-        let this = controller.clone();
-        controller.caches.claims.subscribe(move |change| this.claim_changed(change));
-        controller
+        context.caches.stateful_sets.enqueue(&controller.queue);
+        context.caches.pods.notify(&controller, Self::pod_changed);
+        controller.revisions.wake_on_deletion(&controller.queue, "StatefulSet");
+        context.caches.claims.notify(&controller, Self::claim_changed);
+        Workers::new("statefulset", &controller, &controller.queue)
     }
 
     fn pod_changed(&self, change: &Change<'_, PodView>) {
@@ -63,13 +59,6 @@ impl StatefulSetController {
             if pod::ordinal(&key.name, pod.object.name()).is_some() {
                 self.queue.add(key);
             }
-        }
-    }
-
-    fn revision_gone(&self, change: &Change<'_, Unread>) {
-        let Some(old) = removed(change) else { return };
-        if let Some(owner) = controller_of(&old.object).filter(|o| o.kind == "StatefulSet") {
-            self.queue.add(ObjectKey::new(&*change.key.namespace, &*owner.name));
         }
     }
 
@@ -131,7 +120,7 @@ impl StatefulSetController {
                     self.pods.recorder.normal(&reference(owner), "SuccessfulCreate", told);
                 }
                 // The cache is late.
-                Err(failure) if failure.status().is_some_and(Status::is_already_exists) => {
+                Err(failure) if failure.is_already_exists() => {
                     if self.caches.claims.fetch(&key).await?.is_none_or(|live| is_old(&live)) {
                         return Err(waiting());
                     }
@@ -212,8 +201,7 @@ impl StatefulSetController {
         if set.value.status == new {
             return Ok(());
         }
-        let edit = |value: &mut Value| value["status"] = json!(new);
-        self.writer.update_status(&resource::STATEFUL_SETS, &set.object, edit).await.map(drop)
+        self.writer.set_status(&resource::STATEFUL_SETS, &set.object, &new).await.map(drop)
     }
 
     /// Makes pods what they are to be, with the set's revisions at hand.
@@ -272,14 +260,6 @@ fn told(told: &Told<'_>) -> String {
 impl Reconcile for StatefulSetController {
     type Key = ObjectKey;
 
-    fn name(&self) -> &'static str {
-        "statefulset"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
-
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         // What belongs to one that is being removed is the garbage collector's.
         let set = self.caches.stateful_sets.get(key).filter(|set| !set.object.is_terminating());
@@ -289,10 +269,7 @@ impl Reconcile for StatefulSetController {
             return Ok(Activation::default());
         };
         let spec = &set.value.spec;
-        let selector = spec
-            .selector
-            .compile()
-            .map_err(|error| Failure::Selector { object: key.clone(), error })?;
+        let selector = compile(&spec.selector, key)?;
         let collisions = set.value.status.collision_count;
         let history = self.revisions.history(&set.object, &selector, &spec.template, collisions);
         match history.await? {

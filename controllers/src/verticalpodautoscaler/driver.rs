@@ -25,7 +25,7 @@ use super::usage::Usage;
 use crate::caches::{Caches, pod, term};
 use crate::context::Context;
 use crate::graph::Feed;
-use crate::worker::{Activation, Reconcile};
+use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Result, Writer};
 
 /// The autoscaler project's `--recommender-interval`.
@@ -39,7 +39,6 @@ pub struct VerticalAutoscalerController {
     writer: Writer,
     caches: Arc<Caches>,
     feed: Arc<Feed>,
-    queue: Arc<Queue<ObjectKey>>,
     recorder: Recorder,
     learnt: Mutex<HashMap<ObjectKey, Learnt>>,
 }
@@ -58,17 +57,17 @@ struct Learnt {
 }
 
 impl VerticalAutoscalerController {
-    pub fn new(context: &Context) -> Arc<Self> {
+    pub fn new(context: &Context) -> Arc<Workers<Self>> {
         let queue = Queue::new();
         context.caches.vertical_autoscalers.wake(&queue, |autoscaler| &autoscaler.spec);
-        Arc::new(Self {
+        let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             feed: context.feed.clone(),
-            queue,
             recorder: context.recorder("vpa-updater"),
             learnt: Mutex::default(),
-        })
+        });
+        Workers::new("verticalpodautoscaler", &controller, &queue)
     }
 
     /// The pods of the workload that run or are about to; an error says why there is no such workload.
@@ -154,8 +153,8 @@ impl VerticalAutoscalerController {
         if report.status == of.value.status {
             return;
         }
-        let write = |value: &mut Value| value["status"] = json!(report.status);
-        let written = self.writer.update_status(&VERTICAL_POD_AUTOSCALERS, &of.object, write).await;
+        let written =
+            self.writer.set_status(&VERTICAL_POD_AUTOSCALERS, &of.object, &report.status).await;
         // The next look writes it again.
         if let Err(failure) = written {
             tracing::debug!(autoscaler = %of.object.key(), "status: {}", Chain(&failure));
@@ -306,14 +305,6 @@ impl Report {
 
 impl Reconcile for VerticalAutoscalerController {
     type Key = ObjectKey;
-
-    fn name(&self) -> &'static str {
-        "verticalpodautoscaler"
-    }
-
-    fn queue(&self) -> &Arc<Queue<ObjectKey>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let autoscaler = self.caches.vertical_autoscalers.get(key);

@@ -2,12 +2,13 @@
 
 pub mod waiting;
 
+use serde_json::json;
 use skiff_client::Target;
 use skiff_proto::csi::unique_name;
-use skiff_proto::model::{CsiPersistentVolume, Node, PersistentVolumeClaim};
-use skiff_proto::{Status, resource};
+use skiff_proto::model::{CsiPersistentVolume, Node, PersistentVolume, PersistentVolumeClaim};
+use skiff_proto::resource;
 
-use crate::write::{Result, Writer};
+use crate::write::{Result, Writer, parse};
 
 /// Upstream's limit, too: who chooses by labels gets a volume that has them.
 pub const SELECTOR: &str =
@@ -20,13 +21,18 @@ pub fn has_selector(claim: &PersistentVolumeClaim) -> bool {
 /// Whether a node has the volume mounted or is about to mount it, by the API itself: a cache may not have
 /// the kubelet's announcement yet.
 pub async fn is_mounted(writer: &Writer, node: &str, csi: &CsiPersistentVolume) -> Result<bool> {
-    match writer.get(&Target::one(&resource::NODES, "", node)).await {
-        Err(failure) if failure.status().is_some_and(Status::is_not_found) => Ok(false),
-        found => Ok(has_mounted(&writer.parse(&resource::NODES, &*found?)?, csi)),
-    }
+    let found = writer.find(&Target::one(&resource::NODES, "", node)).await?;
+    found.map_or(Ok(false), |node| Ok(has_mounted(&parse(&resource::NODES, &node)?, csi)))
 }
 
 /// A node that is out of service is known to be off, whatever it said last.
 pub fn has_mounted(node: &Node, csi: &CsiPersistentVolume) -> bool {
     !node.is_out_of_service() && node.status.volumes_in_use.contains(&unique_name(csi))
+}
+
+pub async fn create_volume(writer: &Writer, volume: &PersistentVolume) -> Result<()> {
+    let mut object = json!(volume);
+    object["apiVersion"] = "v1".into();
+    object["kind"] = "PersistentVolume".into();
+    writer.create(&resource::PERSISTENT_VOLUMES, "", &object).await.map(drop)
 }

@@ -6,8 +6,7 @@ pub mod facts;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use skiff_client::cache::Entry;
-use skiff_proto::model::{Job, JobStatus};
+use skiff_proto::model::JobStatus;
 use skiff_proto::{LabelSelector, Object, Selector, Timestamp};
 
 use crate::caches::compact;
@@ -34,11 +33,6 @@ pub fn view(object: &Arc<Object>) -> Result<JobView, serde_json::Error> {
     let Raw { spec, status } = serde_json::from_slice(&object.json.bytes())?;
     let selector = compact(spec.selector.compile().unwrap_or_default());
     Ok(JobView { selector, finished: finished_at(&status).is_some() })
-}
-
-/// The whole Job.
-pub fn whole(job: &Entry<JobView>) -> Result<Entry<Job>, serde_json::Error> {
-    Ok(Entry { object: job.object.clone(), value: Arc::new(job.object.parse()?) })
 }
 
 /// When the Job was done, one way or the other.

@@ -17,7 +17,7 @@ use crate::config::Pool;
 use crate::context::Context;
 use crate::loadbalancer::plan::{matters, node_ips, takes_traffic};
 use crate::loadbalancer::publisher::Publisher;
-use crate::worker::{Activation, Controller, Reconcile};
+use crate::worker::{Activation, Controller, Reconcile, Workers};
 use crate::write::{Result, Writer};
 
 /// The only key: whose an address is can be said of all Services together alone.
@@ -51,27 +51,23 @@ impl PoolController {
         if context.config.load_balancer {
             controller.subscribe();
         }
-        [controller, reach]
+        [Workers::new("loadbalancer-pool", &controller, &controller.queue), reach]
     }
 
     fn subscribe(self: &Arc<Self>) {
-        let this = self.clone();
         // Without a pool nothing may be announced any more.
-        self.caches.announcers.subscribe(move |_| this.queue.add(ALL));
+        self.caches.announcers.notify(self, |this, _| this.queue.add(ALL));
         if self.pool.is_empty() {
             return;
         }
-        let this = self.clone();
-        self.caches.services.subscribe(move |change| {
+        self.caches.services.notify(self, |this, change| {
             let balanced = |service: &Entry<Service>| service.value.spec.type_ == "LoadBalancer";
             if change.old.into_iter().chain(change.new).any(balanced) {
                 this.queue.add(ALL);
             }
         });
-        let this = self.clone();
-        self.caches.nodes.subscribe(move |change| this.node_changed(change));
-        let this = self.clone();
-        self.caches.endpoint_slices.subscribe(move |change| {
+        self.caches.nodes.notify(self, Self::node_changed);
+        self.caches.endpoint_slices.notify(self, |this, change| {
             if this.publisher.concerns(change, is_ours) {
                 this.queue.add(ALL);
             }
@@ -150,14 +146,6 @@ fn read(config_map: &Entry<ConfigMap>) -> Announcers {
 impl Reconcile for PoolController {
     type Key = &'static str;
     const MAX_WORKERS: usize = 1;
-
-    fn name(&self) -> &'static str {
-        "loadbalancer-pool"
-    }
-
-    fn queue(&self) -> &Arc<Queue<&'static str>> {
-        &self.queue
-    }
 
     async fn reconcile(&self, _: &&'static str) -> Result<Activation> {
         let known = self.caches.announcers.get(&ObjectKey::new(ANNOUNCERS.0, ANNOUNCERS.1));
