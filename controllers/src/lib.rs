@@ -1,7 +1,5 @@
-//! The control loops: each watches some kinds and writes others until the cluster is as it
-//! is wanted. One folder a controller; in each `plan` decides (pure, tested by exact
-//! actions) and `driver` carries out. They share one cache a resource, and they meet each
-//! other only through the API.
+//! The control loops: each watches some resources and writes others, through the API only.
+//! In most of them a pure `plan` decides and a `driver` executes. README.md describes the modules.
 
 mod accounts;
 mod acme;
