@@ -1,5 +1,7 @@
 //! Runs iptables on the nat table of the calling thread's network namespace.
 
+use std::hash::Hasher;
+
 use skiff_host::program::{Program, ProgramError};
 
 use crate::error::CniError;
@@ -12,10 +14,9 @@ const COMMENT_NAME_BYTES: usize = 228;
 
 /// The comment of a jump: whose it is, and a digest that stands for the rules it leads to.
 pub fn comment(network: &str, rules: &[String]) -> String {
-    let mut digest = 0xcbf2_9ce4_8422_2325u64;
-    for byte in rules.join("\n").bytes() {
-        digest = (digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(rules.join("\n").as_bytes());
+    let digest = hasher.finish();
     format!("skiff-cni {network:.COMMENT_NAME_BYTES$} {digest:016x}")
 }
 

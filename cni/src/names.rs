@@ -3,15 +3,18 @@
 //! DEL must find the host end of a pair long after ADD, with or without the container's namespace, and without a
 //! state file: so the name is a hash of network, container and interface. The hash is FNV-1a, 64 bits, folded.
 
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
+
 /// FNV-1a over the parts, with a separator so that ("ab", "c") and ("a", "bc") differ.
 fn fnv1a(parts: &[&str]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325u64;
+    let mut hasher = FnvHasher::default();
     for part in parts {
-        for byte in part.bytes().chain([0xff]) {
-            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        hasher.write(part.as_bytes());
+        hasher.write_u8(0xff);
     }
-    hash
+    hasher.finish()
 }
 
 fn fold32(hash: u64) -> u32 {

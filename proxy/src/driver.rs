@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache};
 use skiff_kit::backoff::Backoff;
+use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::{memory, panics};
 use skiff_proto::model::{EndpointSlice, Node, Service};
 use skiff_proto::{FieldSelector, resource};
@@ -90,8 +91,8 @@ pub fn run(
                     watchdog.catch_up();
                     Job::Verify
                 }
-                () = until(pace.look_again) => Job::Verify,
-                () = until(pace.due) => Job::Write,
+                () = sleep_until_or_forever(pace.look_again) => Job::Verify,
+                () = sleep_until_or_forever(pace.due) => Job::Write,
                 () = changes.wake.notified(), if pace.due.is_none() => {
                     pace.change();
                     continue;
@@ -161,13 +162,6 @@ pub fn cleanup() -> Result<bool, ProxyError> {
 pub enum Job {
     Write,
     Verify,
-}
-
-pub async fn until(due: Option<Instant>) {
-    match due {
-        Some(due) => sleep_until(due).await,
-        None => pending().await,
-    }
 }
 
 /// What the caches' handlers leave for the writer.

@@ -23,7 +23,6 @@ pub mod backend;
 pub mod config;
 pub mod conntrack;
 pub mod counters;
-mod digest;
 pub mod driver;
 pub mod error;
 mod escape;

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use skiff_host::file::{self, Survives};
 
 use super::images::manifest::sha256;
@@ -65,26 +66,15 @@ pub(super) fn log_uri(
 ) -> String {
     format!(
         "binary://{}?log={}&taps={}&max-bytes={max_bytes}&max-files={max_files}",
-        encode(&logger.to_string_lossy(), true),
-        encode(&log.to_string_lossy(), false),
-        encode(&taps.to_string_lossy(), false)
+        utf8_percent_encode(&logger.to_string_lossy(), IN_PATH),
+        utf8_percent_encode(&log.to_string_lossy(), IN_QUERY),
+        utf8_percent_encode(&taps.to_string_lossy(), IN_QUERY)
     )
 }
 
-/// Percent-encoding as in RFC 3986: everything but the unreserved characters.
-fn encode(text: &str, keep_slash: bool) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                encoded.push(char::from(byte))
-            }
-            b'/' if keep_slash => encoded.push('/'),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
-}
+/// Everything but the unreserved characters of RFC 3986.
+const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
 
 #[cfg(test)]
 mod tests {

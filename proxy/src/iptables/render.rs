@@ -29,9 +29,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_kit::panics::{self, Panicked};
 use skiff_proto::ObjectKey;
+use skiff_proto::fnv;
 
 use crate::backend::LeftOut;
-use crate::digest::fnv1a;
 use crate::escape;
 use crate::iptables::parts::Parts;
 use crate::model::{Endpoint, Policy, Protocol};
@@ -162,13 +162,13 @@ fn mark() -> String {
 /// The chain of a service port. The letters say which endpoints: SVC all, SVL this node's, EXT external traffic
 /// under the policy Local.
 pub fn service_chain(kind: &str, port: &ServicePort) -> String {
-    let hash = fnv1a(&format!("{}/{}", port.id(), port.port.protocol));
+    let hash = fnv::hash64(format!("{}/{}", port.id(), port.port.protocol));
     format!("SKIFF-{kind}-{hash:016X}")
 }
 
 /// The list of `recent` that remembers who uses an endpoint: one a chain and endpoint.
 fn affinity_list(chain: &str, target: SocketAddr) -> String {
-    let hash = fnv1a(&format!("{chain} {target}"));
+    let hash = fnv::hash64(format!("{chain} {target}"));
     format!("SKIFF-SEP-{hash:016X}")
 }
 

@@ -25,7 +25,8 @@
 
 use std::fmt;
 
-use crate::digest::fnv1a;
+use skiff_proto::fnv;
+
 use crate::nftables::element::Verdict;
 use crate::settings::{Family, MASQUERADE_MARK, OTHER_MARKS, Settings};
 
@@ -221,7 +222,7 @@ impl Ruleset {
 
     /// Changes when any rule or declaration does; the table has it in its comment.
     pub fn digest(&self) -> String {
-        format!("rules {:016x}", fnv1a(&self.body()))
+        format!("rules {:016x}", fnv::hash64(self.body()))
     }
 
     fn body(&self) -> String {

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_proto::fnv;
 use skiff_proto::model::INGRESS_TTL;
 
-use crate::digest::fnv1a;
 use crate::nftables::element::{Element, Value, Verdict};
 use crate::nftables::ruleset::{COUNTING, Chain, Ruleset, remembering};
 use crate::tracer::{Fate, Node, Outcome, Packet, UnknownRule, within};
@@ -520,7 +520,7 @@ impl<'a, 'r> Reader<'_, 'a, 'r> {
             ("jhash", "ip" | "ip6") => {
                 self.expect("saddr")?;
                 let (slots, offset) = self.slots()?;
-                let hash = fnv1a(&packet.source.to_string()) % u64::from(slots.max(1));
+                let hash = fnv::hash64(packet.source.to_string()) % u64::from(slots.max(1));
                 (hash + u64::from(offset)).to_string()
             }
             _ => return Err(self.unknown(&format!("{header} {name}"))),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use skiff_client::Api;
+use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::panics;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -17,7 +18,7 @@ use super::gate::{Arrival, Arrivals};
 use super::plan::{Changes, Plan};
 use super::rules::Rules;
 use crate::config::Config;
-use crate::driver::{Job, Pace, SETTLE, Watchdog, until};
+use crate::driver::{Job, Pace, SETTLE, Watchdog};
 use crate::error::ProxyError;
 use crate::host;
 use crate::nftables::exec::Session;
@@ -168,7 +169,7 @@ impl Enforcer {
                     continue;
                 }
                 () = watchdog.disturbed() => Job::Verify,
-                () = until(pace.due) => Job::Write,
+                () = sleep_until_or_forever(pace.due) => Job::Write,
                 () = self.shared.wake.notified(), if pace.due.is_none() => {
                     pace.change();
                     continue;

@@ -17,12 +17,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use skiff_proto::ObjectKey;
+use skiff_proto::fnv;
 use skiff_proto::model::INGRESS_TTL;
 
 use super::builtin::Builtin;
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Policy, Port, PortNumber, Rule};
-use crate::digest::fnv1a;
 use crate::escape;
 use crate::nftables::ruleset::Chain;
 use crate::range::Range;
@@ -163,7 +163,7 @@ impl Rules {
 
     /// Changes when any rule or declaration does; the table has it in its comment.
     pub fn digest(&self) -> String {
-        format!("rules {:016x}", fnv1a(&self.body()))
+        format!("rules {:016x}", fnv::hash64(self.body()))
     }
 
     /// A script for `nft -f`: the table as it should be and without elements, whatever was there.

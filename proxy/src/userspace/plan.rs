@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
+use skiff_proto::fnv;
 
 use crate::backend::LeftOut;
 use crate::model::{Policy, Protocol};
@@ -121,7 +122,7 @@ impl Route {
         if self.keeps_clients {
             // The highest of the numbers that a client has with each endpoint: it stays the same whoever else comes or
             // goes.
-            let rank = |target: &SocketAddr| crate::digest::fnv1a(&format!("{client} {target}"));
+            let rank = |target: &SocketAddr| fnv::hash64(format!("{client} {target}"));
             targets.sort_by_key(|target| std::cmp::Reverse(rank(target)));
         } else if !targets.is_empty() {
             let first = (lot % targets.len() as u64) as usize;

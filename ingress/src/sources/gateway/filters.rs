@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use http::header::{HOST, HeaderName, HeaderValue};
+use skiff_proto::go_duration;
 use skiff_proto::model::gateway::{Header, HeaderModifier, PathModifier, RouteFilter, RouteRule};
 
 use crate::model::cors::rules::CorsRules;
@@ -94,22 +95,12 @@ pub fn add_timing(
     Ok(())
 }
 
-/// A duration such as `1h30m` or `500ms`.
+/// A duration such as `1h30m` or `500ms`: Go's form without signs, fractions and smaller units.
 fn duration(text: &str) -> Result<Duration, Unsupported> {
-    let (mut rest, mut total) = (text, Duration::ZERO);
-    let invalid = || Unsupported(text.into(), "duration");
-    loop {
-        let (digits, after) =
-            rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(invalid)?);
-        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)];
-        let unit = units.into_iter().find(|(unit, _)| after.starts_with(unit));
-        let ((unit, millis), count) = unit.zip(digits.parse::<u32>().ok()).ok_or_else(invalid)?;
-        total = NEVER.min(total + Duration::from_millis(millis) * count);
-        rest = &after[unit.len()..];
-        if rest.is_empty() {
-            return Ok(total);
-        }
-    }
+    let is_allowed = text != "0" && text.bytes().all(|b| b.is_ascii_digit() || b"hms".contains(&b));
+    let nanos = go_duration::parse_nanos(text).filter(|_| is_allowed);
+    let nanos = nanos.ok_or_else(|| Unsupported(text.into(), "duration"))?;
+    Ok(NEVER.min(Duration::from_nanos(nanos.unsigned_abs())))
 }
 
 fn edit(edits: &mut HeaderEdits, spec: &HeaderModifier) -> Result<(), Unsupported> {
