@@ -132,3 +132,60 @@ fn explain(change: &Change, peers: &[Peer], error: io::Error) -> CniError {
         _ => kernel("update the routes to other nodes:", &format!("{change:?}"))(error),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    mod as_root {
+        use nix::sched::{CloneFlags, unshare};
+        use skiff_host::netns::on_new_thread;
+        use skiff_host::program::Program;
+
+        use super::super::*;
+
+        fn ip(script: &str) -> String {
+            Program::new("ip", ["-batch", "-"]).input(script).run().unwrap()
+        }
+
+        #[test]
+        fn routes_to_other_nodes_are_added_once_and_removed() {
+            let cidrs = |list: &str| list.split(',').map(|text| text.parse().unwrap()).collect();
+            let node = Node {
+                address: "192.0.2.1".parse().unwrap(),
+                pods: cidrs("10.42.0.0/24,fd42::/64"),
+                cluster: cidrs("10.42.0.0/16,fd42::/56"),
+            };
+            let peer = |address: &str, pods| Peer {
+                name: address.to_owned(),
+                addresses: vec![address.parse().unwrap()],
+                pods: cidrs(pods),
+            };
+            let peers = [
+                peer("192.0.2.2", "10.42.1.0/24"),
+                peer("198.51.100.2", "10.42.2.0/24,fd42:0:0:2::/64"),
+            ];
+            let check = || {
+                unshare(CloneFlags::CLONE_NEWNET)?;
+                ip(
+                    "link add up0 mtu 1400 up type veth peer up1\nlink set up1 up\naddress add 192.0.2.1/24 dev up0\n",
+                );
+                assert_eq!(mtu(Backend::Auto, node.address).unwrap(), 1350);
+                apply(Backend::Auto, &node, &peers).unwrap();
+                let routes = ip("route show proto 83\n");
+                assert_eq!(
+                    Vec::from_iter(routes.lines().map(str::trim)),
+                    [
+                        "10.42.1.0/24 via 192.0.2.2 dev up0",
+                        "10.42.2.0/24 via 10.42.2.0 dev skiff-vxlan onlink"
+                    ]
+                );
+                assert_eq!(apply(Backend::Auto, &node, &peers).unwrap(), []);
+                assert!(!apply(Backend::Auto, &node, &peers[..1]).unwrap().is_empty());
+                assert_eq!(apply(Backend::Auto, &node, &peers[..1]).unwrap(), []);
+                assert!(remove().unwrap() && !remove().unwrap());
+                assert_eq!(ip("route show proto 83\n"), "");
+                Ok(())
+            };
+            on_new_thread(check).unwrap();
+        }
+    }
+}
