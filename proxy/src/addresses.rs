@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use skiff_host::rtnetlink::{Address, LOOPBACK, Netlink};
 
-use crate::error::ProxyError;
+use crate::error::{ProxyError, kernel};
 
 /// The owner of the proxy's addresses.
 const PROXY: Option<u8> = Some(b's');
@@ -17,10 +17,6 @@ const PROXY: Option<u8> = Some(b's');
 pub struct ServiceAddresses {
     netlink: Netlink,
     link: u32,
-}
-
-fn kernel(operation: &'static str) -> impl Fn(io::Error) -> ProxyError {
-    move |source| ProxyError::Kernel { operation, source }
 }
 
 /// Whether there is a link of this name.

@@ -26,6 +26,11 @@ pub enum ProxyError {
     Task(#[from] tokio::task::JoinError),
 }
 
+/// Names the operation that the kernel rejected.
+pub(crate) fn kernel(operation: &'static str) -> impl Fn(io::Error) -> ProxyError {
+    move |source| ProxyError::Kernel { operation, source }
+}
+
 impl ProxyError {
     /// Converts the error of a program that `package` provides.
     pub(crate) fn of_program(

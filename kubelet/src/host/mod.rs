@@ -15,4 +15,5 @@ pub mod private_dir;
 pub mod rootless;
 pub mod rpc;
 pub mod start_limit;
+pub mod thread;
 pub mod user_namespace;

@@ -96,13 +96,9 @@ pub(super) async fn run_here(answer: Answer, call: &Call) -> Result<Option<Value
 
 async fn answer_here(answer: Answer, call: &Call) -> Result<Option<Value>, PluginFailure> {
     let (environment, input) = (call.environment.clone(), call.input.to_string());
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().name(call.kind.clone()).spawn(move || {
-        let _ = sender.send(panics::catch(|| answer(&environment, input.as_bytes())));
-    })?;
-    let answered = tokio::time::timeout(TIMEOUT, receiver).await;
-    let answered = answered.map_err(|_| PluginFailure::Timeout)?;
-    match answered.map_err(io::Error::other)? {
+    let work = move || panics::catch(|| answer(&environment, input.as_bytes()));
+    let answered = tokio::time::timeout(TIMEOUT, crate::host::thread::run(&call.kind, work)).await;
+    match answered.map_err(|_| PluginFailure::Timeout)?? {
         Ok(Ok(result)) => Ok(result.filter(|_| call.command != "DEL")),
         Ok(Err(error)) => Err(PluginFailure::Said(words(error.to_string().as_bytes(), b"", ""))),
         Err(panicked) => {

@@ -13,6 +13,7 @@ use nix::sys::statfs::{FsType, statfs};
 use skiff_host::netns::within;
 use skiff_host::rtnetlink::{Cidr, LOOPBACK, Netlink};
 
+use crate::host::thread;
 use crate::host::user_namespace::{self, IdRange};
 
 /// `NSFS_MAGIC` of `linux/magic.h`.
@@ -28,11 +29,7 @@ pub(super) async fn make(path: &Path, ids: Option<IdRange>) -> io::Result<()> {
         std::fs::create_dir_all(dir)?;
     }
     let path = path.to_path_buf();
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().name("netns".to_owned()).spawn(move || {
-        let _ = sender.send(make_here(&path, ids));
-    })?;
-    receiver.await.map_err(io::Error::other)?
+    thread::run("netns", move || make_here(&path, ids)).await?
 }
 
 /// The addresses of an interface in a namespace, with their prefix lengths. Omits link-local IPv6.
@@ -71,8 +68,5 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
-    match std::fs::remove_file(path) {
-        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    skiff_host::file::remove(path)
 }

@@ -30,11 +30,8 @@ pub(super) async fn pin(
     sysctls: Vec<(String, String)>,
     network: PathBuf,
 ) -> io::Result<()> {
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    std::thread::Builder::new().name("namespaces".to_owned()).spawn(move || {
-        let _ = sender.send(pin_here(&dir, &hostname, &sysctls, &network));
-    })?;
-    receiver.await.map_err(io::Error::other)?
+    crate::host::thread::run("namespaces", move || pin_here(&dir, &hostname, &sysctls, &network))
+        .await?
 }
 
 fn pin_here(

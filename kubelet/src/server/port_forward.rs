@@ -16,7 +16,7 @@ use skiff_proto::grpc::node::node_port_forward_input::Input;
 use skiff_proto::grpc::node::{NodePortForwardInput, NodePortForwardStart};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -79,11 +79,8 @@ async fn connect(
     addresses: Vec<IpAddr>,
     port: u16,
 ) -> io::Result<TcpStream> {
-    let (sender, connected) = oneshot::channel();
-    std::thread::Builder::new().name("port-forward".to_owned()).spawn(move || {
-        let _ = sender.send(connect_here(namespace.as_deref(), &addresses, port));
-    })?;
-    let connection = connected.await.map_err(io::Error::other)??;
+    let connect = move || connect_here(namespace.as_deref(), &addresses, port);
+    let connection = crate::host::thread::run("port-forward", connect).await??;
     connection.set_nodelay(true)?;
     connection.set_nonblocking(true)?;
     TcpStream::from_std(connection)

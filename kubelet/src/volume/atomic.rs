@@ -64,10 +64,7 @@ fn switch_to(dir: &Path, stamp: &str, payload: &Payload, group: Option<u32>) -> 
         write_file(&fresh, path, file, group)?;
     }
     let link = dir.join(NEW_DATA);
-    match fs::remove_file(&link) {
-        Err(why) if why.kind() != io::ErrorKind::NotFound => return Err(why),
-        _ => {}
-    }
+    skiff_host::file::remove(&link)?;
     symlink(stamp, &link)?;
     fs::rename(&link, dir.join(DATA))
 }

@@ -110,10 +110,7 @@ impl<'a> FolderRecord<'a> {
 
     /// For a folder that was removed.
     pub fn remove(self) -> io::Result<()> {
-        match fs::remove_file(&self.file) {
-            Err(why) if why.kind() != ErrorKind::NotFound => Err(why),
-            _ => Ok(()),
-        }
+        file::remove(&self.file)
     }
 }
 

@@ -218,10 +218,7 @@ pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
     remove(&volumes)?;
     remove(&pod_dir.join("subpaths"))?;
     iscsi::release(pod_dir).map_err(io::Error::other)?;
-    match fs::remove_file(pod_dir.join(claims::VOLUMES_NOTE)) {
-        Err(why) if why.kind() != ErrorKind::NotFound => Err(why),
-        _ => Ok(()),
-    }
+    skiff_host::file::remove(&pod_dir.join(claims::VOLUMES_NOTE))
 }
 
 fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use skiff_host::netlink::{Connection, attribute, ignore, protocols, put};
 
-use crate::error::ProxyError;
+use crate::error::{ProxyError, kernel};
 use crate::ipvs::plan::{Action, At, Server, Servers};
 use crate::ipvs::wire::{self, Destination};
 use crate::model::Protocol;
@@ -21,10 +21,6 @@ const FAMILY_NAME: u16 = 2;
 pub struct Ipvs {
     connection: Connection,
     family: u16,
-}
-
-fn kernel(operation: &'static str) -> impl Fn(io::Error) -> ProxyError {
-    move |source| ProxyError::Kernel { operation, source }
 }
 
 impl Ipvs {

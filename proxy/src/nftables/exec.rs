@@ -4,14 +4,13 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
-use std::io;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
 
 use skiff_host::netlink::{attribute, ignore, put};
 use skiff_host::program::{Program, ProgramError};
 
-use crate::error::ProxyError;
+use crate::error::{ProxyError, kernel};
 use crate::monitor::{self, Announcement};
 use crate::netfilter::Connection;
 use crate::nftables::element::{Element, MAPS, Phase};
@@ -65,10 +64,6 @@ pub struct Observed {
     pub comment: String,
     /// The number of rules of each chain.
     pub rules: BTreeMap<String, usize>,
-}
-
-fn kernel(operation: &'static str) -> impl Fn(io::Error) -> ProxyError {
-    move |source| ProxyError::Kernel { operation, source }
 }
 
 pub fn connect() -> Result<Lent, ProxyError> {

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -88,10 +88,7 @@ impl Driver {
 
     /// Its volumes stay as they are.
     pub fn forget(root: &Path, name: &str) -> io::Result<()> {
-        match fs::remove_file(volumes_dir(root).join(name).join(FILE)) {
-            Err(why) if why.kind() != ErrorKind::NotFound => Err(why),
-            _ => Ok(()),
-        }
+        file::remove(&volumes_dir(root).join(name).join(FILE))
     }
 
     /// A path in the kubelet's directory, as the driver sees it.
