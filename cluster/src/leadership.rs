@@ -20,28 +20,6 @@ type Working = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 /// Runs a component for one term, until the token is cancelled. It must use only the given API.
 pub type Work = Box<dyn Fn(Arc<dyn Api>, CancellationToken, Ready) -> Working + Send + Sync>;
 
-/// How a process knows whether it leads.
-#[derive(Default)]
-pub enum Leadership {
-    /// There is no election.
-    #[default]
-    Always,
-    /// A standalone component. Each component fills in the name of its Lease.
-    Leases(Box<Config>, Channel),
-    /// A server, whose `Presence` decides.
-    Server { leading: watch::Receiver<bool>, terms: ServerTerms },
-}
-
-impl Leadership {
-    /// Whether this server leads among the servers. Always true in other processes.
-    pub fn of_server(&self) -> watch::Receiver<bool> {
-        match self {
-            Self::Server { leading, .. } => leading.clone(),
-            Self::Always | Self::Leases(..) => watch::channel(true).1,
-        }
-    }
-}
-
 /// Runs `work` as `user` in each term of this server.
 pub async fn run_in_server(
     core: Arc<Core>,
@@ -130,7 +108,7 @@ mod tests {
         let (announce, terms) = watch::channel(new_term());
         let (report, mut reports) = mpsc::unbounded_channel();
         let mut graph = Graph::default();
-        graph.add("scheduler", &[], move |part| async move {
+        graph.add("scheduler", (), move |(), part| async move {
             let work: Work = Box::new(move |_, stop, ready| {
                 let report = report.clone();
                 Box::pin(async move {

@@ -2,15 +2,21 @@
 
 pub mod ca_rotation;
 pub mod certificates;
+pub mod claims;
 pub mod datastore;
+pub mod directories;
 pub mod encryption;
 pub mod epoch;
 pub mod join;
+pub mod kubeconfig;
 pub mod leadership;
 pub mod members;
 pub mod node;
+pub mod node_name;
 pub mod offline_cache;
+pub mod port;
 pub mod presence;
+pub mod ranges;
 mod record;
 pub mod restore;
 pub mod settings;

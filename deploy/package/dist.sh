@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# ./dev dist [amd64] [arm64]: builds the release artifacts into target/dist. The default is both architectures.
+# ./dev dist [--package] [amd64] [arm64]: builds the release artifacts into target/dist. The default is both
+# architectures. --package builds only the Debian package, by default for this host's architecture.
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
 . "$(dirname "$0")/common.sh"
@@ -47,6 +48,12 @@ tarball() { # BINARY ARCHITECTURE
     rm -r "$work"
 }
 
+only_package=no
+if [ "${1:-}" = --package ]; then
+    only_package=yes
+    shift
+    [ $# -gt 0 ] || set -- "$(dpkg --print-architecture)"
+fi
 [ $# -gt 0 ] || set -- amd64 arm64
 for architecture in "$@"; do
     [ -n "${triples[$architecture]:-}" ] || fail "unknown architecture $architecture; expected amd64 or arm64"
@@ -62,8 +69,9 @@ for architecture in "$@"; do
     # Crates with C code, and all that depend on them, are compiled again whenever this date changes.
     (use_rust_for "$triple"; SOURCE_DATE_EPOCH=0 cargo zigbuild --release --locked -p skiff --target "$triple.$glibc")
     printf '%s\n' "$(glibc_of "$binary")" "$glibc" | sort -CV || fail "$binary needs glibc $(glibc_of "$binary"), not $glibc"
-    tarball "$binary" "$architecture"
     "$package_dir/deb.sh" "$binary" "$output"
+    [ "$only_package" = no ] || continue
+    tarball "$binary" "$architecture"
     "$package_dir/image.sh" "$binary" "$output"
 done
 cd "$output"

@@ -347,9 +347,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_fresh_entry_is_fetched_again_only_for_a_refresh() {
-        let (question, cache) = (question("a.example"), std::sync::Mutex::new(Cache::new(1 << 20)));
+        let (question, cache) =
+            (question("a.example"), parking_lot::Mutex::new(Cache::new(1 << 20)));
         let (key, (message, bytes)) = (question.key(), answer(&question, 600));
-        let locked = || cache.lock().expect("not poisoned");
+        let locked = || cache.lock();
         locked().store(&key, Entry::read(&message, bytes, 0).expect("reads"));
         // Without upstreams a fetch fails, and gives the entry the TTL of a stale one.
         let forwarder = crate::forward::Forwarder::new("/dev/null".into(), vec![]);

@@ -25,6 +25,7 @@ pub mod probe;
 mod run;
 pub mod runtime;
 pub mod server;
+pub mod setup;
 mod shutdown;
 pub mod static_pod;
 pub mod stats;

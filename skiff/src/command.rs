@@ -21,45 +21,45 @@ pub enum Command {
     /// Run a server: the control plane and a node in one process
     Server(Box<ServerArgs>),
     /// Run a worker node that joins an existing cluster
-    Agent(Box<crate::agent::AgentArgs>),
+    Agent(Box<crate::config::AgentArgs>),
     /// Create and manage local clusters, which need no root
-    Cluster(crate::local_cluster::ClusterArgs),
+    Cluster(skiff_local::local_cluster::ClusterArgs),
     /// Manage the tokens that machines use to join the cluster
-    Token(crate::token::TokenArgs),
+    Token(skiff_admin::token::TokenArgs),
     /// Run only the etcd-compatible store, or a witness
-    Store(crate::store::StoreArgs),
+    Store(skiff_store::flags::StoreArgs),
     #[command(flatten)]
-    Role(crate::roles::Role),
+    Role(crate::config::roles::Role),
     /// Save, list and restore snapshots of the cluster
-    Snapshot(crate::snapshot::SnapshotArgs),
+    Snapshot(skiff_admin::snapshot::SnapshotArgs),
     /// Back up the cluster with its local volumes, or restore them
-    Backup(crate::backup::BackupArgs),
+    Backup(skiff_admin::backup::BackupArgs),
     /// List, undelete and purge deleted local volumes
-    Volume(crate::volume::VolumeArgs),
+    Volume(skiff_admin::volume::VolumeArgs),
     /// Show the health of servers and nodes, even without quorum
-    Status(crate::status::StatusArgs),
+    Status(skiff_admin::status::StatusArgs),
     /// List the cluster's servers, or remove one permanently
-    Member(crate::member::MemberArgs),
+    Member(skiff_admin::member::MemberArgs),
     /// List, rotate and revoke certificates, and rotate the CA
-    Cert(crate::cert::CertArgs),
+    Cert(skiff_admin::cert::CertArgs),
     /// Encrypt Secrets at rest, and rotate the key
-    SecretsEncrypt(crate::secrets_encrypt::SecretsEncryptArgs),
+    SecretsEncrypt(skiff_admin::secrets_encrypt::SecretsEncryptArgs),
     /// Manage this node's images, and import images on any node
-    Image(crate::image::ImageArgs),
+    Image(skiff_admin::image::ImageArgs),
     /// Check that this host meets the requirements, and suggest fixes
-    Check(crate::check::CheckArgs),
+    Check(crate::config::check::CheckArgs),
     /// Remove the containers, network setup and mounts of a stopped node
-    Cleanup(crate::cleanup::CleanupArgs),
+    Cleanup(crate::config::cleanup::CleanupArgs),
     /// Create a kubeconfig for a user, or add the cluster to ~/.kube/config
-    Kubeconfig(crate::user::KubeconfigArgs),
+    Kubeconfig(skiff_admin::user::KubeconfigArgs),
     /// Deploy a small web application and show its responses
-    Demo(crate::demo::DemoArgs),
+    Demo(skiff_local::demo::DemoArgs),
     /// Run simulated nodes, whose pods become Ready without containers
-    Simulate(crate::simulate::SimulateArgs),
+    Simulate(crate::run::simulate::SimulateArgs),
     /// Create an etcd, kube-apiserver and kubectl for an operator's Go tests
-    Envtest(crate::envtest::EnvtestArgs),
+    Envtest(skiff_local::envtest::EnvtestArgs),
     #[command(skip)]
-    Asset(crate::envtest::Asset),
+    Asset(crate::config::envtest::Asset),
     #[command(flatten)]
     Verb(skiff_cli::Verb),
 }

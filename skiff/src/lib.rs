@@ -1,45 +1,23 @@
 //! The one binary: cluster parts, client, and CNI plugin, by how it is called.
 
-mod agent;
-mod backup;
-mod cert;
-mod check;
-mod claims;
-mod cleanup;
 mod command;
 mod config;
-mod demo;
-mod directories;
-mod envtest;
-mod health;
 mod help;
-mod image;
-mod image_pull;
-mod kubeconfig;
-mod local_cluster;
-mod member;
-mod port;
 #[cfg(test)]
 mod released;
-mod roles;
-mod secrets_encrypt;
-mod server;
-mod simulate;
-mod snapshot;
-mod status;
-mod store;
-mod store_client;
+mod run;
 mod systemd;
-mod token;
-mod user;
-mod volume;
 
 use std::process::ExitCode;
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use skiff_admin as admin;
+use skiff_host::limits::allow_many_files;
 use skiff_kubelet::runtime::layer_decoder;
+use skiff_local::{demo, envtest, local_cluster};
 
 use crate::command::{Cli, Command};
+use crate::config::ServerArgs;
+use crate::config::envtest::Asset;
 
 #[global_allocator]
 static ALLOCATOR: skiff_kit::memory::Allocator = skiff_kit::memory::Allocator;
@@ -58,7 +36,7 @@ pub fn main() -> ExitCode {
             let skiff_cli::Kubectl { global, verb } = skiff_cli::parse(&Default::default());
             Cli { global, command: Command::Verb(verb.into()) }
         }
-        _ => match envtest::Asset::parse() {
+        _ => match Asset::parse() {
             Some(asset) => Cli { global: Default::default(), command: Command::Asset(asset) },
             None => skiff_cli::parse(&help::LAYOUT),
         },
@@ -97,41 +75,37 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
     }
 }
 
-/// A shell allows 1,024 open files unless more are asked for. That would be some 300 clients of the
-/// ingress.
-fn allow_many_files() {
-    // As in the service's unit. Containers inherit it, and some programs go through every number.
-    const ENOUGH: u64 = 1 << 20;
-    if let Ok((now, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        // With fewer it runs all the same, and the ingress tells how many clients it serves.
-        let _ = setrlimit(Resource::RLIMIT_NOFILE, most.min(ENOUGH).max(now), most);
-    }
-}
-
 async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
     let outcome = match cli.command {
-        Command::Server(args) => server::run(*args).await.map(|()| 0),
-        Command::Agent(args) => agent::run(*args).await.map(|()| 0),
+        Command::Server(args) => run::server::run(*args).await.map(|()| 0),
+        Command::Agent(args) => run::agent::run(*args).await.map(|()| 0),
         Command::Cluster(args) => local_cluster::run(&cli.global, args).await,
-        Command::Token(args) => token::run(&cli.global, args).await,
-        Command::Store(args) => store::run(args, Default::default()).await.map(|()| 0),
-        Command::Role(role) => roles::run(&cli.global, role).await.map(|()| 0),
-        Command::Snapshot(args) => snapshot::run(args).await,
-        Command::Backup(args) => backup::run(args).await,
-        Command::Volume(args) => volume::run(&cli.global, args).await,
-        Command::Status(args) => status::run(&cli.global, &args).await,
-        Command::Member(args) => member::run(args).await,
-        Command::Cert(args) => cert::run(&cli.global, args).await,
-        Command::SecretsEncrypt(args) => secrets_encrypt::run(args).await,
-        Command::Image(args) => image::run(&cli.global, args).await,
-        Command::Check(args) => check::run(&cli.global, &args).await,
-        Command::Cleanup(args) => cleanup::run(&args).await,
-        Command::Kubeconfig(args) => user::run(&cli.global, args),
+        Command::Token(args) => admin::token::run(&cli.global, args).await,
+        Command::Store(args) => run::store::run(args, Default::default()).await.map(|()| 0),
+        Command::Role(role) => run::standalone::run(&cli.global, role).await.map(|()| 0),
+        Command::Snapshot(args) => admin::snapshot::run(args, ServerArgs::server_keys).await,
+        Command::Backup(args) => admin::backup::run(args, ServerArgs::server_keys).await,
+        Command::Volume(args) => admin::volume::run(&cli.global, args).await,
+        Command::Status(args) => admin::status::run(&cli.global, &args).await,
+        Command::Member(args) => admin::member::run(args).await,
+        Command::Cert(args) => admin::cert::run(&cli.global, args).await,
+        Command::SecretsEncrypt(args) => admin::secrets_encrypt::run(args).await,
+        Command::Image(args) => {
+            let is_local = |global: &_| local_cluster::Cluster::current(global).is_some();
+            admin::image::run(&cli.global, args, is_local).await
+        }
+        Command::Check(args) if args.rootless => local_cluster::check().await,
+        Command::Check(args) => Ok(admin::check::run(&cli.global, args.request()?).await),
+        Command::Cleanup(args) => {
+            skiff_kit::telemetry::init("warn");
+            admin::cleanup::run(args.node()?, args.data).await
+        }
+        Command::Kubeconfig(args) => admin::user::run(&cli.global, args),
         Command::Demo(args) => demo::run(&cli.global, args).await,
-        Command::Simulate(args) => simulate::run(&cli.global, args).await,
+        Command::Simulate(args) => run::simulate::run(&cli.global, args).await,
         Command::Envtest(args) => envtest::install(&args),
-        Command::Asset(asset) => asset.run().await.map(|()| 0),
+        Command::Asset(asset) => run::envtest::run(asset).await.map(|()| 0),
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
-    outcome.map_err(server::address::restart_if_moved)
+    outcome.map_err(run::address::restart_if_moved)
 }

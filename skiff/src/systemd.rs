@@ -69,6 +69,10 @@ pub fn tell(state: &str) {
     }
 }
 
+pub fn started() {
+    tell("READY=1");
+}
+
 /// Shows the error in `systemctl status`, and returns the exit code. Without a service manager, that is always 1.
 pub fn report_failure(error: &anyhow::Error) -> u8 {
     tell(&skiff_kit::redact::urls(&format!("STATUS={error:#}").replace('\n', " ")));

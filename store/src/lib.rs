@@ -26,6 +26,7 @@ pub mod command;
 pub mod config;
 pub mod engine;
 pub mod etcd;
+pub mod flags;
 #[cfg(test)]
 mod fuzz;
 pub mod kv;

@@ -17,7 +17,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skiff_kinds::builtin::flowcontrol::{FLOW_SCHEMAS, PRIORITY_LEVELS, default_objects};
@@ -123,7 +123,7 @@ impl FlowControl {
         request: &Request<'_>,
     ) -> Result<Admitted<'a>, Status> {
         self.wait(class, client, request).await.map_err(|rejection| {
-            lock(&self.seats).count_rejection(&class.level.name, rejection);
+            self.seats.lock().count_rejection(&class.level.name, rejection);
             too_many_requests()
         })
     }
@@ -137,7 +137,7 @@ impl FlowControl {
 
     /// When to respond to a request that was just rejected.
     pub fn schedule_rejection(&self) -> Instant {
-        lock(&self.pacer).reserve(Instant::now())
+        self.pacer.lock().reserve(Instant::now())
     }
 
     async fn wait<'a>(
@@ -158,7 +158,7 @@ impl FlowControl {
         let flow_hash =
             || self.hasher.hash_one((&class.schema.name, class.flow(client.key(), request)));
         let mut turn = None;
-        let place = lock(&self.seats).request(level, flow_hash, || {
+        let place = self.seats.lock().request(level, flow_hash, || {
             let (sender, receiver) = oneshot::channel();
             turn = Some(receiver);
             sender
@@ -171,7 +171,7 @@ impl FlowControl {
     }
 
     pub fn write_metrics(&self, page: &mut Page) {
-        for (name, level) in lock(&self.seats).levels() {
+        for (name, level) in self.seats.lock().levels() {
             let label = ("priority_level", &**name);
             let help = "Seats of the priority level, without borrowed ones.";
             page.gauge("apiserver_flowcontrol_nominal_limit_seats", help, &[label], level.nominal);
@@ -200,7 +200,7 @@ impl FlowControl {
         let schemas = with_defaults(&stored.schemas, default_objects::flow_schemas());
         let specs: Vec<_> =
             levels.values().map(|level| (level.name.clone(), &level.spec)).collect();
-        let woken = lock(&self.seats).configure(self.limits.seats, &specs);
+        let woken = self.seats.lock().configure(self.limits.seats, &specs);
         wake(woken);
         *self.classifier.write() = Classifier::new(&schemas, &levels);
     }
@@ -212,7 +212,7 @@ impl Observer for FlowControl {
     }
 
     fn listed(&self, resource: &Resource, objects: &mut dyn Iterator<Item = &Arc<Entry>>) {
-        let mut stored = lock(&self.stored);
+        let mut stored = self.stored.lock();
         if *resource == FLOW_SCHEMAS {
             stored.schemas = objects.filter_map(|entry| decode(entry)).collect();
         } else {
@@ -222,7 +222,7 @@ impl Observer for FlowControl {
     }
 
     fn changed(&self, resource: &Resource, old: Option<&Entry>, new: Option<&Entry>) {
-        let mut stored = lock(&self.stored);
+        let mut stored = self.stored.lock();
         let old_name = old.map_or("", Entry::name);
         if *resource == FLOW_SCHEMAS {
             stored.schemas.remove(old_name);
@@ -243,7 +243,7 @@ impl<'a> Client<'a> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let woken = lock(self.seats).release(self.level, self.place);
+        let woken = self.seats.lock().release(self.level, self.place);
         wake(woken);
     }
 }
@@ -284,10 +284,6 @@ fn too_many_requests() -> Status {
     let mut status = Status::new(reason::TOO_MANY_REQUESTS, message);
     status.details = Some(Box::new(Details { retry_after_seconds: 1, ..Details::default() }));
     status
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]

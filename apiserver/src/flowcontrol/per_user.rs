@@ -2,12 +2,12 @@
 //! unread responses cannot fill the memory.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::lock;
 use super::seats::Rejection;
 use crate::config::FlowLimits;
 
@@ -49,7 +49,7 @@ impl PerUser {
 
     fn slots(&self, user_hash: u64) -> Arc<Slots> {
         let FlowLimits { running_per_user, waiting_per_user, .. } = self.limits;
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         if let Some(slots) = users.get(&user_hash) {
             return slots.clone();
         }
@@ -76,7 +76,7 @@ mod tests {
         for user in 1..2 * MAX_REMEMBERED_USERS as u64 {
             drop(per_user.acquire(user, None).await.expect("runs"));
         }
-        let users = lock(&per_user.users);
+        let users = per_user.users.lock();
         assert!(users.len() <= MAX_REMEMBERED_USERS && users.contains_key(&0));
     }
 }

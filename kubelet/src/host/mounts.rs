@@ -5,7 +5,6 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use nix::errno::Errno;
@@ -13,16 +12,11 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::stat::{Mode, fchmod, fstat, mkdirat};
 use nix::unistd::{Gid, Uid, fchown};
+pub use skiff_host::file::is_same;
 
 /// Whether something is mounted exactly here; also a folder of the very file system that is around it.
 pub fn is_mounted(path: &Path) -> bool {
     statx(path, 0).is_ok_and(|found| found.stx_attributes & libc::STATX_ATTR_MOUNT_ROOT as u64 != 0)
-}
-
-/// Whether both paths lead to one file, through links or bind mounts.
-pub fn is_same(one: &Path, other: &Path) -> bool {
-    let identity = |path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
 /// Binds a directory without its submounts, in place of an earlier mount at `target`.
@@ -244,7 +238,7 @@ fn open_beneath(volume: &Path, sub: &Path) -> io::Result<OwnedFd> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
 

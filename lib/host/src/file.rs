@@ -68,6 +68,15 @@ pub fn create_dir_all(dir: &Path) -> io::Result<()> {
     missing.into_iter().try_for_each(sync_entry)
 }
 
+/// Whether both paths lead to one file, through links or bind mounts.
+#[cfg(unix)]
+pub fn is_same(one: &Path, other: &Path) -> bool {
+    #[cfg(unix)]
+    use std::os::unix::fs::MetadataExt;
+    let identity = |path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
 /// The directory that contains `path`, also for a bare name.
 pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))

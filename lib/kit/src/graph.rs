@@ -1,14 +1,13 @@
-//! The parts of a process as a graph: each starts when what it needs is ready, and all stop
-//! in the opposite order, except those that are named to stop last.
+//! The components of a process as a graph. Each starts when its inputs are ready, and all stop in
+//! the opposite order, except those that are named to stop last.
 //!
-//! ```text
-//!   store ──▶ apiserver ──▶ controllers, scheduler, proxy, ingress
-//!                  └──────▶ kubelet ◀── containerd
-//! ```
+//! A component names its inputs by the [`Output`]s that adding their providers returned. So a
+//! missing input, a wrong order or a cycle does not compile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
@@ -17,25 +16,106 @@ use tokio_util::sync::CancellationToken;
 
 use crate::panics;
 
-type Run =
-    Box<dyn FnOnce(Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>> + Send>;
+type Signals = mpsc::UnboundedSender<Signal>;
+type Work = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
+type Run = Box<dyn FnOnce(Signals, CancellationToken) -> Work + Send>;
 
 /// How long one part may take to stop before it is left behind.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
 
-/// What a part gets: a way to say that it is ready, and the sign to stop.
-pub struct Context {
-    name: &'static str,
-    signals: mpsc::UnboundedSender<Signal>,
+/// What a component provides to others.
+#[derive(Clone)]
+pub struct Output<T> {
+    provider: &'static str,
+    value: Arc<OnceLock<T>>,
+}
+
+impl<T> Output<T> {
+    /// For observers outside the graph. `None` while the provider starts.
+    pub fn get(&self) -> Option<&T> {
+        self.value.get()
+    }
+}
+
+/// What a component waits for: nothing, an [`Output`], an optional one, or a pair of these.
+pub trait Inputs: Send + 'static {
+    type Values: Send;
+
+    fn providers(&self) -> Vec<&'static str>;
+
+    /// `None` until all providers are ready.
+    fn values(self) -> Option<Self::Values>;
+}
+
+impl Inputs for () {
+    type Values = ();
+
+    fn providers(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    fn values(self) -> Option<()> {
+        Some(())
+    }
+}
+
+impl<T: Clone + Send + Sync + 'static> Inputs for Output<T> {
+    type Values = T;
+
+    fn providers(&self) -> Vec<&'static str> {
+        vec![self.provider]
+    }
+
+    fn values(self) -> Option<T> {
+        self.get().cloned()
+    }
+}
+
+impl<I: Inputs> Inputs for Option<I> {
+    type Values = Option<I::Values>;
+
+    fn providers(&self) -> Vec<&'static str> {
+        self.iter().flat_map(I::providers).collect()
+    }
+
+    fn values(self) -> Option<Self::Values> {
+        self.map_or(Some(None), |inputs| inputs.values().map(Some))
+    }
+}
+
+impl<A: Inputs, B: Inputs> Inputs for (A, B) {
+    type Values = (A::Values, B::Values);
+
+    fn providers(&self) -> Vec<&'static str> {
+        [self.0.providers(), self.1.providers()].concat()
+    }
+
+    fn values(self) -> Option<Self::Values> {
+        self.0.values().zip(self.1.values())
+    }
+}
+
+/// A component's way to report that it is ready with a `T`, and its signal to stop.
+pub struct Context<T = ()> {
+    pub output: Output<T>,
+    signals: Signals,
     pub shutdown: CancellationToken,
 }
 
-impl Context {
-    /// To be called when the part serves: those that need it may start then.
-    pub fn ready(&self) -> Box<dyn FnOnce() + Send> {
-        let (name, signals) = (self.name, self.signals.clone());
+impl<T> Context<T> {
+    /// Sets the output. Call the result when the component serves, so that its users start.
+    pub fn ready_with(&self, output: T) -> Box<dyn FnOnce() + Send> {
+        self.output.value.get_or_init(|| output);
+        let (name, signals) = (self.output.provider, self.signals.clone());
         // Nobody listens any more when the process already stops.
         Box::new(move || drop(signals.send(Signal::Ready(name))))
+    }
+}
+
+impl Context {
+    /// Like `ready_with`, for a component without an output.
+    pub fn ready(&self) -> Box<dyn FnOnce() + Send> {
+        self.ready_with(())
     }
 }
 
@@ -48,7 +128,7 @@ enum Signal {
 /// One part of the process.
 struct Part {
     name: &'static str,
-    needs: &'static [&'static str],
+    needs: Vec<&'static str>,
     run: Run,
 }
 
@@ -59,21 +139,23 @@ pub struct Graph {
     last: &'static [&'static str],
 }
 
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GraphError {
-    #[error("{part} needs {missing}, which this process does not run")]
-    Missing { part: &'static str, missing: &'static str },
-    #[error("dependency cycle between components: {0}")]
-    Circle(String),
-}
-
 impl Graph {
-    pub fn add<F, Fut>(&mut self, name: &'static str, needs: &'static [&'static str], run: F)
+    /// `name` must be unique in the graph.
+    pub fn add<I, T, F, Fut>(&mut self, name: &'static str, inputs: I, run: F) -> Output<T>
     where
-        F: FnOnce(Context) -> Fut + Send + 'static,
+        I: Inputs,
+        T: Clone + Send + Sync + 'static,
+        F: FnOnce(I::Values, Context<T>) -> Fut + Send + 'static,
         Fut: Future<Output = anyhow::Result<()>> + Send + 'static,
     {
-        self.parts.push(Part { name, needs, run: Box::new(move |context| Box::pin(run(context))) });
+        let output = Output { provider: name, value: Arc::default() };
+        let (needs, own) = (inputs.providers(), output.clone());
+        let run: Run = Box::new(move |signals, shutdown| match inputs.values() {
+            Some(values) => Box::pin(run(values, Context { output: own, signals, shutdown })),
+            None => Box::pin(async { anyhow::bail!("an input belongs to another graph") }),
+        });
+        self.parts.push(Part { name, needs, run });
+        output
     }
 
     /// These parts stop after all others, in this order. They must be able to work for a while
@@ -96,11 +178,10 @@ impl Graph {
         shutdown: CancellationToken,
         progress: impl Fn(&'static str, Duration),
     ) -> anyhow::Result<()> {
-        validate(&self.parts)?;
         let begin = Instant::now();
         let (signals, mut heard) = mpsc::unbounded_channel();
         let mut running = Running { parts: Vec::new(), signals, ended: BTreeSet::new() };
-        let needs: Needs = self.parts.iter().map(|part| (part.name, part.needs)).collect();
+        let needs: Needs = self.parts.iter().map(|part| (part.name, part.needs.clone())).collect();
         let mut waiting = self.parts;
         let mut ready = BTreeSet::new();
         let first = loop {
@@ -128,7 +209,7 @@ impl Graph {
 }
 
 /// What each part needs, by its name.
-type Needs = BTreeMap<&'static str, &'static [&'static str]>;
+type Needs = BTreeMap<&'static str, Vec<&'static str>>;
 
 /// A part that fails may take time to shut down, so that its users end before it: the API server
 /// says "the store is shutting down", and only then the store says why.
@@ -152,14 +233,14 @@ fn root_cause(
 
 /// Directly, or through other parts.
 fn depends_on(needs: &Needs, part: &str, other: &str) -> bool {
-    let direct = needs.get(part).copied().unwrap_or_default();
-    direct.iter().any(|need| *need == other || depends_on(needs, need, other))
+    let mut direct = needs.get(part).into_iter().flatten();
+    direct.any(|need| *need == other || depends_on(needs, need, other))
 }
 
 struct Running {
     /// In the order of their start.
     parts: Vec<(&'static str, CancellationToken, JoinHandle<()>)>,
-    signals: mpsc::UnboundedSender<Signal>,
+    signals: Signals,
     ended: BTreeSet<&'static str>,
 }
 
@@ -167,11 +248,11 @@ impl Running {
     fn start(&mut self, part: Part) {
         let (name, shutdown) = (part.name, CancellationToken::new());
         let signals = self.signals.clone();
-        let context = Context { name, signals: signals.clone(), shutdown: shutdown.clone() };
+        let stop = shutdown.clone();
         let task = tokio::spawn(async move {
             let work = async {
                 panics::drill("graph", name);
-                (part.run)(context).await
+                (part.run)(signals.clone(), stop).await
             };
             // A part that panics has ended, like one that fails: unheard, the others would go
             // on around a hole.
@@ -219,66 +300,49 @@ impl Running {
     }
 }
 
-/// Every need is met, and not in a circle.
-fn validate(parts: &[Part]) -> Result<(), GraphError> {
-    for part in parts {
-        if let Some(missing) =
-            part.needs.iter().find(|need| !parts.iter().any(|p| p.name == **need))
-        {
-            return Err(GraphError::Missing { part: part.name, missing });
-        }
-    }
-    let mut startable = BTreeSet::new();
-    loop {
-        let before = startable.len();
-        for part in parts {
-            if part.needs.iter().all(|need| startable.contains(need)) {
-                startable.insert(part.name);
-            }
-        }
-        if startable.len() == before {
-            break;
-        }
-    }
-    let circle: Vec<_> =
-        parts.iter().map(|p| p.name).filter(|name| !startable.contains(name)).collect();
-    if circle.is_empty() { Ok(()) } else { Err(GraphError::Circle(circle.join(", "))) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Mutex;
 
-    fn graph(parts: &[(&'static str, &'static [&'static str])]) -> Graph {
-        let mut graph = Graph::default();
-        for (name, needs) in parts {
-            graph.add(name, needs, |context| async move {
-                context.shutdown.cancelled().await;
-                Ok(())
-            });
-        }
-        graph
+    /// Adds components that each need the one before.
+    fn chain<F, Fut>(graph: &mut Graph, names: &[&'static str], run: F) -> Option<Output<()>>
+    where
+        F: FnOnce(&'static str, Context) -> Fut + Clone + Send + 'static,
+        Fut: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        names.iter().fold(None, |previous: Option<Output<()>>, &name| {
+            let run = run.clone();
+            Some(graph.add(name, previous, move |_, context| run(name, context)))
+        })
     }
 
-    #[test]
-    fn names_what_is_missing_and_circles() {
-        let missing = graph(&[("api", &["store"])]);
-        assert_eq!(
-            validate(&missing.parts),
-            Err(GraphError::Missing { part: "api", missing: "store" })
-        );
-        let circle = graph(&[("a", &["b"]), ("b", &["a"]), ("c", &[])]);
-        assert_eq!(validate(&circle.parts), Err(GraphError::Circle("a, b".into())));
+    #[tokio::test]
+    async fn a_component_waits_for_all_inputs_and_gets_their_values() {
+        let mut graph = Graph::default();
+        let [early, late] = [("early", 0), ("late", 3)].map(|(name, yields)| {
+            graph.add(name, (), move |(), context| async move {
+                for _ in 0..yields {
+                    tokio::task::yield_now().await;
+                }
+                context.ready_with(name)();
+                context.shutdown.cancelled().await;
+                Ok(())
+            })
+        });
+        let inputs = (early, (Some(late), None::<Output<u8>>));
+        graph.add("user", inputs, |values, _: Context| async move { anyhow::bail!("{values:?}") });
+        let error = graph.run(CancellationToken::new(), |_, _| {}).await.expect_err("ends");
+        assert_eq!(format!("{error:#}"), r#"user: ("early", (Some("late"), None))"#);
     }
 
     #[tokio::test]
     async fn starts_after_ready_and_stops_in_reverse() {
         let log = Arc::new(Mutex::new(Vec::new()));
         let mut graph = Graph::default();
-        for (name, needs) in [("api", &["store"][..]), ("store", &[])] {
+        {
             let log = log.clone();
-            graph.add(name, needs, move |context| async move {
+            chain(&mut graph, &["store", "api"], move |name, context| async move {
                 log.lock().expect("log").push(format!("start {name}"));
                 let shutdown = context.shutdown.clone();
                 context.ready()();
@@ -307,15 +371,9 @@ mod tests {
     async fn parts_that_stop_last_outlive_what_they_need() {
         let stopped = Arc::new(Mutex::new(Vec::new()));
         let mut graph = Graph::default();
-        for (name, needs) in [
-            ("store", &[][..]),
-            ("api", &["store"]),
-            ("ingress", &["api"]),
-            ("dns", &["ingress"]),
-            ("kubelet", &["dns"]),
-        ] {
-            let stopped = stopped.clone();
-            graph.add(name, needs, move |context| async move {
+        {
+            let (names, stopped) = (["store", "api", "ingress", "dns", "kubelet"], stopped.clone());
+            chain(&mut graph, &names, move |name, context| async move {
                 context.ready()();
                 context.shutdown.cancelled().await;
                 stopped.lock().expect("log").push(name);
@@ -336,7 +394,7 @@ mod tests {
     #[tokio::test]
     async fn a_part_that_fails_ends_the_process_with_its_name() {
         let mut graph = Graph::default();
-        graph.add("store", &[], |_context| async { Err(anyhow::anyhow!("disk is gone")) });
+        graph.add("store", (), |(), _: Context| async { Err(anyhow::anyhow!("disk is gone")) });
         let error = graph.run(CancellationToken::new(), |_, _| {}).await.expect_err("fails");
         assert_eq!(format!("{error:#}"), "store: disk is gone");
     }
@@ -344,18 +402,18 @@ mod tests {
     #[tokio::test]
     async fn the_error_of_a_needed_part_wins_over_those_of_its_users() {
         let mut graph = Graph::default();
-        for (name, needs, why) in [
-            ("runtime", &[][..], Some("not needed by the proxy")),
-            ("store", &[], Some("removed from the cluster")),
-            ("api", &["store"], None),
-        ] {
-            graph.add(name, needs, move |context| async move {
-                context.ready()();
-                context.shutdown.cancelled().await;
-                why.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
-            });
-        }
-        graph.add("proxy", &["api"], |_context| async { Err(anyhow::anyhow!("no answer")) });
+        let run = |name, context: Context| async move {
+            context.ready()();
+            context.shutdown.cancelled().await;
+            match name {
+                "runtime" => anyhow::bail!("not needed by the proxy"),
+                "store" => anyhow::bail!("removed from the cluster"),
+                _ => Ok(()),
+            }
+        };
+        chain(&mut graph, &["runtime"], run);
+        let api = chain(&mut graph, &["store", "api"], run);
+        graph.add("proxy", api, |_, _: Context| async { Err(anyhow::anyhow!("no answer")) });
         let error = graph.run(CancellationToken::new(), |_, _| {}).await.expect_err("fails");
         assert_eq!(format!("{error:#}"), "store: removed from the cluster");
     }
@@ -366,9 +424,9 @@ mod tests {
         for late in [false, true] {
             let stopped = Arc::new(Mutex::new(Vec::new()));
             let mut graph = Graph::default();
-            for (name, needs) in [("store", &[][..]), ("api", &["store"])] {
+            let api = {
                 let stopped = stopped.clone();
-                graph.add(name, needs, move |context| async move {
+                chain(&mut graph, &["store", "api"], move |name, context| async move {
                     context.ready()();
                     context.shutdown.cancelled().await;
                     stopped.lock().expect("stopped").push(name);
@@ -376,9 +434,9 @@ mod tests {
                         panic!("while it stops");
                     }
                     Ok(())
-                });
-            }
-            graph.add("proxy", &["api"], move |_context| async move {
+                })
+            };
+            graph.add("proxy", api, move |_, _: Context| async move {
                 if late {
                     tokio::task::yield_now().await;
                 }

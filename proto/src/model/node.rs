@@ -53,6 +53,8 @@ pub const MACHINE_KEY: &str = "skiff.io/key";
 pub const AUTHORITY_KEY: &str = "skiff.io/authority";
 /// Where a node says at which TCP ports its ingress listens, with spaces between: no Service and no pod takes them.
 pub const INGRESS_PORTS: &str = "skiff.io/ingress-ports";
+/// The annotation in which a node reports that its host's firewall blocks pods.
+pub const FIREWALL_WARNING: &str = "skiff.dev/firewall-warning";
 /// The label and the taint of the nodes of `skiff simulate`.
 pub const SIMULATED: &str = "skiff.io/simulated";
 /// The TTL, or IPv6 hop limit, of the ingress's connections to pods. Masqueraded traffic has the same source address,

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use skiff_controllers::{Acme, AcmeChallenge, ExternalAccount};
 
-use super::Faults;
-use super::groups::over;
+use super::{Faults, over};
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Automatic certificates")]
@@ -71,9 +70,13 @@ mod tests {
 
     const DIRECTORY: &str = "acme-directory: https://ca.test/dir";
 
+    fn acme(text: &str) -> Option<Acme> {
+        from_file(text).expect("valid").node.components.controllers.expect("enabled").acme
+    }
+
     #[test]
     fn the_flags_are_keys_of_the_configuration_file() {
-        assert_eq!(from_file("").expect("valid").acme, None);
+        assert_eq!(acme(""), None);
         let text = "acme-email: a@b.test\nacme-challenge: TLS-ALPN-01\ncluster-domain: c.test";
         let expected = Acme {
             directory: "https://ca.test/dir".into(),
@@ -82,7 +85,7 @@ mod tests {
             cluster_domain: "c.test".into(),
             ..Acme::default()
         };
-        assert_eq!(from_file(&format!("{DIRECTORY}\n{text}")).expect("valid").acme, Some(expected));
+        assert_eq!(acme(&format!("{DIRECTORY}\n{text}")), Some(expected));
     }
 
     #[test]

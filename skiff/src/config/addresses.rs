@@ -10,12 +10,13 @@ use skiff_kit::address::is_special;
 use skiff_kit::cidr::{Cidr, Ranges};
 use skiff_proxy::announcer::virtual_ip;
 
-use super::groups::{MachineArgs, joined};
-use super::{Faults, ServerArgs, ServerConfig};
+use super::groups::MachineArgs;
+use super::{Faults, ServerArgs, joined};
 
 const PODS: [Cidr; 2] = [Cidr::v4([10, 42, 0, 0], 16), Cidr::v6([0xfd00, 0x42, 0, 0], 56)];
 const SERVICES: [Cidr; 2] = [Cidr::v4([10, 43, 0, 0], 16), Cidr::v6([0xfd00, 0x43, 0, 0], 112)];
 
+#[derive(Debug, Clone)]
 pub struct Addresses {
     pub cluster_cidr: Ranges,
     pub service_cidr: Ranges,
@@ -149,11 +150,22 @@ fn node_ips(args: &MachineArgs, faults: &mut Faults) -> (Vec<IpAddr>, Option<Cho
     (found, Some(Choice::In(ranges)))
 }
 
-impl ServerConfig {
+impl Addresses {
+    /// Of one family or of both, the preferred one first.
+    pub fn node_ips(&self) -> Vec<IpAddr> {
+        [Some(self.node_ip), self.other_node_ip].into_iter().flatten().collect()
+    }
+
+    /// The node's addresses, and those by which it reaches itself.
+    pub fn local_ips(&self) -> Vec<IpAddr> {
+        let own = self.node_ips();
+        let ipv6 = own.iter().any(IpAddr::is_ipv6).then_some(Ipv6Addr::LOCALHOST.into());
+        [Some(Ipv4Addr::LOCALHOST.into()), ipv6].into_iter().flatten().chain(own).collect()
+    }
+
     /// Refuses a node an address that another machine has, or none: it would be Ready, and nobody would reach its pods.
     pub fn check_node_ip(&self) -> anyhow::Result<()> {
         let strange = strange(&self.node_ips(), &of_machine());
-        let strange = strange.filter(|_| self.enabled("kubelet"));
         ensure!(strange.is_none(), strange.unwrap_or_default());
         Ok(())
     }
@@ -161,7 +173,7 @@ impl ServerConfig {
     /// The node IPs that a start would detect now, without loopback and other unusable ones.
     /// `towards` is the local address of the route to the servers.
     pub fn detect_node_ips(&self, towards: Option<IpAddr>) -> Vec<IpAddr> {
-        let selected = match &self.node_ip_choice {
+        let selected = match &self.choice {
             Choice::Given => return self.node_ips(),
             Choice::In(ranges) => match within(&of_machine(), ranges) {
                 none if none.is_empty() => return none,

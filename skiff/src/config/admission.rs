@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::groups::over;
+use super::over;
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Admission control")]

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use skiff_admin::s3::ServerKeys;
 
 use super::acme::AcmeArgs;
 use super::admission::AdmissionArgs;
@@ -12,13 +13,12 @@ use super::audit::AuditArgs;
 use super::encryption::EncryptionArgs;
 use super::groups::{
     AgentTokenArgs, ApiArgs, BackendArgs, DatastoreArgs, EdgeArgs, FolderArgs, GroupArgs, JoinArgs,
-    ListenArgs, MachineArgs, Over, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs, joined,
-    over,
+    ListenArgs, MachineArgs, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs,
 };
 use super::oidc::OidcArgs;
-use super::s3::S3Args;
 use super::service_accounts::ServiceAccountArgs;
 use super::snapshots::SnapshotArgs;
+use super::{Over, S3Args, file, joined, over};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
@@ -124,12 +124,20 @@ impl ServerArgs {
     /// Fills in the flags that are not set from the file that `--config` names.
     pub fn with_file(mut self) -> anyhow::Result<Self> {
         let Some(path) = self.config.take() else { return Ok(self) };
-        Ok(self.over(super::file::read(&path)?))
+        Ok(self.over(file::read(&path, |file: &mut Self| &mut file.machine)?))
     }
 
     /// Like `with_file`, with `SKIFF_CONFIG_FILE` as the default for `--config`.
     pub fn load(self) -> anyhow::Result<Self> {
-        Self { config: super::file::locate(self.config.clone()), ..self }.with_file()
+        Self { config: file::locate(self.config.clone()), ..self }.with_file()
+    }
+
+    /// The keys of this host's server, for the defaults of other commands.
+    pub fn server_keys() -> anyhow::Result<ServerKeys> {
+        let config = file::locate(None).or_else(file::of_package);
+        let Self { folders, snapshots, s3, .. } = Self { config, ..Self::default() }.with_file()?;
+        let SnapshotArgs { snapshot_dir, snapshot_passphrase_file, .. } = snapshots;
+        Ok(ServerKeys { data_dir: folders.data_dir, snapshot_dir, snapshot_passphrase_file, s3 })
     }
 
     /// With what the cluster had when this server joined. What may change in a running cluster, this server's own flags

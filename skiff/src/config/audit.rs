@@ -1,13 +1,14 @@
 //! The flags of the audit log.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
-use skiff_apiserver::audit::{Output, Rotation};
+use skiff_apiserver::audit::{Log, Output, Policy, Rotation};
 
-use super::Faults;
-use super::groups::over;
+use super::{Faults, over};
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Audit log")]
@@ -34,6 +35,18 @@ over!(AuditArgs: audit_policy_file audit_log_path audit_log_maxage audit_log_max
 pub struct Audit {
     pub policy_file: PathBuf,
     pub output: Output,
+}
+
+impl Audit {
+    pub fn policy(&self) -> anyhow::Result<Policy> {
+        let context = || format!("invalid --audit-policy-file {}", self.policy_file.display());
+        Policy::load(&self.policy_file).with_context(context)
+    }
+
+    pub fn open(&self) -> anyhow::Result<Arc<Log>> {
+        let log = Log::open(self.policy()?, &self.output);
+        Ok(Arc::new(log.context("cannot open --audit-log-path")?))
+    }
 }
 
 pub fn checked(args: AuditArgs, faults: &mut Faults) -> Option<Audit> {
@@ -71,7 +84,9 @@ mod tests {
 
     #[test]
     fn the_flags_are_keys_of_the_configuration_file() {
-        let output = |text| from_file(text).expect("valid").audit.map(|audit| audit.output);
+        let output = |text| {
+            from_file(text).expect("valid").control_plane.apiserver.audit.map(|audit| audit.output)
+        };
         assert_eq!(output(""), None);
         assert_eq!(output("audit-policy-file: /p\naudit-log-path: '-'"), Some(Output::Stdout));
         let max_age = Duration::from_secs(366 * 86400);

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::groups::over;
+use super::over;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Secrets encryption")]

@@ -5,8 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use skiff_kubelet::config::eviction::Settings;
 
-use super::Faults;
-use super::groups::{joined, over};
+use super::{Faults, joined, over};
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Eviction")]

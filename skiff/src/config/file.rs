@@ -8,9 +8,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::error::{ContextKind, ErrorKind as ClapError};
 use clap::{Arg, Args, Command};
+use serde::de::value::SeqAccessDeserializer;
+use serde::de::{DeserializeOwned, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
+use super::groups::MachineArgs;
 use super::{ServerArgs, k3s};
 
 const VARIABLE: &str = "SKIFF_CONFIG_FILE";
@@ -30,29 +34,73 @@ pub fn of_package() -> Option<PathBuf> {
     (is_installed && path.exists() && std::env::var_os(VARIABLE).is_none()).then_some(path)
 }
 
-pub fn read<T: Args>(path: &Path) -> anyhow::Result<T> {
-    let text = skiff_kit::text::read(path, skiff_kit::text::Format::Commented);
-    let flags = text.map_err(Into::into).and_then(|text| parse(&text));
-    flags.with_context(|| format!("read the configuration file {}", path.display()))
+/// `machine` selects the flags that name the node.
+pub fn read<T: Args>(path: &Path, machine: fn(&mut T) -> &mut MachineArgs) -> anyhow::Result<T> {
+    let context = || format!("read the configuration file {}", path.display());
+    let text =
+        skiff_kit::text::read(path, skiff_kit::text::Format::Commented).with_context(context)?;
+    let mut flags = parse(&text).with_context(context)?;
+    let name = entries::<Value>(&text)?.remove("node-name");
+    machine(&mut flags).numeric_name = name.filter(Value::is_number).map(|name| name.to_string());
+    Ok(flags)
+}
+
+fn entries<T: DeserializeOwned>(text: &str) -> anyhow::Result<BTreeMap<String, T>> {
+    let options = serde_saphyr::options! { emit_comments: false };
+    let mut documents: Vec<Option<_>> = serde_saphyr::from_multiple_with_options(text, options)
+        .map_err(|error| {
+            anyhow!("invalid YAML: {}", skiff_kinds::tree::yaml_error(&error, text))
+        })?;
+    ensure!(documents.len() <= 1, "found a second YAML document where one was expected");
+    Ok(documents.pop().flatten().unwrap_or_default())
+}
+
+/// The items of a list with their positions. Any other value has none.
+struct Items(Vec<Spanned<Value>>);
+
+impl<'de> Deserialize<'de> for Items {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self(Vec::new()))
+    }
+}
+
+macro_rules! no_items {
+    ($($method:ident($($type:ty)?))*) => {
+        $(fn $method<E>(self $(, _: $type)?) -> Result<Self, E> { Ok(self) })*
+    };
+}
+
+impl<'de> Visitor<'de> for Items {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a value")
+    }
+
+    no_items! { visit_unit() visit_none() visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) visit_str(&str) }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self, A::Error> {
+        IgnoredAny.visit_map(map).map(|_| self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Self, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(items)).map(Self)
+    }
 }
 
 /// Reports all faults at once, each with its position. No error quotes a value of a text key.
 pub(super) fn parse<T: Args>(text: &str) -> anyhow::Result<T> {
-    let options = serde_saphyr::options! { emit_comments: false };
-    let documents: Vec<Option<BTreeMap<String, Spanned<Value>>>> =
-        serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-            anyhow!("invalid YAML: {}", skiff_kinds::tree::yaml_error(&error, text))
-        })?;
-    ensure!(documents.len() <= 1, "found a second YAML document where one was expected");
-    let mut entries: Vec<_> = documents.into_iter().flatten().flatten().collect();
+    let mut lists = entries::<Items>(text)?;
+    let mut entries: Vec<_> = entries::<Spanned<Value>>(text)?.into_iter().collect();
     entries.sort_by_key(|(_, value)| value.referenced.line());
     let mut reader = Reader { command: command::<T>(), server: command::<ServerArgs>() };
     let (mut flags, mut faults) = (Vec::new(), Vec::new());
     for (key, value) in entries {
         let at = format!("line {}, column {}", value.referenced.line(), value.referenced.column());
+        let items = lists.remove(&key).map(|items| items.0).unwrap_or_default();
         // k3s appends to a list with `key+`.
         let key = key.trim_end_matches('+');
-        for value in reader.values(key, value, text, &at) {
+        for value in reader.values(key, value, items, text, &at) {
             match value.and_then(|value| reader.flag(key, &value)) {
                 Ok(flag) => flags.extend(flag),
                 Err(fault) => faults.push(format!("\n  {at}: {fault}")),
@@ -77,11 +125,19 @@ impl Reader {
         &self,
         key: &str,
         value: Spanned<Value>,
+        items: Vec<Spanned<Value>>,
         source: &str,
         at: &str,
     ) -> Vec<anyhow::Result<String>> {
         let flag = find_flag(&self.command, key);
         let is_list = flag.is_none_or(|flag| flag.get_value_delimiter().is_some());
+        // YAML would turn the secret 0012e3 into 12000, and the name 1.10 into 1.1.
+        let as_written = |value: Spanned<Value>| {
+            let span = value.defined.span();
+            let written = source.chars().skip(span.offset() as usize).take(span.len() as usize);
+            let is_text = value.value.is_number() && flag.is_some_and(is_text);
+            if is_text { written.collect::<String>().into() } else { value.value }
+        };
         let items = match value.value {
             Value::Bool(on) if flag.is_some_and(is_boolean) => vec![on.to_string().into()],
             // Released versions ignore these, whatever the key. It may be a piece of a secret.
@@ -101,15 +157,9 @@ impl Reader {
                     "a value is required for {key}: put true, yes or on in quotes"
                 ))];
             }
-            // YAML would turn the secret 0012e3 into 12000. A node must keep the name that it got.
-            Value::Number(_) if flag.is_some_and(is_text) && key != "node-name" => {
-                let span = value.defined.span();
-                let written = source.chars().skip(span.offset() as usize).take(span.len() as usize);
-                vec![written.collect::<String>().into()]
-            }
             Value::Bool(true) => vec!["true".into()],
-            Value::Array(items) => items,
-            value => vec![value],
+            Value::Array(_) => items.into_iter().map(as_written).collect(),
+            _ => vec![as_written(value)],
         };
         let texts = items.into_iter().flat_map(|item| match item {
             // The flags in k3s's `*-arg` keys contain commas.
@@ -189,7 +239,8 @@ fn is_boolean(flag: &Arg) -> bool {
 }
 
 fn is_text(flag: &Arg) -> bool {
-    flag.get_value_parser().type_id() == TypeId::of::<String>()
+    let kind = flag.get_value_parser().type_id();
+    kind == TypeId::of::<String>() || kind == TypeId::of::<PathBuf>()
 }
 
 /// Rewrites an error about flags as an error about keys.
@@ -202,8 +253,7 @@ fn explain(error: &clap::Error) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::AgentArgs;
-    use crate::config::groups::Over;
+    use crate::config::{AgentArgs, Over};
 
     #[test]
     fn a_file_without_keys_sets_nothing() {

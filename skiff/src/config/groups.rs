@@ -5,46 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use skiff_admin::registries::RegistryArgs;
 
-/// What the flags say, and where they say nothing, the file.
-pub trait Over {
-    fn over(self, file: Self) -> Self;
-}
-
-impl<T> Over for Option<T> {
-    fn over(self, file: Self) -> Self {
-        self.or(file)
-    }
-}
-
-impl<T> Over for Vec<T> {
-    fn over(self, file: Self) -> Self {
-        if self.is_empty() { file } else { self }
-    }
-}
-
-impl Over for bool {
-    fn over(self, file: Self) -> Self {
-        self || file
-    }
-}
-
-/// A flag that takes a list may stand several times: all that it says, with commas between. None: it is not given.
-pub fn joined(values: &[String]) -> Option<String> {
-    (!values.is_empty()).then(|| values.join(","))
-}
-
-/// `Over` for flags in a structure, field by field.
-macro_rules! over {
-    ($flags:ident: $($field:ident)+) => {
-        impl $crate::config::groups::Over for $flags {
-            fn over(self, file: Self) -> Self {
-                Self { $($field: self.$field.over(file.$field)),+ }
-            }
-        }
-    };
-}
-pub(crate) use over;
+use super::{Over, over};
 
 // By which a machine is known to others.
 #[derive(Debug, Clone, Default, Args)]
@@ -62,14 +25,18 @@ pub struct MachineArgs {
     /// one network per IP family. Unlike `--node-ip`, the value can be the same on all machines
     #[arg(long, value_name = "RANGES", value_delimiter = ',', conflicts_with = "node_ip")]
     pub node_ip_cidr: Vec<String>,
+    /// The name that releases up to 0.1.2 read from the file, if YAML takes `node-name` for a number.
+    #[arg(skip)]
+    pub numeric_name: Option<String>,
 }
 
 impl Over for MachineArgs {
     /// Either of the two flags for the node IP replaces both keys.
     fn over(self, file: Self) -> Self {
-        let node_name = self.node_name.clone().or(file.node_name.clone());
+        let Self { node_name, numeric_name, .. } =
+            if self.node_name.is_some() { self.clone() } else { file.clone() };
         let has_ip = !self.node_ip.is_empty() || !self.node_ip_cidr.is_empty();
-        Self { node_name, ..if has_ip { self } else { file } }
+        Self { node_name, numeric_name, ..if has_ip { self } else { file } }
     }
 }
 
@@ -272,7 +239,7 @@ pub struct PodArgs {
     #[arg(long, value_name = "SOCKET")]
     pub containerd_address: Option<PathBuf>,
     #[command(flatten)]
-    pub registries: super::registries::RegistryArgs,
+    pub registries: RegistryArgs,
     /// Use the CNI configuration in this directory instead of the built-in pod network
     #[arg(long, value_name = "DIR")]
     pub cni_conf_dir: Option<PathBuf>,

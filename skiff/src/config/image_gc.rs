@@ -5,8 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use skiff_kubelet::config::image_gc::Policy;
 
-use super::Faults;
-use super::groups::over;
+use super::{Faults, over};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImageGcArgs {

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use skiff_apiserver::authn::oidc::{Flags, Source};
 
-use super::Faults;
-use super::groups::over;
+use super::{Faults, over};
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "OIDC authentication")]
@@ -88,9 +87,9 @@ mod tests {
 
     #[test]
     fn the_flags_are_keys_of_the_configuration_file() {
-        assert_eq!(from_file("").expect("valid").oidc, None);
+        assert_eq!(from_file("").expect("valid").control_plane.apiserver.oidc, None);
         let file = from_file("authentication-config: /a.yaml").expect("valid");
-        assert_eq!(file.oidc, Some(Source::File("/a.yaml".into())));
+        assert_eq!(file.control_plane.apiserver.oidc, Some(Source::File("/a.yaml".into())));
         let text = "oidc-issuer-url: https://a.test\noidc-client-id: skiff\n\
             oidc-username-prefix: '-'\noidc-signing-algs: ES256,RS256\noidc-required-claim: [a=b=c]";
         let expected = Flags {
@@ -101,7 +100,10 @@ mod tests {
             required_claims: vec![("a".into(), "b=c".into())],
             ..Flags::default()
         };
-        assert_eq!(from_file(text).expect("valid").oidc, Some(Source::Flags(Box::new(expected))));
+        assert_eq!(
+            from_file(text).expect("valid").control_plane.apiserver.oidc,
+            Some(Source::Flags(Box::new(expected)))
+        );
     }
 
     #[test]

@@ -3,8 +3,7 @@
 use clap::Args;
 use skiff_kubelet::runtime::handlers::{Handler, Handlers, KNOWN, RUNC};
 
-use super::groups::over;
-use super::{Faults, is_subdomain};
+use super::{Faults, is_subdomain, over};
 
 /// The prefixes of the sysctls that belong to a network or IPC namespace.
 const NAMESPACED: [&str; 5] = ["net.", "kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];

@@ -9,8 +9,7 @@ use skiff_apiserver::authn::token::Options;
 use skiff_apiserver::authn::token::jwt::{SigningKey, VerifyingKey};
 use skiff_kit::pki::key::KeyError;
 
-use super::Faults;
-use super::groups::over;
+use super::{Faults, over};
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Service account tokens")]
@@ -100,7 +99,8 @@ mod tests {
 
     #[test]
     fn the_flags_are_keys_of_the_configuration_file() {
-        let load = |text| from_file(text).expect(text).service_accounts.load();
+        let load =
+            |text| from_file(text).expect(text).control_plane.apiserver.service_accounts.load();
         let text = "service-account-issuer: [https://a.test, b]\napi-audiences: c,d\n\
             service-account-extend-token-expiration: false";
         let options = load(text).expect(text);

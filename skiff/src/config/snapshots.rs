@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use skiff_proto::schedule::Schedule;
 
-use super::Faults;
-use super::groups::over;
-use super::s3::S3Args;
+use super::S3Args;
+use super::{Faults, over};
 
 pub const RETENTION: usize = 5;
 const SCHEDULE: &str = "0 */12 * * *";
@@ -46,10 +45,6 @@ pub struct Snapshots {
     pub passphrase_file: Option<PathBuf>,
     /// The bucket, and how many snapshots to keep there.
     pub upload: Option<(S3Args, usize)>,
-}
-
-pub fn directory(flag: Option<PathBuf>, data_dir: &Path) -> PathBuf {
-    flag.unwrap_or_else(|| data_dir.join("snapshots"))
 }
 
 /// `None` if the server takes no snapshots.
@@ -92,7 +87,7 @@ pub(super) fn checked(
             .map_err(|why| faults.add("snapshot-schedule", text, &why.to_string()))
             .ok()?,
         keep,
-        dir: directory(args.snapshot_dir, data_dir),
+        dir: skiff_admin::snapshot::directory(args.snapshot_dir, data_dir),
         passphrase_file: args.snapshot_passphrase_file,
         upload: uploads.then_some((s3, args.s3_retention.unwrap_or(keep))),
     })

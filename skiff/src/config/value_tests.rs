@@ -2,8 +2,9 @@
 
 use clap::{ArgAction, CommandFactory};
 
-use super::tests::from_file;
-use super::{ServerArgs, file};
+use super::common::Enabled;
+use super::tests::{default_enabled, from_file};
+use super::{ServerArgs, ServerConfig, file};
 use crate::command::Cli;
 
 /// A comma can be part of their values.
@@ -36,8 +37,10 @@ fn every_list_takes_commas() {
     }
     let config =
         from_file("tls-san: a.example, b.example,\nnode-label: ['a=b,c=d', e=]").expect("valid");
+    let mut labels = config.node.components.kubelet.expect("enabled").setup.kubelet.labels;
+    labels.remove("node-role.kubernetes.io/control-plane");
     assert_eq!(
-        (config.tls_san.join(" "), config.node_labels.len()),
+        (config.control_plane.settings.api_names.0[6..].join(" "), labels.len()),
         ("a.example b.example".into(), 3)
     );
 }
@@ -89,11 +92,46 @@ fn a_text_that_looks_like_a_number_is_kept() {
 }
 
 #[test]
+fn list_items_and_paths_keep_their_text() {
+    let text = "api-audiences: [1.10, a, 0x10]\nlegacy-grpc-users:\n- 1e3 # x\nlog-dir: 2.50\nmax-pods: 0x10";
+    let args: ServerArgs = file::parse(text).expect("valid");
+    assert_eq!(args.service_accounts.api_audiences, ["1.10", "a", "0x10"]);
+    assert_eq!(args.api.legacy_grpc_users, ["1e3"]);
+    assert_eq!((args.folders.log_dir, args.pods.max_pods), (Some("2.50".into()), Some(16)));
+}
+
+#[test]
+fn a_node_name_keeps_its_text_unless_the_node_has_run_under_the_number() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let name = |value: &str| {
+        let path = dir.path().join("config.yaml");
+        let text = format!("data-dir: {}\nnode-name: {value}", dir.path().display());
+        std::fs::write(&path, text).expect("writes");
+        let args = ServerArgs { config: Some(path), ..Default::default() };
+        ServerConfig::from_args(args).expect("valid").node.common.node_name.clone()
+    };
+    assert_eq!(name("1.10"), "1.10");
+    skiff_cluster::node_name::save(dir.path(), "1.1");
+    assert_eq!([name("1.10"), name("'1.10'"), name("1.20")], ["1.1", "1.10", "1.20"]);
+    // The flag does not read the stored name.
+    std::fs::write(dir.path().join("node-name"), "Not a name\n").expect("writes");
+    assert_eq!(name("third"), "third");
+}
+
+#[test]
 fn k3s_keys_are_accepted_or_reported_at_once() {
     let same = "disable: traefik,servicelb\ndisable-kube-proxy: 'true'\nflannel-backend: host-gw\n\
                 cluster-init: false\ntls-san+: a";
     let config = from_file(same).expect("valid");
-    assert_eq!(config.disabled, ["ingress", "loadbalancer", "proxy"]);
+    let config = config.node.common;
+    let disabled = Enabled {
+        ingress: false,
+        cluster_ingress: false,
+        loadbalancer: false,
+        proxy: false,
+        ..default_enabled()
+    };
+    assert_eq!(config.enabled, disabled);
     assert_eq!(config.network_backend.to_string(), "host-gw");
     let error = error(
         "selinux: true\nkubelet-arg: [--max-pods=9, 'node-labels=a=b,c=d', x=y]\nnode-nam: a",

@@ -5,26 +5,26 @@ use std::path::Path;
 
 use skiff_kinds::builtin::admissionregistration::is_qualified_name;
 
-use super::{Faults, ServerConfig, is_subdomain};
+use super::{Faults, ServerArgs, apiserver, is_subdomain, kubelet};
 
 /// An invalid value is an error before the first start. On a machine that has run, it is a warning,
 /// so that an upgrade never stops the machine.
-pub(super) fn check(config: &ServerConfig, server_urls: &[String], faults: &mut Faults) {
+pub(super) fn check(args: &ServerArgs, data_dir: &Path, faults: &mut Faults) {
     let mut found = Faults::default();
-    for name in &config.tls_san {
+    for name in &apiserver::tls_san(args) {
         let host = name.strip_prefix("*.").unwrap_or(name);
         if name.parse::<IpAddr>().is_err() && !is_host_name(host) {
             found.add("tls-san", name, "is not a host name or an IP address");
         }
     }
-    if !is_host_name(&config.cluster_domain) {
-        found.add("cluster-domain", &config.cluster_domain, "is not a DNS domain");
+    if let Some(domain) = args.services.cluster_domain.as_ref().filter(|name| !is_host_name(name)) {
+        found.add("cluster-domain", domain, "is not a DNS domain");
     }
-    for url in server_urls.iter().filter(|url| !is_url(url, "https")) {
+    for url in args.server.iter().filter(|url| !is_url(url, "https")) {
         let url = url.rsplit_once('@').map_or(url.clone(), |(_, host)| format!("xxxxx@{host}"));
         found.add("server", url, "is not a URL of the form https://HOST:PORT");
     }
-    let endpoints = config.datastore.iter().flat_map(|datastore| &datastore.endpoints);
+    let endpoints = args.datastore.datastore_endpoint.iter().map(|url| url.trim());
     // `Datastore::checked` reports any other scheme.
     if endpoints
         .filter(|url| url.starts_with("http"))
@@ -32,8 +32,10 @@ pub(super) fn check(config: &ServerConfig, server_urls: &[String], faults: &mut 
     {
         found.add("datastore-endpoint", "must have URLs", "of the form https://HOST:PORT");
     }
-    let labels = config.node_labels.iter().map(|(key, value)| ("node-label", key, value));
-    let taints = config.node_taints.iter().map(|taint| ("node-taint", &taint.key, &taint.value));
+    // The kubelet's configuration reports the entries that do not parse.
+    let (labels, taints) = kubelet::labels_and_taints(&args.pods, &mut Faults::default());
+    let labels = labels.iter().map(|(key, value)| ("node-label", key, value));
+    let taints = taints.iter().map(|taint| ("node-taint", &taint.key, &taint.value));
     for (flag, key, value) in labels.chain(taints) {
         let is_value = value.is_empty() || !value.contains('/') && is_qualified_name(value);
         if !is_qualified_name(key) || !is_value {
@@ -42,7 +44,7 @@ pub(super) fn check(config: &ServerConfig, server_urls: &[String], faults: &mut 
             found.add(flag, format!("{key}={value}"), why);
         }
     }
-    if has_run(&config.data_dir) {
+    if has_run(data_dir) {
         found.0.iter().for_each(|fault| tracing::warn!("invalid configuration: {fault}"));
     } else {
         faults.0.extend(found.0);

@@ -5,40 +5,32 @@ use std::net::IpAddr;
 use skiff_cluster::virtual_ip::plan::Flag;
 use skiff_kit::address::is_special;
 
-use super::{Faults, ServerConfig};
+use super::{Common, Faults};
 
 const FLAG: &str = "api-virtual-ip";
 
-pub(super) fn parse(text: Option<&str>, faults: &mut Faults) -> Flag {
-    match text {
-        None => Flag::Unset,
-        Some("none") => Flag::None,
-        Some(text) => {
-            let address = faults.read::<IpAddr>(FLAG, text);
-            address.map_or(Flag::Unset, |address| Flag::Address(address.to_canonical()))
-        }
-    }
+pub(super) fn checked(text: Option<&str>, common: &Common, faults: &mut Faults) -> Flag {
+    let address = match text {
+        None => None,
+        Some("none") => return Flag::None,
+        Some(text) => faults.read::<IpAddr>(FLAG, text),
+    };
+    let Some(address) = address.map(|address| address.to_canonical()) else { return Flag::Unset };
+    common.virtual_ip_conflict(address).inspect(|conflict| faults.add(FLAG, address, conflict));
+    Flag::Address(address)
 }
 
-pub(super) fn check(config: &ServerConfig, faults: &mut Faults) {
-    if let Flag::Address(address) = config.api_virtual_ip
-        && let Some(conflict) = config.virtual_ip_conflict(address)
-    {
-        faults.add(FLAG, address, &conflict);
-    }
-}
-
-impl ServerConfig {
+impl Common {
     /// Why this server's other flags rule out the address. The text follows the address.
     pub fn virtual_ip_conflict(&self, address: IpAddr) -> Option<String> {
-        let bind = self.api.ip();
+        let bind = self.ports.api.ip();
         Some(if is_special(address) {
             "is not an address that other machines can reach".into()
-        } else if self.node_ips().contains(&address) {
+        } else if self.addresses.node_ips().contains(&address) {
             "is this node's address: choose an unused address".into()
-        } else if let Some(range) = self.cluster_cidr.with(address) {
+        } else if let Some(range) = self.addresses.cluster_cidr.with(address) {
             format!("is in --cluster-cidr {range}")
-        } else if let Some(range) = self.service_cidr.with(address) {
+        } else if let Some(range) = self.addresses.service_cidr.with(address) {
             format!("is in --service-cidr {range}")
         } else if self.load_balancer_pool.contains(address) {
             format!("is in --load-balancer-pool {}", self.load_balancer_pool)
@@ -78,6 +70,6 @@ mod tests {
             assert!(error.contains("--api-virtual-ip") && error.contains(expected), "{error}");
         }
         assert!(with("fd01::9", "bind-address: '::'").is_ok());
-        assert_eq!(with("none", "").expect("valid").api_virtual_ip, Flag::None);
+        assert_eq!(with("none", "").expect("valid").control_plane.virtual_ip, Flag::None);
     }
 }

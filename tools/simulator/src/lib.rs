@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use skiff_client::Api;
 use skiff_proto::Status;
 use tokio_util::sync::CancellationToken;
@@ -92,7 +92,7 @@ impl Simulation {
     }
 
     fn runs_node(&self, name: &str) -> bool {
-        self.config.has_node(name) && !lock(&self.deleted_nodes).contains(name)
+        self.config.has_node(name) && !self.deleted_nodes.lock().contains(name)
     }
 }
 
@@ -106,7 +106,7 @@ struct Progress {
 
 impl Progress {
     fn record_failure(&self, error: Error) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         let count = failures.as_ref().map_or(0, |(count, _)| *count);
         *failures = Some((count + 1, error));
     }
@@ -122,12 +122,8 @@ async fn log_progress(simulation: Arc<Simulation>) {
         if logged.replace((nodes, running_pods)) != Some((nodes, running_pods)) {
             tracing::info!(nodes, running_pods, "simulating");
         }
-        if let Some((count, error)) = lock(&progress.failures).take() {
+        if let Some((count, error)) = progress.failures.lock().take() {
             tracing::warn!(count, last_error = %error, "requests failed, retrying");
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::config::node_index;
 use crate::render::{self, LEASE_NAMESPACE};
 use crate::request::{limited, retried};
-use crate::{Error, Simulation, lock};
+use crate::{Error, Simulation};
 
 /// Like the kubelet, a node renews its Lease every 10 seconds and posts its status every 5 minutes.
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
@@ -108,7 +108,7 @@ pub async fn start(simulation: &Arc<Simulation>, existing: HashSet<String>) -> R
             .without_objects()
             .on_change(move |change| {
                 if change.new.is_none() {
-                    lock(&observer.deleted_nodes).insert(change.key.name.clone());
+                    observer.deleted_nodes.lock().insert(change.key.name.clone());
                 }
             })
             .start(&simulation.stop);

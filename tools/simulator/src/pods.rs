@@ -1,9 +1,10 @@
 //! Watches the bound pods, and carries out the plans for those on the simulated nodes.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use skiff_client::cache::Entry;
 use skiff_client::{Cache, Change, DeleteOptions, ListOptions, Patch, Queue, Target, WriteOptions};
 use skiff_proto::model::Pod;
@@ -13,7 +14,7 @@ use skiff_proto::{FieldSelector, ObjectKey, Status, Timestamp};
 use crate::addresses::{self, Addresses};
 use crate::plan::{Action, State, plan};
 use crate::request::{TIMEOUT, limited, retried};
-use crate::{Config, Error, Simulation, lock, render};
+use crate::{Config, Error, Simulation, render};
 
 const WORKERS: usize = 32;
 const LIST_TIMEOUT: Duration = Duration::from_secs(300);
@@ -74,7 +75,7 @@ impl Pods {
     fn observe(&self, change: &Change<'_, Summary>) {
         let Change { key, old, new } = *change;
         let address = |pod: Option<&Entry<Summary>>| pod.and_then(|pod| pod.value.address);
-        lock(&self.addresses).observe(key, address(old), address(new), new.is_none());
+        self.addresses.lock().observe(key, address(old), address(new), new.is_none());
         let count = |pod: Option<&Entry<Summary>>| {
             usize::from(pod.is_some_and(|pod| pod.value.is_running_here))
         };
@@ -117,9 +118,10 @@ impl Pods {
         };
         let mut ips = Vec::new();
         if pod.status.pod_ip.is_empty() && state != State::Killed {
-            let offset = lock(&self.addresses)
-                .allocate(key)
-                .ok_or_else(|| Status::unavailable("no pod IP is free: use a larger --pod-cidr"))?;
+            let offset =
+                self.addresses.lock().allocate(key).ok_or_else(|| {
+                    Status::unavailable("no pod IP is free: use a larger --pod-cidr")
+                })?;
             ips = addresses::ips(&config.pod_cidr, offset);
         }
         let patch = render::pod_status(pod, state, &ips, Timestamp::seconds(SystemTime::now()));

@@ -159,5 +159,5 @@ async fn a_changed_file_is_reloaded_in_the_background() {
     std::fs::write(&path, file(json!({"jwt": [jwt(json!({}))]}))).expect("writes");
     let watching = tokio::time::timeout(RELOAD_INTERVAL * 2, oidc.clone().watch_file());
     assert!(watching.await.is_err());
-    assert_eq!(oidc.issuers.read().expect("not poisoned").len(), 1);
+    assert_eq!(oidc.issuers.read().len(), 1);
 }

@@ -15,7 +15,7 @@ use skiff_store::kv::{
 };
 
 /// In the data directory, from a restore until the first start: the node name in the backup.
-pub const FILE: &str = "restored-node";
+pub const FILE: &str = skiff_cluster::node_name::RESTORED_FILE;
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 

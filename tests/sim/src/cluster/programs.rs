@@ -1,4 +1,4 @@
-//! What each host runs: the real components, wired as in `skiff/src/server`.
+//! What each host runs: the real components, wired as in `skiff/src/run`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub async fn server(
             let route = Route::InProcess(unfenced.clone().unwrap_or(api));
             lead(Host::Server(index), component, route, stop, ready)
         });
-        graph.add(name, &[], move |part| run_in_server(core, user, terms, part, work));
+        graph.add(name, (), move |(), part| run_in_server(core, user, terms, part, work));
     }
     graph.run(CancellationToken::new(), |_, _| {}).await
 }

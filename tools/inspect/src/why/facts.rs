@@ -57,7 +57,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn checked(self, what: &'static str) {
-        if let Some(Ok(mut notes)) = self.notes.map(Mutex::lock)
+        if let Some(mut notes) = self.notes.map(Mutex::lock)
             && !notes.checked.contains(&what)
         {
             notes.checked.push(what);
@@ -65,7 +65,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn unchecked<T>(self, what: impl AsRef<str>) -> Option<T> {
-        let (mut notes, what) = (self.notes?.lock().ok()?, shorten(what.as_ref()));
+        let (mut notes, what) = (self.notes?.lock(), shorten(what.as_ref()));
         if notes.unchecked.len() < MAX_UNCHECKED && !notes.unchecked.contains(&what) {
             notes.unchecked.push(what);
         }

@@ -37,7 +37,7 @@ use crate::fields::{is_terminating, text};
 use crate::gateway::is_route_kind;
 pub use facts::Facts;
 pub use finding::{Cause, ContainerLog, Finding};
-pub use node::{FIREWALL_WARNING, problems as node_problems};
+pub use node::problems as node_problems;
 pub(crate) use observe::Observations;
 pub use observe::{Observer, resolve};
 pub use pod::{PodState, state as pod_state};

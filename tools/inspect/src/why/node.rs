@@ -1,12 +1,10 @@
 //! Nodes that are not ready, are short of a resource, or have a network problem.
 
 use serde_json::Value;
+use skiff_proto::model::FIREWALL_WARNING;
 
 use super::{Cause, Facts, Finding, ingress};
 use crate::fields::{condition, is_ready, text};
-
-/// The annotation in which a node reports that its host's firewall blocks pods.
-pub const FIREWALL_WARNING: &str = "skiff.dev/firewall-warning";
 
 const PRESSURES: [(&str, &str, &str); 3] = [
     (

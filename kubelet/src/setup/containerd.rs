@@ -1,0 +1,91 @@
+//! Starts the node's containerd, and imports the image archives into it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+use super::{Setup, SetupError, archives};
+use crate::eviction::protect_from_oom_killer;
+use crate::runtime::supervisor::{Config, Supervisor, has_records, reset};
+
+/// Runs until `shutdown`. containerd keeps running afterwards, and the next start adopts it.
+pub fn run_containerd(
+    setup: Setup,
+    shutdown: CancellationToken,
+    ready: Box<dyn FnOnce() + Send>,
+) -> BoxFuture<'static, Result<(), SetupError>> {
+    Box::pin(async move {
+        protect_from_oom_killer(std::process::id());
+        let mut _supervisor = None;
+        if let Some(own) = &setup.containerd {
+            let own = Config { layer_decoder: std::env::current_exe().ok(), ..own.clone() };
+            if !has_records(&own.root)? {
+                reset(&own, setup.run_dir()).await?;
+                archives::forget_imports(&setup);
+            }
+            let start = || Supervisor::start(own.clone());
+            let started = when_there_is_space(setup.data_dir(), "containerd", start);
+            let Some(started) = shutdown.run_until_cancelled(started).await else { return Ok(()) };
+            // One that was adopted has not inherited the protection.
+            protect_from_oom_killer(_supervisor.insert(started?).pid());
+        }
+        archives::take_in(&setup).await;
+        ready();
+        shutdown.cancelled().await;
+        Ok(())
+    })
+}
+
+/// Less free space than this is none: what a part writes at its start is more.
+const NO_SPACE_BYTES: u64 = 1 << 20;
+/// No kernel event tells of free space.
+const SPACE_RETRY: Duration = Duration::from_secs(5);
+
+/// Starts something that writes to the disk; on a full one, again until there is space. The API
+/// serves meanwhile, so that what is in the way can be found and deleted.
+async fn when_there_is_space<T, E, F>(
+    dir: &Path,
+    part: &'static str,
+    mut start: impl FnMut() -> F,
+) -> Result<T, E>
+where
+    E: std::fmt::Display,
+    F: Future<Output = Result<T, E>>,
+{
+    loop {
+        match start().await {
+            Err(error) if is_full(dir) => {
+                tracing::warn!(
+                    component = part,
+                    "waiting for free disk space in {}: {error}",
+                    dir.display()
+                );
+                tokio::time::sleep(SPACE_RETRY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+fn is_full(dir: &Path) -> bool {
+    let stat = nix::sys::statvfs::statvfs(dir);
+    stat.is_ok_and(|stat| stat.blocks_available() * stat.fragment_size() < NO_SPACE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_start_is_an_error_while_there_is_space() {
+        let mut tries = 0;
+        let failed: Result<(), &str> = when_there_is_space(Path::new("/"), "test", || {
+            tries += 1;
+            async { Err("no program") }
+        })
+        .await;
+        assert_eq!((failed, tries), (Err("no program"), 1));
+    }
+}

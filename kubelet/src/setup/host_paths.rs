@@ -1,0 +1,84 @@
+//! `/var/lib/kubelet` and `/run/netns`, for programs that look for them on the host.
+//!
+//! Only the node with the default run directory calls `prepare`. A host has at most one such node,
+//! and the nodes of labs and tests never are.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nix::mount::{MsFlags, mount};
+
+use super::Setup;
+use crate::config::UPSTREAM_ROOT_DIR;
+use crate::host::mounts::{self, MountTable, Propagation};
+
+const NETNS_DIR: &str = "/run/netns";
+
+/// Returns the directory for new network namespaces, unless the host's cannot be used.
+pub fn prepare(setup: &Setup) -> Option<PathBuf> {
+    let (root, link) = (setup.data_dir().join("kubelet"), Path::new(UPSTREAM_ROOT_DIR));
+    let found = fs::create_dir_all(&root).and_then(|()| Propagation::of(&root));
+    if !found.is_ok_and(|found| found.is_shared)
+        && let Err(error) = share(&root, setup.run_dir())
+    {
+        tracing::warn!(%error, "cannot make {} a shared mount", root.display());
+    }
+    if let Err(error) = std::os::unix::fs::symlink(link_target(&root), link)
+        && !mounts::is_same(link, &root)
+    {
+        let root = root.display();
+        tracing::warn!(%error, "{UPSTREAM_ROOT_DIR} is not linked to {root}; only hostPath volumes are redirected");
+    }
+    // Unless it is a mount point, `ip netns add` mounts over it, and pods can no longer be deleted.
+    if let Err(error) = share(NETNS_DIR.as_ref(), setup.run_dir()) {
+        let run_dir = setup.run_dir().display();
+        tracing::warn!(%error, "cannot use {NETNS_DIR}; network namespaces stay in {run_dir}");
+        return None;
+    }
+    Some(NETNS_DIR.into())
+}
+
+/// Undoes `prepare`. A mount stays if another program has mounted something in it.
+pub fn remove(setup: &Setup) -> io::Result<()> {
+    let root = setup.data_dir().join("kubelet");
+    for dir in [&root, Path::new(NETNS_DIR)].into_iter().flat_map(Path::canonicalize) {
+        if marker(&dir, setup.run_dir()).exists() && !contains_mounts(&dir)? {
+            mounts::unmount_below(&dir)?;
+        }
+    }
+    match fs::read_link(UPSTREAM_ROOT_DIR) {
+        Ok(target) if target.as_os_str() == link_target(&root).as_os_str() => {
+            fs::remove_file(UPSTREAM_ROOT_DIR)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The final dot distinguishes skiff's link from an administrator's link to the same directory.
+fn link_target(root: &Path) -> PathBuf {
+    root.join(".")
+}
+
+/// Exists if skiff has mounted `dir` on itself.
+fn marker(dir: &Path, run_dir: &Path) -> PathBuf {
+    run_dir.join(dir.file_name().unwrap_or_default()).with_extension("mounted")
+}
+
+/// The mount table also lists mounts that a later mount has hidden. An empty directory has only those.
+fn contains_mounts(dir: &Path) -> io::Result<bool> {
+    Ok(fs::read_dir(dir)?.next().is_some() && MountTable::read()?.first_inside(dir).is_some())
+}
+
+fn share(dir: &Path, run_dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let (dir, none) = (&dir.canonicalize()?, None::<&str>);
+    if !mounts::is_mounted(dir) {
+        // The bind mount would hide them.
+        if contains_mounts(dir)? {
+            return Err(io::Error::other("it contains mounts until the next reboot"));
+        }
+        fs::write(marker(dir, run_dir), "")?;
+        mount(Some(dir), dir, none, MsFlags::MS_BIND, none)?;
+    }
+    Ok(mount(none, dir, none, MsFlags::MS_SHARED, none)?)
+}

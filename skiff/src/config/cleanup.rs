@@ -1,0 +1,33 @@
+//! The flags of `skiff cleanup`.
+
+use clap::Args;
+use skiff_admin::cleanup::Node;
+
+use super::{ServerArgs, ServerConfig};
+
+#[derive(Debug, Args)]
+pub struct CleanupArgs {
+    #[command(flatten)]
+    server: ServerArgs,
+    /// Also delete all objects, volumes, images and keys in the data directory, the container logs and
+    /// the kubeconfig. Files that skiff did not create stay, except for manifests and image archives
+    /// in the data directory
+    #[arg(long, help_heading = "Cleanup")]
+    pub data: bool,
+}
+
+impl CleanupArgs {
+    pub fn node(&self) -> anyhow::Result<Node> {
+        let mut flags = self.server.clone().load()?;
+        // The host may have left that network.
+        flags.machine.node_ip_cidr.clear();
+        let config = ServerConfig::from_args(flags)?;
+        Ok(Node {
+            usage: config.usage(),
+            kubelet: config.node.components.kubelet.map(|kubelet| kubelet.setup),
+            network_policy: config.node.common.enabled.network_policy,
+            dns: config.node.common.own_dns(),
+            kubeconfig: config.control_plane.kubeconfig,
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! The configuration of the Service proxy, the NetworkPolicies, the pod network and the DNS server.
+
+use std::net::SocketAddr;
+
+use skiff_proxy::pod_network::{self, firewall};
+use skiff_proxy::policy::builtin::Builtins;
+use skiff_proxy::{Config, Mode};
+
+use super::groups::{PodArgs, RuleArgs};
+use super::{Common, Faults};
+
+pub const DNS_PORT: u16 = 53;
+
+fn node(common: &Common) -> Config {
+    Config::new(
+        &common.addresses.cluster_cidr.to_string(),
+        common.addresses.node_ip,
+        &common.node_name,
+    )
+}
+
+pub(super) fn proxy(args: &RuleArgs, common: &Common, faults: &mut Faults) -> Config {
+    Config {
+        other_node_ip: common.addresses.other_node_ip,
+        mode: common.proxy_mode,
+        ipvs_scheduler: faults.parse(
+            "ipvs-scheduler",
+            args.ipvs_scheduler.clone(),
+            Default::default(),
+        ),
+        listening: common.own_sockets(),
+        ..node(common)
+    }
+}
+
+pub(super) fn policy(args: &PodArgs, common: &Common, faults: &mut Faults) -> Config {
+    for name in &args.ingress_policy_namespace {
+        if !skiff_proto::names::dns_label(name).is_empty() {
+            faults.add("ingress-policy-namespace", name, "is not a valid namespace name");
+        }
+    }
+    let builtins = Builtins {
+        dns_addresses: common.own_dns(),
+        ingress_ports: common.ingress_ports(),
+        ingress_namespaces: args.ingress_policy_namespace.clone(),
+    };
+    Config { builtins, ..node(common) }
+}
+
+/// `None` without a kubelet, or with another CNI configuration.
+pub(super) fn pod_network(args: &PodArgs, common: &Common) -> Option<pod_network::Config> {
+    (common.enabled.kubelet && args.cni_conf_dir.is_none()).then(|| pod_network::Config {
+        data_dir: common.dirs.data_dir.clone(),
+        node_name: common.node_name.clone(),
+        node_ip: common.addresses.node_ip,
+        cluster_cidr: common.addresses.cluster_cidr,
+        service_cidr: common.addresses.service_cidr,
+        backend: common.network_backend,
+        firewall: firewall(common),
+    })
+}
+
+pub(super) fn firewall(common: &Common) -> firewall::Config {
+    firewall::Config {
+        cluster_cidr: common.addresses.cluster_cidr,
+        node_ips: common.addresses.node_ips(),
+        dns: common.own_dns(),
+        api_port: common.enabled.apiserver.then_some(common.ports.api.port()),
+        may_use_iptables: common.enabled.proxy
+            && matches!(common.proxy_mode, Mode::Auto | Mode::Iptables),
+    }
+}
+
+/// `None` if DNS is disabled.
+pub(super) fn dns(common: &Common) -> Option<skiff_dns::Config> {
+    let listen: Vec<_> =
+        common.own_dns().into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();
+    let defaults = skiff_dns::Config::new(*listen.first()?, &common.node_name);
+    let ranges = common.addresses.cluster_cidr.iter().chain(common.addresses.service_cidr.iter());
+    let cluster_cidrs = ranges.map(|range| range.to_string()).collect();
+    Some(skiff_dns::Config {
+        listen,
+        domain: common.cluster_domain.clone(),
+        cluster_cidrs,
+        ..defaults
+    })
+}

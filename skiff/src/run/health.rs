@@ -1,0 +1,42 @@
+//! `/livez`, `/readyz` and `/metrics` of a part that runs alone: for probes and monitors, so without certificate, and
+//! on loopback unless it is told otherwise. The metrics are counts, and name no object.
+
+use http::{Method, Response, StatusCode};
+use skiff_kit::health::text;
+
+/// `left` is how many components are not ready yet.
+pub fn respond(method: &Method, path: &str, left: usize) -> Response<String> {
+    if method != Method::GET {
+        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
+    }
+    match (path, left) {
+        ("/livez" | "/healthz", _) | ("/readyz", 0) => text(StatusCode::OK, "ok"),
+        ("/readyz", left) => {
+            text(StatusCode::SERVICE_UNAVAILABLE, format!("components not ready: {left}"))
+        }
+        ("/metrics", _) => {
+            let mut page = skiff_kit::metrics::Page::default();
+            skiff_kit::metrics::process::write(&mut page);
+            text(StatusCode::OK, page.text() + &skiff_kit::metrics::text())
+        }
+        _ => {
+            text(StatusCode::NOT_FOUND, "not found: the endpoints are /livez, /readyz and /metrics")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn live_from_the_start_and_ready_when_all_is() {
+        let status = |method, path, left| respond(&method, path, left).status().as_u16();
+        assert_eq!(status(Method::GET, "/livez", 2), 200);
+        assert_eq!(status(Method::GET, "/readyz", 2), 503);
+        assert_eq!(status(Method::GET, "/readyz", 0), 200);
+        assert_eq!(status(Method::GET, "/metrics", 2), 200);
+        assert_eq!(status(Method::GET, "/pods", 0), 404);
+        assert_eq!(status(Method::POST, "/readyz", 0), 405);
+    }
+}

@@ -1,0 +1,82 @@
+//! The components that run only while their process leads.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use skiff_cluster::leadership::Work;
+use skiff_controllers::{Autoscaling, Exec, Provider, Simulator, Trial};
+use skiff_kit::tls::Trust;
+use skiff_proto::Object;
+use skiff_proto::model::Node;
+use skiff_scheduler::Simulation;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::access::{Access, Component, component};
+
+const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
+
+pub fn controllers(mut config: skiff_controllers::Config, trust: Arc<Trust>) -> Component<Access> {
+    component(|api: Access, part| async move {
+        let root_ca = watch::Sender::new(trust.pem());
+        config.root_ca_pem = Some(root_ca.subscribe());
+        let mut following = JoinSet::new();
+        following.spawn(async move {
+            loop {
+                let known = root_ca.borrow().clone();
+                root_ca.send_replace(trust.other_than(&known).await);
+            }
+        });
+        let work: Work = Box::new(move |api, stop, ready| {
+            let running = skiff_controllers::run(api, config.clone(), stop, ready);
+            Box::pin(async move { Ok(running.await?) })
+        });
+        api.while_leading("kube-controller-manager", CONTROLLER_MANAGER, part, work).await
+    })
+}
+
+pub fn scheduler(config: skiff_scheduler::Config) -> Component<Access> {
+    let work: Work = Box::new(move |api, stop, ready| {
+        let running = skiff_scheduler::run(api, config.clone(), stop, ready);
+        Box::pin(async move { Ok(running.await?) })
+    });
+    component(|api: Access, part| {
+        api.while_leading("kube-scheduler", "system:kube-scheduler", part, work)
+    })
+}
+
+/// It tries placements with the scheduler's own filters. `command` adds and removes machines.
+pub fn autoscaler(config: Autoscaling, command: PathBuf) -> Component<Access> {
+    let provider: Arc<dyn Provider> = Arc::new(Exec::new(command));
+    let simulator: Simulator = Arc::new(|objects| Box::new(Copy(Simulation::of(objects))));
+    let work: Work = Box::new(move |api, stop, ready| {
+        let (config, provider, simulator) = (config.clone(), provider.clone(), simulator.clone());
+        Box::pin(
+            skiff_controllers::autoscale(api, config, provider, simulator, stop, ready).map(Ok),
+        )
+    });
+    component(|api: Access, part| {
+        api.while_leading("cluster-autoscaler", CONTROLLER_MANAGER, part, work)
+    })
+}
+
+struct Copy(Simulation);
+
+impl Trial for Copy {
+    fn add_node(&mut self, node: &Node) {
+        self.0.add_node(node);
+    }
+
+    fn remove_node(&mut self, name: &str) {
+        self.0.remove_node(name);
+    }
+
+    fn place(&mut self, pod: &Object, node: &str) -> Result<(), String> {
+        self.0.place(pod, node)
+    }
+
+    fn take_away(&mut self, pod: &Object) {
+        self.0.take_away(pod);
+    }
+}

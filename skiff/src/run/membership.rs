@@ -1,0 +1,124 @@
+//! The components that keep a server in its cluster, most of them from the `cluster` crate.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use skiff_apiserver::storage::encryption::Keyring;
+use skiff_cluster::ca_rotation::{self, Follower};
+use skiff_cluster::encryption::controller;
+use skiff_cluster::encryption::files::KeyDirectory;
+use skiff_cluster::members::removal;
+use skiff_cluster::presence::{Presence, Told};
+use skiff_cluster::settings::ServerSettings;
+use skiff_cluster::startup::Startup;
+use skiff_cluster::token::{InitialToken, Token};
+use skiff_kit::graph::Context;
+use skiff_kit::tls::Trust;
+use tokio::sync::watch;
+
+use super::access::{Access, Component, component};
+use super::storage::Storage;
+
+pub fn presence(
+    settings: Arc<ServerSettings>,
+    lacks: Vec<&'static str>,
+    told: Told,
+    address_lost: watch::Receiver<Option<String>>,
+) -> Component<Storage> {
+    component(|Storage { kv, members }, part: Context| async move {
+        let presence = Presence {
+            kv,
+            name: settings.node_name.clone(),
+            address: settings.api_address(),
+            lacks,
+            members: Box::new(move || members.as_ref().map(|members| members.count())),
+            told,
+        };
+        part.ready()();
+        presence.keep_while_reachable(address_lost, &part.shutdown).await;
+        Ok(())
+    })
+}
+
+/// `servers` has those that are known to run.
+pub fn removal(servers: watch::Receiver<Vec<SocketAddr>>) -> Component<(Storage, Access)> {
+    component(|(storage, api): (Storage, Access), part: Context| async move {
+        let members = storage.members.context("only the embedded store has members")?;
+        part.ready()();
+        removal::follow_nodes(api.as_admin(), members, || servers.borrow().clone(), &part.shutdown)
+            .await;
+        Ok(())
+    })
+}
+
+pub fn ca_rotation(settings: Arc<ServerSettings>, follower: Follower) -> Component<Storage> {
+    component(|Storage { kv, .. }, part: Context| async move {
+        part.ready()();
+        part.shutdown.run_until_cancelled(follower.run(&settings, &*kv)).await;
+        Ok(())
+    })
+}
+
+/// It is ready when the keyring has the keys.
+pub fn encryption(
+    settings: Arc<ServerSettings>,
+    flags: controller::Flags,
+    shared_secret: String,
+) -> Component<Storage, Keyring> {
+    component(move |storage: Storage, part| async move {
+        let keyring = Keyring::default();
+        let ready = part.ready_with(keyring.clone());
+        let settings = controller::Settings {
+            store: storage.embedded(),
+            kv: storage.kv,
+            server_name: settings.node_name.clone(),
+            directory: KeyDirectory::new(&settings.data_dir),
+            keyring,
+            shared_secret,
+            flags,
+        };
+        part.shutdown
+            .run_until_cancelled(controller::run(settings, ready))
+            .await
+            .map_or(Ok(()), Err)
+    })
+}
+
+/// Applies the first server's tokens, each with its group, and then records that the start has succeeded.
+pub fn record(
+    settings: Arc<ServerSettings>,
+    trust: Arc<Trust>,
+    startup: Startup,
+    tokens: Vec<(Token, &'static str)>,
+) -> Component<(Storage, Access)> {
+    component(|(storage, api): (Storage, Access), part: Context| async move {
+        let (store, kv) = (storage.embedded(), storage.kv);
+        let is_restored = store.as_ref().is_some_and(|store| store.identity().epoch > 0);
+        for (token, group) in tokens {
+            let initial = InitialToken {
+                ca_pem: &trust.pem(),
+                past_cas: &ca_rotation::past(&*kv).await?,
+                is_new_cluster: startup.is_new_cluster(),
+                // Earlier releases rejected a user's own secret, so an upgrade leaves none over.
+                is_left_over: startup.is_first_start() && (is_restored || token.ca_hash.is_some()),
+            };
+            initial.apply(&token, group, &*api.as_admin(), &*kv).await?;
+        }
+        startup.complete(&settings, store.as_ref().map(|store| store.identity()));
+        part.ready()();
+        part.shutdown.cancelled().await;
+        Ok(())
+    })
+}
+
+pub fn manifests(settings: Arc<ServerSettings>) -> Component<Access> {
+    component(|api: Access, part: Context| async move {
+        let api = api.as_user("system:skiff:manifests", &["system:masters"]);
+        part.ready()();
+        let running =
+            skiff_admin::manifests::run(api, settings.data_dir.clone(), settings.node_name.clone());
+        part.shutdown.run_until_cancelled(running).await;
+        Ok(())
+    })
+}

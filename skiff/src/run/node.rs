@@ -1,0 +1,186 @@
+//! The components of a node.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use skiff_apiserver::authn::User;
+use skiff_client::tunnel::Link;
+use skiff_cluster::directories::RUN_DIR;
+use skiff_cluster::leadership::Ready;
+use skiff_cluster::port;
+use skiff_ingress::{Inspector, LeaderApi};
+use skiff_kit::graph::Context;
+use skiff_kit::tls::{ClientAuth, Live, Trust, live_server_config};
+use skiff_kubelet::NodeServer;
+use skiff_kubelet::network::Cni;
+use skiff_kubelet::setup::host_paths;
+use skiff_proxy::policy::Gate;
+use skiff_proxy::{Counters, pod_network};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::access::{Access, Component, component};
+use super::{guard, trace};
+use crate::config::ingress::Ingress;
+use crate::config::kubelet::Kubelet;
+
+/// The certificates that this machine presents, and the CAs that it trusts.
+pub struct Identity {
+    pub trust: Arc<Trust>,
+    pub serving: Arc<Live>,
+    /// For the ingress's hosts that have no Secret.
+    pub ingress: skiff_ingress::Own,
+    /// Whether the API lets its ingress read all Secrets.
+    pub reads_secrets: bool,
+    /// On an agent, the hash of the key that keeps other machines from taking its name.
+    pub key: Option<String>,
+}
+
+/// What the components of one process exchange without the API.
+#[derive(Default)]
+pub struct Links {
+    /// Where pods wait for their NetworkPolicies, if these are enforced here.
+    pub gate: Option<Gate>,
+    pub counters: Counters,
+    pub inspector: Inspector,
+    /// Has a message while the host lacks the node IP.
+    pub address_lost: watch::Sender<Option<String>>,
+    /// On an agent, the connections over which servers call the kubelet.
+    pub calls: Option<mpsc::Receiver<Link>>,
+    /// On a server, whether there have been several.
+    pub several: Option<watch::Receiver<bool>>,
+}
+
+pub fn proxy(config: skiff_proxy::Config, links: &Links) -> Component<Access> {
+    let config = skiff_proxy::Config {
+        policies: links.gate.clone(),
+        counters: links.counters.clone(),
+        ..config
+    };
+    component(|api: Access, part: Context| async move {
+        let api = api.as_user("system:kube-proxy", &["system:node-proxier"]);
+        let mut announcer = JoinSet::new();
+        announcer.spawn(skiff_proxy::announcer::run(api.clone(), &config, part.shutdown.clone()));
+        Ok(skiff_proxy::run(api, config, part.shutdown.clone(), part.ready()).await?)
+    })
+}
+
+pub fn ingress(
+    Ingress { mut config, tls_listen }: Ingress,
+    identity: &Identity,
+    links: &Links,
+) -> Component<Access> {
+    const USER: &str = "system:ingress";
+    let (own, secrets) = (identity.ingress.clone(), identity.reads_secrets);
+    config.tls = Some(skiff_ingress::Tls { listen: tls_listen, own, secrets });
+    config.inspector = links.inspector.clone();
+    component(|api: Access, part: Context| async move {
+        match &api {
+            Access::Local(core, leadership) => {
+                config.leading = leadership.leading.clone();
+                config.leader_api =
+                    Some(LeaderApi(core.as_leader(User::new(USER, &[]), leadership.terms.clone())));
+            }
+            Access::Remote(_, election) => {
+                config.leading = watch::channel(true).1;
+                config.election = election.as_ref().map(|(lease, _)| (**lease).clone());
+            }
+        }
+        Ok(skiff_ingress::run(api.as_user(USER, &[]), config, part.shutdown.clone(), part.ready())
+            .await?)
+    })
+}
+
+pub fn pod_network(config: pod_network::Config) -> Component<(Access, ())> {
+    // `nft flush ruleset` also removes the table of the cluster's DNS.
+    let dns = config.firewall.dns.clone();
+    let on_flush = move || match dns.is_empty() {
+        true => Ok(()),
+        false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
+    };
+    component(|(api, ()): (Access, ()), part: Context| {
+        let api = api.as_node(&config.node_name);
+        pod_network::run(api, config, Arc::new(on_flush), part.shutdown.clone(), part.ready())
+    })
+}
+
+/// It waits for containerd and for the pod network, which provide no values.
+pub fn kubelet<I: Send + 'static>(
+    config: Kubelet,
+    identity: Identity,
+    links: Links,
+) -> Component<(Access, I)> {
+    component(|(api, _), part| run_kubelet(config, api, identity, links, part))
+}
+
+async fn run_kubelet(
+    config: Kubelet,
+    api: Access,
+    identity: Identity,
+    links: Links,
+    part: Context,
+) -> anyhow::Result<()> {
+    let Links { gate, counters, inspector, address_lost, mut calls, mut several } = links;
+    let Kubelet { setup, dirs, .. } = &config;
+    let runtime = Arc::new(setup.connect().await?);
+    config.registries.publish(&dirs.run_dir);
+    runtime.check_registries_file();
+    let netns_dir =
+        (dirs.run_dir == Path::new(RUN_DIR)).then(|| host_paths::prepare(setup)).flatten();
+    let cni = Cni::new(setup.network.clone()).with_shared_netns_dir(netns_dir);
+    let network = guard::network(cni, gate, address_lost.subscribe());
+    let api = api.as_node(&setup.kubelet.node_name);
+    let tls = Arc::new(live_server_config(
+        identity.serving.clone(),
+        identity.trust,
+        ClientAuth::Optional,
+    )?);
+    skiff_kubelet::metrics::SERVING_CERTIFICATE.track(&identity.serving);
+    // Kept over a second run: the first one's tasks may have theirs for a moment longer.
+    let socket = port::take(dirs, config.listen, "--kubelet-port").await?.into_std()?;
+    let mut run = |among_others: bool, stop: CancellationToken, ready: Ready| {
+        let server = NodeServer {
+            listener: TcpListener::from_std(socket.try_clone()?)?,
+            links: calls.take(),
+            tls: tls.clone(),
+            tracer: Some(trace::tracer(&counters, &inspector)),
+            services: config.has_proxy.then(|| trace::services(&counters)),
+            ingress: Some(trace::ingress(&inspector)),
+        };
+        let mut settings =
+            skiff_kubelet::Config { key: identity.key.clone(), ..setup.kubelet.clone() };
+        // A node whose control plane can outlive it renews its Lease as upstream does.
+        if among_others {
+            let usual = skiff_kubelet::Config::new(&settings.node_name, settings.node_ip);
+            settings.lease_renew_interval = usual.lease_renew_interval;
+            settings.lease_duration = usual.lease_duration;
+        }
+        let (api, runtime, network) = (api.clone(), runtime.clone(), network.clone());
+        anyhow::Ok(skiff_kubelet::run(api, runtime, network, settings, Some(server), stop, ready))
+    };
+    let among_others = several.as_mut().is_some_and(|known| *known.borrow_and_update());
+    let stop = part.shutdown.child_token();
+    let mut running = run(among_others, stop.clone(), part.ready())?;
+    tokio::select! {
+        ran = &mut running => return Ok(ran?),
+        () = others_come(&mut several, among_others) => stop.cancel(),
+    }
+    // Containers keep running, and the kubelet adopts them again with another heartbeat.
+    running.await?;
+    if !part.shutdown.is_cancelled() {
+        run(true, part.shutdown.clone(), Box::new(|| ()))?.await?;
+    }
+    Ok(())
+}
+
+/// Returns when the first other server is there.
+async fn others_come(several: &mut Option<watch::Receiver<bool>>, are_there: bool) {
+    if let Some(several) = several.as_mut().filter(|_| !are_there)
+        && several.wait_for(|several| *several).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}

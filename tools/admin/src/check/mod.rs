@@ -1,0 +1,308 @@
+//! `skiff check`: what the host lacks, and how to fix it.
+
+mod kernel;
+mod pods;
+mod problems;
+
+use std::net::{IpAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use skiff_cli::out::print;
+use skiff_cluster::join::{explain, place};
+use skiff_kubelet::runtime;
+use skiff_kubelet::runtime::handlers::{Handler, KNOWN};
+use skiff_proxy::firewall::Port;
+use skiff_proxy::pod_network::{self, firewall};
+
+pub use problems::problems;
+
+/// For a server to answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// What `skiff check` was asked to check.
+pub struct Request {
+    pub data_dir: PathBuf,
+    /// The URLs of the servers that this machine will join.
+    pub servers: Vec<String>,
+    /// The error says why the configuration is invalid.
+    pub node: anyhow::Result<Node>,
+    pub pods: bool,
+    /// Whether the node's name was given as a flag.
+    pub is_named: bool,
+}
+
+/// What the configured server or agent needs of its host.
+pub struct Node {
+    pub name: String,
+    pub ip: IpAddr,
+    /// Why it has that address, or why it cannot have it.
+    pub ip_source: anyhow::Result<String>,
+    pub runtime: Option<runtime::Config>,
+    pub pod_network: Option<pod_network::Config>,
+    pub network_policy: bool,
+    pub firewall: firewall::Config,
+    /// The ports that must be free, each with its purpose and flag.
+    pub listening_ports: Vec<(u16, String)>,
+    /// The ports that other hosts connect to.
+    pub external_ports: Vec<Port>,
+}
+
+pub enum Finding {
+    Good(String),
+    /// Works, but not as well.
+    Warning(String, String),
+    Missing(String, String),
+}
+
+impl Finding {
+    fn of(what: &str, result: Result<(), impl std::fmt::Display>, fix: &str) -> Self {
+        match result {
+            Ok(()) => Self::Good(what.into()),
+            Err(error) => Self::Missing(format!("{what}: {error:#}"), fix.into()),
+        }
+    }
+
+    pub fn required_if(self, required: bool) -> Self {
+        match self {
+            Self::Missing(what, fix) if !required => Self::Warning(what, fix),
+            other => other,
+        }
+    }
+}
+
+/// Programs, and the Debian packages that bring them.
+const PROGRAMS: [(&str, &str); 5] = [
+    ("containerd", "containerd"),
+    ("runc", "runc"),
+    ("iptables-restore", "iptables"),
+    ("ip", "iproute2"),
+    ("conntrack", "conntrack"),
+];
+
+/// The exit code is the number of things missing, at most 1.
+pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
+    let mut findings = vec![root()];
+    findings.extend(PROGRAMS.iter().map(|(program, package)| installed(program, package)));
+    findings.extend([cgroups(), overlay(), forwarding(), disk(&request.data_dir)]);
+    match &request.node {
+        Ok(node) => {
+            if let Some(runtime) =
+                node.runtime.as_ref().filter(|_| nix::unistd::geteuid().is_root())
+            {
+                findings.extend(kernel::check(node).into_iter().chain(runtimes(runtime)));
+            }
+            findings.extend(address(node).into_iter().chain(firewalls(node)));
+        }
+        Err(why) => {
+            findings.push(Finding::Missing("valid configuration".into(), format!("{why:#}")))
+        }
+    }
+    findings.extend(request.servers.iter().map(|url| way(&skiff_kit::redact::urls(url))));
+    if let Ok(node) = &request.node {
+        findings.extend(node.listening_ports.iter().map(|(port, what)| free(*port, what)));
+        if request.pods {
+            let found = pods::check(global, &node.name, request.is_named).await;
+            let failed = |error| vec![Finding::Missing("probe pods".into(), format!("{error:#}"))];
+            findings.extend(found.unwrap_or_else(failed));
+        }
+    }
+    report(&findings)
+}
+
+/// Returns the exit code.
+pub fn report(findings: &[Finding]) -> i32 {
+    let mut missing = 0;
+    for finding in findings {
+        match finding {
+            Finding::Good(what) => print(format_args!("ok       {what}\n")),
+            Finding::Warning(what, mend) => {
+                print(format_args!("warning  {what}\n         {mend}\n"))
+            }
+            Finding::Missing(what, mend) => {
+                print(format_args!("missing  {what}\n         {mend}\n"));
+                missing += 1;
+            }
+        }
+    }
+    match missing {
+        0 => print(format_args!("this host can run skiff\n")),
+        1 => print(format_args!("1 check failed\n")),
+        n => print(format_args!("{n} checks failed\n")),
+    }
+    i32::from(missing > 0)
+}
+
+/// Blocked pod traffic fails the check. Closed ports only warn, because a single node may not need them.
+fn firewalls(config: &Node) -> Vec<Finding> {
+    let not_checked = |why| vec![Finding::Warning("the firewall was not checked".into(), why)];
+    if !nix::unistd::geteuid().is_root() {
+        return not_checked("run skiff check as root".into());
+    }
+    let families = match firewall::read(&config.firewall) {
+        Ok(families) => families,
+        Err(error) => return not_checked(error.to_string()),
+    };
+    let remedy = |found: &skiff_proxy::firewall::Finding| {
+        let keep = if found.persistent { "" } else { ", and add to the firewall's saved rules" };
+        let commands = found.commands.iter().map(|command| format!("\n           {command}"));
+        format!("run as root{keep}:{}", commands.collect::<String>())
+    };
+    let mut findings = Vec::new();
+    for found in families.iter().flat_map(|(firewalls, node)| firewalls.pod_traffic(node)) {
+        let summary = firewall::summary(&found);
+        findings.push(match found.certain {
+            true => Finding::Missing(format!("firewall rules: {summary}"), remedy(&found)),
+            false => Finding::Warning(summary, remedy(&found)),
+        });
+    }
+    if findings.is_empty() {
+        findings.push(Finding::Good("no firewall blocks pod traffic".into()));
+    }
+    for (firewalls, node) in &families {
+        for found in firewalls.closed_ports(node, &config.external_ports) {
+            let remedy = format!("for the ports that other hosts need, {}", remedy(&found));
+            findings.push(Finding::Warning(firewall::summary(&found), remedy));
+        }
+    }
+    findings
+}
+
+/// The one by which others would know this machine, and whether the cluster's networks leave its own alone.
+fn address(node: &Node) -> Vec<Finding> {
+    let what = |source| format!("node IP {} ({source})", node.ip);
+    let address = match &node.ip_source {
+        Err(why) => Finding::Missing("node IP".into(), why.to_string()),
+        Ok(source) if node.ip.is_loopback() => Finding::Warning(
+            what(source),
+            "other nodes cannot reach a loopback address; set --node-ip for a multi-node cluster"
+                .into(),
+        ),
+        Ok(source) => Finding::Good(what(source)),
+    };
+    let routes = match node.pod_network.iter().try_for_each(pod_network::check_routes) {
+        Ok(()) => Finding::Good("no host network is inside the pod and Service CIDRs".into()),
+        Err(why) => Finding::Warning("CIDR conflict".into(), why.to_string()),
+    };
+    vec![address, routes]
+}
+
+fn way(url: &str) -> Finding {
+    let connected = place(url)
+        .ok_or_else(|| std::io::Error::other("expected a URL such as https://10.0.0.1:6443"))
+        .and_then(|place| place.to_socket_addrs())
+        .and_then(|mut found| found.next().ok_or_else(|| std::io::ErrorKind::NotFound.into()))
+        .and_then(|address| TcpStream::connect_timeout(&address, PATIENCE));
+    match connected {
+        Ok(_) => Finding::Good(format!("server {url} is reachable")),
+        Err(error) => Finding::Missing(format!("connection to server {url}"), explain(url, &error)),
+    }
+}
+
+fn root() -> Finding {
+    if nix::unistd::geteuid().is_root() {
+        Finding::Good("running as root".into())
+    } else {
+        Finding::Missing(
+            "root privileges".into(),
+            "skiff creates namespaces, mounts and firewall rules: run it with sudo, or see `skiff check --rootless`".into(),
+        )
+    }
+}
+
+fn installed(program: &str, package: &str) -> Finding {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut dirs: Vec<PathBuf> = std::env::split_paths(&path).collect();
+    dirs.extend(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    match dirs.iter().map(|dir| dir.join(program)).find(|file| file.is_file()) {
+        Some(file) => Finding::Good(format!("{program} ({})", file.display())),
+        None => Finding::Missing(program.into(), format!("apt-get install {package}")),
+    }
+}
+
+/// Only the default runtime is required.
+fn runtimes(config: &runtime::Config) -> Vec<Finding> {
+    let (mut handlers, default) = (config.handlers.clone(), &config.default_handler);
+    if let Some((_, program)) = KNOWN.iter().find(|(name, _)| name == default) {
+        handlers.entry(default.clone()).or_insert(Handler::Program(program.into()));
+    }
+    let fix = "install it, or change --runtime-handler and --default-runtime";
+    let findings = handlers.iter().map(|(name, handler)| {
+        Finding::of(&format!("runtime {name}"), handler.check_installed(), fix)
+            .required_if(name == default)
+    });
+    findings.collect()
+}
+
+fn cgroups() -> Finding {
+    if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
+        return Finding::Good("cgroup v2".into());
+    }
+    if Path::new("/sys/fs/cgroup/memory").is_dir() && Path::new("/sys/fs/cgroup/cpu").is_dir() {
+        return Finding::Good("cgroup v1".into());
+    }
+    Finding::Missing(
+        "cgroups".into(),
+        "mount the cgroup filesystem: mount -t cgroup2 none /sys/fs/cgroup".into(),
+    )
+}
+
+fn overlay() -> Finding {
+    let known = std::fs::read_to_string("/proc/filesystems").unwrap_or_default();
+    if known.lines().any(|line| line.trim_start_matches("nodev").trim() == "overlay") {
+        Finding::Good("overlayfs".into())
+    } else {
+        Finding::Warning(
+            "overlayfs is not available".into(),
+            "image layers will be copied, which uses more disk space; run: modprobe overlay".into(),
+        )
+    }
+}
+
+fn forwarding() -> Finding {
+    let on = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").unwrap_or_default();
+    match on.trim() {
+        "1" => Finding::Good("IPv4 forwarding".into()),
+        _ => Finding::Good("IPv4 forwarding (disabled; skiff enables it at startup)".into()),
+    }
+}
+
+fn disk(data_dir: &Path) -> Finding {
+    const WANTED_MIB: u64 = 1024;
+    let existing = data_dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("/"));
+    let Ok(stat) = nix::sys::statvfs::statvfs(existing) else {
+        return Finding::Warning(
+            format!("cannot determine the free space in {}", existing.display()),
+            "statvfs failed".into(),
+        );
+    };
+    let free = stat.blocks_available() * stat.fragment_size() / (1 << 20);
+    if free >= WANTED_MIB {
+        Finding::Good(format!("{free} MiB free for {}", data_dir.display()))
+    } else {
+        Finding::Warning(
+            format!("only {free} MiB free for {}", data_dir.display()),
+            "free up disk space, or set another --data-dir".into(),
+        )
+    }
+}
+
+fn free(port: u16, what: &str) -> Finding {
+    match TcpListener::bind(("0.0.0.0", port)) {
+        Ok(_) => Finding::Good(format!("port {port} is free ({what})")),
+        Err(error) => match skiff_cluster::port::skiff_listener(port) {
+            Some(pid) => Finding::Good(format!("port {port} is used by skiff, pid {pid} ({what})")),
+            // Without root, low ports cannot be bound and other users' sockets cannot be traced.
+            None if !nix::unistd::geteuid().is_root() => Finding::Warning(
+                format!("port {port} was not checked ({what})"),
+                "run skiff check as root".into(),
+            ),
+            None => Finding::Missing(
+                format!("port {port} ({what}): {error}"),
+                format!(
+                    "stop the process that uses it (ss -ltnp sport = :{port}), or choose another port"
+                ),
+            ),
+        },
+    }
+}

@@ -1,0 +1,78 @@
+//! Names what every release creates in the data directory.
+
+use std::path::Path;
+
+use skiff_backup::snapshot::name::Name;
+use skiff_cluster::directories::{STATE_DIRS, is_file_or_temporary, name};
+use skiff_host::disk;
+use skiff_kubelet::setup::archives::is_archive;
+use skiff_proto::storage::{STAGING_DIR, TRASH_DIR};
+
+const DATA_FILES: [&str; 9] = [
+    "cluster.json",
+    "snapshots.json",
+    "node-name",
+    "restored-node",
+    "api-virtual-ip",
+    "manifests-applied.json",
+    "manifests-mounted",
+    "backup.lock",
+    disk::RECORD,
+];
+/// The data directory of `skiff store`.
+const STORE_ENTRIES: [&str; 9] = [
+    "lock",
+    "member",
+    "member.tmp",
+    "log",
+    "snapshots",
+    "engine",
+    "engine.suspect",
+    "engine.broken",
+    "removed",
+];
+
+/// What to remove of an entry of the data directory.
+pub enum Removal {
+    Nothing,
+    Whole,
+    /// Users keep their own files in it too, so only the entries that this accepts.
+    Some(fn(&Path) -> bool),
+}
+
+pub fn removal(path: &Path) -> Removal {
+    let (name, dir) = (name(path), skiff_host::file::parent(path));
+    let is_store = dir.join("lock").is_file()
+        && !["store", "kubelet"].iter().any(|own| dir.join(own).exists());
+    match name {
+        _ if name.starts_with(".snapshot-") => Removal::Whole,
+        _ if is_store && STORE_ENTRIES.contains(&name) => Removal::Whole,
+        _ if is_store => Removal::Nothing,
+        "volumes" => Removal::Some(is_volume),
+        "snapshots" => Removal::Some(is_snapshot),
+        "images" => Removal::Some(|path| is_archive(self::name(path))),
+        "manifests" | STAGING_DIR => Removal::Whole,
+        _ if STATE_DIRS.contains(&name) || is_file_or_temporary(name, &DATA_FILES) => {
+            Removal::Whole
+        }
+        _ => Removal::Nothing,
+    }
+}
+
+/// A `pathPattern` allows any name, so the kubelet's record counts too.
+fn is_volume(path: &Path) -> bool {
+    let name = name(path);
+    let record =
+        path.ancestors().nth(2).map(|data_dir| data_dir.join("kubelet/folders").join(name));
+    [TRASH_DIR, STAGING_DIR].contains(&name)
+        || name.starts_with("pvc-")
+        || name.starts_with("restored-")
+        || record.is_some_and(|record| record.is_file())
+}
+
+fn is_snapshot(path: &Path) -> bool {
+    let name = name(path);
+    Name::parse(name).is_some()
+        || name.starts_with(".snapshot-")
+        || name.starts_with(".skiff-partial-")
+}

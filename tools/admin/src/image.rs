@@ -1,0 +1,165 @@
+//! `skiff image`: the images of this node, through its containerd. `upload` imports on other nodes.
+
+mod manage;
+mod upload;
+
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use skiff_cli::out::print;
+use skiff_kubelet::ports::image_store::{Archive, ImageStore};
+use skiff_kubelet::runtime::{Config, Containerd};
+
+use crate::registries::RegistryArgs;
+
+const DEFAULT_SOCKET: &str = "/run/skiff/containerd/containerd.sock";
+const STDIN: &str = "-";
+
+#[derive(Debug, Args)]
+pub struct ImageArgs {
+    #[command(subcommand)]
+    command: Image,
+    /// Path of the containerd socket
+    #[arg(
+        long,
+        global = true,
+        default_value = DEFAULT_SOCKET,
+        value_name = "SOCKET"
+    )]
+    containerd_address: PathBuf,
+    /// Data directory of the server or agent
+    #[arg(long, global = true, default_value = "/var/lib/skiff", value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Run directory of the server or agent
+    #[arg(long, global = true, default_value = "/run/skiff", value_name = "DIR")]
+    run_dir: PathBuf,
+}
+
+#[derive(Debug, Subcommand)]
+enum Image {
+    /// Import images from OCI or Docker archives, on this node or on nodes of the cluster
+    Import {
+        /// Archives to import, or - for standard input
+        #[arg(default_value = STDIN, value_name = "FILE")]
+        archives: Vec<PathBuf>,
+        #[command(flatten)]
+        nodes: upload::NodeArgs,
+        /// Allow garbage collection to remove the images when they are unused
+        #[arg(long)]
+        no_pin: bool,
+    },
+    /// List the images on this node
+    #[command(alias = "ls")]
+    List,
+    /// Pull an image from its registry
+    Pull {
+        /// Image name, such as registry.example/web:2
+        image: String,
+        #[command(flatten)]
+        registries: RegistryArgs,
+    },
+    /// Remove images from this node
+    #[command(alias = "rm")]
+    Remove(Names),
+    /// Remove the images on this node that are neither in use nor pinned
+    Prune(manage::PruneArgs),
+    /// Protect images on this node from garbage collection
+    Pin(Names),
+    /// Allow garbage collection to remove images on this node
+    Unpin(Names),
+}
+
+#[derive(Debug, Args)]
+struct Names {
+    /// Image names, such as registry.example/web:2, or IDs
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+}
+
+pub async fn run(
+    global: &skiff_cli::Global,
+    args: ImageArgs,
+    is_local_context: fn(&skiff_cli::Global) -> bool,
+) -> anyhow::Result<i32> {
+    if let Image::Import { archives, .. } = &args.command {
+        anyhow::ensure!(
+            !archives.contains(&STDIN.into()) || !std::io::stdin().is_terminal(),
+            "name an archive, or pipe one in: docker save IMAGE | skiff image import"
+        );
+    }
+    let is_local_cluster =
+        args.containerd_address == Path::new(DEFAULT_SOCKET) && is_local_context(global);
+    if let Image::Import { archives, nodes, no_pin } = &args.command
+        && (nodes.is_set() || is_local_cluster)
+    {
+        anyhow::ensure!(
+            args.containerd_address == Path::new(DEFAULT_SOCKET),
+            "--containerd-address cannot be used with --all-nodes, --node or --selector"
+        );
+        return upload::import(global, nodes, archives, !no_pin).await;
+    }
+    anyhow::ensure!(
+        !is_local_cluster,
+        "run this command on a node of the local cluster: skiff cluster shell server-1 skiff image ..."
+    );
+    let hint = match args.command {
+        Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
+        _ => "",
+    };
+    let pull = match &args.command {
+        Image::Pull { registries, .. } => registries.clone().or_published(&args.run_dir),
+        _ => RegistryArgs::default(),
+    };
+    let config = Config {
+        pull: pull.pull_options(),
+        state_dir: args.run_dir,
+        data_dir: args.data_dir,
+        ..Config::new(&args.containerd_address)
+    };
+    let runtime = Containerd::connect(config).await.map_err(|error| {
+        anyhow::anyhow!(
+            "{error}; check that skiff is running on this host, or set --containerd-address{hint}"
+        )
+    })?;
+    match args.command {
+        Image::Import { archives, no_pin, .. } => {
+            for path in archives {
+                let archive = match path == Path::new(STDIN) {
+                    true => Archive {
+                        path: "stdin".into(),
+                        content: Box::new(std::io::stdin()),
+                        pin: !no_pin,
+                    },
+                    false => Archive::open(&path, !no_pin)?,
+                };
+                for image in runtime.import_archive(archive).await? {
+                    print(format_args!("imported {}\n", image.reference));
+                }
+            }
+        }
+        Image::List => manage::list(&runtime).await?,
+        Image::Pull { image, .. } => {
+            if let Some(warning) = pull.missing_file() {
+                eprintln!("warning: {warning}");
+            }
+            let image = crate::image_pull::pull(&runtime, &image).await?;
+            let (id, size) = (short(&image.id), mebibytes(image.size_bytes));
+            print(format_args!("pulled {} ({id}, {size})\n", image.reference));
+        }
+        Image::Remove(names) => return Ok(manage::remove(&runtime, &names.images).await),
+        Image::Prune(args) => return manage::prune(&runtime, &args).await,
+        Image::Pin(names) => return Ok(manage::set_pinned(&runtime, &names.images, true).await),
+        Image::Unpin(names) => return Ok(manage::set_pinned(&runtime, &names.images, false).await),
+    }
+    Ok(0)
+}
+
+/// The first twelve digits of a digest.
+fn short(digest: &str) -> String {
+    digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
+}
+
+fn mebibytes(bytes: u64) -> String {
+    format!("{:.1}MiB", bytes as f64 / f64::from(1 << 20))
+}
