@@ -44,7 +44,6 @@ pub use error::CniError;
 pub use remove::{Removed, remove_network};
 pub use repair::repair_rules;
 pub use restore::restore;
-pub use skiff_host::rtnetlink as netlink;
 
 /// The name a conflist gives as `type`; a link of this name to the `skiff` binary lies in the CNI binary folder.
 pub const PLUGIN_TYPE: &str = "skiff-bridge";

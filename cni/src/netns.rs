@@ -4,8 +4,6 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-pub use skiff_host::netns::within;
-
 use crate::error::CniError;
 
 /// Opens a namespace and makes sure it is a network namespace and not the one the plugin runs in.

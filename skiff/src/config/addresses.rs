@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn families_must_fit() {
-        let told = |args: ServerArgs| addresses(args).err().expect("a fault").join("\n");
+        let told = |args: ServerArgs| addresses(args).expect_err("a fault").join("\n");
         let mut mixed = args("192.0.2.1", "10.42.0.0/16,fd42::/56");
         mixed.services.service_cidr = vec!["10.43.0.0/16".into()];
         assert!(told(mixed).contains("--service-cidr 10.43.0.0/16 must have the same IP families"));

@@ -67,9 +67,9 @@ pub struct Moved {
 }
 
 /// Returns when the process should restart with another address.
-pub(super) async fn track(tracker: Option<Tracker>) -> Moved {
+pub(super) async fn track(tracker: Option<&Tracker>) -> Moved {
     if let Some(tracker) = tracker {
-        match watch_addresses(&tracker).await {
+        match watch_addresses(tracker).await {
             Ok(moved) => return moved,
             Err(error) => tracing::warn!(
                 "cannot watch for address changes; restart skiff if this node's address changes: {error:#}"

@@ -62,7 +62,7 @@ impl Process {
         let mut running = std::pin::pin!(graph.run(shutdown.clone(), report));
         let moved = tokio::select! {
             outcome = &mut running => return outcome,
-            moved = address::track(self.address) => moved,
+            moved = address::track(self.address.as_ref()) => moved,
         };
         shutdown.cancel();
         running.await?;
