@@ -20,7 +20,7 @@ use answer::{LONG, Lines, accepted, change, fields, refused, short};
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const HERE: &str = "apiserver/tests/api/upstream";
 /// A recording names each manifest by this prefix and its path within a directory of manifests.
-const MANIFESTS: &str = "tests/e2e/tests/manifests/";
+const MANIFESTS: &str = "e2e/tests/manifests/";
 
 /// Where skiff answers otherwise on purpose.
 struct Difference {
@@ -117,7 +117,7 @@ struct Section<'a> {
 /// Replays one of the repository's own recordings.
 async fn play(file: &str, differences: &[Difference]) {
     let root = Path::new(ROOT);
-    replay(&root.join(HERE), file, &root.join(MANIFESTS), differences).await;
+    replay(&root.join(HERE), file, &root.join("tests").join(MANIFESTS), differences).await;
 }
 
 async fn replay(directory: &Path, file: &str, manifests: &Path, differences: &[Difference]) {

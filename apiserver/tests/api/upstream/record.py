@@ -19,7 +19,7 @@ import yaml
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[3]
-MANIFESTS = "tests/e2e/tests/manifests"
+MANIFESTS = "e2e/tests/manifests"
 HISTORIES = 50
 LONG = "x" * 300
 PATCHES = {
@@ -199,7 +199,7 @@ def documents(file):
 # Manifests: what the server adds to them.
 
 def manifests(cluster):
-    record_manifests(cluster, "manifests.txt", {MANIFESTS: ROOT / MANIFESTS, "examples": ROOT / "examples"})
+    record_manifests(cluster, "manifests.txt", {MANIFESTS: ROOT / "tests" / MANIFESTS, "examples": ROOT / "examples"})
     if "SKIFF_TEST_DATA" in os.environ:
         data = pathlib.Path(os.environ["SKIFF_TEST_DATA"]).resolve()
         record_manifests(cluster, data / "manifests-recorded.txt", {MANIFESTS: data / "manifests"})
