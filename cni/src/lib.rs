@@ -32,6 +32,7 @@ pub mod reply;
 pub mod request;
 mod restore;
 mod source_check;
+pub mod tc;
 mod verb;
 
 use std::io::{Read, Write};
