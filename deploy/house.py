@@ -254,7 +254,7 @@ def main():
     faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     faults |= {*layering("apiserver"), *layering("cluster"), *layering("controllers"), *layering("ingress")}
     faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local")}
-    faults |= {*layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
+    faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
     faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)

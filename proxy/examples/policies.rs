@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
 use skiff_proto::ObjectKey;
-use skiff_proxy::nftables::exec::Session;
+use skiff_proxy::backend::nftables::exec::Session;
+use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::cluster::Cluster;
 use skiff_proxy::policy::exec;
 use skiff_proxy::policy::model::{Pod, Policy};
 use skiff_proxy::policy::plan::Plan;
-use skiff_proxy::settings::Family;
 
 const NODES: u32 = 100;
 /// A namespace has this many policies.

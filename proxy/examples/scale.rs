@@ -17,11 +17,11 @@ use nix::sched::{CloneFlags, unshare};
 use skiff_proto::ObjectKey;
 use skiff_proto::endpoints::Readiness;
 use skiff_proxy::backend::{self, Wanted};
+use skiff_proxy::model::table::Table;
+use skiff_proxy::model::tracker::Changes;
 use skiff_proxy::model::{
     Locality, PortInfo, Protocol, ServiceInfo, SliceEndpoint, SliceInfo, SlicePort,
 };
-use skiff_proxy::table::Table;
-use skiff_proxy::tracker::Changes;
 use skiff_proxy::{Config, Mode};
 
 const MOVES: u32 = 50;

@@ -1,69 +1,13 @@
 //! What the proxy is told about its node and its cluster.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::str::FromStr;
 
-use crate::counters::Counters;
 use crate::error::ProxyError;
-use crate::ipvs::plan::Scheduler;
-use crate::policy::Gate;
-use crate::policy::builtin::Builtins;
-use crate::reserved::Reserved;
-use crate::settings::{Family, Settings};
-
-/// How connections to services reach their endpoints.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
-    /// nftables where the kernel and the nft program have what it takes, else iptables.
-    #[default]
-    Auto,
-    /// Constant rules, and maps of services.
-    Nftables,
-    /// Through `iptables-restore`; what every host has.
-    Iptables,
-    /// The kernel's load balancer.
-    Ipvs,
-    /// A relay in this process.
-    Userspace,
-}
-
-impl Mode {
-    pub const ALL: [Mode; 5] =
-        [Mode::Auto, Mode::Nftables, Mode::Iptables, Mode::Ipvs, Mode::Userspace];
-
-    /// Whether rules translate what is sent to 127.0.0.1, for which the kernel has to route it.
-    pub fn routes_loopback(self) -> bool {
-        !matches!(self, Mode::Ipvs | Mode::Userspace)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Mode::Auto => "auto",
-            Mode::Nftables => "nftables",
-            Mode::Iptables => "iptables",
-            Mode::Ipvs => "ipvs",
-            Mode::Userspace => "userspace",
-        }
-    }
-}
-
-impl FromStr for Mode {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Mode, String> {
-        Mode::ALL.into_iter().find(|mode| mode.name() == text).ok_or_else(|| {
-            let known = Mode::ALL.map(Mode::name).join(", ");
-            format!("proxy mode {text:?} is not available; use one of {known}")
-        })
-    }
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+use crate::model::builtins::Builtins;
+use crate::model::counters::Counters;
+use crate::model::mode::{Mode, Scheduler};
+use crate::model::reserved::Reserved;
+use crate::model::settings::{Family, Settings};
 
 /// The proxy's configuration.
 #[derive(Clone, Debug)]
@@ -85,8 +29,6 @@ pub struct Config {
     pub localhost_node_ports: bool,
     /// Where programs of the node listen, by TCP: no Service may take these from it.
     pub listening: Vec<SocketAddr>,
-    /// Network policies, if they are enforced here: a relay has to ask them itself.
-    pub policies: Option<Gate>,
     /// This node's DNS server and ingress, which network policies match as pods.
     pub builtins: Builtins,
     /// Where somebody asks how many connections there were.
@@ -105,7 +47,6 @@ impl Config {
             node_port_addresses: Vec::new(),
             localhost_node_ports: true,
             listening: Vec::new(),
-            policies: None,
             builtins: Builtins::default(),
             counters: Counters::default(),
         }

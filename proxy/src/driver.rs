@@ -1,52 +1,37 @@
 //! Keeps the kernel's rules as the API says they should be.
 //!
-//! The first change is written at once; those that come soon after are written together, [`MIN_INTERVAL`] later. Nothing
+//! The first change is written at once; those that come soon after are written together, a little later. Nothing
 //! is written before both caches have seen everything: a half-known table would refuse services that work.
 
-use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache};
-use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::{memory, panics};
 use skiff_proto::model::{EndpointSlice, Node, Service};
 use skiff_proto::{FieldSelector, resource};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::backend;
+use crate::backend::{self, RelayPolicy};
 use crate::config::Config;
-use crate::counters::Counters;
 use crate::error::ProxyError;
-use crate::health_check::HealthCheckServer;
-use crate::host;
+use crate::kernel::sysctl;
+use crate::model::counters::Counters;
+use crate::model::tracker::Tracker;
 use crate::model::{NodeInfo, ServiceInfo, SliceInfo};
-use crate::monitor::{Announcement, Monitor};
-use crate::tracker::Tracker;
-use crate::writer::{Teller, Writer};
+use crate::pace::{Job, Pace, SETTLE, Watchdog};
+use crate::policy::Gate;
+use crate::service::health_check::HealthCheckServer;
+use crate::service::writer::{Teller, Writer};
 
-/// The least time between two transactions.
-const MIN_INTERVAL: Duration = Duration::from_millis(50);
-/// After a transaction that took long, the next one waits this many times as long: with very many services the proxy
-/// takes at most a quarter of a core, however fast endpoints change.
-const REST_FACTOR: u32 = 3;
-/// But never longer than kube-proxy's own default.
-const MAX_INTERVAL: Duration = Duration::from_secs(1);
-/// A flush is announced rule by rule: this long after the first announcement it is looked at once.
-pub const SETTLE: Duration = Duration::from_millis(100);
 /// Who the proxy is in Events; upstream's name, which people look for.
 const COMPONENT: &str = "kube-proxy";
-/// How often the rules are looked at when the kernel's announcements cannot be read.
-const SLOW_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_LAST: Duration = Duration::from_secs(30);
 
 /// Runs the proxy until `shutdown`, calling `ready` once the first transaction is in. The rules stay when it ends:
 /// traffic goes on while the process restarts.
@@ -54,6 +39,7 @@ const RETRY_LAST: Duration = Duration::from_secs(30);
 pub fn run(
     api: Arc<dyn Api>,
     config: Config,
+    policies: Option<Gate>,
     shutdown: CancellationToken,
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, Result<(), ProxyError>> {
@@ -63,14 +49,14 @@ pub fn run(
         let families = settings.iter().map(|of_family| of_family.family).collect();
         // A mode may ask programs what they know; meanwhile the caches fill.
         let (mode, scheduler) = (config.mode, config.ipvs_scheduler);
-        let policies = config.policies.clone();
+        let relay_policy = policies.clone().map(|gate| Arc::new(gate) as Arc<dyn RelayPolicy>);
         let opening = spawn_blocking(move || {
-            host::prepare(&settings, mode);
-            backend::open(mode, scheduler, settings, policies)
+            sysctl::prepare(&settings, mode);
+            backend::open(mode, scheduler, settings, relay_policy)
         });
         let changes = Arc::new(Pending::default());
         let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
-        let services = match follow(api, &config, &changes, &shutdown).await {
+        let services = match follow(api, &config, policies, &changes, &shutdown).await {
             Some(services) => services,
             None => return Ok(()),
         };
@@ -129,7 +115,7 @@ pub fn run(
                 && done.is_ok()
                 && let Some(ready) = ready.take()
             {
-                host::keep_half_closed_connections();
+                sysctl::keep_half_closed_connections();
                 ready();
                 // All objects were listed, and all rules written.
                 memory::give_back();
@@ -153,15 +139,9 @@ async fn count(mut writer: Writer, counters: &Counters) -> Result<Writer, ProxyE
 pub fn cleanup() -> Result<bool, ProxyError> {
     let removed = backend::clean_up_but(None)?;
     if removed {
-        host::restore();
+        sysctl::restore();
     }
     Ok(removed)
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
-    Write,
-    Verify,
 }
 
 /// What the caches' handlers leave for the writer.
@@ -183,6 +163,7 @@ impl Pending {
 async fn follow(
     api: Arc<dyn Api>,
     config: &Config,
+    policies: Option<Gate>,
     changes: &Arc<Pending>,
     shutdown: &CancellationToken,
 ) -> Option<Arc<Cache<ServiceInfo>>> {
@@ -200,7 +181,7 @@ async fn follow(
         }
     })
     .start(shutdown);
-    let (noted, policies) = (changes.clone(), config.policies.clone());
+    let noted = changes.clone();
     let services = Cache::projected(api.clone(), &resource::SERVICES, |object| {
         Ok(ServiceInfo::read(&object.parse::<Service>()?))
     })
@@ -237,170 +218,5 @@ async fn follow(
         () = async { tokio::join!(node.synced(), services.synced(), slices.synced()); } => {
             Some(services)
         }
-    }
-}
-
-/// When to write next.
-pub struct Pace {
-    pub due: Option<Instant>,
-    /// When to verify without an announcement.
-    look_again: Option<Instant>,
-    not_before: Option<Instant>,
-    backoff: Backoff,
-}
-
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
-            due: None,
-            look_again: None,
-            not_before: None,
-            backoff: Backoff::new(RETRY_FIRST, RETRY_LAST),
-        }
-    }
-}
-
-impl Pace {
-    pub fn change(&mut self) {
-        let now = Instant::now();
-        self.due = Some(self.not_before.map_or(now, |not_before| not_before.max(now)));
-    }
-
-    /// A write never puts off the next verification: under steady changes it would never come.
-    fn verify_within(&mut self, job: Job, interval: Option<Duration>) {
-        let planned = self.look_again.filter(|_| job == Job::Write);
-        let latest = interval.map(|interval| Instant::now() + interval);
-        self.look_again = latest.map(|latest| planned.map_or(latest, |at| at.min(latest)));
-    }
-
-    pub fn after(&mut self, job: Job, done: &Result<bool, ProxyError>, took: Duration) {
-        let now = Instant::now();
-        match (job, done) {
-            (_, Err(error)) => {
-                let delay = self.backoff.next();
-                tracing::warn!(%error, retry_in = ?delay, "failed to write the Service rules");
-                self.due = Some(now + delay);
-            }
-            (Job::Write, Ok(_)) => {
-                self.backoff.reset();
-                self.due = None;
-                self.not_before =
-                    Some(now + (took * REST_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL));
-            }
-            (Job::Verify, Ok(true)) => {}
-            (Job::Verify, Ok(false)) => self.due = Some(now),
-        }
-    }
-}
-
-/// Wakes when somebody else may have changed our rules.
-pub enum Watchdog {
-    Announced(Monitor, fn(&Announcement) -> bool),
-    /// Announcements cannot be read: wakes at this time, whatever is written meanwhile.
-    Slow(Instant),
-    /// What is written nobody else can change, or the backend looks by itself.
-    Silent,
-}
-
-impl Watchdog {
-    pub fn open(concerns: Option<fn(&Announcement) -> bool>) -> Result<Watchdog, ProxyError> {
-        let Some(concerns) = concerns else { return Ok(Watchdog::Silent) };
-        let failed =
-            |source| ProxyError::Kernel { operation: "subscribe to nftables changes", source };
-        let monitor = Monitor::open(concerns).map_err(failed)?;
-        Ok(Watchdog::Announced(monitor, concerns))
-    }
-
-    fn slow() -> Watchdog {
-        Watchdog::Slow(Instant::now() + SLOW_CHECK_INTERVAL)
-    }
-
-    /// What is looked at next tells of everything that was announced before.
-    pub fn catch_up(&mut self) {
-        if let Watchdog::Announced(monitor, _) = self {
-            monitor.catch_up();
-        }
-    }
-
-    pub async fn disturbed(&mut self) {
-        match self {
-            Watchdog::Announced(monitor, concerns) => {
-                let concerns = *concerns;
-                match panics::caught(monitor.disturbed()).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => {
-                        tracing::warn!(%error, "cannot watch nftables for changes, checking periodically instead");
-                        *self = Watchdog::slow();
-                    }
-                    // What was announced meanwhile is not known: subscribed anew, and looked at once.
-                    Err(panicked) => {
-                        panicked.tell("proxy", "nftables changes");
-                        *self = Watchdog::open(Some(concerns)).unwrap_or_else(|_| Watchdog::slow());
-                    }
-                }
-            }
-            Watchdog::Slow(due) => {
-                sleep_until(*due).await;
-                *self = Watchdog::slow();
-            }
-            Watchdog::Silent => pending().await,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_change_is_due_at_once_and_the_next_ones_wait() {
-        let mut pace = Pace::default();
-        pace.change();
-        assert!(pace.due.is_some_and(|due| due <= Instant::now()));
-        pace.after(Job::Write, &Ok(true), Duration::from_millis(1));
-        assert_eq!(pace.due, None);
-        let rested = pace.not_before;
-        pace.change();
-        assert_eq!(pace.due, rested);
-    }
-
-    #[test]
-    fn steady_changes_do_not_put_off_verification() {
-        let (mut pace, minutes) = (Pace::default(), |n: u64| Some(Duration::from_secs(60 * n)));
-        pace.verify_within(Job::Write, minutes(10));
-        let planned = pace.look_again;
-        pace.verify_within(Job::Write, minutes(20));
-        assert_eq!(pace.look_again, planned);
-        pace.verify_within(Job::Write, minutes(1));
-        assert!(pace.look_again < planned, "an endpoint that drains brings it forward");
-        pace.verify_within(Job::Verify, minutes(20));
-        assert!(pace.look_again > planned);
-        pace.verify_within(Job::Write, None);
-        assert_eq!(pace.look_again, None);
-    }
-
-    #[test]
-    fn long_transactions_rest_longer_but_not_for_ever() {
-        let mut pace = Pace::default();
-        let mut rest = |took| {
-            let before = Instant::now();
-            pace.after(Job::Write, &Ok(true), took);
-            pace.not_before.unwrap().duration_since(before)
-        };
-        assert!(rest(Duration::from_millis(200)) >= Duration::from_millis(600));
-        assert!(rest(Duration::from_secs(60)) < Duration::from_secs(2));
-    }
-
-    #[test]
-    fn what_failed_and_what_was_disturbed_is_written_again() {
-        let mut pace = Pace::default();
-        let failed = ProxyError::Refused { program: "iptables-restore", detail: "x".into() };
-        pace.after(Job::Write, &Err(failed), Duration::ZERO);
-        assert!(pace.due.is_some_and(|due| due > Instant::now()));
-        pace.due = None;
-        pace.after(Job::Verify, &Ok(true), Duration::ZERO);
-        assert_eq!(pace.due, None);
-        pace.after(Job::Verify, &Ok(false), Duration::ZERO);
-        assert!(pace.due.is_some());
     }
 }

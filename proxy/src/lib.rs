@@ -11,44 +11,25 @@
 //!                                 userspace   a relay in this process
 //! ```
 //!
-//! `driver` follows the API and sets the pace; `writer` holds the table; `backend` says what a mode is; `monitor` hears
-//! of others who flush our rules; `conntrack` forgets UDP flows to where they must not go any more; `health_check` tells
-//! load balancers which nodes have endpoints.
+//! The crate's README lists the modules and their layers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod addresses;
 pub mod announcer;
 pub mod backend;
 pub mod config;
-pub mod conntrack;
-pub mod counters;
+pub mod diagnose;
 pub mod driver;
 pub mod error;
-mod escape;
-pub mod firewall;
-mod health_check;
-pub mod host;
-pub mod iptables;
-pub mod ipvs;
-pub mod live;
+pub mod kernel;
 pub mod model;
-pub mod monitor;
-mod netfilter;
-pub mod nftables;
+mod pace;
 pub mod pod_network;
 pub mod policy;
-mod range;
-pub mod reserved;
-pub mod settings;
-pub mod table;
-pub mod tracer;
-pub mod tracker;
-mod userspace;
-mod writer;
+mod service;
 
-pub use config::{Config, Mode};
-pub use counters::Counters;
+pub use config::Config;
 pub use driver::{cleanup, run};
 pub use error::ProxyError;
-pub use ipvs::plan::Scheduler;
+pub use model::counters::Counters;
+pub use model::mode::{Mode, Scheduler};

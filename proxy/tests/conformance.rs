@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::model::Protocol;
+use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::verdict::Connection;
-use skiff_proxy::settings::Family;
 
 use crate::lab::{Lab, Space, eventually};
 use crate::policies;

@@ -1,9 +1,9 @@
 //! A panic over one Service leaves that one out and nothing else.
 
 use serde_json::json;
-use skiff_proxy::conntrack::{Flow, stale};
-use skiff_proxy::iptables::render::render_all;
-use skiff_proxy::table::Retired;
+use skiff_proxy::backend::iptables::render::render_all;
+use skiff_proxy::kernel::conntrack::{Flow, stale};
+use skiff_proxy::model::table::Retired;
 
 use crate::plan::{apply, node, send, service, settings, slice, story, table, web};
 use crate::rerun;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_proxy::backend::Backend;
-use skiff_proxy::iptables::Iptables;
+use skiff_proxy::backend::iptables::Iptables;
 use skiff_proxy::{Config, Mode, backend};
 use tokio_util::sync::CancellationToken;
 
@@ -231,7 +231,8 @@ fn a_restart_repairs_an_interrupted_write(mode: Mode) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let config = Config::new("10.42.0.0/16", "192.0.2.1".parse().unwrap(), "n1");
         let config = Config { mode, ..config };
-        let proxy = skiff_proxy::run(many(), config, CancellationToken::new(), Box::new(|| ()));
+        let proxy =
+            skiff_proxy::run(many(), config, None, CancellationToken::new(), Box::new(|| ()));
         return runtime.block_on(proxy).unwrap();
     }
 

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::resource::{ENDPOINT_SLICES, NODES, SERVICES};
 use skiff_proxy::Mode;
-use skiff_proxy::iptables::exec;
-use skiff_proxy::monitor::Monitor;
-use skiff_proxy::nftables::element::text;
-use skiff_proxy::nftables::ruleset::{self, Balancing, Ruleset, TABLE, remembering};
-use skiff_proxy::settings::Family;
+use skiff_proxy::backend::iptables::exec;
+use skiff_proxy::backend::nftables::element::text;
+use skiff_proxy::backend::nftables::ruleset::{self, Balancing, Ruleset, TABLE, remembering};
+use skiff_proxy::kernel::monitor::Monitor;
+use skiff_proxy::model::settings::Family;
 
 use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
 use crate::lab;
@@ -262,7 +262,7 @@ fn own_transactions_pass_unheard() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
                 let mut monitor =
-                    Monitor::open(skiff_proxy::iptables::announce::concerns_services)?;
+                    Monitor::open(skiff_proxy::backend::iptables::announce::concerns_services)?;
                 for _ in 0..3 {
                     exec::restore(Family::Ipv4, text).map_err(io::Error::other)?;
                 }
@@ -294,7 +294,7 @@ fn elements_are_as_nft_writes_them() {
         script += &format!("add element ip {TABLE} {map} {{ {} }}\n", text(&element));
     }
     lab.node
-        .within(|| skiff_proxy::nftables::exec::load(&script).map_err(io::Error::other))
+        .within(|| skiff_proxy::backend::nftables::exec::load(&script).map_err(io::Error::other))
         .unwrap();
     assert_eq!(lab.rules(), written);
 }
@@ -374,7 +374,7 @@ fn a_change_among_many_services_reloads_nothing() {
 /// Whatever text a Service holds, iptables loads exactly the rules that a Service with plain text gets.
 #[test]
 fn any_text_is_safe_in_iptables_rules() {
-    use skiff_proxy::iptables::transaction::{Observed, full};
+    use skiff_proxy::backend::iptables::transaction::{Observed, full};
     let loaded_targets = |[namespace, name, port, range]: [String; 4]| {
         let mut object = service(
             &name,

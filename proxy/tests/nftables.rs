@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
-use skiff_proxy::nftables::element::text;
-use skiff_proxy::nftables::plan::{Change, Plan};
-use skiff_proxy::nftables::ruleset::{Balancing, Ruleset, TABLE, remembering, script};
-use skiff_proxy::nftables::tracer;
-use skiff_proxy::settings::{Family, Settings};
-use skiff_proxy::table::Table;
+use skiff_proxy::backend::nftables::element::text;
+use skiff_proxy::backend::nftables::plan::{Change, Plan};
+use skiff_proxy::backend::nftables::ruleset::{Balancing, Ruleset, TABLE, remembering, script};
+use skiff_proxy::backend::nftables::tracer;
+use skiff_proxy::model::settings::{Family, Settings};
+use skiff_proxy::model::table::Table;
 
 use crate::plan::{
     Dice, apply, check_meaning, node, packet, planned, send_nft, service, settings, slice, step,

@@ -13,11 +13,11 @@ use skiff_proto::ObjectKey;
 use skiff_proto::resource::{NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
 use skiff_proxy::model::Protocol;
+use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::builtin::{Builtins, IngressNode};
 use skiff_proxy::policy::exec;
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::verdict::{Connection, decide};
-use skiff_proxy::settings::Family;
 
 use crate::lab::{Lab, Space, eventually};
 use crate::plan::{Dice, hostile_text};

@@ -8,7 +8,7 @@ use skiff_client::testing::FakeApi;
 use skiff_proto::model::{NodeTraceSpec, TracedProbe};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
-use skiff_proxy::live::{Sandbox, look};
+use skiff_proxy::diagnose::live::{Sandbox, look};
 
 use crate::lab::{Lab, Space, eventually};
 use crate::policies::policy;

@@ -4,12 +4,12 @@
 //! `UPDATE_GOLDEN=1 cargo test -p skiff-proxy` writes the golden files anew.
 
 use serde_json::{Value, json};
-use skiff_proxy::conntrack::{Flow, stale};
-use skiff_proxy::iptables::render::{JUMPS, render, render_all};
-use skiff_proxy::iptables::transaction::{Observed, State, delta, full, removal};
-use skiff_proxy::settings::MASQUERADE_MARK;
-use skiff_proxy::table::{Retired, Table};
-use skiff_proxy::tracer::Node;
+use skiff_proxy::backend::iptables::render::{JUMPS, render, render_all};
+use skiff_proxy::backend::iptables::transaction::{Observed, State, delta, full, removal};
+use skiff_proxy::kernel::conntrack::{Flow, stale};
+use skiff_proxy::model::settings::MASQUERADE_MARK;
+use skiff_proxy::model::table::{Retired, Table};
+use skiff_proxy::model::tracer::Node;
 
 use crate::plan::{
     apply, node, packet, rendered, send, sent, service, settings, slice, story, table, web,
@@ -319,7 +319,7 @@ fn ipv6_has_the_same_meaning() {
     six["addressType"] = json!("IPv6");
     web.push(six);
     let mut settings = settings();
-    settings.family = skiff_proxy::settings::Family::Ipv6;
+    settings.family = skiff_proxy::model::settings::Family::Ipv6;
     settings.cluster_cidr = "fd42::/16".into();
     settings.localhost_node_ports = false;
     let rules = render(&table(&web), &settings);

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use skiff_proxy::iptables::render::{Chains, Outcome, Rendered, render, render_all};
-use skiff_proxy::iptables::tracer::trace;
-use skiff_proxy::iptables::transaction::{Observed, State, delta, full, patch};
-use skiff_proxy::table::Table;
+use skiff_proxy::backend::iptables::render::{Chains, Outcome, Rendered, render, render_all};
+use skiff_proxy::backend::iptables::tracer::trace;
+use skiff_proxy::backend::iptables::transaction::{Observed, State, delta, full, patch};
+use skiff_proxy::model::table::Table;
 
 use crate::plan::{Dice, apply, check_meaning, node, settings, step};
 

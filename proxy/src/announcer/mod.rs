@@ -36,7 +36,8 @@ use tokio_util::sync::CancellationToken;
 use self::frame::{Mac, claims};
 use self::link::{Ear, Link, Said};
 use self::table::{Reaction, Table};
-use crate::config::{Config, Mode};
+use crate::config::Config;
+use crate::model::mode::Mode;
 
 /// Namespace and name of the ConfigMap in which the controller says who answers for what.
 const ANNOUNCERS: (&str, &str) = ("kube-system", "skiff-load-balancer");

@@ -16,8 +16,8 @@ use super::frame::claims;
 use super::link::{Ear, Link, Said};
 use super::table::{Reaction, Table};
 use super::{MAX_WAITING, mac};
-use crate::addresses::expiring;
-pub use crate::addresses::expiring::{list as held, remove};
+use crate::kernel::addresses::expiring;
+pub use crate::kernel::addresses::expiring::{list as held, remove};
 
 /// A new holder announces the address at every renewal for this long, in case a frame is lost.
 const INITIAL_ANNOUNCEMENTS: Duration = Duration::from_secs(5);

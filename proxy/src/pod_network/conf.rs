@@ -43,7 +43,7 @@ pub(super) fn prepare(config: &Config) -> anyhow::Result<()> {
         std::fs::create_dir_all(dir)
             .with_context(|| format!("create directory {}", dir.display()))?;
     }
-    crate::host::load_br_netfilter();
+    crate::kernel::sysctl::load_br_netfilter();
     if nix::net::if_::if_nametoindex(BRIDGE).is_ok() {
         // Earlier releases created the bridge without these options. On failure, the sysctls apply.
         let args = format!("link set {BRIDGE} type bridge nf_call_iptables 1 nf_call_ip6tables 1");

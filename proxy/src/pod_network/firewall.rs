@@ -16,8 +16,8 @@ use skiff_proto::{Status, resource};
 use tokio::time::sleep;
 
 use super::conf::BRIDGE;
-use crate::firewall::{self, Finding, FirewallError, Firewalls, Uplink};
-use crate::monitor::Monitor;
+use crate::diagnose::firewall::{self, Finding, FirewallError, Firewalls, Uplink};
+use crate::kernel::monitor::Monitor;
 
 const EVENT_REASON: &str = "FirewallBlocksPods";
 

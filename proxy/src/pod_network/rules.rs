@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::conf::conf_path;
 use super::{Config, OnFlush};
-use crate::monitor::Monitor;
+use crate::kernel::monitor::Monitor;
 
 /// A flush is announced rule by rule: this long after the first announcement it is looked at once.
 const SETTLE: Duration = Duration::from_millis(100);

@@ -3,7 +3,6 @@
 //! Both run in the node's network namespace, but policies are written for clusters that run them as pods. So selectors
 //! match them as pods in `kube-system`. They are only peers: no policy restricts their own traffic.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
@@ -13,9 +12,10 @@ use skiff_proto::selector::Labels;
 use super::cluster::Cluster;
 use super::model::Peer;
 use crate::model::Protocol;
-use crate::range::Range;
+pub use crate::model::builtins::Builtins;
+use crate::model::builtins::NAMESPACE;
+use crate::model::range::Range;
 
-const NAMESPACE: &str = "kube-system";
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
 const INGRESS_NAME: &str = "skiff-ingress";
 
@@ -28,23 +28,6 @@ pub const DNS_PORT_NAMES: [(&str, Protocol); 2] =
 pub enum Builtin {
     Dns,
     Ingress,
-}
-
-/// The built-in components of this node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Builtins {
-    /// Where the DNS server listens. Empty if it is disabled.
-    pub dns_addresses: Vec<IpAddr>,
-    /// The TCP ports of the ingress. Empty if it is disabled.
-    pub ingress_ports: BTreeSet<u16>,
-    /// Namespaces besides `kube-system` in which the ingress matches as a pod.
-    pub ingress_namespaces: Vec<String>,
-}
-
-impl Builtins {
-    pub fn is_in_namespace(&self, namespace: &str) -> bool {
-        namespace == NAMESPACE || self.ingress_namespaces.iter().any(|name| name == namespace)
-    }
 }
 
 /// A node that runs the ingress.

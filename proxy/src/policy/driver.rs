@@ -17,12 +17,12 @@ use super::follow::{NAMESPACES, NODES, PODS, POLICIES, Shared, State, follow};
 use super::gate::{Arrival, Arrivals};
 use super::plan::{Changes, Plan};
 use super::rules::Rules;
+use crate::backend::nftables::exec::Session;
 use crate::config::Config;
-use crate::driver::{Job, Pace, SETTLE, Watchdog};
 use crate::error::ProxyError;
-use crate::host;
-use crate::nftables::exec::Session;
-use crate::settings::Family;
+use crate::kernel::sysctl;
+use crate::model::settings::Family;
+use crate::pace::{Job, Pace, SETTLE, Watchdog};
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -141,7 +141,7 @@ impl Enforcer {
         ready: &mut Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<(), ProxyError> {
         let families = self.families.clone();
-        spawn_blocking(move || host::show_bridged(&families)).await?;
+        spawn_blocking(move || sysctl::show_bridged(&families)).await?;
         let [mut namespaces, mut nodes, mut pods] = [NAMESPACES, NODES, PODS]
             .map(|kind| follow(self.api.clone(), kind, self.shared.clone(), watching));
         let known = async {

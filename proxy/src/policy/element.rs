@@ -11,8 +11,8 @@ use super::model::{Direction, Pod};
 use super::rules::{
     DNS_IPS, INGRESS_IPS, INGRESS_PORTS, INGRESS_SOURCES, RELAYED_IPS, Rules, chain_of, port_set,
 };
+use crate::backend::nftables::wire::{NFT_GOTO, Raw, RawValue, put_address, put_front};
 use crate::model::{Front, Protocol};
-use crate::nftables::wire::{NFT_GOTO, Raw, RawValue, put_address, put_front};
 
 /// One element of a set or map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

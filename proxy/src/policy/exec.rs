@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashSet};
 use super::element::Element;
 use super::plan::{Changes, Plan};
 use super::rules::{Rules, TABLE};
+use crate::backend::nftables::exec::{self, Batch, Session};
+use crate::backend::nftables::wire::Raw;
 use crate::error::ProxyError;
-use crate::monitor::Announcement;
-use crate::nftables::exec::{self, Batch, Session};
-use crate::nftables::wire::Raw;
-use crate::settings::Family;
+use crate::kernel::monitor::Announcement;
+use crate::model::settings::Family;
 
 /// Replaces all that is there.
 pub fn load(plan: &Plan) -> Result<(), ProxyError> {
@@ -47,7 +47,7 @@ fn by_set<'a>(elements: impl IntoIterator<Item = &'a Element>) -> BTreeMap<Strin
 pub fn is_intact(plan: &Plan) -> Result<bool, ProxyError> {
     let family = plan.rules.family;
     let observed = exec::observe(family, TABLE)?;
-    let whole = |chain: &crate::nftables::ruleset::Chain| {
+    let whole = |chain: &crate::backend::nftables::ruleset::Chain| {
         observed.rules.get(&chain.name).copied().unwrap_or_default() == chain.rules.len()
     };
     if observed.comment != plan.rules.digest() || !plan.rules.chains.iter().all(whole) {

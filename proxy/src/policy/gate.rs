@@ -14,6 +14,7 @@ use super::builtin;
 use super::cluster::Arrived;
 use super::follow::Shared;
 use super::verdict::{Connection, decide};
+use crate::backend::RelayPolicy;
 use crate::model::Protocol;
 
 /// Pods that start at once on one node; the rest waits to be heard.
@@ -59,16 +60,6 @@ impl Gate {
         self.shared.state().error.clone()
     }
 
-    /// Reports where the userspace proxy listens, so that the rules do not mistake it for the ingress.
-    pub fn set_relayed(&self, listeners: BTreeSet<(Protocol, SocketAddr)>) {
-        let mut state = self.shared.state();
-        if state.cluster.relayed != listeners {
-            state.cluster.relayed = listeners;
-            state.pods_changed.insert(builtin::key());
-            self.shared.wake.notify_one();
-        }
-    }
-
     /// Reports the ports on which the ingresses listen for a Gateway's Service.
     pub fn set_gateway_ports(&self, service: &ObjectKey, ports: &[(Protocol, u16)]) {
         let mut state = self.shared.state();
@@ -97,6 +88,22 @@ impl Gate {
                 "network policies were not applied to the pod within {} s; see this node's log",
                 PATIENCE.as_secs()
             )),
+        }
+    }
+}
+
+impl RelayPolicy for Gate {
+    fn allows_relay(&self, source: IpAddr, endpoint: SocketAddr, protocol: Protocol) -> bool {
+        let (destination, port) = (endpoint.ip(), endpoint.port());
+        self.allows(&Connection { source, destination, protocol, port, from_ingress: false })
+    }
+
+    fn set_relayed(&self, listeners: BTreeSet<(Protocol, SocketAddr)>) {
+        let mut state = self.shared.state();
+        if state.cluster.relayed != listeners {
+            state.cluster.relayed = listeners;
+            state.pods_changed.insert(builtin::key());
+            self.shared.wake.notify_one();
         }
     }
 }

@@ -13,7 +13,7 @@ use skiff_proto::selector::{Labels, SelectorError};
 use skiff_proto::{LabelSelector, Selector};
 
 use crate::model::Protocol;
-use crate::range::Range;
+use crate::model::range::Range;
 
 /// A pod that has, or will have, a network of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

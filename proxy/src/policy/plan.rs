@@ -8,7 +8,7 @@ use super::builtin;
 use super::cluster::Cluster;
 use super::element::{Element, Index};
 use super::rules::{Rules, TABLE};
-use crate::settings::Family;
+use crate::model::settings::Family;
 
 /// Elements in one line of a script.
 const ELEMENTS_IN_LINE: usize = 500;

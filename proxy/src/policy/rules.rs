@@ -23,10 +23,10 @@ use skiff_proto::model::INGRESS_TTL;
 use super::builtin::Builtin;
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Policy, Port, PortNumber, Rule};
-use crate::escape;
-use crate::nftables::ruleset::Chain;
-use crate::range::Range;
-use crate::settings::Family;
+use crate::backend::nftables::ruleset::Chain;
+use crate::model::escape;
+use crate::model::range::Range;
+use crate::model::settings::Family;
 
 /// Of policies alone; in it there is nothing of anybody else's.
 pub const TABLE: &str = "skiff-policy";

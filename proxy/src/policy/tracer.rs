@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use super::plan::Plan;
 use super::verdict::Connection;
-use crate::nftables::tracer::{Maps, Table};
-use crate::tracer::{Node, Packet, UnknownRule};
+use crate::backend::nftables::tracer::{Maps, Table};
+use crate::model::tracer::{Node, Packet, UnknownRule};
 
 /// The rules of one node with their elements.
 pub struct Tracer<'a>(Table<'a>);

@@ -15,7 +15,7 @@ use skiff_client::testing::FakeApi;
 use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, PODS};
 use skiff_proxy::Mode;
-use skiff_proxy::live::look;
+use skiff_proxy::diagnose::live::look;
 
 use crate::lab::{Lab, Space, eventually, in_ipv6};
 use crate::plan::{Dice, service, slice};

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use nix::sched::{CloneFlags, setns};
 use skiff_client::testing::FakeApi;
-use skiff_proxy::counters::Counts;
+use skiff_proxy::model::counters::Counts;
 use skiff_proxy::policy::builtin::Builtins;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
@@ -326,8 +326,8 @@ impl Lab {
     ) -> (Running, std::sync::mpsc::Receiver<()>) {
         let (api, counters) = (api.clone(), self.counters.clone());
         self.run(move |config, stop, ready| {
-            let config = Config { mode, policies, counters, ..config };
-            skiff_proxy::run(api, config, stop, ready)
+            let config = Config { mode, counters, ..config };
+            skiff_proxy::run(api, config, policies, stop, ready)
         })
     }
 

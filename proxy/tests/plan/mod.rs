@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
-use skiff_proxy::iptables::render::{Rendered, render};
-use skiff_proxy::iptables::tracer::trace;
+use skiff_proxy::backend::iptables::render::{Rendered, render};
+use skiff_proxy::backend::iptables::tracer::trace;
+use skiff_proxy::backend::nftables;
+use skiff_proxy::backend::nftables::plan::Plan;
+use skiff_proxy::backend::nftables::ruleset::{Balancing, Ruleset};
+use skiff_proxy::model::reserved::Reserved;
+use skiff_proxy::model::settings::{Family, Settings};
+use skiff_proxy::model::table::{Retired, Table};
+use skiff_proxy::model::tracer::{Fate, Node, Outcome, Packet};
+use skiff_proxy::model::tracker::Changes;
 use skiff_proxy::model::{Protocol, ServiceInfo, SliceInfo};
-use skiff_proxy::nftables;
-use skiff_proxy::nftables::plan::Plan;
-use skiff_proxy::nftables::ruleset::{Balancing, Ruleset};
-use skiff_proxy::reserved::Reserved;
-use skiff_proxy::settings::{Family, Settings};
-use skiff_proxy::table::{Retired, Table};
-use skiff_proxy::tracer::{Fate, Node, Outcome, Packet};
-use skiff_proxy::tracker::Changes;
 
 pub fn settings() -> Settings {
     Settings {

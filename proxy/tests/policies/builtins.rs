@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::model::NodeTraceSpec;
 use skiff_proxy::Mode;
-use skiff_proxy::live::look;
+use skiff_proxy::diagnose::live::look;
 use skiff_proxy::policy::builtin::Builtins;
 use socket2::{Domain, Socket, Type};
 

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
 use skiff_proto::selector::Labels;
 use skiff_proxy::model::Protocol;
+use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::cluster::Cluster;
 use skiff_proxy::policy::model::{Pod, Policy};
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::tracer::Tracer;
 use skiff_proxy::policy::verdict::{Connection, decide};
-use skiff_proxy::settings::Family;
 
 use crate::plan::Dice;
 

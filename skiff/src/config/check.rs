@@ -7,7 +7,7 @@ use skiff_admin::check::{Node, Request};
 use skiff_cluster::directories::DATA_DIR;
 use skiff_cluster::join::towards;
 use skiff_proto::model::TUNNEL_PORT;
-use skiff_proxy::firewall::Port;
+use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::conf::stored_cluster_cidr;
 
 use super::groups::{FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};

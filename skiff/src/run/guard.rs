@@ -7,7 +7,7 @@ use skiff_kit::cidr::Cidr;
 use skiff_kubelet::network::Cni;
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
 use skiff_proto::ObjectKey;
-use skiff_proxy::host::{NO_BR_NETFILTER, has_br_netfilter};
+use skiff_proxy::kernel::sysctl::{NO_BR_NETFILTER, has_br_netfilter};
 use skiff_proxy::policy::Gate;
 use tokio::sync::{Mutex, watch};
 

@@ -54,16 +54,13 @@ pub struct Links {
 }
 
 pub fn proxy(config: skiff_proxy::Config, links: &Links) -> Component<Access> {
-    let config = skiff_proxy::Config {
-        policies: links.gate.clone(),
-        counters: links.counters.clone(),
-        ..config
-    };
+    let config = skiff_proxy::Config { counters: links.counters.clone(), ..config };
+    let policies = links.gate.clone();
     component(|api: Access, part: Context| async move {
         let api = api.as_user("system:kube-proxy", &["system:node-proxier"]);
         let mut announcer = JoinSet::new();
         announcer.spawn(skiff_proxy::announcer::run(api.clone(), &config, part.shutdown.clone()));
-        Ok(skiff_proxy::run(api, config, part.shutdown.clone(), part.ready()).await?)
+        Ok(skiff_proxy::run(api, config, policies, part.shutdown.clone(), part.ready()).await?)
     })
 }
 

@@ -9,7 +9,7 @@ use skiff_kubelet::server::metrics::{IngressPage, ServicesError, ServicesPage};
 use skiff_kubelet::server::trace::Tracer;
 use skiff_proto::model::{NodeTraceStatus, TracedTraffic};
 use skiff_proxy::Counters;
-use skiff_proxy::live::{Sandbox, look};
+use skiff_proxy::diagnose::live::{Sandbox, look};
 use tokio::runtime::Handle;
 
 /// Answers on a thread of the runtime that may block.

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, openat2};
 use nix::sched::{CloneFlags, unshare};
 use skiff_host::program::Program;
-use skiff_proxy::host;
+use skiff_proxy::kernel::sysctl;
 
 use super::{Finding, Node};
 
@@ -31,10 +31,10 @@ pub fn check(node: &Node) -> Vec<Finding> {
             findings.push(Finding::of("network namespaces", Err(error), "grant CAP_SYS_ADMIN"))
         }
     }
-    host::load_br_netfilter();
-    let bridge = match host::has_br_netfilter() {
+    sysctl::load_br_netfilter();
+    let bridge = match sysctl::has_br_netfilter() {
         true => Finding::Good("br_netfilter".into()),
-        false => Finding::Missing("br_netfilter".into(), host::NO_BR_NETFILTER.into()),
+        false => Finding::Missing("br_netfilter".into(), sysctl::NO_BR_NETFILTER.into()),
     };
     findings.push(bridge.required_if(node.pod_network.is_some()));
     findings

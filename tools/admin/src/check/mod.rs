@@ -12,7 +12,7 @@ use skiff_cli::out::print;
 use skiff_cluster::join::{explain, place};
 use skiff_kubelet::runtime;
 use skiff_kubelet::runtime::handlers::{Handler, KNOWN};
-use skiff_proxy::firewall::Port;
+use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::{self, firewall};
 
 pub use problems::problems;
@@ -143,7 +143,7 @@ fn firewalls(config: &Node) -> Vec<Finding> {
         Ok(families) => families,
         Err(error) => return not_checked(error.to_string()),
     };
-    let remedy = |found: &skiff_proxy::firewall::Finding| {
+    let remedy = |found: &skiff_proxy::diagnose::firewall::Finding| {
         let keep = if found.persistent { "" } else { ", and add to the firewall's saved rules" };
         let commands = found.commands.iter().map(|command| format!("\n           {command}"));
         format!("run as root{keep}:{}", commands.collect::<String>())

@@ -65,10 +65,10 @@ pub fn check(state_dir: &Path) -> Vec<Problem> {
         Problem::fatal(format!("{} is on {fault}", state_dir.display()), fix)
     }));
     match geteuid().is_root() {
-        true => skiff_proxy::host::load_br_netfilter(),
+        true => skiff_proxy::kernel::sysctl::load_br_netfilter(),
         false => problems.extend(subordinate_ids().err()),
     }
-    if !skiff_proxy::host::has_br_netfilter() {
+    if !skiff_proxy::kernel::sysctl::has_br_netfilter() {
         let what = "Services and NetworkPolicies do not work between pods on the same node";
         problems.push(Problem::warning(what, "run `sudo modprobe br_netfilter`"));
     }

@@ -1,0 +1,210 @@
+//! The userspace mode: a relay in this process, for kernels without netfilter.
+//!
+//! Addresses of services become addresses of the node's loopback link, so that what is sent to them comes here; the relay
+//! listens there and on node ports, and carries bytes to an endpoint.
+//!
+//! The kernel's rules of network policies see the node as the client, too: so the relay asks the policies itself whether
+//! the true one may reach an endpoint. One of another node sees only this node.
+//!
+//! What it cannot do: pods see the node as their client, whoever asks, also under the policy Local; a node port is not on
+//! addresses that the node gains until the next change of a Service; SCTP is not served; a service that is only not
+//! served on this node is refused, not dropped; every byte passes this process twice.
+
+pub mod plan;
+mod relay;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nix::sys::socket::{
+    self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, setsockopt, sockopt,
+};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::backend::{Backend, RelayPolicy, Wanted, Written};
+use crate::error::ProxyError;
+use crate::kernel::addresses::ServiceAddresses;
+use crate::model::Protocol;
+use crate::model::counters::{Owners, Traffic};
+use crate::model::mode::Mode;
+use crate::model::settings::Settings;
+use crate::model::table::Table;
+use plan::{Plan, Route, differences};
+use relay::{Limits, Served};
+
+/// The link that has the services' addresses.
+const LINK: &str = "lo";
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 1024;
+
+type At = (Protocol, SocketAddr);
+
+/// Listens and relays.
+pub struct Userspace {
+    settings: Vec<Settings>,
+    listeners: BTreeMap<At, Listener>,
+    limits: Arc<Limits>,
+    runtime: Handle,
+}
+
+/// Stops when dropped; TCP connections that it accepted go on.
+struct Listener {
+    route: watch::Sender<Route>,
+    served: Arc<Served>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Userspace {
+    /// Needs a tokio runtime.
+    pub fn new(settings: Vec<Settings>, policies: Option<Arc<dyn RelayPolicy>>) -> Userspace {
+        Userspace {
+            settings,
+            listeners: BTreeMap::new(),
+            limits: Arc::new(Limits::new(policies)),
+            runtime: Handle::current(),
+        }
+    }
+
+    fn listen(&self, (protocol, at): At, route: Route) -> io::Result<Listener> {
+        let socket = bind(protocol, at)?;
+        let (sender, route) = watch::channel(route);
+        let (limits, served) = (self.limits.clone(), Arc::new(Served::default()));
+        let _guard = self.runtime.enter();
+        let task = match protocol {
+            Protocol::Udp => {
+                let socket = tokio::net::UdpSocket::from_std(socket.into())?;
+                self.runtime.spawn(relay::udp(socket, at, route, limits, served.clone()))
+            }
+            _ => {
+                let listener = tokio::net::TcpListener::from_std(socket.into())?;
+                self.runtime.spawn(relay::tcp(listener, at, route, limits, served.clone()))
+            }
+        };
+        Ok(Listener { route: sender, served, task })
+    }
+}
+
+impl Backend for Userspace {
+    fn mode(&self) -> Mode {
+        Mode::Userspace
+    }
+
+    fn write(&mut self, wanted: &Wanted) -> Result<Written, ProxyError> {
+        let mut addresses = ServiceAddresses::open(LINK)?;
+        let there = addresses.list()?;
+        let mut plan = Plan::default();
+        for settings in &mut self.settings {
+            settings.node_has(wanted.node_addresses);
+            plan.add(wanted.table, settings, wanted.node_addresses);
+        }
+        let (gone, new) = differences(there.iter(), plan.addresses.iter());
+        for address in new {
+            addresses.add(address)?;
+        }
+        let (stopped, begun) = differences(self.listeners.keys(), plan.routes.keys());
+        let mut written = Written {
+            changed: !gone.is_empty() || !stopped.is_empty() || !begun.is_empty(),
+            left_out: plan.left_out,
+        };
+        for at in &stopped {
+            self.listeners.remove(at);
+        }
+        for (at, route) in plan.routes {
+            match self.listeners.get(&at) {
+                Some(listener) => {
+                    listener.served.tallies().retain(|endpoint, _| route.leads_to(*endpoint));
+                    written.changed |= listener.route.send_if_modified(|known| {
+                        let changed = *known != route;
+                        *known = route;
+                        changed
+                    });
+                }
+                None => match self.listen(at, route) {
+                    Ok(listener) => {
+                        self.listeners.insert(at, listener);
+                    }
+                    Err(error) => tracing::warn!("listen on {} {}: {error}", at.0, at.1),
+                },
+            }
+        }
+        if let Some(policies) = &self.limits.policies {
+            policies.set_relayed(self.listeners.keys().copied().collect());
+        }
+        for address in gone {
+            addresses.remove(address)?;
+        }
+        Ok(written)
+    }
+
+    /// Nobody else writes here.
+    fn verify(&mut self) -> Result<bool, ProxyError> {
+        Ok(true)
+    }
+
+    fn traffic(&mut self, table: &Table) -> Result<Traffic, ProxyError> {
+        let (owners, mut traffic) = (Owners::new(table), Traffic::new());
+        for ((protocol, at), listener) in &self.listeners {
+            let Some(owner) = owners.at(*protocol, *at) else { continue };
+            for (endpoint, tally) in listener.served.tallies().iter() {
+                let counts = traffic.entry((owner.clone(), *endpoint)).or_default();
+                counts.connections += tally.connections.load(Ordering::Relaxed);
+                *counts.bytes.get_or_insert(0) += tally.bytes.load(Ordering::Relaxed);
+            }
+        }
+        Ok(traffic)
+    }
+
+    fn start_over(&mut self) {
+        self.listeners.clear();
+    }
+
+    fn translates(&self) -> bool {
+        false
+    }
+}
+
+/// The ingress may listen on all addresses of the node at the same port: the more exact address wins where both ask for
+/// the port to be shared.
+fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<OwnedFd> {
+    let family = if at.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let kind = if protocol == Protocol::Udp { SockType::Datagram } else { SockType::Stream };
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let socket = socket::socket(family, kind, flags, None)?;
+    setsockopt(&socket, sockopt::ReuseAddr, &true)?;
+    setsockopt(&socket, sockopt::ReusePort, &true)?;
+    if at.is_ipv6() {
+        setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
+    }
+    socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(at))?;
+    if protocol != Protocol::Udp {
+        socket::listen(&socket, Backlog::new(BACKLOG)?)?;
+    }
+    Ok(socket)
+}
+
+/// The services' addresses that the node has in this mode; none in any other.
+pub fn addresses() -> Result<BTreeSet<IpAddr>, ProxyError> {
+    ServiceAddresses::open(LINK)?.list()
+}
+
+/// Takes the services' addresses off the loopback link. Says whether there were any.
+pub fn clean_up() -> Result<bool, ProxyError> {
+    let mut addresses = ServiceAddresses::open(LINK)?;
+    let there = addresses.list()?;
+    for address in &there {
+        addresses.remove(*address)?;
+    }
+    Ok(!there.is_empty())
+}

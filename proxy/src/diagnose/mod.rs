@@ -1,0 +1,4 @@
+//! Reads and evaluates the rules of this host, for `skiff trace` and `skiff check`.
+
+pub mod firewall;
+pub mod live;

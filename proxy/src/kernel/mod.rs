@@ -1,0 +1,7 @@
+//! Kernel interfaces that all proxy modes share.
+
+pub(crate) mod addresses;
+pub mod conntrack;
+pub mod monitor;
+pub(crate) mod netfilter;
+pub mod sysctl;

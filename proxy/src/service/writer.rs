@@ -1,0 +1,266 @@
+//! Holds the table and has the mode's backend write it. Blocking.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use skiff_client::Cache;
+use skiff_client::event::Recorder;
+use skiff_kit::panics::{self, Panicked};
+use skiff_proto::ObjectKey;
+
+use crate::backend::{self, Backend, LeftOut, Wanted};
+use crate::config::Config;
+use crate::error::ProxyError;
+use crate::kernel::addresses;
+use crate::kernel::conntrack;
+use crate::kernel::sysctl;
+use crate::model::ServiceInfo;
+use crate::model::counters::Traffic;
+use crate::model::settings::Family;
+use crate::model::table::{HealthChecks, Retired, Table};
+use crate::model::tracker::Changes;
+
+/// The reason of an Event about something that has no rules.
+const NOT_SERVED: &str = "AddressNotServed";
+
+pub struct Writer {
+    backend: Box<dyn Backend>,
+    teller: Teller,
+    /// Those that were given, one a family.
+    node_ips: Vec<IpAddr>,
+    node_addresses: BTreeSet<IpAddr>,
+    /// Where the node is found from outside.
+    external: BTreeSet<IpAddr>,
+    /// Services with addresses of load balancers, as the API has them.
+    balanced: BTreeMap<ObjectKey, Arc<ServiceInfo>>,
+    families: Vec<Family>,
+    table: Table,
+    /// Services that changed since the last successful write.
+    changed: BTreeSet<ObjectKey>,
+    /// What connection tracking has to forget, kept until that has worked.
+    retired: Retired,
+    /// What another mode left in an earlier run is gone.
+    is_alone: bool,
+}
+
+impl Writer {
+    pub fn new(
+        config: &Config,
+        backend: Box<dyn Backend>,
+        families: Vec<Family>,
+        teller: Teller,
+    ) -> Writer {
+        Writer {
+            backend,
+            teller,
+            node_ips: config.node_ips().collect(),
+            node_addresses: config.node_ips().collect(),
+            external: BTreeSet::new(),
+            balanced: BTreeMap::new(),
+            families,
+            table: Table::new(&config.node_name),
+            changed: BTreeSet::new(),
+            retired: Retired { udp_changed: true, ..Retired::default() },
+            is_alone: false,
+        }
+    }
+
+    /// Writes what differs; true when anything did.
+    pub fn write(&mut self, taken: Changes) -> Result<bool, ProxyError> {
+        self.apply(taken);
+        self.look_at_node();
+        self.changed.append(&mut self.table.take_changed());
+        let wanted = Wanted {
+            table: &self.table,
+            changed: &self.changed,
+            node_addresses: &self.node_addresses,
+        };
+        let written = self.backend.write(&wanted)?;
+        self.changed.clear();
+        let panicked = written.left_out.panicked.iter().map(|(key, _)| key.clone());
+        self.table.leave_out(panicked.collect());
+        self.teller.tell(written.left_out);
+        self.take_over();
+        self.forget_flows();
+        Ok(written.changed)
+    }
+
+    /// Looks whether the rules are still as written; false when they have to be written again.
+    pub fn verify(&mut self) -> Result<bool, ProxyError> {
+        let intact = self.backend.verify()?;
+        if !intact {
+            tracing::warn!("another program removed Service rules, restoring them");
+        }
+        Ok(intact)
+    }
+
+    /// What the kernel counted.
+    pub fn count(&mut self) -> Result<Traffic, ProxyError> {
+        self.backend.traffic(&self.table)
+    }
+
+    pub fn health_checks(&self) -> HealthChecks {
+        self.table.health_checks()
+    }
+
+    pub fn look_again(&self) -> Option<Duration> {
+        self.backend.look_again()
+    }
+
+    /// After a panic nobody knows what is written.
+    pub fn start_over(&mut self) {
+        self.backend.start_over();
+    }
+
+    /// Once this mode's rules are in, another mode's can go: in between, either leads to an endpoint.
+    fn take_over(&mut self) {
+        if self.is_alone {
+            return;
+        }
+        match backend::clean_up_but(Some(self.backend.mode())) {
+            Ok(removed) => {
+                self.is_alone = true;
+                if removed && !self.backend.mode().routes_loopback() {
+                    sysctl::restore();
+                }
+                if removed {
+                    tracing::info!(mode = %self.backend.mode(), "took over from another proxy mode");
+                }
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to remove another proxy mode's rules, retrying at the next change")
+            }
+        }
+    }
+
+    /// A change that cannot be taken in leaves its object as it was known before.
+    fn apply(&mut self, taken: Changes) {
+        let mut services = taken.services;
+        if let Some(node) = taken.node {
+            self.table.move_to(node.location);
+            self.external = node.external;
+            let balanced = self.balanced.iter();
+            let balanced = balanced.map(|(key, info)| (key.clone(), Some(info.clone())));
+            services.splice(..0, balanced);
+        }
+        for (key, info) in services {
+            self.balanced.remove(&key);
+            if let Some(info) = info.as_ref().filter(|info| !info.load_balancer_ips.is_empty()) {
+                self.balanced.insert(key.clone(), info.clone());
+            }
+            let info = info.map(|info| self.at_own_address(info));
+            let applied = panics::catch(|| {
+                panics::drill("proxy-table", &key);
+                self.table.apply_service(key.clone(), info)
+            });
+            self.applied(&key, applied);
+        }
+        for (key, info) in taken.slices {
+            let applied = panics::catch(|| {
+                panics::drill("proxy-table", &key);
+                self.table.apply_slice(key.clone(), info)
+            });
+            self.applied(&key, applied);
+        }
+    }
+
+    /// What is sent to an external address of the node comes to its own one where a router translates it.
+    fn at_own_address(&self, info: Arc<ServiceInfo>) -> Arc<ServiceInfo> {
+        let balanced = &info.load_balancer_ips;
+        let is_meant = |own: &&IpAddr| {
+            let of_family = balanced.iter().filter(|ip| ip.is_ipv4() == own.is_ipv4());
+            !balanced.contains(own) && of_family.into_iter().any(|ip| self.external.contains(ip))
+        };
+        let own: Vec<IpAddr> = self.node_ips.iter().filter(is_meant).copied().collect();
+        if own.is_empty() {
+            return info;
+        }
+        let mut info = ServiceInfo::clone(&info);
+        info.load_balancer_ips.extend(own);
+        Arc::new(info)
+    }
+
+    fn applied(&mut self, key: &ObjectKey, applied: Result<Retired, Panicked>) {
+        match applied {
+            Ok(retired) => self.retired.merge(retired),
+            Err(panicked) => panicked.tell("proxy", key),
+        }
+    }
+
+    /// The node's addresses may change at any time. What another mode has given it for services is not its own: else
+    /// those whose port the ingress has, too, would seem to be the ingress'.
+    fn look_at_node(&mut self) {
+        match addresses::of_node() {
+            Ok(addresses) => {
+                self.node_addresses =
+                    addresses.into_iter().chain(self.node_ips.iter().copied()).collect();
+            }
+            Err(error) => tracing::warn!(%error, "the node's addresses cannot be read"),
+        }
+    }
+
+    /// After the rules, so that a flow that begins again is translated by the new ones.
+    fn forget_flows(&mut self) {
+        if !self.retired.udp_changed || !self.backend.translates() {
+            return;
+        }
+        for family in &self.families {
+            match conntrack::forget_stale(&self.table, &self.retired, *family) {
+                Ok(0) => {}
+                Ok(flows) => tracing::debug!(flows, "deleted stale UDP conntrack entries"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to delete stale UDP conntrack entries, retrying at the next change");
+                    return;
+                }
+            }
+        }
+        self.retired = Retired::default();
+    }
+}
+
+/// Tells of what has no rules: once, and again when it has changed.
+pub struct Teller {
+    recorder: Recorder,
+    services: Arc<Cache<ServiceInfo>>,
+    told: BTreeMap<ObjectKey, BTreeSet<String>>,
+}
+
+impl Teller {
+    pub fn new(recorder: Recorder, services: Arc<Cache<ServiceInfo>>) -> Teller {
+        Teller { recorder, services, told: BTreeMap::new() }
+    }
+
+    fn tell(&mut self, left_out: LeftOut) {
+        let mut found: BTreeMap<ObjectKey, BTreeSet<String>> = BTreeMap::new();
+        for (key, words) in left_out.refused {
+            self.told_once(&mut found, key, words, None);
+        }
+        for (key, panicked) in left_out.panicked {
+            self.told_once(&mut found, key, panicked.to_string(), Some(&panicked));
+        }
+        self.told = found;
+    }
+
+    fn told_once(
+        &self,
+        found: &mut BTreeMap<ObjectKey, BTreeSet<String>>,
+        key: ObjectKey,
+        words: String,
+        panicked: Option<&Panicked>,
+    ) {
+        let fresh = found.entry(key.clone()).or_default().insert(words.clone());
+        if !fresh || self.told.get(&key).is_some_and(|told| told.contains(&words)) {
+            return;
+        }
+        match panicked {
+            Some(panicked) => panicked.tell("proxy", &key),
+            None => tracing::warn!(service = %key, "left out of the rules: {words}"),
+        }
+        if let Some(entry) = self.services.get_key(&key) {
+            let about = entry.value.reference(&key);
+            self.recorder.warning(&about, NOT_SERVED, format!("left out of the rules: {words}"));
+        }
+    }
+}
