@@ -34,6 +34,10 @@ model! {
         from_ingress: bool,
         /// Requests only the report of the node's ingress.
         ingress_report: bool,
+        /// Requests only a check of the pod network between this node and others.
+        check_paths: bool,
+        /// The nodes to check. Empty for all.
+        peers: Vec<String>,
     }
     NodeTraceStatus {
         /// The proxy mode whose rules the kernel has; empty: there are none.
@@ -50,6 +54,27 @@ model! {
         unknown: Vec<String>,
         /// `None` until the ingress has tried to start.
         ingress_report: Option<IngressReport>,
+        /// `None` from a node of an earlier version, or with the reason in `unknown`.
+        path_report: Option<PathReport>,
+    }
+    /// The other nodes that a node cannot reach through the pod network, or could not check.
+    PathReport {
+        /// The node uses another CNI plugin, and checks nothing.
+        disabled: bool,
+        /// At most one for each peer. Faults come first.
+        problems: Vec<PathProblem>,
+        /// How many more problems there are.
+        omitted: u32,
+    }
+    PathProblem {
+        peer: String,
+        /// `Unreachable`, `PacketSize` or `Unchecked`.
+        reason: String,
+        /// It names both nodes, unless the reason is `Unchecked`.
+        message: String,
+        fix: String,
+        /// For how long the checks have failed.
+        age_seconds: u64,
     }
     /// The current problems of a node's ingress.
     IngressReport {
@@ -212,5 +237,19 @@ model! {
         addresses: Vec<String>,
         /// Why there is none: `NXDOMAIN`.
         fault: String,
+    }
+}
+
+/// The annotation in which a node keeps the `PathReport` of its lasting faults, as JSON.
+pub const PATH_WARNING: &str = "skiff.dev/path-warning";
+
+impl PathProblem {
+    pub const UNREACHABLE: &str = "Unreachable";
+    /// Small packets pass, and full-size packets do not.
+    pub const PACKET_SIZE: &str = "PacketSize";
+    pub const UNCHECKED: &str = "Unchecked";
+
+    pub fn is_fault(&self) -> bool {
+        self.reason != Self::UNCHECKED
     }
 }
