@@ -7,8 +7,10 @@ mod modes;
 
 mod agree;
 mod announcer;
+mod bypass;
 mod conformance;
 mod drills;
+mod early;
 mod faults;
 mod hung_nft;
 mod ipvs;
@@ -23,4 +25,5 @@ mod probe;
 mod rerun;
 mod rules;
 mod sequence;
+mod sysctls;
 mod ways;

@@ -16,6 +16,7 @@ use skiff_proxy::model::Protocol;
 use skiff_proxy::model::settings::Family;
 use skiff_proxy::policy::builtin::{Builtins, IngressNode};
 use skiff_proxy::policy::exec;
+use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::plan::Plan;
 use skiff_proxy::policy::verdict::{Connection, decide};
 
@@ -659,8 +660,15 @@ fn a_pod_starts_once_its_policies_are_in_force() {
     let (_policies, gate, ready) = lab.enforce(&api);
     ready.recv_timeout(Duration::from_secs(60)).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let ips = ["10.42.0.6".parse().unwrap()];
-    let admit = |uid: &'static str| gate.admit(ObjectKey::new("shop", "two"), uid, &ips);
+    let admit = |uid: &'static str| {
+        gate.admit(Interface {
+            pod: ObjectKey::new("shop", "two"),
+            uid: uid.into(),
+            sandbox: "two-0".into(),
+            addresses: vec!["10.42.0.6/24".parse().unwrap()],
+            mac: None,
+        })
+    };
     runtime.block_on(admit("shop/two")).expect("without a policy nobody waits");
     put(&api, &[deny("shop/deny")]);
     eventually("it holds", || table(&lab));

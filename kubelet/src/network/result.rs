@@ -6,13 +6,15 @@ use serde_json::Value;
 
 use super::error::AddressError;
 
+pub(super) fn address_texts(result: &Value) -> impl Iterator<Item = &str> {
+    let listed = result["ips"].as_array().into_iter().flatten().map(|ip| &ip["address"]);
+    listed.chain([&result["ip4"]["ip"], &result["ip6"]["ip"]]).filter_map(Value::as_str)
+}
+
 /// The cluster's preferred family goes first, so that a pod's first address is the one that everybody reaches.
 pub(super) fn addresses(result: &Value, prefers_ipv6: bool) -> Result<Vec<IpAddr>, AddressError> {
-    let listed =
-        result["ips"].as_array().into_iter().flatten().filter_map(|ip| ip["address"].as_str());
-    let old = [&result["ip4"]["ip"], &result["ip6"]["ip"]].into_iter().filter_map(Value::as_str);
     let mut addresses = Vec::new();
-    for text in listed.chain(old) {
+    for text in address_texts(result) {
         let plain = text.split('/').next().unwrap_or_default();
         let address = plain.parse::<IpAddr>();
         addresses.push(address.map_err(|_| AddressError::Unreadable(text.into()))?);

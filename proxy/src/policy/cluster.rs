@@ -7,7 +7,7 @@ use skiff_proto::ObjectKey;
 use skiff_proto::selector::Labels;
 
 use super::builtin::{Builtins, IngressNode};
-use super::model::{Peer, Pod, Policy};
+use super::model::{Direction, Interface, Peer, Pod, Policy};
 use crate::model::Protocol;
 
 #[derive(Clone, Debug, Default)]
@@ -23,56 +23,105 @@ pub struct Cluster {
     pub gateway_ports: BTreeMap<ObjectKey, Box<[(Protocol, u16)]>>,
     /// Which pod has an address.
     owners: HashMap<IpAddr, ObjectKey>,
-    /// Pods that this node has just given an address, which the API need not know yet.
-    arrived: HashMap<ObjectKey, Arrived>,
-}
-
-/// A pod whose network was made, with its uid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Arrived {
-    pub uid: String,
-    pub ips: Vec<IpAddr>,
+    /// The interfaces on this node, by sandbox. They decide which addresses a pod has, and how long it exists.
+    interfaces: BTreeMap<String, Interface>,
 }
 
 impl Cluster {
     /// Forgets all API objects and keeps what this node knows about itself.
     pub fn clear(&mut self) {
-        let Cluster { builtins, relayed, gateway_ports, .. } = std::mem::take(self);
+        let Cluster { builtins, relayed, gateway_ports, interfaces, .. } = std::mem::take(self);
         *self = Cluster { builtins, relayed, gateway_ports, ..Cluster::default() };
+        for interface in interfaces.into_values() {
+            self.attach(interface);
+        }
     }
 
     /// Takes in what the API says of a pod. Returns the pods that are not as they were.
+    ///
+    /// A pod that the API drops keeps its last labels, under another key, for as long as it has an interface.
     pub fn set_pod(&mut self, key: ObjectKey, pod: Option<Pod>) -> Vec<ObjectKey> {
-        let old = self.pods.remove(&key);
-        let Some(mut pod) = pod else {
-            self.arrived.remove(&key);
-            self.release(&key, old.as_ref());
-            return old.map(|_| key).into_iter().collect();
-        };
-        match self.arrived.get(&key) {
-            Some(arrived) if arrived.uid == pod.uid => pod.ips.clone_from(&arrived.ips),
-            Some(_) => drop(self.arrived.remove(&key)),
-            None => {}
+        let orphan_key = |pod: &Pod| self.interface_of(&key, pod).map(Interface::orphan_key);
+        let dropped =
+            self.pods.get(&key).filter(|old| pod.as_ref().is_none_or(|new| new.uid != old.uid));
+        let orphan = dropped.and_then(|old| Some((orphan_key(old)?, old.clone())));
+        let adopted = pod.as_ref().and_then(orphan_key);
+        let mut changed = adopted.map_or_else(Vec::new, |adopted| self.put(adopted, None));
+        changed.extend(self.put(key, pod));
+        if let Some((key, orphan)) = orphan {
+            changed.extend(self.put(key, Some(orphan)));
         }
+        changed
+    }
+
+    /// Takes in an interface before anything runs behind it. Returns the pods that changed.
+    pub fn attach(&mut self, new: Interface) -> Vec<ObjectKey> {
+        if self.interfaces.get(&new.sandbox) == Some(&new) {
+            return Vec::new();
+        }
+        let is_replaced = |old: &&Interface| {
+            old.sandbox == new.sandbox
+                || (!new.uid.is_empty() && old.uid == new.uid)
+                || old.ips().any(|ip| new.ips().any(|taken| taken == ip))
+        };
+        let replaced: Vec<String> =
+            self.interfaces().filter(is_replaced).map(|old| old.sandbox.clone()).collect();
+        let mut changed: Vec<_> =
+            replaced.iter().flat_map(|sandbox| self.detach(sandbox)).collect();
+        let (key, pod) = match self.pods.get(&new.pod).filter(|pod| pod.uid == new.uid) {
+            Some(pod) => (new.pod.clone(), pod.clone()),
+            None => {
+                (new.orphan_key(), Pod { uid: new.uid.clone(), is_unknown: true, ..Pod::default() })
+            }
+        };
+        self.interfaces.insert(new.sandbox.clone(), new);
+        changed.extend(self.put(key.clone(), Some(pod)));
+        changed.push(key);
+        changed
+    }
+
+    /// Forgets an interface that was removed. Returns the pods that changed.
+    pub fn detach(&mut self, sandbox: &str) -> Vec<ObjectKey> {
+        let removed = self.interfaces.remove(sandbox);
+        removed.map_or_else(Vec::new, |interface| self.put(interface.orphan_key(), None))
+    }
+
+    pub fn interfaces(&self) -> impl Iterator<Item = &Interface> {
+        self.interfaces.values()
+    }
+
+    /// The UID alone is not enough: a mirror pod's annotation can name any UID.
+    pub fn interface_of(&self, key: &ObjectKey, pod: &Pod) -> Option<&Interface> {
+        self.interfaces().find(|interface| {
+            interface.uid == pod.uid && (interface.pod == *key || interface.orphan_key() == *key)
+        })
+    }
+
+    /// Whether the API has the pod of an interface.
+    pub fn has(&self, interface: &Interface) -> bool {
+        self.pods.get(&interface.pod).is_some_and(|pod| pod.uid == interface.uid)
+    }
+
+    /// Whether any policy applies to the pod behind an interface.
+    pub fn isolates(&self, interface: &Interface, direction: Direction) -> bool {
+        let key = if self.has(interface) { interface.pod.clone() } else { interface.orphan_key() };
+        let pod = self.pods.get(&key);
+        pod.is_some_and(|pod| self.policies_about(&key, pod, direction).next().is_some())
+    }
+
+    fn put(&mut self, key: ObjectKey, pod: Option<Pod>) -> Vec<ObjectKey> {
+        let old = self.pods.remove(&key);
         self.release(&key, old.as_ref());
+        let Some(mut pod) = pod else { return old.map(|_| key).into_iter().collect() };
+        if let Some(interface) = self.interface_of(&key, &pod) {
+            pod.ips = interface.ips().collect();
+        }
         let mut changed = self.claim(&key, &mut pod);
         if old.as_ref() != Some(&pod) {
             changed.push(key.clone());
         }
         self.pods.insert(key, pod);
         changed
-    }
-
-    /// Takes in the addresses of a pod before anything runs in it.
-    pub fn arrive(&mut self, key: &ObjectKey, arrived: Arrived) -> Vec<ObjectKey> {
-        self.arrived.insert(key.clone(), arrived);
-        let known = self.pods.get(key).cloned();
-        known.map_or_else(Vec::new, |pod| self.set_pod(key.clone(), Some(pod)))
-    }
-
-    /// Whether what is known of a pod is what its network was made for.
-    pub fn has(&self, key: &ObjectKey, arrived: &Arrived) -> bool {
-        self.pods.get(key).is_some_and(|pod| pod.uid == arrived.uid)
     }
 
     fn release(&mut self, key: &ObjectKey, old: Option<&Pod>) {
@@ -83,23 +132,24 @@ impl Cluster {
         }
     }
 
-    /// An address goes from pod to pod. While the API still knows the old one, only the new one has it.
+    /// The API may list two pods with one address. It belongs to the one whose interface has it, or else to the younger.
     fn claim(&mut self, key: &ObjectKey, pod: &mut Pod) -> Vec<ObjectKey> {
         let mut changed = Vec::new();
-        let (pods, owners) = (&mut self.pods, &mut self.owners);
-        pod.ips.retain(|ip| {
-            if let Some(other) = owners.get(ip).cloned()
-                && let Some(owner) = pods.get_mut(&other)
-            {
-                if owner.created > pod.created {
-                    return false;
+        for ip in std::mem::take(&mut pod.ips) {
+            if let Some((other, owner)) = self.pod_at(ip) {
+                let rank = |key, pod: &Pod| (self.interface_of(key, pod).is_some(), pod.created);
+                if rank(other, owner) > rank(key, pod) {
+                    continue;
                 }
-                owner.ips.retain(|owned| owned != ip);
+                let other = other.clone();
+                self.pods
+                    .entry(other.clone())
+                    .and_modify(|owner| owner.ips.retain(|own| *own != ip));
                 changed.push(other);
             }
-            owners.insert(*ip, key.clone());
-            true
-        });
+            self.owners.insert(ip, key.clone());
+            pod.ips.push(ip);
+        }
         changed
     }
 
@@ -117,7 +167,7 @@ impl Cluster {
                 self.namespaces.get(&key.namespace).is_some_and(|labels| wanted.matches(labels))
             }
         };
-        in_namespace && pods.matches(&pod.labels)
+        in_namespace && !pod.is_unknown && pods.matches(&pod.labels)
     }
 }
 
@@ -151,18 +201,45 @@ mod tests {
         assert_eq!(at(&cluster, "10.42.0.5"), "");
     }
 
+    fn interface(name: &str, uid: &str, address: &str) -> Interface {
+        Interface {
+            pod: ObjectKey::new("a", name),
+            uid: uid.into(),
+            sandbox: format!("{uid}-0"),
+            addresses: vec![address.parse().unwrap()],
+            mac: None,
+        }
+    }
+
     #[test]
-    fn a_pod_that_arrived_has_its_address_before_the_api_says_so() {
-        let key = ObjectKey::new("a", "web");
-        let arrived = Arrived { uid: "1".into(), ips: vec!["10.42.0.5".parse().unwrap()] };
+    fn a_pod_has_the_addresses_of_its_interface_for_as_long_as_that_exists() {
+        let (key, interface) = (ObjectKey::new("a", "web"), interface("web", "1", "10.42.0.5/24"));
         let mut cluster = Cluster::default();
-        assert_eq!(cluster.arrive(&key, arrived.clone()), []);
-        assert!(!cluster.has(&key, &arrived));
+        cluster.attach(interface.clone());
+        assert!(!cluster.has(&interface));
+        assert!(cluster.pod_at(interface.ips().next().unwrap()).unwrap().1.is_unknown);
         cluster.set_pod(key.clone(), Some(pod("1", 1, &[])));
-        assert!(cluster.has(&key, &arrived));
+        assert!(cluster.has(&interface));
         assert_eq!(at(&cluster, "10.42.0.5"), "a/web");
-        // Another pod of that name has another address.
+        // A StatefulSet replaces a pod that was deleted by force.
         cluster.set_pod(key, Some(pod("2", 2, &[])));
+        assert_eq!(at(&cluster, "10.42.0.5"), "a/web/1-0");
+        // A new list lacks it too.
+        cluster.set_pod(interface.orphan_key(), None);
+        assert!(!cluster.pods[&interface.orphan_key()].is_unknown);
+        cluster.detach("1-0");
         assert_eq!(at(&cluster, "10.42.0.5"), "");
+        assert_eq!(cluster.pods.len(), 1);
+    }
+
+    #[test]
+    fn no_other_pod_takes_the_address_of_an_interface() {
+        let mut cluster = Cluster::default();
+        cluster.set_pod(ObjectKey::new("a", "stale"), Some(pod("2", 2, &["10.42.0.5"])));
+        cluster.set_pod(ObjectKey::new("a", "web"), Some(pod("1", 1, &[])));
+        cluster.attach(interface("web", "1", "10.42.0.5/24"));
+        assert_eq!(at(&cluster, "10.42.0.5"), "a/web");
+        cluster.set_pod(ObjectKey::new("b", "same-uid"), Some(pod("1", 3, &["10.42.0.5"])));
+        assert_eq!(at(&cluster, "10.42.0.5"), "a/web");
     }
 }

@@ -7,16 +7,16 @@ use futures_util::future::BoxFuture;
 use skiff_client::Api;
 use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::panics;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::exec;
-use super::follow::{NAMESPACES, NODES, PODS, POLICIES, Shared, State, follow};
+use super::follow::{NAMESPACES, NODES, PODS, POLICIES, ROUTING_NAMESPACES, Shared, State, follow};
 use super::gate::{Arrival, Arrivals};
 use super::plan::{Changes, Plan};
 use super::rules::Rules;
+use super::{exec, guards};
 use crate::backend::nftables::exec::Session;
 use crate::config::Config;
 use crate::error::ProxyError;
@@ -38,11 +38,27 @@ pub fn run(
 ) -> BoxFuture<'static, Result<(), ProxyError>> {
     Box::pin(async move {
         let families = config.settings()?.iter().map(|settings| settings.family).collect();
-        let shared = arrivals.shared.clone();
+        let Arrivals { arrivals, guards, shared } = arrivals;
         shared.state().cluster.builtins = config.builtins;
         let mut policies = follow(api.clone(), POLICIES, shared.clone(), &shutdown);
+        let mut routing = follow(api.clone(), ROUTING_NAMESPACES, shared.clone(), &shutdown);
+        if shutdown.run_until_cancelled(all_known(&mut policies)).await.is_none() {
+            return Ok(());
+        }
         let enforcer = Enforcer { api, node: config.node_name, families, shared, shutdown };
-        enforcer.run(arrivals, &mut policies, ready).await
+        let shared = &enforcer.shared;
+        // Pods do not wait for this list, which the offline cache of an earlier release lacks.
+        let note_routing = async {
+            all_known(&mut routing).await;
+            shared.state().knows_routing_namespaces = true;
+            shared.guards_changed.notify_one();
+            std::future::pending().await
+        };
+        tokio::select! {
+            done = enforcer.run(arrivals, ready) => done,
+            done = guards::keep(shared, guards) => Ok(done?),
+            done = note_routing => done,
+        }
     })
 }
 
@@ -69,14 +85,10 @@ async fn all_known(synced: &mut watch::Receiver<bool>) {
 impl Enforcer {
     async fn run(
         &self,
-        mut arrivals: Arrivals,
-        policies: &mut watch::Receiver<bool>,
+        mut arrivals: mpsc::Receiver<Arrival>,
         ready: Box<dyn FnOnce() + Send>,
     ) -> Result<(), ProxyError> {
         let mut ready = Some(ready);
-        if self.shutdown.run_until_cancelled(all_known(policies)).await.is_none() {
-            return Ok(());
-        }
         loop {
             if has_policies(&self.shared) {
                 let watching = self.shutdown.child_token();
@@ -97,8 +109,10 @@ impl Enforcer {
                     () = &mut check => {}
                     () = self.shutdown.cancelled() => return Ok(()),
                     () = self.shared.wake.notified() => {}
-                    Some(arrival) = arrivals.arrivals.recv() => drop(arrival.admitted.send(())),
+                    Some(arrival) = arrivals.recv() => drop(arrival.admitted.send(())),
                 }
+                // The first policy loads all pods.
+                self.shared.state().pods_changed.clear();
             }
         }
     }
@@ -136,7 +150,7 @@ impl Enforcer {
     /// Until the last policy has gone.
     async fn enforce(
         &self,
-        arrivals: &mut Arrivals,
+        arrivals: &mut mpsc::Receiver<Arrival>,
         watching: &CancellationToken,
         ready: &mut Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<(), ProxyError> {
@@ -161,8 +175,7 @@ impl Enforcer {
             let job = tokio::select! {
                 biased;
                 () = self.shutdown.cancelled() => return Ok(()),
-                Some(arrival) = arrivals.arrivals.recv() => {
-                    self.arrive(&arrival);
+                Some(arrival) = arrivals.recv() => {
                     waiting.push(arrival);
                     // Its containers wait.
                     pace.due = Some(Instant::now());
@@ -221,18 +234,12 @@ impl Enforcer {
         Ok((done, began.elapsed(), kernel))
     }
 
-    fn arrive(&self, arrival: &Arrival) {
-        let mut state = self.shared.state();
-        let changed = state.cluster.arrive(&arrival.pod, arrival.arrived.clone());
-        state.pods_changed.extend(changed);
-    }
-
     /// Lets those start for whom everything is written. One that the watch has not told of yet waits for that.
     fn admit(&self, waiting: &mut Vec<Arrival>) {
         let state = self.shared.state();
         let is_written = |arrival: &mut Arrival| {
-            state.cluster.has(&arrival.pod, &arrival.arrived)
-                && !state.pods_changed.contains(&arrival.pod)
+            let interface = &arrival.interface;
+            state.cluster.has(interface) && !state.pods_changed.contains(&interface.pod)
         };
         for arrival in waiting.extract_if(.., is_written) {
             // Whoever asked may have given up.

@@ -128,7 +128,7 @@ impl<'a> Index<'a> {
         let mut elements = Vec::new();
         for address in pod.ips.iter().filter(|address| family.holds(**address)) {
             self.select(cluster, key, pod, *address, &mut elements);
-            if pod.node == node {
+            if pod.node == node || pod.is_unknown {
                 hold(cluster, key, pod, *address, &mut elements);
             }
         }

@@ -9,7 +9,7 @@ use skiff_client::api::{Api, ListOptions, Target, WatchEvent};
 use skiff_client::watcher::{Step, Watcher};
 use skiff_kit::panics;
 use skiff_proto::model::{self, NetworkPolicy};
-use skiff_proto::{Object, ObjectKey, Resource, resource};
+use skiff_proto::{Object, ObjectKey, Resource, Selector, resource};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -27,12 +27,20 @@ pub struct State {
     pub error: Option<String>,
     pub policies_changed: bool,
     pub pods_changed: BTreeSet<ObjectKey>,
+    /// The namespaces whose pods may use any address.
+    pub routing_namespaces: BTreeSet<String>,
+    pub knows_routing_namespaces: bool,
+    /// The sandboxes that were created since the start, and have no guard yet.
+    pub new_sandboxes: BTreeSet<String>,
+    /// Why an interface has no guard.
+    pub guard_error: Option<String>,
 }
 
 #[derive(Debug, Default)]
 pub struct Shared {
     state: Mutex<State>,
     pub wake: Notify,
+    pub guards_changed: Notify,
 }
 
 impl Shared {
@@ -47,30 +55,49 @@ type Read = Result<(), String>;
 #[derive(Clone, Copy)]
 pub struct Followed {
     resource: fn() -> Resource,
+    /// Selects the objects with this label and value.
+    label: Option<(&'static str, &'static str)>,
     known: fn(&State) -> Vec<ObjectKey>,
     take: fn(&mut State, &ObjectKey, Option<&Object>) -> Read,
 }
 
 pub const POLICIES: Followed = Followed {
     resource: || resource::NETWORK_POLICIES,
+    label: None,
     known: |state| state.cluster.policies.keys().cloned().collect(),
     take: take_policy,
 };
 
 pub const NAMESPACES: Followed = Followed {
     resource: || resource::NAMESPACES,
+    label: None,
     known: |state| state.cluster.namespaces.keys().map(|name| ObjectKey::new("", name)).collect(),
     take: take_namespace,
 };
 
+pub const ROUTING_NAMESPACES: Followed = Followed {
+    resource: || resource::NAMESPACES,
+    label: Some(("skiff.dev/pod-routing", "allowed")),
+    known: |state| state.routing_namespaces.iter().map(|name| ObjectKey::new("", name)).collect(),
+    take: |state, key, object| {
+        match object {
+            Some(_) => state.routing_namespaces.insert(key.name.clone()),
+            None => state.routing_namespaces.remove(&key.name),
+        };
+        Ok(())
+    },
+};
+
 pub const PODS: Followed = Followed {
     resource: || resource::PODS,
+    label: None,
     known: |state| state.cluster.pods.keys().cloned().collect(),
     take: take_pod,
 };
 
 pub const NODES: Followed = Followed {
     resource: || resource::NODES,
+    label: None,
     known: |state| {
         state.cluster.ingress_nodes.keys().map(|name| ObjectKey::new("", name)).collect()
     },
@@ -144,7 +171,9 @@ pub fn follow(
     let stop = stop.clone();
     skiff_kit::spawn(async move {
         let target = Target::all(&(followed.resource)(), "");
-        let mut watcher = Watcher::new(api, target, ListOptions::default());
+        let labels = followed.label.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+        let labels = Selector::from_labels(&labels.collect());
+        let mut watcher = Watcher::new(api, target, ListOptions { labels, ..Default::default() });
         while let Some(step) = stop.run_until_cancelled(watcher.next()).await {
             let listed = matches!(step, Step::Listed(_));
             followed.step(&shared, step);
@@ -178,6 +207,7 @@ impl Followed {
         if state.policies_changed || !state.pods_changed.is_empty() {
             shared.wake.notify_one();
         }
+        shared.guards_changed.notify_one();
     }
 
     /// An object that cannot be taken in stays as it was known before.

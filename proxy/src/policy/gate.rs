@@ -11,8 +11,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::builtin;
-use super::cluster::Arrived;
 use super::follow::Shared;
+use super::guards::Request;
+use super::model::Interface;
 use super::verdict::{Connection, decide};
 use crate::backend::RelayPolicy;
 use crate::model::Protocol;
@@ -26,25 +27,31 @@ const PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub struct Gate {
     arrivals: mpsc::Sender<Arrival>,
+    guards: mpsc::Sender<Request>,
     shared: Arc<Shared>,
 }
 
 /// The side of those who write the rules.
 pub struct Arrivals {
     pub(super) arrivals: mpsc::Receiver<Arrival>,
+    pub(super) guards: mpsc::Receiver<Request>,
     pub(super) shared: Arc<Shared>,
 }
 
 pub(super) struct Arrival {
-    pub pod: ObjectKey,
-    pub arrived: Arrived,
+    pub interface: Interface,
     pub admitted: oneshot::Sender<()>,
 }
 
-pub fn gate() -> (Gate, Arrivals) {
-    let (sender, receiver) = mpsc::channel(WAITING_PODS);
+/// Takes the interfaces that the node already has.
+pub fn gate(interfaces: Vec<Interface>) -> (Gate, Arrivals) {
+    let (arrivals, guards) = (mpsc::channel(WAITING_PODS), mpsc::channel(WAITING_PODS));
     let shared = Arc::new(Shared::default());
-    (Gate { arrivals: sender, shared: shared.clone() }, Arrivals { arrivals: receiver, shared })
+    for interface in interfaces {
+        shared.state().cluster.attach(interface);
+    }
+    let gate = Gate { arrivals: arrivals.0, guards: guards.0, shared: shared.clone() };
+    (gate, Arrivals { arrivals: arrivals.1, guards: guards.1, shared })
 }
 
 impl Gate {
@@ -57,7 +64,8 @@ impl Gate {
 
     /// Why the rules cannot be written.
     pub fn error(&self) -> Option<String> {
-        self.shared.state().error.clone()
+        let state = self.shared.state();
+        state.error.clone().or_else(|| state.guard_error.clone())
     }
 
     /// Reports the ports on which the ingresses listen for a Gateway's Service.
@@ -71,16 +79,36 @@ impl Gate {
         self.shared.wake.notify_one();
     }
 
-    /// Returns once the rules hold for a pod that has these addresses from now on.
-    pub async fn admit(&self, pod: ObjectKey, uid: &str, ips: &[IpAddr]) -> Result<(), String> {
-        let (admitted, done) = oneshot::channel();
-        let arrived = Arrived { uid: uid.to_owned(), ips: ips.to_vec() };
+    /// Reports that the interface of a sandbox was removed.
+    pub fn release(&self, sandbox: &str) {
+        let mut state = self.shared.state();
+        let changed = state.cluster.detach(sandbox);
+        state.pods_changed.extend(changed);
+        state.new_sandboxes.remove(sandbox);
+        self.shared.wake.notify_one();
+        self.shared.guards_changed.notify_one();
+    }
+
+    /// Returns once the rules and the guard are in force for the pod behind an interface.
+    pub async fn admit(&self, interface: Interface) -> Result<(), String> {
+        {
+            let mut state = self.shared.state();
+            if !state.cluster.interfaces().any(|known| known.sandbox == interface.sandbox) {
+                state.new_sandboxes.insert(interface.sandbox.clone());
+            }
+            let changed = state.cluster.attach(interface.clone());
+            state.pods_changed.extend(changed);
+        }
         let passing = async {
-            self.arrivals.send(Arrival { pod, arrived, admitted }).await.ok()?;
-            done.await.ok()
+            let (admitted, has_rules) = oneshot::channel();
+            self.arrivals.send(Arrival { interface: interface.clone(), admitted }).await.ok()?;
+            has_rules.await.ok()?;
+            let (done, has_guard) = oneshot::channel();
+            self.guards.send(Request { interface, done }).await.ok()?;
+            has_guard.await.ok()
         };
         match timeout(PATIENCE, passing).await {
-            Ok(Some(())) => Ok(()),
+            Ok(Some(guarded)) => guarded,
             Ok(None) => {
                 Err("network policies are no longer enforced: the node is shutting down".to_owned())
             }

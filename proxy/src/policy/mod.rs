@@ -10,6 +10,8 @@
 //! Without a policy there is no table, and no pods, namespaces or nodes are watched. With one, nothing is written before
 //! all is known; a pod that starts on this node waits at the [`Gate`] until what policies say of it is in force.
 //!
+//! The rules identify a pod by its address. `guards` ties each address to the pod's interface.
+//!
 //! Each node decides about its own pods: about what they begin, and about what reaches them. What the node itself sends
 //! to them passes, probes for example, and they reach their node, except for its DNS server and ingress ([`builtin`]).
 //! Connections that were allowed go on when a policy
@@ -22,6 +24,7 @@ mod element;
 pub mod exec;
 mod follow;
 mod gate;
+mod guards;
 pub mod model;
 pub mod plan;
 pub mod rules;
@@ -29,5 +32,12 @@ pub mod tracer;
 pub mod verdict;
 
 pub use driver::run;
-pub use exec::remove as cleanup;
 pub use gate::{Arrivals, Gate, gate};
+
+use crate::error::{ProxyError, kernel};
+
+/// Removes the tables and the guards. Returns whether there was a table.
+pub fn cleanup() -> Result<bool, ProxyError> {
+    skiff_cni::guard::remove_all().map_err(kernel("remove the filters on pod interfaces"))?;
+    exec::remove()
+}

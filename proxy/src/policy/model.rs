@@ -4,13 +4,14 @@
 
 use std::net::IpAddr;
 
+use skiff_cni::addr::Cidr;
 use skiff_proto::int_or_string::IntOrString;
 use skiff_proto::model::{
     self, NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer,
     NetworkPolicyPort,
 };
 use skiff_proto::selector::{Labels, SelectorError};
-use skiff_proto::{LabelSelector, Selector};
+use skiff_proto::{LabelSelector, ObjectKey, Selector};
 
 use crate::model::Protocol;
 use crate::model::range::Range;
@@ -26,6 +27,32 @@ pub struct Pod {
     pub ports: Vec<NamedPort>,
     /// Seconds since 1970: of two pods with one address the younger has it.
     pub created: i64,
+    /// The pod has an interface on this node, but the API has no object for it. Every policy of its namespace
+    /// isolates it, and no rule allows it anything.
+    pub is_unknown: bool,
+}
+
+/// The network interface of a pod on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interface {
+    pub pod: ObjectKey,
+    pub uid: String,
+    /// The container ID in calls of the CNI plugin.
+    pub sandbox: String,
+    pub addresses: Vec<Cidr>,
+    /// `None` if the plugin did not report it.
+    pub mac: Option<[u8; 6]>,
+}
+
+impl Interface {
+    pub fn ips(&self) -> impl Iterator<Item = IpAddr> + '_ {
+        self.addresses.iter().map(|cidr| cidr.addr())
+    }
+
+    /// The key of its pod while the API does not have the pod. No object can have such a name.
+    pub fn orphan_key(&self) -> ObjectKey {
+        ObjectKey::new(&self.pod.namespace, format!("{}/{}", self.pod.name, self.sandbox))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +91,7 @@ impl Pod {
             ips,
             ports: ports.collect(),
             created: created.map_or(0, |time| time.unix()),
+            is_unknown: false,
         })
     }
 }

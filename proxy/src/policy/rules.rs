@@ -50,7 +50,8 @@ pub const RELAYED_IPS: &str = "relayed-ips";
 
 const PORT: &str = "meta l4proto . th dport";
 
-const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } accept";
+/// A routed packet has a lower hop limit, so this does not let anything leave the bridge.
+const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept";
 
 /// Everything in the table but its elements, for one family.
 #[derive(Clone, Debug, PartialEq, Eq)]

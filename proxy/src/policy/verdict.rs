@@ -80,7 +80,7 @@ fn decide_side(cluster: &Cluster, connection: &Connection, direction: Direction)
         let allows = |rule: &Rule| {
             has_peer(cluster, rule, &name.namespace, peer) && has_port(cluster, rule, connection)
         };
-        if rules.iter().any(allows) {
+        if !pod.is_unknown && rules.iter().any(allows) {
             return Side::AllowedBy(name.clone());
         }
         about.push(name.clone());
@@ -137,7 +137,8 @@ impl Cluster {
         direction: Direction,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Policy)> {
         self.policies_of(&key.namespace).filter(move |(_, policy)| {
-            policy.rules(direction).is_some() && policy.pods.matches(&pod.labels)
+            policy.rules(direction).is_some()
+                && (pod.is_unknown || policy.pods.matches(&pod.labels))
         })
     }
 

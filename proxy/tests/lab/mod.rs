@@ -28,6 +28,7 @@ use nix::sched::{CloneFlags, setns};
 use skiff_client::testing::FakeApi;
 use skiff_proxy::model::counters::Counts;
 use skiff_proxy::policy::builtin::Builtins;
+use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
 use socket2::{Domain, Socket, Type};
@@ -347,9 +348,18 @@ impl Lab {
 
     /// Starts the enforcement of policies, in both families; the receiver hears when it is ready.
     pub fn enforce(&self, api: &Arc<FakeApi>) -> (Running, Gate, std::sync::mpsc::Receiver<()>) {
+        self.enforce_on(api, Vec::new())
+    }
+
+    /// The same on a node that already has these interfaces.
+    pub fn enforce_on(
+        &self,
+        api: &Arc<FakeApi>,
+        interfaces: Vec<Interface>,
+    ) -> (Running, Gate, std::sync::mpsc::Receiver<()>) {
         // As whoever serves services or routes to pods sets it.
         self.node.run("sysctl -q -w net.ipv4.ip_forward=1");
-        let (api, (gate, arrivals)) = (api.clone(), policy::gate());
+        let (api, (gate, arrivals)) = (api.clone(), policy::gate(interfaces));
         let (running, ready) = self.run(move |config, stop, ready| {
             let cluster_cidr = "10.42.0.0/16,fd42::/56".to_owned();
             policy::run(api, Config { cluster_cidr, ..config }, arrivals, stop, ready)

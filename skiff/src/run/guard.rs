@@ -4,12 +4,30 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use skiff_kit::cidr::Cidr;
-use skiff_kubelet::network::Cni;
+use skiff_kubelet::network::{self, Attached, Cni};
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
 use skiff_proto::ObjectKey;
 use skiff_proxy::kernel::sysctl::{NO_BR_NETFILTER, has_br_netfilter};
-use skiff_proxy::policy::Gate;
+use skiff_proxy::policy::model::Interface;
+use skiff_proxy::policy::{self, Arrivals, Gate};
 use tokio::sync::{Mutex, watch};
+
+/// The gate for a node whose pods may be running already.
+pub fn gate(network: Option<&network::Config>) -> (Gate, Arrivals) {
+    let attached = network.map(|config| Cni::new(config.clone()).all_attached());
+    policy::gate(attached.into_iter().flatten().map(interface).collect())
+}
+
+fn interface(Attached { pod, sandbox, addresses, mac }: Attached) -> Interface {
+    let cidr = |(address, prefix)| skiff_cni::addr::Cidr::new(address, prefix);
+    Interface {
+        pod: ObjectKey::new(&pod.namespace, &pod.name),
+        uid: pod.uid,
+        sandbox,
+        addresses: addresses.into_iter().map(cidr).collect(),
+        mac: mac.as_deref().and_then(skiff_cni::names::parse_mac),
+    }
+}
 
 /// The pod network, guarded where policies are enforced. It is not ready while `address_lost` has a
 /// message, which makes the Node NotReady.
@@ -51,14 +69,20 @@ impl Network for Guarded {
     ) -> Result<PodNetwork, NetworkError> {
         let network = self.cni.set_up(pod, sandbox, wanted).await?;
         let Some(gate) = &self.gate else { return Ok(network) };
-        let key = ObjectKey::new(&pod.namespace, &pod.name);
-        let admitted = gate.admit(key, &pod.uid, &network.ips).await;
         let failed = |why| NetworkError::Failed { operation: "guard", pod: pod.to_string(), why };
+        let attached = self.cni.attached(sandbox);
+        let attached =
+            attached.ok_or_else(|| failed("cannot read the cached CNI result".into()))?;
+        let admitted = gate.admit(interface(Attached { pod: pod.clone(), ..attached })).await;
         admitted.map(|()| network).map_err(failed)
     }
 
     async fn tear_down(&self, pod: &PodRef, sandbox: &str) -> Result<(), NetworkError> {
-        self.cni.tear_down(pod, sandbox).await
+        self.cni.tear_down(pod, sandbox).await?;
+        if let Some(gate) = &self.gate {
+            gate.release(sandbox);
+        }
+        Ok(())
     }
 
     fn ranges(&self) -> Vec<Cidr> {
