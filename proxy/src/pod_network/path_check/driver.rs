@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, Patch, Target, WriteOptions};
 use skiff_proto::model::{Node, PATH_WARNING, PathProblem, PathReport, SIMULATED};
@@ -58,7 +58,6 @@ impl NodeState {
     }
 }
 
-/// Runs until it is dropped.
 pub async fn run(
     api: Arc<dyn Api>,
     config: Arc<Config>,
@@ -151,9 +150,7 @@ async fn probe(
 }
 
 fn pod_mtu(config: &Config) -> io::Result<u16> {
-    let list = std::fs::read(conf::conf_path(&config.data_dir)).ok();
-    let list = list.and_then(|list| serde_json::from_slice::<Value>(&list).ok());
-    let mtu = list.and_then(|list| list["plugins"][0]["mtu"].as_u64());
+    let mtu = conf::stored_entry(&config.data_dir).and_then(|entry| entry["mtu"].as_u64());
     let mtu = mtu.ok_or_else(|| io::Error::other("the node has no CNI configuration yet"))?;
     Ok(u16::try_from(mtu).unwrap_or(u16::MAX))
 }

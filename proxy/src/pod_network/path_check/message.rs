@@ -1,14 +1,13 @@
 //! Turns the results for a peer into a problem with its fix. Pure.
 
-use skiff_cni::backend::Backend;
+use skiff_cni::backend::{Backend, IPV6_MIN_MTU};
 use skiff_proto::model::PathProblem;
 
 use super::Peer;
 use super::plan::Outcome;
 use super::probe::PathResult;
 
-const MIN_IPV4_MTU: u16 = 576;
-const MIN_IPV6_MTU: u16 = 1280;
+const IPV4_MIN_MTU: u32 = 576;
 
 pub fn unchecked(peer: &str, why: impl Into<String>) -> PathProblem {
     let reason = PathProblem::UNCHECKED.into();
@@ -48,11 +47,11 @@ pub fn problem(
         (Outcome::Unchecked(why), _) => return Some(unchecked(to, why)),
         (Outcome::TooLarge { largest, mtu }, _) => {
             let has_ipv6 = own.pods.iter().any(|pods| !pods.is_ipv4());
-            let fix = match *largest >= if has_ipv6 { MIN_IPV6_MTU } else { MIN_IPV4_MTU } {
+            let fix = match u32::from(*largest) >= if has_ipv6 { IPV6_MIN_MTU } else { IPV4_MIN_MTU } {
                 true => format!(
                     "Restart skiff on every node with --pod-mtu {largest} and recreate the pods, or raise the MTU of the network between the nodes."
                 ),
-                false => "Raise the MTU of the network between the nodes. The size that passes is too small for --pod-mtu.".into(),
+                false => "That size is too small for --pod-mtu. Raise the MTU of the network between the nodes, or give their interfaces the same MTU, so that they fragment tunnel packets.".into(),
             };
             let message = format!(
                 "large {packets} are dropped {between}: the largest that passes has {largest} bytes, but the pod MTU is {mtu}"

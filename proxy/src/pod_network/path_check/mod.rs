@@ -20,14 +20,18 @@ mod tracker;
 mod wire;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use skiff_client::Api;
 use skiff_cni::addr::Cidr;
 use skiff_proto::model::PathReport;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
-pub(super) use driver::run;
+use super::Config;
 
 const MAX_WAITING_REQUESTS: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,6 +69,16 @@ pub struct Requests(mpsc::Receiver<Request>);
 pub fn channel() -> (Checker, Requests) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING_REQUESTS);
     (Checker(sender), Requests(receiver))
+}
+
+/// Runs until it is dropped.
+pub fn run(
+    api: Arc<dyn Api>,
+    config: Config,
+    requests: Requests,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(driver::run(api, Arc::new(config), requests, shutdown))
 }
 
 impl Checker {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use skiff_cni::addr::{Cidr, offset};
+use skiff_cni::backend::{VXLAN_LINK, WIREGUARD_LINK};
 use skiff_host::rtnetlink::Netlink;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
@@ -198,7 +199,8 @@ fn route(netlink: &mut Netlink, peer: &Peer, pods: Cidr) -> Result<Route, Outcom
     let is_tunneled = !route.gateway.is_some_and(|gateway| peer.addresses.contains(&gateway));
     if is_tunneled {
         let link = netlink.link_at(route.link).map_err(failed)?;
-        link.filter(|link| link.name.starts_with("skiff-")).ok_or(Outcome::NoRoute)?;
+        link.filter(|link| [VXLAN_LINK, WIREGUARD_LINK].contains(&&*link.name))
+            .ok_or(Outcome::NoRoute)?;
     }
     Ok(Route { source: route.source.ok_or(Outcome::NoRoute)?, is_tunneled })
 }
