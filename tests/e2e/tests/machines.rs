@@ -17,6 +17,7 @@ mod node_name;
 mod own_token;
 mod package;
 mod parts;
+mod paths;
 mod policies;
 mod quorum;
 mod recovery;

@@ -19,7 +19,7 @@ use skiff_proto::status::reason;
 pub struct StatusArgs {}
 
 /// Returns 1 if nothing can be written, if the servers' data differs, or if a node cannot enforce
-/// NetworkPolicies or start its ingress.
+/// NetworkPolicies, start its ingress or reach the pods on another node.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
@@ -68,9 +68,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     }
     let ((findings, notes), _) = why::resolve(&api, |facts| {
         let nodes = facts.list(&NODES, "").unwrap_or_default();
-        facts.noting(|facts| {
-            Vec::from_iter(nodes.iter().flat_map(|node| why::node_problems(facts, node)))
-        })
+        facts.noting(|facts| why::node_problems(facts, &nodes))
     })
     .await;
     // The lines above name the nodes that are not ready.
@@ -91,8 +89,9 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
     }
     let mut causes = findings.iter().map(|finding| finding.cause);
-    let has_outage =
-        causes.any(|cause| matches!(cause, Cause::PolicyUnenforced | Cause::IngressDown));
+    let has_outage = causes.any(|cause| {
+        matches!(cause, Cause::PolicyUnenforced | Cause::IngressDown | Cause::NodePath)
+    });
     Ok(i32::from(data_differs || has_outage))
 }
 

@@ -122,12 +122,15 @@ fn tell(story: &mut Story, attempt: &Attempt, probe: TracedProbe, unknown: Vec<S
                 story.from, story.to
             )
         }
+        (false, true) if story.loses_large_packets => {
+            format!("{known} (the probe succeeded, because it is small)")
+        }
         (false, true) => {
             format!("{known}; however, the probe succeeded ({}, endpoint {by})", probe.answer)
         }
         (false, false) => format!("{known} (probe: {outcome})"),
     };
-    story.reached = match attempt.ends_at_ingress {
+    story.reached = match attempt.ends_at_ingress || story.loses_large_packets {
         true => story.reached && is_answered,
         false => is_answered || (story.reached && tells_nothing),
     };

@@ -6,6 +6,7 @@
 //! host, url, service                    the ways there are
 //! routing, gateway, backends            a URL's hops in and behind the ingress
 //! endpoints, ingress, packet, container what decides at a stage (pure)
+//! path                                  the pod network between two nodes
 //! live, follow                          a real packet; again when something changes
 //! story -> text, svg, JSON              (pure)
 //! ```
@@ -19,6 +20,7 @@ mod host;
 mod ingress;
 mod live;
 mod packet;
+mod path;
 mod routing;
 mod service;
 mod story;

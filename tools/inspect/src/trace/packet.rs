@@ -7,6 +7,7 @@ use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedPod
 
 use super::container::Receiver;
 use super::endpoints::Endpoint;
+use super::path::{self, Path};
 use super::story::{Attempt, End, Hop, Story, count};
 use crate::fields::Reference;
 
@@ -94,6 +95,8 @@ pub struct Leg {
     pub container: Option<Receiver>,
     /// The address is in a node's range for pods, and no pod has it.
     pub is_vacant: bool,
+    /// `None` unless it crosses the built-in pod network to another node.
+    pub path: Option<Path>,
 }
 
 impl Leg {
@@ -162,6 +165,9 @@ impl Leg {
         }
         if self.silent.is_some() {
             return self.silent.clone();
+        }
+        if let Some(Path::Broken(problem)) = &self.path {
+            return Some(problem.message.clone());
         }
         if self.is_vacant && !self.ends_on_node() {
             return Some(format!(
@@ -344,7 +350,7 @@ pub fn rules(node: &str, status: &NodeTraceStatus, taking: &[Endpoint]) -> Hop {
 /// The stages behind the service's rules, one line for each endpoint; and why some are not reached.
 pub fn stages(legs: &[Leg], protocol: &str) -> (Vec<Hop>, Vec<String>) {
     let faults: Vec<String> = legs.iter().filter_map(|leg| leg.fault(protocol)).collect();
-    let hops = [policy(legs), route(legs), pods(legs), containers(legs, protocol)];
+    let hops = [policy(legs), route(legs), path::hop(legs), pods(legs), containers(legs, protocol)];
     (hops.into_iter().flatten().collect(), faults)
 }
 

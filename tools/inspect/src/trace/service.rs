@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use skiff_kit::cidr::Cidr;
-use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, Pod, Service, TraceOutcome};
+use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, PathProblem, Pod, Service, TraceOutcome};
 use skiff_proto::resource;
 
 use super::endpoints::{Endpoint, hop, missing, why_none};
 use super::gateway;
 use super::packet::{Leg, Origin, alike, depart, is_seen, rules, socket, stages};
+use super::path::Path;
 use super::story::{Hop, Story, count, inside, some_of};
 use super::target::{From, Named};
 use super::world::{Backend, FOLLOWED, World};
@@ -389,6 +390,10 @@ pub fn finish(story: &mut Story, legs: &[Leg], protocol: &str) {
     if story.reached {
         note_unseen(story, legs, protocol);
     }
+    story.loses_large_packets = !story.reached
+        && legs.iter().any(
+            |leg| matches!(&leg.path, Some(Path::Broken(fault)) if fault.reason == PathProblem::PACKET_SIZE),
+        );
 }
 
 /// What no node could tell of the legs that arrive.
@@ -406,6 +411,13 @@ fn note_unseen(story: &mut Story, legs: &[Leg], protocol: &str) {
             &format!(", if a host outside the cluster responds at {}", some_of(&outside));
     } else if !is_seen(protocol) {
         story.conclusion += &format!(", if something listens on that {protocol} port");
+    }
+    let unchecked = legs.iter().find_map(|leg| match &leg.path {
+        Some(Path::Unchecked(why)) if leg.end(protocol).reached => Some((&leg.endpoint.node, why)),
+        _ => None,
+    });
+    if let Some((node, why)) = unchecked {
+        story.conclusion += &format!(", if the path to node {node} works (not checked: {why})");
     }
 }
 

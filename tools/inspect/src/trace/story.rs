@@ -80,6 +80,9 @@ pub struct Story {
     /// The last Service on the path, and its port.
     #[serde(skip)]
     pub service: Option<(ObjectKey, u16)>,
+    /// A live probe is small, so its success does not refute this.
+    #[serde(skip)]
+    pub loses_large_packets: bool,
     pub reached: bool,
     /// One sentence: where the way ends, and why there.
     pub conclusion: String,

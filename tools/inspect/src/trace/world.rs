@@ -1,6 +1,6 @@
 //! What a trace reads: objects through the API, and what nodes say.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::container::receiver;
 use super::endpoints::{Endpoint, NotReady, selected, taking};
 use super::packet::{Leg, Origin, SOMEBODY, SOMEBODY_IPV6, alike};
+use super::path;
 use super::target::{From, Named};
 use crate::errors::explain;
 
@@ -351,6 +352,10 @@ impl World {
             false => Ok(Vec::new()),
         };
         let all = all.map_err(|why| format!("cannot list pods in all namespaces: {why}"));
+        let remote = |endpoint: &Endpoint| {
+            self.node_around(&endpoint.address).filter(|node| *node != origin.node)
+        };
+        let remotes = BTreeSet::from_iter(outcomes.iter().filter_map(|(to, _)| remote(to)));
         let legs = outcomes.into_iter().map(|(endpoint, outcome)| {
             let mut pod = named(&endpoint);
             let mut leg = Leg { endpoint, node: origin.node.clone(), outcome, ..Leg::default() };
@@ -362,7 +367,12 @@ impl World {
             }
             self.arrive(origin, leg, pod, protocol, inside)
         });
-        join_all(legs).await
+        let (mut legs, paths) =
+            tokio::join!(join_all(legs), path::check(self, &origin.node, &remotes));
+        for leg in &mut legs {
+            leg.path = remote(&leg.endpoint).and_then(|node| paths.get(node).cloned());
+        }
+        legs
     }
 
     /// Asks the node at the end of a leg.

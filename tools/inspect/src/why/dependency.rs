@@ -6,7 +6,7 @@ use serde_json::Value;
 use skiff_proto::resource::{CONFIG_MAPS, NAMESPACES, SERVICES};
 
 use super::references::missing;
-use super::{Cause, Facts, Finding, policy, service};
+use super::{Cause, Facts, Finding, path, policy, service};
 use crate::fields::{items, name, namespace, selects, text};
 
 const MAX_HOSTS: usize = 16;
@@ -140,7 +140,8 @@ fn check(
         let all = service::endpoints(facts, service, &port).into_iter();
         all.map(|to| policy::blocks_client(facts, pod, to)).collect::<Option<Vec<_>>>()?.pop()
     };
-    service::lacks_port(service, &port).or_else(blocked).or_else(|| {
+    let cut_off = || path::between(facts, pod, &service::ready_pods(facts, service, &port));
+    service::lacks_port(service, &port).or_else(blocked).or_else(cut_off).or_else(|| {
         let follows = is_failing && facts.depth < MAX_DEPTH;
         follows.then(|| service::backend(facts.deeper(), there, wanted, &port))?
     })

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use serde_json::Value;
 use skiff_client::ResourceInfo;
-use skiff_proto::model::{DeniedRequest, IngressReport, TracedPod};
+use skiff_proto::model::{DeniedRequest, IngressReport, PathReport, TracedPod};
 use skiff_proto::resource::EVENTS;
-use skiff_proto::{ObjectKey, Resource};
+use skiff_proto::{ObjectKey, Resource, Status};
 
 use super::ContainerLog;
 use super::finding::shorten;
@@ -237,13 +237,41 @@ impl<'a> Facts<'a> {
 
     /// Notes a node that does not respond, because its pods keep their last status for a while.
     pub(super) fn contact(self, node: &str) {
-        let query = Query::Ingress { node: node.into() };
-        self.quiet().ask("", query.clone());
-        if let Some((Err(status), _)) = self.objects.observed.answers.get(&query)
-            && status.code >= 500
-        {
-            self.unchecked::<()>(format!("the pods on node {node}: {}", status.message));
+        if let Some(why) = self.silence(node) {
+            self.unchecked::<()>(format!("the pods on node {node}: {why}"));
         }
+    }
+
+    /// The error, if the API server cannot reach a node.
+    pub(super) fn silence(self, node: &str) -> Option<&'a str> {
+        let status = self.failure(Query::Ingress { node: node.into() })?;
+        (status.code >= 500).then_some(status.message.as_str())
+    }
+
+    /// Makes a query, and returns its error without noting it.
+    pub(super) fn failure(self, query: Query) -> Option<&'a Status> {
+        self.quiet().ask("", query.clone());
+        self.objects.observed.answers.get(&query)?.0.as_ref().err()
+    }
+
+    /// Makes a node check its paths to the other nodes.
+    pub(super) fn paths(self, node: &str) -> Option<&'a PathReport> {
+        let query = Query::Paths { node: node.into() };
+        // Other Kubernetes distributions have no nodes/trace.
+        if self.failure(query.clone()).is_some_and(|status| status.code == 404) {
+            return None;
+        }
+        let what = format!("the paths from node {node} to other nodes (nodes/trace)");
+        let Answer::Node(status) = self.ask(&what, query)? else {
+            return None;
+        };
+        let Some(report) = &status.path_report else {
+            return self.unchecked(format!("{what}: it runs an earlier version"));
+        };
+        if !report.disabled {
+            self.checked("the paths between nodes");
+        }
+        Some(report)
     }
 
     /// Also `None` if the server keeps no such record.

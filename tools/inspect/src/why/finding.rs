@@ -49,6 +49,7 @@ pub enum Cause {
     NoRequest,
     NodeDown,
     NodeNetwork,
+    NodePath,
     NodePressure,
     OutOfMemory,
     Paused,

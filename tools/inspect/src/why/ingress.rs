@@ -118,18 +118,20 @@ pub fn of_backends<'b>(
     is_ours: bool,
 ) -> Option<Finding> {
     let causes = backends.filter_map(|(there, wanted, port)| {
-        service::backend(facts, there, wanted, port).or_else(|| {
-            let all = service::endpoints(
-                facts,
-                facts.find(&SERVICES, there, wanted).filter(|_| is_ours)?,
-                port,
-            );
-            // A node can always reach its own pods.
-            let remote = all
-                .into_iter()
-                .find(|to| nodes(facts).any(|node| to.pod["spec"]["nodeName"] != name(node)))?;
-            policy::blocks_ingress(facts, remote)
-        })
+        service::backend(facts, there, wanted, port)
+            .or_else(|| {
+                let all = service::endpoints(
+                    facts,
+                    facts.find(&SERVICES, there, wanted).filter(|_| is_ours)?,
+                    port,
+                );
+                // A node can always reach its own pods.
+                let remote = all
+                    .into_iter()
+                    .find(|to| nodes(facts).any(|node| to.pod["spec"]["nodeName"] != name(node)))?;
+                policy::blocks_ingress(facts, remote)
+            })
+            .or_else(|| service::cut_off(facts, facts.find(&SERVICES, there, wanted)?, port))
     });
     Cause::Dependency.at(object, "routes to a Service that cannot respond").caused_by(causes)
 }

@@ -1,9 +1,11 @@
 //! Nodes that are not ready, are short of a resource, or have a network problem.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use skiff_proto::model::FIREWALL_WARNING;
 
-use super::{Cause, Facts, Finding, ingress};
+use super::{Cause, Facts, Finding, ingress, path};
 use crate::fields::{condition, is_ready, text};
 
 const PRESSURES: [(&str, &str, &str); 3] = [
@@ -29,7 +31,13 @@ pub fn cordoned(node: &Value, cause: Cause) -> Option<Finding> {
         .then(|| cause.at(node, "is cordoned").fix("Allow new pods on it with `skiff uncordon`."))
 }
 
-pub fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
+/// The problems of these nodes. A broken path between two of them occurs once.
+pub fn all_problems(facts: Facts<'_>, nodes: &[&Value]) -> Vec<Finding> {
+    let (all, mut seen) = (nodes.iter().flat_map(|node| problems(facts, node)), BTreeSet::new());
+    all.filter(|found| found.cause != Cause::Dependency && seen.insert(found.key.clone())).collect()
+}
+
+fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
     facts.checked("conditions");
     let message = |kind| Some(text(condition(node, kind, "True")?, &["message"]));
     let network = [
@@ -50,7 +58,8 @@ pub fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
             cause.at(node, summary).evidence([message]).fix("Run `sudo skiff check` on the node.")
         })
     });
-    rejects_pods(node).into_iter().chain(network).chain(ingress::down_on(facts, node)).collect()
+    let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
+    rejects_pods(node).into_iter().chain(network).chain(reported.into_iter().flatten()).collect()
 }
 
 pub fn rejects_pods(node: &Value) -> Option<Finding> {

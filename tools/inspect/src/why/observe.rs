@@ -44,6 +44,9 @@ pub(super) enum Query {
     Ingress {
         node: String,
     },
+    Paths {
+        node: String,
+    },
     Denials(ObjectKey),
     Log(ObjectKey, ContainerLog),
 }
@@ -135,7 +138,10 @@ async fn fetch_all(api: Arc<dyn Api>, queries: BTreeSet<Query>) -> Answers {
         let api = api.clone();
         async move {
             let limit = match query {
-                Query::Sockets { .. } | Query::Ingress { .. } | Query::Log(..) => NODE_TIMEOUT,
+                Query::Sockets { .. }
+                | Query::Ingress { .. }
+                | Query::Paths { .. }
+                | Query::Log(..) => NODE_TIMEOUT,
                 _ => API_TIMEOUT,
             };
             let answer = tokio::time::timeout(limit, fetch(&*api, &query)).await;
@@ -174,6 +180,10 @@ async fn fetch(api: &dyn Api, query: &Query) -> Result<Answer, Status> {
             ask_node(api, node, json!({"pod": pod_uid, "port": port, "protocol": protocol})).await?
         }
         Query::Ingress { node } => ask_node(api, node, json!({"ingressReport": true})).await?,
+        // An earlier version ignores `checkPaths`, and has nothing to compute for `ingressReport`.
+        Query::Paths { node } => {
+            ask_node(api, node, json!({"checkPaths": true, "ingressReport": true})).await?
+        }
         Query::Denials(key) => {
             match api.get(&target(&SERVICE_ACCOUNTS, key).subresource("denials")).await {
                 Err(status) if status.code == 404 => Answer::NotFound,

@@ -9,7 +9,8 @@ use skiff_proto::resource::{NODES, PERSISTENT_VOLUME_CLAIMS};
 use super::observe::Filter;
 use super::references::{self, missing};
 use super::{
-    Cause, Facts, Finding, access, claim, container, deletion, dependency, node, policy, scheduling,
+    Cause, Facts, Finding, access, claim, container, deletion, dependency, node, path, policy,
+    scheduling,
 };
 use crate::fields::{condition, is_ready, is_terminating, items, name, namespace, text};
 
@@ -68,7 +69,8 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
     if let Some((summary, causes)) = groups.into_iter().find(|(_, causes)| !causes.is_empty()) {
         return Cause::Dependency.at(pod, summary).caused_by(causes);
     }
-    references::unit_slip(pod, &pod["spec"]).or_else(|| {
+    let cut_off = path::of_pods(facts, pods).into_iter().next();
+    cut_off.or_else(|| references::unit_slip(pod, &pod["spec"])).or_else(|| {
         let message = text(condition(pod, "PodResizePending", "True")?, &["message"]);
         Some(
             Cause::TooLarge

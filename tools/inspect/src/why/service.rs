@@ -12,7 +12,7 @@ use skiff_proto::resource::{
 use super::facts::GRACE;
 use super::observe::Filter;
 use super::references::{join, missing};
-use super::{Cause, Facts, Finding, dependency, pod, policy};
+use super::{Cause, Facts, Finding, dependency, path, pod, policy};
 use crate::fields::{
     containers, controller, has_ended, is_ready, items, name, namespace, pairs, port_number,
     protocol, selects, text,
@@ -35,6 +35,7 @@ pub fn explain(facts: Facts<'_>, service: &Value) -> Option<Finding> {
         Cause::Dependency
             .at(service, "cannot be reached from other pods")
             .caused_by(isolation(facts, service))
+            .or_else(|| cut_off(facts, service, &Value::Null))
     });
     let spec = &service["spec"];
     if spec["type"] != "LoadBalancer" || has_address(service) {
@@ -155,6 +156,30 @@ pub fn endpoints<'a>(facts: Facts<'a>, service: &Value, wanted: &Value) -> Vec<E
         all.extend(sample.take(PODS_PER_PORT));
     }
     all
+}
+
+/// The ready pods behind a port.
+pub fn ready_pods<'a>(facts: Facts<'a>, service: &Value, wanted: &Value) -> Vec<&'a Value> {
+    let (slices, here) = (slices(facts, service).unwrap_or_default(), namespace(service));
+    let serving = slices
+        .into_iter()
+        .filter(|slice| ports(service, wanted).any(|port| target(slice, port).is_some()));
+    let pod = |endpoint: &Value| {
+        let name = endpoint["targetRef"]["name"].as_str()?;
+        facts.load(&PODS, here, Filter::All)?.get(&PODS, here, name)
+    };
+    serving.flat_map(ready).filter_map(pod).collect()
+}
+
+/// The broken paths between the nodes of its endpoints and other nodes.
+pub fn cut_off(facts: Facts<'_>, service: &Value, wanted: &Value) -> Option<Finding> {
+    if service["spec"]["internalTrafficPolicy"] == "Local" && service["spec"]["type"] == "ClusterIP"
+    {
+        return None;
+    }
+    Cause::Dependency
+        .at(service, "cannot be reached from every node")
+        .caused_by(path::of_pods(facts, &ready_pods(facts, service, wanted)))
 }
 
 /// The policy that closes all ports. Closing only some, such as that of metrics, is common.

@@ -45,6 +45,7 @@ const STAGES: Record<string, [name: string, purpose: string]> = {
   ],
   policy: ["NetworkPolicy", "NetworkPolicies decide whether this client may connect to this pod and port."],
   route: ["Route", "A route sends the packet to this node's pod bridge, or through the tunnel to another node."],
+  path: ["Node network", "The two nodes send each other a small and a full-size packet through the pod network."],
   pod: ["Pod", "A pod has its own network namespace and IP address."],
   pods: ["Bridge and veth", "A veth pair connects each pod to the node's bridge."],
   container: ["Container", "A process in the container must listen on the port, and respond."],
