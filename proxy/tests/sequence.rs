@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use skiff_proxy::backend::iptables::render::{Chains, Outcome, Rendered, render, render_all};
+use skiff_proxy::backend::iptables::parts::Parts;
+use skiff_proxy::backend::iptables::render::{Chains, Outcome, Rendered, render};
 use skiff_proxy::backend::iptables::tracer::trace;
 use skiff_proxy::backend::iptables::transaction::{Observed, State, delta, full, patch};
 use skiff_proxy::model::table::Table;
@@ -67,7 +68,7 @@ fn check_references(chains: &Chains) {
 /// Returns how many steps changed endpoints alone.
 fn play(seed: u64) -> usize {
     let (mut dice, mut table, mut kernel) = (Dice(seed), Table::new("n1"), Kernel::default());
-    let Outcome { rendered: first, mut parts, .. } = render_all(&table, &settings());
+    let (Outcome { rendered: first, .. }, mut parts) = Parts::render(&table, &settings());
     kernel.restore(&full(&Observed::default(), &first));
     let (mut state, mut quick) = (State::of(&first), 0);
     for _ in 0..STEPS {
@@ -81,7 +82,7 @@ fn play(seed: u64) -> usize {
                 patch(&mut state, &chains)
             }
             None => {
-                parts = render_all(&table, &settings()).parts;
+                parts = Parts::render(&table, &settings()).1;
                 delta(&state, &rules)
             }
         };

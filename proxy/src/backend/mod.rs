@@ -8,6 +8,7 @@ pub mod iptables;
 pub mod ipvs;
 pub mod nftables;
 pub(crate) mod userspace;
+mod walk;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

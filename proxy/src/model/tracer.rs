@@ -2,8 +2,8 @@
 //!
 //! Golden text says what the rules are; a tracer says what they mean, so a test can state "a client outside reaches
 //! each of three pods with one third, masqueraded" and survive another way to write the rules. It also explains a path
-//! to a person. Each mode has a tracer of its own, `tracer.rs` in its folder, which walks its rules as the kernel
-//! would; it knows the words that its renderer uses, and any other is an error.
+//! to a person. Each mode has a tracer of its own, `tracer.rs` in its folder, which evaluates its rules for
+//! `backend::walk`; it knows the words that its renderer uses, and any other is an error.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

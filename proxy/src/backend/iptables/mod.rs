@@ -22,7 +22,7 @@ use crate::model::mode::Mode;
 use crate::model::settings::{Family, Settings};
 use crate::model::table::Table;
 use parts::Parts;
-use render::{Outcome, render_all, service_chain};
+use render::{Outcome, service_chain};
 use transaction::State;
 
 const LEGACY_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -130,7 +130,7 @@ impl OfFamily {
         {
             (transaction::patch(&mut there.state, &chains), before)
         } else {
-            let Outcome { rendered, parts, left_out } = render_all(wanted.table, settings);
+            let (Outcome { rendered, left_out }, parts) = Parts::render(wanted.table, settings);
             let text = match &before {
                 Some(there) => transaction::delta(&there.state, &rendered),
                 None => Some(transaction::full(&exec::observe(family)?, &rendered)),

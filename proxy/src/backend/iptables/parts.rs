@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use skiff_proto::ObjectKey;
 
 use crate::backend::iptables::render::{
-    EXTERNAL, HAIRPIN, NODEPORTS, REJECT, Rendered, Rules, SERVICES, hairpin_rules, rules_of,
+    EXTERNAL, HAIRPIN, NODEPORTS, Outcome, REJECT, Rendered, Rules, SERVICES, hairpin_rules,
+    render_each, rules_of,
 };
 use crate::model::settings::Settings;
 use crate::model::table::Table;
@@ -31,7 +32,13 @@ struct Part {
 }
 
 impl Parts {
-    pub(super) fn note(&mut self, key: &ObjectKey, rules: &Rules) {
+    /// Renders the whole table, and remembers what each Service has in it.
+    pub fn render(table: &Table, settings: &Settings) -> (Outcome, Parts) {
+        let mut parts = Parts::default();
+        (render_each(table, settings, |key, rules| parts.note(key, rules)), parts)
+    }
+
+    fn note(&mut self, key: &ObjectKey, rules: &Rules) {
         let hairpin = rules.hairpin.iter().copied().collect();
         let part = Part { digest: digest(rules), hairpin };
         part.hairpin.iter().for_each(|address| *self.hairpin.entry(*address).or_default() += 1);

@@ -32,7 +32,6 @@ use skiff_proto::ObjectKey;
 use skiff_proto::fnv;
 
 use crate::backend::LeftOut;
-use crate::backend::iptables::parts::Parts;
 use crate::model::escape;
 use crate::model::settings::{Family, MASQUERADE_MARK, OTHER_MARKS, Settings};
 use crate::model::table::{ServicePort, Table};
@@ -97,7 +96,6 @@ pub const JUMPS: [Jump; 8] = [
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub rendered: Rendered,
-    pub parts: Parts,
     pub left_out: LeftOut,
 }
 
@@ -108,12 +106,21 @@ pub fn render(table: &Table, settings: &Settings) -> Rendered {
 
 /// The same, with what was left out. A Service that panics is left out whole, so that none stands half in the rules.
 pub fn render_all(table: &Table, settings: &Settings) -> Outcome {
+    render_each(table, settings, |_, _| {})
+}
+
+/// The same, and passes the rules of each Service to `note`.
+pub(super) fn render_each(
+    table: &Table,
+    settings: &Settings,
+    mut note: impl FnMut(&ObjectKey, &Rules),
+) -> Outcome {
     let (mut rules, mut outcome) = (Rules::new(settings), Outcome::default());
     rules.begin();
     for key in table.services() {
         match rules_of(table, settings, key) {
             Ok(own) => {
-                outcome.parts.note(key, &own);
+                note(key, &own);
                 let refused = own.refused.iter().map(|words| (key.clone(), words.clone()));
                 outcome.left_out.refused.extend(refused);
                 rules.take(own);
@@ -122,7 +129,7 @@ pub fn render_all(table: &Table, settings: &Settings) -> Outcome {
         }
     }
     rules.finish_services();
-    rules.postrouting(outcome.parts.hairpin());
+    rules.postrouting();
     rules.filter_chains();
     outcome.rendered = rules.rendered;
     outcome
@@ -188,6 +195,7 @@ impl<'a> Rules<'a> {
     }
 
     fn take(&mut self, own: Rules) {
+        self.hairpin.extend(own.hairpin);
         for (name, rules) in own.rendered.nat {
             self.rendered.nat.entry(name).or_default().extend(rules);
         }
@@ -408,8 +416,8 @@ impl<'a> Rules<'a> {
         services.push(format!("-m comment --comment \"not a service\" {}", unmark()));
     }
 
-    fn postrouting<'b>(&mut self, hairpin: impl Iterator<Item = &'b IpAddr>) {
-        *self.nat(HAIRPIN) = hairpin_rules(hairpin);
+    fn postrouting(&mut self) {
+        *self.nat(HAIRPIN) = hairpin_rules(self.hairpin.iter());
         let note = comment("back to the sender");
         let rules = self.nat(POSTROUTING);
         rules.push(format!("-m conntrack --ctstate DNAT {note} -j {HAIRPIN}"));

@@ -1,31 +1,8 @@
 //! Walks rendered chains as the kernel would. Pure.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
-
 use crate::backend::iptables::render::{Chains, JUMPS, Rendered};
-use crate::model::tracer::{Fate, Node, Outcome, Packet, UnknownRule, within};
-
-#[derive(Clone)]
-struct Walk<'a> {
-    packet: &'a Packet,
-    node: &'a Node,
-    probability: f64,
-    mark: u32,
-    target: Option<SocketAddr>,
-    masqueraded: bool,
-    remembered: BTreeSet<String>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum End {
-    Return,
-    Accept,
-    Reject,
-    Drop,
-}
-
-type Ends<'a> = Vec<(Walk<'a>, End)>;
+use crate::backend::walk::{End, Ends, Evaluate, Step, Walk};
+use crate::model::tracer::{Node, Outcome, Packet, UnknownRule, within};
 
 /// Every outcome of a packet, with its probability.
 pub fn trace(
@@ -33,19 +10,18 @@ pub fn trace(
     packet: &Packet,
     node: &Node,
 ) -> Result<Vec<Outcome>, UnknownRule> {
-    let walk = Walk {
-        packet,
-        node,
-        probability: 1.0,
-        mark: 0,
-        target: None,
-        masqueraded: false,
-        remembered: node.remembered.clone(),
-    };
+    Ok(explain(rendered, packet, node)?.into_iter().map(|(outcome, _)| outcome).collect())
+}
+
+/// As `trace`, with the rules that led to each outcome.
+pub fn explain(
+    rendered: &Rendered,
+    packet: &Packet,
+    node: &Node,
+) -> Result<Vec<(Outcome, Vec<String>)>, UnknownRule> {
     let mut outcomes = Vec::new();
-    for (walk, _) in
-        base(rendered, "nat", if packet.from_node { "OUTPUT" } else { "PREROUTING" }, walk)?
-    {
+    let first = if packet.from_node { "OUTPUT" } else { "PREROUTING" };
+    for (walk, _) in base(rendered, "nat", first, Walk::recorded(packet, node))? {
         let destination = walk.destination();
         let filter = match (packet.from_node, node.addresses.contains(&destination.ip())) {
             (true, _) => "OUTPUT",
@@ -53,25 +29,11 @@ pub fn trace(
             (false, false) => "FORWARD",
         };
         for (walk, end) in base(rendered, "filter", filter, walk)? {
-            let (probability, remembered) = (walk.probability, walk.remembered.clone());
-            match end {
-                End::Reject => {
-                    outcomes.push(Outcome { probability, remembered, fate: Fate::Rejected })
-                }
-                End::Drop => {
-                    outcomes.push(Outcome { probability, remembered, fate: Fate::Dropped })
-                }
-                End::Return | End::Accept => {
-                    for (walk, _) in base(rendered, "nat", "POSTROUTING", walk)? {
-                        let masqueraded = walk.masqueraded;
-                        let fate = match walk.target {
-                            Some(target) => Fate::Endpoint { target, masqueraded },
-                            None => Fate::Untouched { masqueraded },
-                        };
-                        outcomes.push(Outcome { probability, remembered: walk.remembered, fate });
-                    }
-                }
-            }
+            let ends = match end {
+                End::Reject | End::Drop => vec![(walk, end)],
+                End::Return | End::Accept => base(rendered, "nat", "POSTROUTING", walk)?,
+            };
+            outcomes.extend(ends.into_iter().map(|(walk, end)| walk.finish(end)));
         }
     }
     Ok(outcomes)
@@ -87,62 +49,58 @@ fn base<'a>(
     let chains = if table == "nat" { &rendered.nat } else { &rendered.filter };
     let jumps = JUMPS.iter().filter(|jump| jump.table == table && jump.base == base);
     let rules: Vec<String> = jumps.map(|jump| jump.rule()).collect();
-    follow(chains, &rules, walk)
+    chains.follow(base, &rules, walk)
 }
 
-fn follow<'a>(chains: &Chains, rules: &[String], walk: Walk<'a>) -> Result<Ends<'a>, UnknownRule> {
-    let mut ends = Vec::new();
-    let mut walks = vec![walk];
-    for rule in rules {
-        let mut going = Vec::new();
-        for walk in walks {
-            let parsed = Parsed::read(rule, walk)?;
-            going.extend(parsed.passed_by);
-            let Some(mut walk) = parsed.matched else { continue };
-            match parsed.target.as_slice() {
-                ["ACCEPT"] => ends.push((walk, End::Accept)),
-                ["RETURN"] => ends.push((walk, End::Return)),
-                ["REJECT", ..] => ends.push((walk, End::Reject)),
-                ["DROP"] => ends.push((walk, End::Drop)),
-                ["DNAT", "--to-destination", target] => {
-                    walk.target = Some(target.parse().map_err(|_| UnknownRule::new(target, rule))?);
-                    ends.push((walk, End::Accept));
-                }
-                ["MASQUERADE", "--random-fully"] => {
-                    walk.masqueraded = true;
-                    ends.push((walk, End::Accept));
-                }
-                // As iptables-save has them all: VALUE/MASK.
-                ["MARK", "--set-xmark", value] => {
-                    let (value, mask) = pair(value).ok_or_else(|| UnknownRule::new(value, rule))?;
-                    walk.mark = (walk.mark & !mask) ^ value;
-                    going.push(walk);
-                }
-                ["MARK", operation, value] => {
-                    let value = hexadecimal(value).ok_or_else(|| UnknownRule::new(value, rule))?;
-                    walk.mark = match *operation {
-                        "--or-mark" => walk.mark | value,
-                        "--and-mark" => walk.mark & value,
-                        "--xor-mark" => walk.mark ^ value,
-                        other => return Err(UnknownRule::new(other, rule)),
-                    };
-                    going.push(walk);
-                }
-                [chain] if chains.contains_key(*chain) => {
-                    for (walk, end) in follow(chains, &chains[*chain], walk)? {
-                        match end {
-                            End::Return => going.push(walk),
-                            end => ends.push((walk, end)),
-                        }
-                    }
-                }
-                other => return Err(UnknownRule::new(&other.join(" "), rule)),
-            }
-        }
-        walks = going;
+impl Evaluate for Chains {
+    fn chain(&self, name: &str) -> Option<&[String]> {
+        self.get(name).map(Vec::as_slice)
     }
-    ends.extend(walks.into_iter().map(|walk| (walk, End::Return)));
-    Ok(ends)
+
+    fn apply<'a>(&self, rule: &str, walk: Walk<'a>) -> Result<Vec<(Walk<'a>, Step)>, UnknownRule> {
+        let parsed = Parsed::read(rule, walk)?;
+        let mut steps: Vec<_> =
+            parsed.passed_by.into_iter().map(|walk| (walk, Step::Next)).collect();
+        if let Some(mut walk) = parsed.matched {
+            let step = run_target(&parsed.target, &mut walk);
+            steps.push((
+                walk,
+                step.ok_or_else(|| UnknownRule::new(&parsed.target.join(" "), rule))?,
+            ));
+        }
+        Ok(steps)
+    }
+}
+
+/// `None` if the target is not understood.
+fn run_target(target: &[&str], walk: &mut Walk) -> Option<Step> {
+    Some(match target {
+        ["ACCEPT"] => Step::End(End::Accept),
+        ["RETURN"] => Step::End(End::Return),
+        ["REJECT", ..] => Step::End(End::Reject),
+        ["DROP"] => Step::End(End::Drop),
+        ["DNAT", "--to-destination", target] => {
+            walk.target = Some(target.parse().ok()?);
+            Step::End(End::Accept)
+        }
+        ["MASQUERADE", "--random-fully"] => {
+            walk.masqueraded = true;
+            Step::End(End::Accept)
+        }
+        ["MARK", operation, value] => {
+            walk.mark = match *operation {
+                // As iptables-save has them all: VALUE/MASK.
+                "--set-xmark" => pair(value).map(|(value, mask)| (walk.mark & !mask) ^ value)?,
+                "--or-mark" => walk.mark | hexadecimal(value)?,
+                "--and-mark" => walk.mark & hexadecimal(value)?,
+                "--xor-mark" => walk.mark ^ hexadecimal(value)?,
+                _ => return None,
+            };
+            Step::Next
+        }
+        [chain] => Step::Chain { name: (*chain).to_owned(), returns: true },
+        _ => return None,
+    })
 }
 
 fn hexadecimal(text: &str) -> Option<u32> {
@@ -268,12 +226,6 @@ impl<'a, 'r> Parsed<'a, 'r> {
         if let Some(walk) = &mut self.matched {
             walk.remembered.insert(list.to_owned());
         }
-    }
-}
-
-impl Walk<'_> {
-    fn destination(&self) -> SocketAddr {
-        self.target.unwrap_or(self.packet.destination)
     }
 }
 

@@ -9,7 +9,8 @@ use skiff_proto::model::INGRESS_TTL;
 
 use crate::backend::nftables::element::{Element, Value, Verdict};
 use crate::backend::nftables::ruleset::{COUNTING, Chain, Ruleset, remembering};
-use crate::model::tracer::{Fate, Node, Outcome, Packet, UnknownRule, within};
+use crate::backend::walk::{End, Ends, Evaluate, Step, Walk};
+use crate::model::tracer::{Node, Outcome, Packet, UnknownRule, within};
 
 /// The rules with their elements, as text.
 pub struct Table<'a> {
@@ -21,30 +22,6 @@ pub struct Table<'a> {
 
 /// Elements by the name of their map or set: values by keys.
 pub type Maps = BTreeMap<String, BTreeMap<String, String>>;
-
-#[derive(Clone)]
-struct Walk<'a> {
-    packet: &'a Packet,
-    node: &'a Node,
-    probability: f64,
-    mark: u32,
-    target: Option<SocketAddr>,
-    masqueraded: bool,
-    /// Elements of the map `affinity`.
-    remembered: BTreeSet<String>,
-    /// The rules that led it on, for people; none: nobody asks.
-    steps: Option<Vec<String>>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum End {
-    Return,
-    Accept,
-    Reject,
-    Drop,
-}
-
-type Ends<'a> = Vec<(Walk<'a>, End)>;
 
 impl<'a> Table<'a> {
     pub fn new(ruleset: &'a Ruleset, elements: impl Iterator<Item = Element>) -> Table<'a> {
@@ -83,7 +60,7 @@ impl<'a> Table<'a> {
         node: &Node,
         hook: &str,
     ) -> Result<(bool, Vec<String>), UnknownRule> {
-        let walk = Walk { steps: Some(Vec::new()), ..Walk::new(packet, node) };
+        let walk = Walk::recorded(packet, node);
         let mut found = (true, Vec::new());
         for (walk, end) in self.hooks(&[hook], walk)? {
             found = (!matches!(end, End::Drop | End::Reject), walk.steps.unwrap_or_default());
@@ -97,7 +74,7 @@ impl<'a> Table<'a> {
         packet: &Packet,
         node: &Node,
     ) -> Result<Vec<(Outcome, Vec<String>)>, UnknownRule> {
-        self.outcomes(Walk { steps: Some(Vec::new()), ..Walk::new(packet, node) })
+        self.outcomes(Walk::recorded(packet, node))
     }
 
     /// Every outcome of a packet, with its probability.
@@ -110,24 +87,14 @@ impl<'a> Table<'a> {
         let mut outcomes: Vec<(Outcome, Vec<String>)> = Vec::new();
         let first = if walk.packet.from_node { "output" } else { "prerouting" };
         for (walk, end) in self.hooks(&[first, "input", "postrouting"], walk)? {
-            let masqueraded = walk.masqueraded;
-            let fate = match (end, walk.target) {
-                (End::Reject, _) => Fate::Rejected,
-                (End::Drop, _) => Fate::Dropped,
-                (_, Some(target)) => Fate::Endpoint { target, masqueraded },
-                (_, None) => Fate::Untouched { masqueraded },
-            };
+            let (outcome, steps) = walk.finish(end);
             // The same endpoint may be drawn in several ways.
             let same = |(known, _): &&mut (Outcome, Vec<String>)| {
-                known.fate == fate && known.remembered == walk.remembered
+                known.fate == outcome.fate && known.remembered == outcome.remembered
             };
             match outcomes.iter_mut().find(same) {
-                Some((known, _)) => known.probability += walk.probability,
-                None => {
-                    let (probability, remembered) = (walk.probability, walk.remembered);
-                    let outcome = Outcome { probability, fate, remembered };
-                    outcomes.push((outcome, walk.steps.unwrap_or_default()));
-                }
+                Some((known, _)) => known.probability += outcome.probability,
+                None => outcomes.push((outcome, steps)),
             }
         }
         Ok(outcomes)
@@ -151,7 +118,7 @@ impl<'a> Table<'a> {
                         passed.push(walk);
                         continue;
                     }
-                    for (walk, end) in self.follow(chain, walk)? {
+                    for (walk, end) in self.follow(&chain.name, &chain.rules, walk)? {
                         match end {
                             End::Return | End::Accept => passed.push(walk),
                             end => ends.push((walk, end)),
@@ -162,51 +129,6 @@ impl<'a> Table<'a> {
             }
         }
         ends.extend(walks.into_iter().map(|walk| (walk, End::Accept)));
-        Ok(ends)
-    }
-
-    fn follow(&self, chain: &Chain, walk: Walk<'a>) -> Result<Ends<'a>, UnknownRule> {
-        let mut ends = Vec::new();
-        let mut walks = vec![walk];
-        for rule in &chain.rules {
-            let mut going = Vec::new();
-            for walk in walks {
-                let mut reader =
-                    Reader { table: self, rule, words: words(rule), passed: Vec::new() };
-                let mut read = reader.read(walk)?;
-                if let Some((walk, Step::End(_) | Step::Chain { .. })) = &mut read {
-                    walk.note(&chain.name, rule);
-                }
-                match read {
-                    Some((walk, Step::End(end))) => ends.push((walk, end)),
-                    Some((walk, Step::Next)) => going.push(walk),
-                    Some((walk, Step::Chain { name, returns })) => {
-                        let mut chains = self.chains.iter().chain(&self.remembering);
-                        let chain = chains.find(|chain| chain.name == name);
-                        let chain = chain.ok_or_else(|| UnknownRule::new(&name, rule))?;
-                        for (walk, end) in self.follow(chain, walk)? {
-                            match end {
-                                End::Return if returns => going.push(walk),
-                                end => ends.push((walk, end)),
-                            }
-                        }
-                    }
-                    None => {}
-                }
-                // What a draw split off may lead into several chains.
-                for (mut walk, step) in std::mem::take(&mut reader.passed) {
-                    match step {
-                        Step::End(end) => {
-                            walk.note(&chain.name, rule);
-                            ends.push((walk, end));
-                        }
-                        _ => going.push(walk),
-                    }
-                }
-            }
-            walks = going;
-        }
-        ends.extend(walks.into_iter().map(|walk| (walk, End::Return)));
         Ok(ends)
     }
 
@@ -231,15 +153,23 @@ impl<'a> Table<'a> {
     }
 }
 
-enum Step {
-    Next,
-    End(End),
-    Chain { name: String, returns: bool },
+impl Evaluate for Table<'_> {
+    fn chain(&self, name: &str) -> Option<&[String]> {
+        let mut chains = self.chains.iter().chain(&self.remembering);
+        chains.find(|chain| chain.name == name).map(|chain| chain.rules.as_slice())
+    }
+
+    fn apply<'a>(&self, rule: &str, walk: Walk<'a>) -> Result<Vec<(Walk<'a>, Step)>, UnknownRule> {
+        let mut reader = Reader { table: self, rule, words: words(rule), passed: Vec::new() };
+        let read = reader.read(walk)?;
+        reader.passed.extend(read);
+        Ok(reader.passed)
+    }
 }
 
 /// One rule against one walk.
 struct Reader<'t, 'a, 'r> {
-    table: &'t Table<'a>,
+    table: &'t Table<'t>,
     rule: &'r str,
     words: Vec<&'r str>,
     /// Walks that a draw took another way, with what comes next for them.
@@ -561,29 +491,4 @@ fn step_of(verdict: &str) -> Option<Step> {
         ("goto", chain) => Step::Chain { name: chain.to_owned(), returns: false },
         _ => return None,
     })
-}
-
-impl<'a> Walk<'a> {
-    fn new(packet: &'a Packet, node: &'a Node) -> Walk<'a> {
-        Walk {
-            packet,
-            node,
-            probability: 1.0,
-            mark: 0,
-            target: None,
-            masqueraded: false,
-            remembered: node.remembered.clone(),
-            steps: None,
-        }
-    }
-
-    fn note(&mut self, chain: &str, rule: &str) {
-        if let Some(steps) = &mut self.steps {
-            steps.push(format!("{chain}: {rule}"));
-        }
-    }
-
-    fn destination(&self) -> SocketAddr {
-        self.target.unwrap_or(self.packet.destination)
-    }
 }

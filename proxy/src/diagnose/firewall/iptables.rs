@@ -1,7 +1,6 @@
 //! Parses one table in the format of iptables-save(8). Pure.
 
-use super::matcher::{Action, BaseChain, Field, Match, Rule, Ruleset, Value};
-use crate::diagnose::live::firewalls::Hook;
+use super::matcher::{Action, BaseChain, Field, HOOKS, Match, Rule, Ruleset, Value};
 
 /// Modules that match nothing by themselves, but only through their options.
 const PLAIN_MODULES: [&str; 10] = [
@@ -21,10 +20,11 @@ pub fn parse(saved: &str) -> Ruleset {
     let mut ruleset = Ruleset::default();
     for line in saved.lines() {
         match words(line).as_slice() {
-            [chain @ (":INPUT" | ":FORWARD"), policy, ..] => {
-                let hook = if *chain == ":INPUT" { Hook::Input } else { Hook::Forward };
-                let base = BaseChain { name: chain[1..].into(), hook, drops: *policy == "DROP" };
-                ruleset.base_chains.push(base);
+            [head, policy, ..] if head.starts_with(':') => {
+                let builtin = HOOKS.into_iter().find(|(_, name)| *name == &head[1..]);
+                let drops = *policy == "DROP";
+                let base = builtin.map(|(hook, name)| BaseChain { name: name.into(), hook, drops });
+                ruleset.base_chains.extend(base);
             }
             ["-A", chain, rest @ ..] => {
                 ruleset.chains.entry((*chain).into()).or_default().extend(rule(rest));
@@ -79,7 +79,7 @@ fn rule(words: &[&str]) -> Option<Rule> {
     }
 }
 
-fn action(target: &str) -> Action {
+pub fn action(target: &str) -> Action {
     match target {
         "ACCEPT" => Action::Accept,
         "DROP" | "REJECT" => Action::Drop,

@@ -8,8 +8,6 @@ use std::net::IpAddr;
 
 use skiff_kit::cidr::{Cidr, parse_cidr_or_address};
 
-use crate::diagnose::live::firewalls::Hook;
-
 /// Jumps that are followed from a base chain. nftables allows 16.
 const MAX_DEPTH: usize = 64;
 
@@ -157,6 +155,24 @@ pub struct Rule {
     pub matches: Vec<Match>,
     pub action: Action,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hook {
+    Prerouting,
+    Input,
+    Forward,
+    Output,
+    Postrouting,
+}
+
+/// In the order of the kernel's numbers, with the names of iptables' chains.
+pub const HOOKS: [(Hook, &str); 5] = [
+    (Hook::Prerouting, "PREROUTING"),
+    (Hook::Input, "INPUT"),
+    (Hook::Forward, "FORWARD"),
+    (Hook::Output, "OUTPUT"),
+    (Hook::Postrouting, "POSTROUTING"),
+];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BaseChain {

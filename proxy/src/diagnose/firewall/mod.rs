@@ -1,9 +1,10 @@
 //! Finds host firewalls that block the cluster's traffic, and the commands that allow it.
 //!
 //! A packet must pass every base chain of its hook, so an accept in one of skiff's tables cannot
-//! override a drop in another table. This module only reads. `iptables` and `nftables` parse a
-//! table into `matcher`'s rules, and `plan` evaluates sample packets against them.
+//! override a drop in another table. This module only reads. `chains` finds the tables that can drop,
+//! `iptables` and `nftables` parse one into `matcher`'s rules, and `plan` evaluates sample packets against them.
 
+pub(crate) mod chains;
 mod iptables;
 mod matcher;
 mod nftables;
@@ -14,10 +15,11 @@ use std::io;
 
 use crate::backend::nftables::exec::{self, SUBSYSTEM};
 use crate::backend::nftables::ruleset::TABLE;
-use crate::diagnose::live::firewalls::{self, Hook, Table};
 use crate::error::ProxyError;
 use crate::kernel::monitor::{Announcement, Monitor};
 use crate::model::settings::Family;
+use chains::Table;
+pub(crate) use matcher::Hook;
 pub use plan::{Finding, Node, Port, Uplink};
 use plan::{Firewall, Tool};
 use skiff_host::netlink::attribute;
@@ -54,7 +56,7 @@ impl Firewalls {
     /// has already chosen nftables, it then handles a DROP policy in iptables' FORWARD chain itself.
     pub fn read(is_ipv4: bool, proxy_may_use_iptables: bool) -> Result<Self, FirewallError> {
         let family = if is_ipv4 { Family::Ipv4 } else { Family::Ipv6 };
-        let chains = firewalls::read(family).map_err(FirewallError::List)?;
+        let chains = chains::read(family).map_err(FirewallError::List)?;
         let chains =
             chains.into_iter().filter(|chain| matches!(chain.hook, Hook::Input | Hook::Forward));
         let tables: BTreeSet<Table> = chains.filter_map(|chain| chain.table).collect();
@@ -95,9 +97,7 @@ impl Firewalls {
 
 /// True if iptables-legacy has tables loaded. The kernel sends no notification when they change.
 pub fn uses_legacy_iptables() -> bool {
-    ["ip_tables_names", "ip6_tables_names"].iter().any(|file| {
-        std::fs::read(format!("/proc/thread-self/net/{file}")).is_ok_and(|names| !names.is_empty())
-    })
+    [Family::Ipv4, Family::Ipv6].into_iter().any(|family| !chains::legacy_tables(family).is_empty())
 }
 
 /// Subscribes to changes of the nftables tables that may belong to a firewall.

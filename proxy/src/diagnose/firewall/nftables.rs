@@ -4,8 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value as Json;
 
-use super::matcher::{Action, BaseChain, Field, Match, Rule, Ruleset, Value};
-use crate::diagnose::live::firewalls::Hook;
+use super::matcher::{Action, BaseChain, Field, Hook, Match, Rule, Ruleset, Value};
 
 /// The elements of the table's sets and maps, by name.
 type Sets<'a> = HashMap<&'a str, &'a [Json]>;

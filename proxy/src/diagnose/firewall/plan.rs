@@ -4,8 +4,7 @@ use std::net::IpAddr;
 
 use skiff_kit::cidr::Cidr;
 
-use super::matcher::{BaseChain, Field, Packet, Ruleset, Value, Verdict};
-use crate::diagnose::live::firewalls::Hook;
+use super::matcher::{BaseChain, Field, Hook, Packet, Ruleset, Value, Verdict};
 
 const DNS_PORT: u16 = 53;
 const HTTPS_PORT: u16 = 443;

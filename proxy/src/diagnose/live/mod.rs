@@ -10,7 +10,6 @@
 //! probe            a real packet                    -> which rules it passed, and who answered
 //! ```
 
-pub(crate) mod firewalls;
 mod link;
 pub mod listing;
 mod names;
@@ -24,11 +23,12 @@ use std::path::PathBuf;
 
 use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedProbe, TracedRoute};
 
+use super::firewall::Hook;
+use super::firewall::chains::{self, Firewall};
 use crate::kernel::conntrack::node_addresses;
 use crate::model::Protocol;
 use crate::model::settings::Family;
 use crate::model::tracer::{Node, Packet};
-use firewalls::{Firewall, Hook};
 use rules::{Listing, Policies, Services};
 
 /// Endpoints of a service that are followed further; of the others only their chance is told.
@@ -191,7 +191,7 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
             (Services::None, None)
         });
     status.proxy_mode = services.mode().to_owned();
-    let firewalls = firewalls::read(family).unwrap_or_else(|why| {
+    let firewalls = chains::read(family).unwrap_or_else(|why| {
         // Each packet passes this hook.
         vec![Firewall {
             hook: Hook::Prerouting,

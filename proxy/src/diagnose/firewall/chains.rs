@@ -1,14 +1,17 @@
-//! The chains of other programs that can drop a packet. They are named and not walked: their rules may ask anything of
-//! a packet, and only a probe tells what they do with one.
+//! Lists the base chains of other programs that can drop a packet.
+//!
+//! For nftables it reads only verdicts, over netlink, so it needs no program and skips the elements of sets.
 //!
 //! Source: linux/netfilter/nf_tables.h, iptables-save(8).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use skiff_host::netlink::{attribute, attributes, put};
 use skiff_host::program::Program;
 
+use super::iptables;
+use super::matcher::{Action, BaseChain, HOOKS, Hook};
 use crate::kernel::netfilter::Connection;
 use crate::model::settings::Family;
 
@@ -37,28 +40,8 @@ const ZERO: &[u8] = &[0; 4];
 /// What the names of our tables of nftables begin with, and those of our chains of iptables.
 const OUR_TABLES: &str = "skiff-";
 const OUR_CHAINS: &str = "SKIFF-";
-/// Targets of iptables after which a packet may be gone.
-const DROPPING_TARGETS: [&str; 3] = ["DROP", "REJECT", "NFQUEUE"];
 /// Chains that are read behind one base chain. One that leads to more is taken to drop.
 const MOST_CHAINS: usize = 64;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hook {
-    Prerouting,
-    Input,
-    Forward,
-    Output,
-    Postrouting,
-}
-
-/// In the order of the kernel's numbers, with the names of iptables' chains.
-const HOOKS: [(Hook, &str); 5] = [
-    (Hook::Prerouting, "PREROUTING"),
-    (Hook::Input, "INPUT"),
-    (Hook::Forward, "FORWARD"),
-    (Hook::Output, "OUTPUT"),
-    (Hook::Postrouting, "POSTROUTING"),
-];
 
 /// A base chain that can drop.
 #[derive(Debug, PartialEq, Eq)]
@@ -77,7 +60,7 @@ pub enum Table {
 }
 
 /// What matters here of the rules of one chain.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Rules {
     drops: bool,
     jumps: Vec<String>,
@@ -156,11 +139,19 @@ fn rules_of(
 }
 
 impl Rules {
+    fn add(&mut self, action: &Action) {
+        match action {
+            Action::Drop | Action::Queue => self.drops = true,
+            Action::Jump(to) | Action::Goto(to) => self.jumps.push(to.clone()),
+            Action::Accept | Action::Return => {}
+        }
+    }
+
     fn note(&mut self, expression: &[u8]) {
         let data = attribute(expression, EXPRESSION_DATA).unwrap_or_default();
         match &*text(expression, EXPRESSION_NAME) {
             "reject" | "queue" => self.drops = true,
-            "target" => self.drops |= DROPPING_TARGETS.contains(&&*text(data, TARGET_NAME)),
+            "target" => self.add(&iptables::action(&text(data, TARGET_NAME))),
             // A map of verdicts may hold any.
             "lookup" => self.drops |= attribute(data, LOOKUP_RESULT) == Some(ZERO),
             "immediate" => {
@@ -174,15 +165,17 @@ impl Rules {
     }
 }
 
+/// The tables of iptables-legacy that are loaded, one on each line.
+pub fn legacy_tables(family: Family) -> String {
+    let file = if family == Family::Ipv4 { "ip_tables_names" } else { "ip6_tables_names" };
+    std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default()
+}
+
 fn of_legacy(family: Family) -> io::Result<Vec<Firewall>> {
-    let (tables, program) = match family {
-        Family::Ipv4 => ("ip_tables_names", "iptables-legacy"),
-        Family::Ipv6 => ("ip6_tables_names", "ip6tables-legacy"),
-    };
-    let tables = std::fs::read_to_string(format!("/proc/thread-self/net/{tables}"));
+    let program = if family == Family::Ipv4 { "iptables-legacy" } else { "ip6tables-legacy" };
     let mut found = Vec::new();
     // The table nat cannot drop, and it may be very large.
-    for table in tables.unwrap_or_default().lines().filter(|table| *table != "nat") {
+    for table in legacy_tables(family).lines().filter(|table| *table != "nat") {
         let saved = Program::new(format!("{program}-save"), ["-t", table])
             .output()
             .map_err(io::Error::other)?;
@@ -194,27 +187,18 @@ fn of_legacy(family: Family) -> io::Result<Vec<Firewall>> {
 
 /// Pure. Of one table as iptables-save prints it.
 fn of_saved(saved: &str, program: &'static str, table: &str) -> io::Result<Vec<Firewall>> {
-    let mut chains: BTreeMap<&str, Rules> = BTreeMap::new();
-    for line in saved.lines() {
-        let words: Vec<&str> = line.split(' ').collect();
-        let (chain, target) = match words[..] {
-            ["-A", chain, ..] => {
-                let jump = words.windows(2).rfind(|pair| matches!(pair[0], "-j" | "-g"));
-                (chain, jump.map_or("", |pair| pair[1]))
-            }
-            [head, policy, ..] if head.starts_with(':') => (&head[1..], policy),
-            _ => continue,
-        };
-        let rules = chains.entry(chain).or_default();
-        rules.drops |= DROPPING_TARGETS.contains(&target);
-        rules.jumps.push(target.to_owned());
-    }
+    let ruleset = iptables::parse(saved);
+    let rules_of = |chain: &str| {
+        let mut rules = Rules::default();
+        ruleset.chains.get(chain).into_iter().flatten().for_each(|rule| rules.add(&rule.action));
+        Ok(rules)
+    };
     let mut found = Vec::new();
-    for (hook, chain) in HOOKS {
-        if can_drop(chain, |chain| Ok(chains.get(chain).cloned().unwrap_or_default()))? {
+    for BaseChain { name: chain, hook, drops } in &ruleset.base_chains {
+        if *drops || can_drop(chain, rules_of)? {
             let name = format!("chain {chain} of {program} {table}");
             let table = Some(Table::Legacy { program, name: table.into() });
-            found.push(Firewall { hook, name, table });
+            found.push(Firewall { hook: *hook, name, table });
         }
     }
     Ok(found)
