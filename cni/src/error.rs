@@ -6,6 +6,10 @@ use std::path::PathBuf;
 
 use skiff_host::program::ProgramError;
 
+/// The message of the error for a kernel that cannot limit bandwidth. Plugins that call this one, such as Multus, pass
+/// on the message but not the code.
+pub const NO_SHAPING: &str = "traffic shaping is not available";
+
 /// A failure of one command, in words for the person who reads the runtime's log.
 #[derive(Debug, thiserror::Error)]
 pub enum CniError {
@@ -35,6 +39,10 @@ pub enum CniError {
     Conflict(String),
     #[error("{command}: {detail}")]
     Firewall { command: String, detail: String },
+    #[error("the rules need iptables or nft, and neither works: {iptables}; {nft}")]
+    NoFirewall { iptables: Box<CniError>, nft: Box<CniError> },
+    #[error("the kernel lacks the module {module}")]
+    NoShaping { module: &'static str },
     #[error("network {network} does not match what was set up for container {container}: {}", faults.join("; "))]
     CheckFailed { network: String, container: String, faults: Vec<String> },
     #[error("{}", .0.iter().map(|e| e.to_string()).collect::<Vec<_>>().join("; "))]
@@ -70,8 +78,9 @@ impl CniError {
             CniError::NotReady(_) => 50,
             CniError::Kernel { .. } => 100,
             CniError::Conflict(_) => 101,
-            CniError::Firewall { .. } => 102,
+            CniError::Firewall { .. } | CniError::NoFirewall { .. } => 102,
             CniError::CheckFailed { .. } => 103,
+            CniError::NoShaping { .. } => 104,
             CniError::Several(errors) => errors.first().map_or(100, CniError::code),
         }
     }
@@ -92,7 +101,8 @@ impl CniError {
             CniError::NotReady(_) => "the plugin is not available",
             CniError::Kernel { .. } => "a network change failed",
             CniError::Conflict(_) => "conflict with existing network state",
-            CniError::Firewall { .. } => "a firewall rule failed",
+            CniError::Firewall { .. } | CniError::NoFirewall { .. } => "a firewall rule failed",
+            CniError::NoShaping { .. } => NO_SHAPING,
             CniError::CheckFailed { .. } => "the network is not as expected",
             CniError::Several(errors) => {
                 errors.first().map_or("several failures", CniError::message)

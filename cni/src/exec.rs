@@ -11,6 +11,7 @@ use skiff_host::netlink::ignore;
 use skiff_host::netns::within;
 use skiff_host::rtnetlink::{Address, Netlink, PairEnd};
 
+use crate::bandwidth;
 use crate::conf::{BridgeConf, DEFAULT_VLAN, Vlans};
 use crate::error::CniError;
 use crate::masquerade::Masquerade;
@@ -102,7 +103,7 @@ impl World {
         let mut made = None;
         for operation in operations {
             if let Err(error) = self.run(operation, masq_lock) {
-                let undone = made.map_or(Ok(false), |pair: &str| self.host.delete_link(pair));
+                let undone = made.map_or(Ok(false), |pair| delete_pair(&mut self.host, pair));
                 let mut errors = vec![error];
                 errors.extend(
                     undone.map_err(kernel("undo: delete link", made.unwrap_or_default())).err(),
@@ -180,6 +181,12 @@ impl World {
                 let object = format!("{} through {link}", route.dst);
                 self.container.add_route(index, route).map_err(kernel("add route", &object))
             }
+            Operation::RedirectToIfb { link, ifb, alias } => {
+                bandwidth::redirect(&mut self.host, link, ifb, alias)
+            }
+            Operation::LimitRate { link, limit, mtu } => {
+                bandwidth::limit(&mut self.host, link, *limit, *mtu)
+            }
             Operation::EnsureMasquerade(masquerade) => ensure_masquerade(masquerade, masq_lock),
         }
     }
@@ -237,9 +244,15 @@ impl World {
     }
 }
 
+/// Deletes a container's veth pair and its `ifb` link. Returns false if there was no pair.
+pub fn delete_pair(netlink: &mut Netlink, host_veth: &str) -> io::Result<bool> {
+    let found = netlink.delete_link(host_veth)?;
+    netlink.delete_link(&names::ifb(host_veth)).map(|_| found)
+}
+
 /// Looks first without a lock; whoever finds the rules missing takes the lock, looks again and writes them.
 pub fn ensure_masquerade(masquerade: &Masquerade, lock: &Path) -> Result<(), CniError> {
-    if masquerade.is_seen() || masquerade.is_present()? {
+    if masquerade.is_present() {
         return Ok(());
     }
     let failed = |source| CniError::Io { operation: "lock", path: lock.to_owned(), source };
@@ -250,7 +263,7 @@ pub fn ensure_masquerade(masquerade: &Masquerade, lock: &Path) -> Result<(), Cni
         File::options().create(true).truncate(false).write(true).open(lock).map_err(failed)?;
     let _held = nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusive)
         .map_err(|(_, errno)| failed(io::Error::from(errno)))?;
-    if masquerade.is_present()? {
+    if masquerade.is_present() {
         return Ok(());
     }
     masquerade.write()

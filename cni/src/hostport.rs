@@ -10,22 +10,25 @@
 //! POSTROUTING -> SKIFF-HM-...
 //!   SKIFF-HM-...  from the pods or from 127.0.0.1, to what came by that port -> MASQUERADE
 //! ```
+//!
+//! Without iptables, the same rules are in an nftables table (`nftables`).
 
 use std::fs::{self, File};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use skiff_host::file::{self, Survives};
-use skiff_host::program::Program;
 
 use crate::addr::Cidr;
+use crate::conntrack;
 use crate::error::CniError;
 use crate::firewall::{self, iptables, jumps_to, restore};
 use crate::ipam::lease::Holder;
 use crate::names::host_port_chains;
+use crate::nftables::{self, Table};
 
 const FOLDER: &str = "hostports";
 const LOCK_FILE: &str = "hostports.lock";
@@ -71,6 +74,41 @@ pub struct Mapped {
     pub ports: Vec<PortMapping>,
 }
 
+/// One mapping in one IP family.
+struct Forward {
+    protocol: &'static str,
+    /// `None` stands for all addresses of the node.
+    host_ip: Option<IpAddr>,
+    host_port: u16,
+    target: SocketAddr,
+}
+
+fn forwards(ipv4: bool, all: &[Mapped]) -> Vec<Forward> {
+    let mut forwards = Vec::new();
+    for mapped in all {
+        let Some(address) = mapped.addresses.iter().find(|a| a.is_ipv4() == ipv4) else { continue };
+        for port in &mapped.ports {
+            let host_ip: Option<IpAddr> = port.host_ip.parse().ok();
+            if host_ip.is_none_or(|ip| ip.is_ipv4() == ipv4) {
+                forwards.push(Forward {
+                    protocol: port.protocol.name(),
+                    host_ip: host_ip.filter(|ip| !ip.is_unspecified()),
+                    host_port: port.host_port,
+                    target: SocketAddr::new(*address, port.container_port),
+                });
+            }
+        }
+    }
+    forwards
+}
+
+/// The clients that a container could not answer without masquerading.
+fn masqueraded_sources(ipv4: bool, subnets: &[Cidr]) -> Vec<String> {
+    let loopback = if ipv4 { "127.0.0.0/8" } else { "::1/128" };
+    let own = subnets.iter().filter(|subnet| subnet.is_ipv4() == ipv4);
+    own.map(Cidr::to_string).chain([loopback.to_owned()]).collect()
+}
+
 /// The rules of both chains in one family: translation, masquerade.
 pub fn rules(
     network: &str,
@@ -80,33 +118,40 @@ pub fn rules(
 ) -> (Vec<String>, Vec<String>) {
     let (nat, masquerade) = host_port_chains(network);
     let (mut to, mut back) = (Vec::new(), Vec::new());
-    for mapped in all {
-        let Some(address) = mapped.addresses.iter().find(|a| a.is_ipv4() == ipv4) else { continue };
-        for port in &mapped.ports {
-            let host_ip: Option<IpAddr> = port.host_ip.parse().ok();
-            let only = host_ip.filter(|ip| !ip.is_unspecified());
-            if host_ip.is_some_and(|ip| ip.is_ipv4() != ipv4) {
-                continue;
-            }
-            let (protocol, outer, inner) =
-                (port.protocol.name(), port.host_port, port.container_port);
-            let dst = only.map_or(String::new(), |ip| format!(" -d {ip}"));
-            let target = if ipv4 { format!("{address}") } else { format!("[{address}]") };
-            to.push(format!(
-                "-A {nat}{dst} -p {protocol} -m {protocol} --dport {outer} -j DNAT --to-destination {target}:{inner}"
+    for Forward { protocol, host_ip, host_port, target } in forwards(ipv4, all) {
+        let dst = host_ip.map_or(String::new(), |ip| format!(" -d {ip}"));
+        to.push(format!(
+            "-A {nat}{dst} -p {protocol} -m {protocol} --dport {host_port} -j DNAT --to-destination {target}"
+        ));
+        // The original port tells these from connections that a Service brought to the same place.
+        let came = format!("-m conntrack --ctstate DNAT --ctorigdstport {host_port}");
+        let (address, port) = (target.ip(), target.port());
+        for source in masqueraded_sources(ipv4, subnets) {
+            back.push(format!(
+                "-A {masquerade} -s {source} -d {address} -p {protocol} -m {protocol} --dport {port} {came} -j MASQUERADE"
             ));
-            // The original port tells these from connections that a Service brought to the same place.
-            let came = format!("-m conntrack --ctstate DNAT --ctorigdstport {outer}");
-            let loopback = if ipv4 { "127.0.0.0/8".to_owned() } else { "::1/128".to_owned() };
-            let own = subnets.iter().filter(|subnet| subnet.is_ipv4() == ipv4);
-            for source in own.map(Cidr::to_string).chain([loopback]) {
-                back.push(format!(
-                    "-A {masquerade} -s {source} -d {address} -p {protocol} -m {protocol} --dport {inner} {came} -j MASQUERADE"
-                ));
-            }
         }
     }
     (to, back)
+}
+
+/// The same rules for nftables.
+fn table(network: &str, ipv4: bool, subnets: &[Cidr], all: &[Mapped]) -> Table {
+    let (nat, masquerade) = host_port_chains(network);
+    let (mut table, ip) = (Table::empty(ipv4, vec![nat, masquerade]), nftables::family(ipv4));
+    for Forward { protocol, host_ip, host_port, target } in forwards(ipv4, all) {
+        let only = host_ip.map_or(String::new(), |address| format!("{ip} daddr {address} "));
+        let rule =
+            format!("{only}{protocol} dport {host_port} fib daddr type local dnat to {target}");
+        table.destination_rules.push(rule);
+        let (address, port) = (target.ip(), target.port());
+        for source in masqueraded_sources(ipv4, subnets) {
+            table.source_rules.push(format!(
+                "{ip} saddr {source} {ip} daddr {address} {protocol} dport {port} ct status dnat ct original proto-dst {host_port} masquerade"
+            ));
+        }
+    }
+    table
 }
 
 /// The batch that makes both chains right with one jump from each place; `old` are the jumps there now. Without a
@@ -215,6 +260,16 @@ impl HostPorts {
             if to.is_empty() {
                 continue;
             }
+            let table = table(&self.network, ipv4, subnets, &all);
+            if table.exists() {
+                if table.is_current() {
+                    continue;
+                }
+                return Ok(false);
+            }
+            if !table.is_in_iptables() {
+                return Ok(false);
+            }
             let (nat, masquerade) = host_port_chains(&self.network);
             let comment = comment(&self.network, &to, &back);
             for (base, chain) in
@@ -242,11 +297,13 @@ impl HostPorts {
     fn write(&self, all: &[Mapped], subnets: &[Cidr]) -> Result<(), CniError> {
         for ipv4 in [true, false] {
             let (to, back) = rules(&self.network, ipv4, subnets, all);
-            // A host without this family needs no rules taken away, and may lack the program.
-            if to.is_empty() && !is_there(&self.network, ipv4) {
+            if to.is_empty() {
+                remove_family(&self.network, ipv4)?;
                 continue;
             }
-            restore(ipv4, &render(&self.network, &to, &back, &old_jumps(&self.network, ipv4)?))?;
+            table(&self.network, ipv4, subnets, all).write_unless(|| {
+                restore(ipv4, &render(&self.network, &to, &back, &old_jumps(&self.network, ipv4)?))
+            })?;
         }
         Ok(())
     }
@@ -279,19 +336,16 @@ impl HostPorts {
 
 /// Removes a network's chains and the jumps to them; nothing there is fine too.
 pub fn remove(network: &str) -> Result<bool, CniError> {
-    let mut removed = false;
-    for ipv4 in [true, false] {
-        if is_there(network, ipv4) {
-            restore(ipv4, &render(network, &[], &[], &old_jumps(network, ipv4)?))?;
-            removed = true;
-        }
-    }
-    Ok(removed)
+    Ok(remove_family(network, true)? | remove_family(network, false)?)
 }
 
-fn is_there(network: &str, ipv4: bool) -> bool {
-    let (nat, masquerade) = host_port_chains(network);
-    [nat, masquerade].iter().any(|chain| matches!(iptables(ipv4, &["-S", chain]), Ok(Ok(_))))
+fn remove_family(network: &str, ipv4: bool) -> Result<bool, CniError> {
+    let table = table(network, ipv4, &[], &[]);
+    let is_in_iptables = table.is_in_iptables();
+    if is_in_iptables {
+        restore(ipv4, &render(network, &[], &[], &old_jumps(network, ipv4)?))?;
+    }
+    Ok(table.remove()? || is_in_iptables)
 }
 
 fn old_jumps(network: &str, ipv4: bool) -> Result<Vec<String>, CniError> {
@@ -304,12 +358,9 @@ fn old_jumps(network: &str, ipv4: bool) -> Result<Vec<String>, CniError> {
 
 /// A flow of datagrams that was there before goes on to where it went: the kernel looks at the rules once a flow.
 fn forget_flows(mapped: &Mapped) {
-    for port in mapped.ports.iter().filter(|port| port.protocol == Protocol::Udp) {
-        // Found nothing is a failure to the program, and a host without it keeps old flows for half a minute.
-        let _ =
-            Program::new("conntrack", ["-D", "-p", "udp", "--dport", &port.host_port.to_string()])
-                .run();
-    }
+    let udp = mapped.ports.iter().filter(|port| port.protocol == Protocol::Udp);
+    // On a kernel without this interface, an old flow ends after half a minute of silence.
+    let _ = conntrack::delete_udp_flows(&udp.map(|port| port.host_port).collect::<Vec<_>>());
 }
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CniError {

@@ -14,17 +14,22 @@
 
 pub mod addr;
 pub mod backend;
+pub mod bandwidth;
 pub mod conf;
+mod conntrack;
 pub mod error;
 pub mod exec;
 mod firewall;
 pub mod gojson;
+pub mod guard;
 pub mod hostport;
 pub mod ipam;
+pub mod link;
 pub mod masquerade;
 pub mod names;
 mod nat_rules;
 pub mod netns;
+mod nftables;
 pub mod plan;
 pub mod remove;
 mod repair;

@@ -12,12 +12,15 @@
 //! The comment ends with a digest of the chain's rules. So one `iptables -C` of the jump tells whether all is as it
 //! should be; only when it is not, the chain is written again in one `iptables-restore` transaction. Who flushes the
 //! table is seen by that; who empties our chain alone is seen by CHECK, which looks at the chain too.
+//!
+//! Without iptables, the same rules are in an nftables table (`nftables`).
 
 use crate::addr::Cidr;
 use crate::error::CniError;
 use crate::firewall::{self, iptables, jumps_to, restore};
 use crate::names::masquerade_chain;
 use crate::nat_rules;
+use crate::nftables::{self, Table};
 
 /// The masquerade of one network in one address family.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +54,7 @@ impl Masquerade {
 
     fn rules(&self) -> Vec<String> {
         let chain = self.chain();
-        let multicast = if self.ipv4 { "224.0.0.0/4" } else { "ff00::/8" };
+        let multicast = self.multicast();
         let mut rules = Vec::new();
         for cidr in &self.spared {
             rules.push(format!("-A {chain} -d {cidr} -j RETURN"));
@@ -61,6 +64,20 @@ impl Masquerade {
             rules.push(format!("-A {chain} -s {cidr} -j MASQUERADE --random-fully"));
         }
         rules
+    }
+
+    fn multicast(&self) -> &'static str {
+        if self.ipv4 { "224.0.0.0/4" } else { "ff00::/8" }
+    }
+
+    fn table(&self) -> Table {
+        let ip = nftables::family(self.ipv4);
+        let spared = self.spared.iter().map(Cidr::to_string).chain([self.multicast().to_owned()]);
+        let returns = spared.map(|cidr| format!("{ip} daddr {cidr} return"));
+        let masquerades =
+            self.sources.iter().map(|cidr| format!("{ip} saddr {cidr} masquerade fully-random"));
+        let source_rules = returns.chain(masquerades).collect();
+        Table { source_rules, ..Table::empty(self.ipv4, vec![self.chain()]) }
     }
 
     fn comment(&self) -> String {
@@ -84,27 +101,42 @@ impl Masquerade {
     pub fn is_seen(&self) -> bool {
         let texts = [&*self.comment(), &*self.chain()];
         nat_rules::has_rule(self.ipv4, "POSTROUTING", &texts).unwrap_or(false)
+            || self.table().is_current()
     }
 
     /// Whether the jump is there; the digest in it stands for the chain's rules.
-    pub fn is_present(&self) -> Result<bool, CniError> {
+    pub fn is_present(&self) -> bool {
         let (comment, chain) = (self.comment(), self.chain());
         let rule = ["-C", "POSTROUTING", "-m", "comment", "--comment", &comment, "-j", &chain];
-        Ok(iptables(self.ipv4, &rule)?.is_ok())
+        self.is_seen() || !self.table().exists() && matches!(iptables(self.ipv4, &rule), Ok(Ok(_)))
     }
 
-    /// Whether the jump is there and the chain has all its rules.
-    pub fn is_complete(&self) -> Result<bool, CniError> {
-        if !self.is_present()? {
-            return Ok(false);
+    /// Whether the jump is there and the chain has all its rules. False if iptables has been uninstalled since.
+    pub fn is_complete(&self) -> bool {
+        let table = self.table();
+        if table.exists() {
+            return table.is_current();
         }
-        let listing = iptables(self.ipv4, &["-S", &self.chain()])?.unwrap_or_default();
-        Ok(listing.lines().filter(|line| line.starts_with("-A ")).count() == self.rules().len())
+        let has_all = |listing: String| {
+            listing.lines().filter(|line| line.starts_with("-A ")).count() == self.rules().len()
+        };
+        self.is_present()
+            && iptables(self.ipv4, &["-S", &self.chain()]).is_ok_and(|out| out.is_ok_and(has_all))
+    }
+
+    /// Tests whether the host has a program that can write the rules.
+    pub fn check_programs(&self) -> Result<(), CniError> {
+        let Err(error) = jumps_to(self.ipv4, "POSTROUTING", &self.chain()) else { return Ok(()) };
+        self.table()
+            .check()
+            .map_err(|nft| CniError::NoFirewall { iptables: error.into(), nft: nft.into() })
     }
 
     /// Writes the chain and the jump, whatever is there now.
     pub fn write(&self) -> Result<(), CniError> {
-        restore(self.ipv4, &self.render(&jumps_to(self.ipv4, "POSTROUTING", &self.chain())?))
+        self.table().write_unless(|| {
+            restore(self.ipv4, &self.render(&jumps_to(self.ipv4, "POSTROUTING", &self.chain())?))
+        })
     }
 }
 
@@ -113,20 +145,20 @@ pub fn remove(network: &str) -> Result<bool, CniError> {
     let chain = masquerade_chain(network);
     let mut removed = false;
     for ipv4 in [true, false] {
-        // A host without ip6tables, or without its table, has no chain of ours there.
-        if !matches!(iptables(ipv4, &["-S", &chain]), Ok(Ok(_))) {
-            continue;
+        let table = Table::empty(ipv4, vec![chain.clone()]);
+        if table.is_in_iptables() {
+            let mut lines = vec!["*nat".to_owned(), format!(":{chain} - [0:0]")];
+            lines.extend(
+                jumps_to(ipv4, "POSTROUTING", &chain)?
+                    .iter()
+                    .map(|rule| rule.replacen("-A ", "-D ", 1)),
+            );
+            lines.push(format!("-X {chain}"));
+            lines.push("COMMIT\n".to_owned());
+            restore(ipv4, &lines.join("\n"))?;
+            removed = true;
         }
-        let mut lines = vec!["*nat".to_owned(), format!(":{chain} - [0:0]")];
-        lines.extend(
-            jumps_to(ipv4, "POSTROUTING", &chain)?
-                .iter()
-                .map(|rule| rule.replacen("-A ", "-D ", 1)),
-        );
-        lines.push(format!("-X {chain}"));
-        lines.push("COMMIT\n".to_owned());
-        restore(ipv4, &lines.join("\n"))?;
-        removed = true;
+        removed |= table.remove()?;
     }
     Ok(removed)
 }

@@ -26,6 +26,11 @@ pub fn host_veth(network: &str, container: &str, ifname: &str) -> String {
     format!("veth{:08x}", fold32(fnv1a(&[network, container, ifname])))
 }
 
+/// The link that limits what a container sends. It has the same digits and the same alias as the veth.
+pub fn ifb(host_veth: &str) -> String {
+    host_veth.replacen("veth", "ifb", 1)
+}
+
 /// What the host end carries as its alias, so that a collision of hashes is seen and `ip link` tells whose it is.
 pub fn host_alias(network: &str, container: &str, ifname: &str) -> String {
     format!("skiff:{network}/{container}/{ifname}")
@@ -35,6 +40,9 @@ pub fn host_alias(network: &str, container: &str, ifname: &str) -> String {
 pub fn alias_owner<'a>(network: &str, alias: &'a str) -> Option<(&'a str, &'a str)> {
     alias.strip_prefix("skiff:")?.strip_prefix(network)?.strip_prefix('/')?.split_once('/')
 }
+
+/// The name of skiff's own pod network in the CNI configuration.
+pub const POD_NETWORK: &str = "skiff";
 
 /// The bridge of skiff's own pod network.
 pub const POD_BRIDGE: &str = "skiff0";

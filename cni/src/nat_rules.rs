@@ -1,25 +1,68 @@
-//! Looks for a rule of the nat table in nf_tables, where today's iptables keeps its rules. The kernel answers
-//! in the time that it takes to begin a program.
+//! Reads tables and rules from nf_tables, where today's iptables keeps its rules too. The kernel answers in the time
+//! that it takes to begin a program. Everything applies to the calling thread's network namespace.
 
 use std::io;
 
-use skiff_host::netlink::{Connection, plain, protocols};
+use skiff_host::netlink::{Connection, attribute, plain, protocols};
 
 /// `linux/netfilter/nf_tables.h`: subsystem 10.
+const GET_TABLE: u16 = 10 << 8 | 1;
+const GET_CHAIN: u16 = 10 << 8 | 4;
 const GET_RULE: u16 = 10 << 8 | 7;
-const RULE_TABLE: u16 = 1;
+/// In the messages of tables, chains and rules.
+const TABLE: u16 = 1;
+const CHAIN_NAME: u16 = 3;
 const RULE_CHAIN: u16 = 2;
+const RULE_HANDLE: u16 = 3;
 
 /// Whether a rule of the built-in chain `base` has all these texts: its comment, say, and the chain it jumps to.
-/// False as well where iptables keeps its rules elsewhere. In the calling thread's network namespace.
+/// False as well where iptables keeps its rules elsewhere.
 pub fn has_rule(ipv4: bool, base: &str, texts: &[&str]) -> io::Result<bool> {
-    let family = if ipv4 { libc::AF_INET } else { libc::AF_INET6 };
-    let chain = [plain(RULE_TABLE, b"nat\0"), plain(RULE_CHAIN, &[base.as_bytes(), &[0]].concat())];
-    let (mut connection, mut found) = (Connection::open(protocols::NETLINK_NETFILTER)?, false);
-    connection.dump(GET_RULE, &[family as u8, 0, 0, 0], &chain.concat(), |rule| {
-        found |= texts.iter().all(|text| holds(rule, text));
+    Ok(!handles(ipv4, &[(TABLE, "nat"), (RULE_CHAIN, base)], texts)?.is_empty())
+}
+
+/// The handles of the rules in the built-in chain `base` that jump to `chain`.
+pub fn jumps(ipv4: bool, base: &str, chain: &str) -> io::Result<Vec<u64>> {
+    handles(ipv4, &[(TABLE, "nat"), (RULE_CHAIN, base)], &[chain])
+}
+
+/// The number of a table's rules that have this comment.
+pub fn count_rules(ipv4: bool, table: &str, comment: &str) -> io::Result<usize> {
+    Ok(handles(ipv4, &[(TABLE, table)], &[comment])?.len())
+}
+
+pub fn has_table(ipv4: bool, table: &str) -> bool {
+    exists(ipv4, GET_TABLE, &[(TABLE, table)])
+}
+
+/// True if the `nat` table has the chain.
+pub fn has_chain(ipv4: bool, chain: &str) -> bool {
+    exists(ipv4, GET_CHAIN, &[(TABLE, "nat"), (CHAIN_NAME, chain)])
+}
+
+fn exists(ipv4: bool, kind: u16, names: &[(u16, &str)]) -> bool {
+    Connection::open(protocols::NETLINK_NETFILTER)
+        .and_then(|mut connection| connection.ask(kind, &header(ipv4), &encode(names), |_| ()))
+        .is_ok()
+}
+
+fn handles(ipv4: bool, names: &[(u16, &str)], texts: &[&str]) -> io::Result<Vec<u64>> {
+    let (mut connection, mut found) = (Connection::open(protocols::NETLINK_NETFILTER)?, Vec::new());
+    connection.dump(GET_RULE, &header(ipv4), &encode(names), |rule| {
+        if texts.iter().all(|text| holds(rule, text)) {
+            let handle = rule.get(4..).and_then(|attributes| attribute(attributes, RULE_HANDLE));
+            found.extend(handle.and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes));
+        }
     })?;
     Ok(found)
+}
+
+fn header(ipv4: bool) -> [u8; 4] {
+    [if ipv4 { libc::AF_INET } else { libc::AF_INET6 } as u8, 0, 0, 0]
+}
+
+fn encode(names: &[(u16, &str)]) -> Vec<u8> {
+    names.iter().flat_map(|(kind, name)| plain(*kind, &[name.as_bytes(), &[0]].concat())).collect()
 }
 
 /// Whether this very text is in a message, where each text ends with a zero.

@@ -11,11 +11,15 @@ use std::net::IpAddr;
 pub use skiff_host::rtnetlink::{Link, LinkKind};
 
 use crate::addr::Cidr;
+use crate::bandwidth::Limit;
 use crate::conf::{BridgeConf, RouteConf, Vlans};
 use crate::error::CniError;
 use crate::ipam::lease::Lease;
 use crate::masquerade::Masquerade;
 use crate::names;
+
+/// The kernel's MTU for a veth pair.
+const DEFAULT_MTU: u32 = 1500;
 
 /// What was found before anything is touched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -115,6 +119,18 @@ pub enum Operation {
         link: String,
         route: RouteConf,
     },
+    /// Creates the `ifb` link, and passes what `link` receives through it.
+    RedirectToIfb {
+        link: String,
+        ifb: String,
+        alias: String,
+    },
+    /// Limits what a link of the host sends.
+    LimitRate {
+        link: String,
+        limit: Limit,
+        mtu: u32,
+    },
     EnsureMasquerade(Masquerade),
 }
 
@@ -174,6 +190,7 @@ pub fn plan(
     let mut operations = Vec::new();
     plan_bridge(conf, leases, links, &mut operations)?;
     plan_pair(conf, who, links, &mut operations);
+    plan_bandwidth(conf, who, &mut operations);
     plan_container(conf, who, leases, links, &mut operations);
     if conf.ip_masq {
         let subnets = conf.subnets();
@@ -335,6 +352,20 @@ fn plan_pair(conf: &BridgeConf, who: &Attachment, links: &Links, operations: &mu
     });
     if conf.vlans.are_used() {
         operations.push(Operation::SetPortVlans { link: host, vlans: conf.vlans.clone() });
+    }
+}
+
+fn plan_bandwidth(conf: &BridgeConf, who: &Attachment, operations: &mut Vec<Operation>) {
+    let veth = names::host_veth(&conf.name, &who.container, &who.ifname);
+    let mtu = if conf.mtu == 0 { DEFAULT_MTU } else { conf.mtu };
+    if let Some(limit) = conf.bandwidth.ingress {
+        operations.push(Operation::LimitRate { link: veth.clone(), limit, mtu });
+    }
+    if let Some(limit) = conf.bandwidth.egress {
+        let ifb = names::ifb(&veth);
+        let alias = names::host_alias(&conf.name, &who.container, &who.ifname);
+        operations.push(Operation::RedirectToIfb { link: veth, ifb: ifb.clone(), alias });
+        operations.push(Operation::LimitRate { link: ifb, limit, mtu });
     }
 }
 

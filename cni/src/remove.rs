@@ -6,7 +6,7 @@ use std::path::Path;
 use skiff_host::rtnetlink::Netlink;
 
 use crate::error::CniError;
-use crate::exec::kernel;
+use crate::exec::{delete_pair, kernel};
 use crate::hostport;
 use crate::ipam::lease::{self, LeaseStore};
 use crate::masquerade;
@@ -59,7 +59,7 @@ fn remove_links(
     }
     for holder in &holders {
         let veth = names::host_veth(network, &holder.container, &holder.ifname);
-        if netlink.delete_link(&veth).map_err(kernel("delete link", &veth))? {
+        if delete_pair(&mut netlink, &veth).map_err(kernel("delete link", &veth))? {
             removed.host_links.push(veth);
         }
     }

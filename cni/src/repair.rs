@@ -21,9 +21,9 @@ pub fn repair_rules(conf: &Value) -> Result<bool, CniError> {
         for ipv4 in [true, false] {
             let rules = Masquerade::of(&conf.name, ipv4, &subnets, &conf.non_masquerade);
             let Some(rules) = rules else { continue };
-            if !rules.is_complete()? {
+            if !rules.is_complete() {
                 // Someone may have emptied the chain and left the jump.
-                if rules.is_present()? {
+                if rules.is_present() {
                     rules.write()?;
                 } else {
                     ensure_masquerade(&rules, &masquerade_lock(&conf))?;

@@ -72,17 +72,17 @@ impl TrafficControl {
         let header = header(link, CLSACT_HANDLE, CLSACT_PARENT, 0);
         match self.0.command(libc::RTM_NEWQDISC, CREATE_NEW, &header, &kind_attribute("clsact")) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                if self.has_clsact(link)? { Ok(()) } else { Err(error) }
+                if self.has_qdisc(link, "clsact")? { Ok(()) } else { Err(error) }
             }
             added => added,
         }
     }
 
-    pub fn has_clsact(&mut self, link: u32) -> io::Result<bool> {
-        let mut found = false;
+    pub fn has_qdisc(&mut self, link: u32, wanted: &str) -> io::Result<bool> {
+        let (mut found, wanted) = (false, [wanted.as_bytes(), &[0]].concat());
         self.0.dump(libc::RTM_GETQDISC, &header(link, 0, 0, 0), &[], |body| {
             let kind = body.get(HEADER_BYTES..).and_then(|rest| attribute(rest, libc::TCA_KIND));
-            found |= body.get(4..8) == Some(&link.to_ne_bytes()) && kind == Some(b"clsact\0");
+            found |= body.get(4..8) == Some(&link.to_ne_bytes()) && kind == Some(&wanted);
         })?;
         Ok(found)
     }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::lab::{Lab, Space};
 
 /// A lab with a neighbour on the wire: the node is 192.0.2.1, the neighbour 192.0.2.2.
-fn wired() -> (Lab, Space) {
+pub fn wired() -> (Lab, Space) {
     let (lab, outside) = (Lab::new(), Space::new("out"));
     lab.host.run(
         "ip",
@@ -19,7 +19,7 @@ fn wired() -> (Lab, Space) {
     (lab, outside)
 }
 
-fn mapping(conf: &Value, host_port: u16, host_ip: &str) -> Value {
+pub fn mapping(conf: &Value, host_port: u16, host_ip: &str) -> Value {
     let mut conf = conf.clone();
     conf["runtimeConfig"] = json!({"portMappings": [
         {"hostPort": host_port, "containerPort": 8080, "protocol": "tcp", "hostIP": host_ip}]});

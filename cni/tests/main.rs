@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 mod abuse;
+mod bandwidth;
 mod bridge;
 mod differential;
 mod hostport;
 mod lab;
+mod nftables;
 mod options;
 mod plan;
 mod standard;

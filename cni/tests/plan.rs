@@ -77,6 +77,8 @@ fn lines(operations: &[Operation]) -> Vec<String> {
             let numbers = if numbers.is_empty() { String::new() } else { format!(" {numbers:?}") };
             format!("route {} via {:?} dev {link}{numbers}", route.dst, route.gw)
         }
+        Operation::RedirectToIfb { link, .. } => format!("redirect {link}"),
+        Operation::LimitRate { link, limit, .. } => format!("limit {link} to {limit:?}"),
         Operation::EnsureMasquerade(_) => "masquerade".to_owned(),
     };
     let veth = names::host_veth("pods", "c1", "eth0");

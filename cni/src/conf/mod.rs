@@ -3,6 +3,7 @@
 //! The document is read here into [`BridgeConf`], once. Validation gathers every fault, not the first. An option that
 //! is upstream's and not ours is refused with words (`refused`), never passed over.
 
+mod bandwidth;
 pub mod dns;
 mod ipam;
 mod ports;
@@ -13,6 +14,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use crate::addr::Cidr;
+use crate::bandwidth::Bandwidth;
 use crate::error::CniError;
 use crate::gojson::{Faults, Fields, Node, cut};
 use crate::hostport::PortMapping;
@@ -52,6 +54,8 @@ pub struct BridgeConf {
     pub ipam: Option<IpamConf>,
     /// `runtimeConfig.portMappings`.
     pub port_mappings: Vec<PortMapping>,
+    /// `runtimeConfig.bandwidth`.
+    pub bandwidth: Bandwidth,
 }
 
 impl BridgeConf {
@@ -82,6 +86,7 @@ impl BridgeConf {
             dns: dns::read(&root, &mut faults),
             ipam: ipam::read(&root, &runtime, &call, args, &mut faults),
             port_mappings: ports::read(&runtime, &mut faults),
+            bandwidth: bandwidth::read(&runtime, &mut faults),
         };
         conf.check(&mut faults);
         faults.into_result()?;

@@ -23,7 +23,7 @@ const OPTIONS: [(&str, Harmless, &str); 9] = [
     (
         "ipMasqBackend",
         Harmless::Text("iptables"),
-        "rules are always written with iptables, which may use its nftables backend",
+        "rules are written with iptables, or with nft on a host where iptables does not work",
     ),
     ("snat", Harmless::Flag(true), PORTMAP),
     ("masqAll", Harmless::Flag(false), PORTMAP),
@@ -34,8 +34,7 @@ const OPTIONS: [(&str, Harmless, &str); 9] = [
     ("externalSetMarkChain", Harmless::Empty, PORTMAP),
 ];
 
-const CAPABILITIES: [(&str, &str); 5] = [
-    ("bandwidth", "add a bandwidth plugin to the chain and move the capability to it"),
+const CAPABILITIES: [(&str, &str); 4] = [
     ("dns", "remove the capability; the \"dns\" field of the configuration is passed through"),
     ("aliases", "remove the capability"),
     ("infinibandGUID", "remove the capability"),
@@ -107,8 +106,8 @@ mod tests {
             (r#"{"markMasqBit":3}"#, Some("markMasqBit=3")),
             (r#"{"conditionsV4":["-d","1.2.3.4"]}"#, Some("conditionsV4=an array of 2")),
             (
-                r#"{"runtimeConfig":{"bandwidth":{"ingressRate":1}}}"#,
-                Some("runtimeConfig.bandwidth=an object of 1 keys"),
+                r#"{"runtimeConfig":{"dns":{"servers":["192.0.2.1"]}}}"#,
+                Some("runtimeConfig.dns=an object of 1 keys"),
             ),
             (
                 r#"{"runtimeConfig":{"bandwidth":{}, "aliases": [], "dns": null, "cgroupPath":"/x"}}"#,

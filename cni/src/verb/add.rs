@@ -6,7 +6,7 @@ use crate::addr::Cidr;
 use crate::conf::dns::{self, Dns};
 use crate::conf::{BridgeConf, RouteConf};
 use crate::error::CniError;
-use crate::exec::{World, kernel};
+use crate::exec::{World, delete_pair, kernel};
 use crate::hostport::{HostPorts, Mapped};
 use crate::ipam::lease::{Holder, Lease, LeaseStore};
 use crate::names;
@@ -87,7 +87,7 @@ fn take_link_back(
     error: CniError,
 ) -> CniError {
     let veth = names::host_veth(&conf.name, &who.container, &who.ifname);
-    let undone = world.host.delete_link(&veth).map_err(kernel("undo: delete link", &veth));
+    let undone = delete_pair(&mut world.host, &veth).map_err(kernel("undo: delete link", &veth));
     let mut errors = vec![error];
     errors.extend(undone.err());
     if conf.mac_spoof_check {

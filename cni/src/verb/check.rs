@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use skiff_host::rtnetlink::MAIN_TABLE;
 
 use crate::addr::Cidr;
+use crate::bandwidth;
 use crate::conf::BridgeConf;
 use crate::error::CniError;
 use crate::exec::{World, kernel};
@@ -35,7 +36,8 @@ pub fn check(request: &Request) -> Result<(), CniError> {
     check_bridge(&conf, &previous, &who, &links, &mut faults);
     check_routes(&conf, &previous, &mut world, &links, &mut faults)?;
     check_leases(&conf, &previous, &who, &mut faults)?;
-    check_masquerade(&conf, &mut faults)?;
+    check_bandwidth(&conf, &who, &mut world, &mut faults);
+    check_masquerade(&conf, &mut faults);
     check_host_ports(&conf, &mut faults)?;
     if faults.is_empty() {
         return Ok(());
@@ -236,19 +238,34 @@ fn check_leases(
     Ok(())
 }
 
-fn check_masquerade(conf: &BridgeConf, faults: &mut Vec<String>) -> Result<(), CniError> {
+fn check_bandwidth(
+    conf: &BridgeConf,
+    who: &Attachment,
+    world: &mut World,
+    faults: &mut Vec<String>,
+) {
+    let veth = names::host_veth(&conf.name, &who.container, &who.ifname);
+    for (link, limit) in
+        [(names::ifb(&veth), conf.bandwidth.egress), (veth, conf.bandwidth.ingress)]
+    {
+        if limit.is_some() && !bandwidth::is_limited(&mut world.host, &link) {
+            faults.push(format!("the bandwidth limit on link {link} is missing"));
+        }
+    }
+}
+
+fn check_masquerade(conf: &BridgeConf, faults: &mut Vec<String>) {
     if !conf.ip_masq {
-        return Ok(());
+        return;
     }
     let subnets = conf.subnets();
     for ipv4 in [true, false] {
         if let Some(rules) = Masquerade::of(&conf.name, ipv4, &subnets, &conf.non_masquerade)
-            && !rules.is_complete()?
+            && !rules.is_complete()
         {
             faults.push("the masquerade rules are missing".to_owned());
         }
     }
-    Ok(())
 }
 
 fn check_host_ports(conf: &BridgeConf, faults: &mut Vec<String>) -> Result<(), CniError> {

@@ -11,7 +11,7 @@ use skiff_host::rtnetlink::Netlink;
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, checks_sources, lease_data_dir};
 use crate::error::CniError;
-use crate::exec::kernel;
+use crate::exec::{delete_pair, kernel};
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::names;
@@ -42,7 +42,7 @@ pub fn del(request: &Request) -> Result<(), CniError> {
 
 fn delete_link(name: &str) -> Result<bool, CniError> {
     let mut netlink = Netlink::open().map_err(kernel("open", "a netlink socket"))?;
-    netlink.delete_link(name).map_err(kernel("delete link", name))
+    delete_pair(&mut netlink, name).map_err(kernel("delete link", name))
 }
 
 /// An interface that upstream's bridge made has a host end with another name: it goes by its own. A namespace that

@@ -10,7 +10,7 @@ use skiff_host::rtnetlink::Netlink;
 use crate::addr::Cidr;
 use crate::conf::{BridgeConf, lease_data_dir};
 use crate::error::CniError;
-use crate::exec::kernel;
+use crate::exec::{delete_pair, kernel};
 use crate::hostport::HostPorts;
 use crate::ipam::lease::{Holder, LeaseStore};
 use crate::names;
@@ -32,7 +32,7 @@ pub fn gc(request: &Request) -> Result<(), CniError> {
     stale.retain(|holder| !is_valid(holder, &valid));
     for holder in &stale {
         let veth = names::host_veth(network, &holder.container, &holder.ifname);
-        if let Err(error) = netlink.delete_link(&veth).map_err(kernel("delete link", &veth)) {
+        if let Err(error) = delete_pair(&mut netlink, &veth).map_err(kernel("delete link", &veth)) {
             errors.push(error);
             stuck.insert(holder.clone());
         }
@@ -64,7 +64,8 @@ pub fn holders_of_links(
     let holders = aliases.iter().filter_map(|(name, alias)| {
         let (container, ifname) = names::alias_owner(network, alias)?;
         // The name must follow from the owner, or the link is somebody's who copied an alias.
-        let ours = names::host_veth(network, container, ifname) == *name;
+        let veth = names::host_veth(network, container, ifname);
+        let ours = *name == veth || *name == names::ifb(&veth);
         ours.then(|| Holder { container: container.to_owned(), ifname: ifname.to_owned() })
     });
     Ok(holders.collect())

@@ -1,4 +1,4 @@
-//! STATUS: whether an ADD can be expected to work: the configuration is right and iptables can be run.
+//! STATUS: whether an ADD can be expected to work: the configuration is right and iptables or nft can be run.
 
 use crate::conf::BridgeConf;
 use crate::error::CniError;
@@ -14,7 +14,7 @@ pub fn status(request: &Request) -> Result<(), CniError> {
     for ipv4 in [true, false] {
         if let Some(rules) = Masquerade::of(&conf.name, ipv4, &subnets, &conf.non_masquerade) {
             // Absent rules are fine, the first ADD makes them; only a failure to ask is not.
-            rules.is_present().map_err(|error| CniError::NotReady(error.to_string()))?;
+            rules.check_programs().map_err(|error| CniError::NotReady(error.to_string()))?;
         }
     }
     Ok(())

@@ -169,7 +169,22 @@ impl Lab {
 
     /// Starts a plugin that has its input.
     pub fn start(&self, plugin: &str, variables: &[(&str, &str)], stdin: &[u8]) -> Child {
-        start(self.host.command(plugin), variables, stdin)
+        let bin = self.folder.path().join("bin");
+        if !bin.exists() {
+            return start(self.host.command(plugin), variables, stdin);
+        }
+        let mut command = self.host.command("env");
+        command.arg(format!("PATH={}", bin.display())).arg(plugin);
+        start(command, variables, stdin)
+    }
+
+    /// From now on, plugins find only these programs of `/usr/sbin`.
+    pub fn hide_programs_except(&self, programs: &[&str]) {
+        let bin = self.folder.path().join("bin");
+        std::fs::create_dir_all(&bin).unwrap();
+        for name in programs {
+            std::os::unix::fs::symlink(format!("/usr/sbin/{name}"), bin.join(name)).unwrap();
+        }
     }
 
     /// Runs our plugin where no other program is found.
