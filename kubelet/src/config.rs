@@ -15,6 +15,7 @@ use skiff_proto::model::Taint;
 
 use self::shutdown::{Grace, NodeShutdown};
 use crate::host::bounded;
+use crate::host::cni_dirs::CniDirs;
 
 /// The kernel's `NAME_MAX`.
 const FILE_NAME_MAX_BYTES: usize = 255;
@@ -44,6 +45,8 @@ pub struct Config {
     pub device_plugin_path: Option<PathBuf>,
     /// Where to serve the read-only CRI.
     pub cri_socket: Option<PathBuf>,
+    /// `None` if the node must not use the host's standard CNI directories.
+    pub cni_dirs: Option<CniDirs>,
     /// Container logs: `/var/log/pods`.
     pub log_dir: PathBuf,
     /// The host's `/etc/hosts` and `/etc/resolv.conf` are read for pods that ask for them.
@@ -100,6 +103,7 @@ impl Config {
             pod_manifest_path: None,
             device_plugin_path: None,
             cri_socket: None,
+            cni_dirs: None,
             log_dir: "/var/log/pods".into(),
             host_etc: "/etc".into(),
             cluster_dns: Vec::new(),

@@ -376,6 +376,9 @@ pub enum NetworkError {
     /// No network configuration yet: the node says NetworkNotReady.
     #[error("no pod network: {0}")]
     NotReady(String),
+    /// The pod can have a network only without its bandwidth limits.
+    #[error("the pod's bandwidth is not limited: {0}")]
+    NoShaping(String),
     #[error("{operation} network of pod {pod}: {why}")]
     Failed { operation: &'static str, pod: String, why: String },
 }

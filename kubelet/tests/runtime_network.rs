@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use skiff_kubelet::network::{Cni, Config};
+use skiff_kubelet::network::{BuiltIn, Cni, Config};
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodRef, PortMapping};
 
 use crate::rerun;
@@ -274,4 +274,28 @@ async fn what_its_own_configuration_cannot_remove_the_mended_one_can() {
     lab.configure(BRIDGE);
     lab.cni.tear_down(&pod("a"), "box-a").await.expect("gone");
     assert_eq!(lab.leases(), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn a_kernel_that_cannot_limit_bandwidth_is_told_apart_from_other_failures() {
+    if !in_own_network() {
+        return;
+    }
+    let lab = Lab::new(Some(
+        r#"{"name":"net","plugins":[{"type":"bridge","capabilities":{"bandwidth":true}}]}"#,
+    ));
+    let built_in = BuiltIn {
+        kind: "bridge",
+        answer: |environment, _| match environment.contains(&("CNI_COMMAND", "ADD".into())) {
+            true => Err(serde_json::json!({"code": 104, "msg": "no shaping", "details": "no ifb"})),
+            false => Ok(None),
+        },
+        restore: |_, _| Ok(None),
+        no_shaping: "no shaping",
+    };
+    let cni = Cni::new(Config { built_in: Some(built_in), ..lab.config() });
+    let wanted = CapabilityArgs { bandwidth: Some(Default::default()), ..plain() };
+    let error = cni.set_up(&pod("a"), "box-a", &wanted).await.expect_err("no network");
+    assert!(matches!(&error, NetworkError::NoShaping(why) if why.contains("no ifb")), "{error}");
+    assert!(!lab.dir.path().join("netns/box-a").exists());
 }

@@ -4,6 +4,7 @@ pub mod apparmor;
 pub mod bounded;
 pub mod capacity;
 pub mod cgroup;
+pub mod cni_dirs;
 pub mod cri_log;
 pub mod dial;
 pub mod disk_usage;

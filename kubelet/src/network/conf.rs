@@ -23,6 +23,8 @@ pub(super) struct Plugin {
     /// The name of its program.
     pub kind: String,
     pub conf: Value,
+    /// It gets the pod's bandwidth limits.
+    pub shapes: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +75,25 @@ impl Conf {
         })
     }
 
+    /// If the chain has the plugin `kind`, only that one applies a pod's bandwidth limits. A second plugin would fail,
+    /// and upstream's takes the qdisc that NetworkPolicies need. Fixed limits of upstream's plugin take precedence.
+    pub fn shape_only_in(&mut self, kind: &str) {
+        if !self.has(kind) {
+            return;
+        }
+        let is_fixed = |plugin: &Plugin| {
+            plugin.kind == "bandwidth"
+                && ["ingressRate", "egressRate"].iter().any(|key| !plugin.conf[key].is_null())
+        };
+        let shapes =
+            self.plugins.iter().any(|plugin| plugin.shapes) && !self.plugins.iter().any(is_fixed);
+        self.plugins.iter_mut().for_each(|plugin| plugin.shapes = shapes && plugin.kind == kind);
+    }
+
+    fn has(&self, kind: &str) -> bool {
+        self.plugins.iter().any(|plugin| plugin.kind == kind)
+    }
+
     /// The subnets of the plugin `kind`, if it is the whole chain: another plugin may add any address.
     /// Empty, too, if one of them cannot be read.
     pub fn ranges(&self, kind: &str) -> Vec<Cidr> {
@@ -92,16 +113,14 @@ fn plugin(at: usize, conf: Value) -> Result<Plugin, ConfError> {
     if kind.is_empty() || kind.contains('/') {
         return Err(ConfError::Type { at, kind });
     }
-    Ok(Plugin { kind, conf })
+    Ok(Plugin { kind, shapes: conf["capabilities"]["bandwidth"] == true, conf })
 }
 
 /// Read at every use, so that a new file needs no restart.
 pub(super) fn load(dir: &Path) -> Result<Conf, ConfError> {
     let mut faults = Vec::new();
     for path in files(dir) {
-        let text =
-            skiff_kit::text::read(&path, skiff_kit::text::Format::Lines).map_err(ConfError::from);
-        match text.and_then(|text| Conf::parse(&text)) {
+        match read(&path) {
             Ok(conf) => return Ok(conf),
             Err(why) => faults.push(format!("{}: {why}", path.display())),
         }
@@ -111,6 +130,15 @@ pub(super) fn load(dir: &Path) -> Result<Conf, ConfError> {
         true => Err(ConfError::NoFile(dir)),
         false => Err(ConfError::NoneValid { dir, faults: faults.join("; ") }),
     }
+}
+
+/// The first valid configuration that has the plugin `kind`.
+pub(super) fn load_with(dir: &Path, kind: &str) -> Option<Conf> {
+    files(dir).iter().filter_map(|path| read(path).ok()).find(|conf| conf.has(kind))
+}
+
+fn read(path: &Path) -> Result<Conf, ConfError> {
+    Conf::parse(&skiff_kit::text::read(path, skiff_kit::text::Format::Lines)?)
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -171,6 +199,24 @@ mod tests {
         assert_eq!(ranges(own), "10.42.1.0/24 fd42::/64");
         assert_eq!(ranges(&own.replace("own", "bridge")), "");
         assert_eq!(ranges(&format!(r#"{own},{{"type":"other"}}"#)), "");
+    }
+
+    #[test]
+    fn a_chain_with_the_own_plugin_shapes_once() {
+        let shapers = |plugins: &[&str]| {
+            let text = format!(r#"{{"name":"n","plugins":[{}]}}"#, plugins.join(","));
+            let mut conf = Conf::parse(&text).expect("a configuration");
+            conf.shape_only_in("own");
+            let shapers = conf.plugins.into_iter().filter(|plugin| plugin.shapes);
+            shapers.map(|plugin| plugin.kind).collect::<Vec<_>>().join(",")
+        };
+        let own = r#"{"type":"own","capabilities":{"bandwidth":true}}"#;
+        let upstream = r#"{"type":"bandwidth","capabilities":{"bandwidth":true}}"#;
+        assert_eq!(shapers(&[own, upstream]), "own");
+        assert_eq!(shapers(&[r#"{"type":"own"}"#, upstream]), "own");
+        assert_eq!(shapers(&[r#"{"type":"own"}"#]), "");
+        assert_eq!(shapers(&[r#"{"type":"bridge"}"#, upstream]), "bandwidth");
+        assert_eq!(shapers(&[own, r#"{"type":"bandwidth","ingressRate":8000}"#]), "");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! `exec` calls, `cache` keeps results for the removal, `netns` makes and removes namespaces, `watch` tells
 //! when the configuration changes.
 
+mod attached;
 mod cache;
 mod conf;
 mod error;
@@ -21,13 +22,15 @@ use std::path::PathBuf;
 use async_trait::async_trait;
 use serde_json::Value;
 use skiff_kit::cidr::Cidr;
+use tokio::sync::watch::Receiver;
 
+pub use self::attached::Attached;
 use self::cache::Cache;
 use self::conf::Conf;
 use self::error::AttachError;
 use self::exec::CallError;
 use self::plan::Attachment;
-use self::watch::ConfWatch;
+use self::watch::{ConfWatch, RulesError};
 use crate::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
 
 /// The pod's own interface.
@@ -71,6 +74,8 @@ pub struct BuiltIn {
     pub answer: Answer,
     /// Takes the ADD call of a connected pod, and rebuilds the plugin's lost files for it.
     pub restore: Answer,
+    /// Part of its error on a kernel that cannot limit bandwidth.
+    pub no_shaping: &'static str,
 }
 
 /// Answers one call as a program would: environment and standard input in, its result or its error out.
@@ -83,6 +88,7 @@ pub struct Cni {
     config: Config,
     shared_netns_dir: Option<PathBuf>,
     conf_watch: ConfWatch,
+    rules_error: Option<RulesError>,
     /// The configuration with which what was set aside has been tried last.
     left_tried_with: tokio::sync::Mutex<String>,
     leases_restored: tokio::sync::OnceCell<()>,
@@ -94,6 +100,7 @@ impl Cni {
             config,
             shared_netns_dir: None,
             conf_watch: ConfWatch::default(),
+            rules_error: None,
             left_tried_with: Default::default(),
             leases_restored: Default::default(),
         }
@@ -103,6 +110,11 @@ impl Cni {
     /// in `netns_dir` record which of them belong to this node.
     pub fn with_shared_netns_dir(self, shared_netns_dir: Option<PathBuf>) -> Cni {
         Cni { shared_netns_dir, ..self }
+    }
+
+    /// The network is not ready while `error` has a message.
+    pub fn with_rules_error(self, error: Option<Receiver<Option<String>>>) -> Cni {
+        Cni { rules_error: error.map(RulesError::new), ..self }
     }
 
     fn attachment(&self, pod: &PodRef, sandbox: &str, wanted: &CapabilityArgs) -> Attachment {
@@ -241,7 +253,8 @@ impl Network for Cni {
             Ok(conf) => conf,
             Err(why) => return Some(format!("cni config uninitialized: {why}")),
         };
-        self.missing_plugin(&conf).map(|missing| missing.to_string())
+        let missing = self.missing_plugin(&conf).map(|missing| missing.to_string());
+        missing.or_else(|| self.rules_error.as_ref()?.current())
     }
 
     async fn set_up(
@@ -271,11 +284,18 @@ impl Network for Cni {
             }
             return Ok(PodNetwork { namespace_path: path, ips });
         }
-        let conf = load_conf()?;
+        let mut conf = load_conf()?;
         if let Some(why) = self.missing_plugin(&conf) {
             return Err(not_ready(&why));
         }
-        self.restore_leases(&conf).await.map_err(failed)?;
+        if let Some(built_in) = &self.config.built_in {
+            conf.shape_only_in(built_in.kind);
+        }
+        if wanted.bandwidth.is_some() && !conf.plugins.iter().any(|plugin| plugin.shapes) {
+            let why = format!("no plugin of the CNI network {} accepts a pod's limits", conf.name);
+            return Err(NetworkError::NoShaping(why));
+        }
+        self.restore_leases().await.map_err(failed)?;
         if noted.is_some() {
             // The namespace went with the last boot: what the plugins keep elsewhere goes first.
             self.tear_down(pod, sandbox).await?;
@@ -310,7 +330,11 @@ impl Network for Cni {
                 if let Err(why) = self.tear_down(pod, sandbox).await {
                     tracing::warn!(sandbox, error = %why, "failed to clean up a partially created pod network");
                 }
-                Err(failed(error))
+                let why = error.to_string();
+                match &self.config.built_in {
+                    Some(own) if why.contains(own.no_shaping) => Err(NetworkError::NoShaping(why)),
+                    _ => Err(failed(error)),
+                }
             }
         }
     }
@@ -346,7 +370,10 @@ impl Network for Cni {
     }
 
     async fn changed(&self) {
-        self.conf_watch.changed(&self.config.conf_dir).await;
+        tokio::select! {
+            () = self.conf_watch.changed(&self.config.conf_dir) => {}
+            Some(()) = async { self.rules_error.as_ref()?.changed().await } => {}
+        }
     }
 }
 

@@ -66,7 +66,7 @@ fn input(conf: &Conf, plugin: &Plugin, attachment: &Attachment, previous: Option
     if declares("ips") && !ips.is_empty() {
         input["runtimeConfig"]["ips"] = json!(ips);
     }
-    if declares("bandwidth")
+    if plugin.shapes
         && let Some(bandwidth) = bandwidth
     {
         input["runtimeConfig"]["bandwidth"] = json!(bandwidth);

@@ -11,8 +11,12 @@ use crate::ports::{CapabilityArgs, PodRef};
 
 impl Cni {
     /// Restores the leases of all namespaces. Must succeed once before any address is allocated.
-    pub(super) async fn restore_leases(&self, conf: &Conf) -> Result<(), AttachError> {
+    pub(super) async fn restore_leases(&self) -> Result<(), AttachError> {
         let restore_all = || async {
+            // With Multus, this is not the first file.
+            let own = self.config.built_in.as_ref();
+            let conf = own.and_then(|own| super::conf::load_with(&self.config.conf_dir, own.kind));
+            let Some(conf) = &conf else { return Ok(()) };
             for entry in std::fs::read_dir(&self.config.netns_dir).into_iter().flatten().flatten() {
                 let sandbox = entry.file_name().to_string_lossy().into_owned();
                 let attachment =

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use crate::host::inotify::FolderWatch;
 
@@ -40,6 +40,28 @@ impl ConfWatch {
         // call that is given up there is made up for by the next one, which begins anew.
         *watch = None;
         tokio::time::sleep(SETTLING).await;
+    }
+}
+
+/// Why the built-in plugin's rules cannot be written, as another component reports it.
+pub(super) struct RulesError {
+    current: watch::Receiver<Option<String>>,
+    /// Remembers which value `changed` has seen.
+    changes: Mutex<watch::Receiver<Option<String>>>,
+}
+
+impl RulesError {
+    pub fn new(current: watch::Receiver<Option<String>>) -> Self {
+        Self { changes: Mutex::new(current.clone()), current }
+    }
+
+    pub fn current(&self) -> Option<String> {
+        self.current.borrow().clone()
+    }
+
+    /// Cancel-safe. `None` once the component has stopped.
+    pub async fn changed(&self) -> Option<()> {
+        self.changes.lock().await.changed().await.ok()
     }
 }
 

@@ -29,6 +29,9 @@ pub fn prepare(setup: &Setup) -> Option<PathBuf> {
         let root = root.display();
         tracing::warn!(%error, "{UPSTREAM_ROOT_DIR} is not linked to {root}; only hostPath volumes are redirected");
     }
+    if let Some(dirs) = setup.kubelet.cni_dirs.as_ref().filter(|dirs| dirs.was_shared()) {
+        dirs.share();
+    }
     // Unless it is a mount point, `ip netns add` mounts over it, and pods can no longer be deleted.
     if let Err(error) = share(NETNS_DIR.as_ref(), setup.run_dir()) {
         let run_dir = setup.run_dir().display();
@@ -46,6 +49,7 @@ pub fn remove(setup: &Setup) -> io::Result<()> {
             mounts::unmount_below(&dir)?;
         }
     }
+    setup.kubelet.cni_dirs.iter().try_for_each(|dirs| dirs.remove())?;
     match fs::read_link(UPSTREAM_ROOT_DIR) {
         Ok(target) if target.as_os_str() == link_target(&root).as_os_str() => {
             fs::remove_file(UPSTREAM_ROOT_DIR)

@@ -9,6 +9,7 @@ use skiff_proto::model::HostPathVolume;
 
 use super::error::{FolderError, MountError};
 use super::plugin::{Mounted, Plugin, Request, Spec};
+use crate::host::cni_dirs::STANDARD_CONF_DIR;
 
 pub struct HostPath;
 
@@ -31,6 +32,11 @@ impl Plugin for HostPath {
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let volume = source(&request.spec).ok_or(MountError::NoPlugin)?;
         let path = request.config.host_path(Path::new(&volume.path));
+        if let Some(dirs) = &request.config.cni_dirs
+            && path.starts_with(STANDARD_CONF_DIR)
+        {
+            dirs.share();
+        }
         // Pods also use inline paths, such as /sys/fs/bpf, before they mount something there.
         if request.spec.persistent.is_some() {
             request.config.disks().require(&path).map_err(FolderError::from)?;

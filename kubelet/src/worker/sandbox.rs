@@ -29,6 +29,9 @@ use crate::ports::{
     CapabilityArgs, Network, NetworkError, PodNetwork, PodRef, Runtime, SandboxConfig, SandboxState,
 };
 
+/// The reason of the Event for bandwidth annotations that have no effect.
+const NOT_LIMITED: &str = "BandwidthNotLimited";
+
 pub struct SandboxDeps {
     pub api: Arc<dyn Api>,
     pub runtime: Arc<dyn Runtime>,
@@ -170,9 +173,19 @@ impl Sandbox {
             pod_dir::write(&self.dir(), NETWORK_FILE, &key).await?;
             let wanted = capability_args(pod).map_err(|why| self.bad_network(&why))?;
             let wanted = CapabilityArgs { user_namespace, ..wanted };
-            let network = self.attach(&key, wanted).await.map_err(SyncError::Network)?;
+            let network = match self.attach(&key, wanted.clone()).await {
+                Err(why @ NetworkError::NoShaping(_)) => {
+                    self.deps.recorder.warning(&about_pod(pod), NOT_LIMITED, why.to_string());
+                    self.attach(&key, CapabilityArgs { bandwidth: None, ..wanted }).await
+                }
+                attached => attached,
+            };
+            let network = network.map_err(SyncError::Network)?;
             network_namespace = Some(network.namespace_path);
             *self.state.lock() = State { pod_ips: network.ips, network_of: Some(attempt) };
+        } else if !capability_args(pod).is_ok_and(|wanted| wanted.bandwidth.is_none()) {
+            let why = NetworkError::NoShaping("it uses the host's network".into());
+            self.deps.recorder.warning(&about_pod(pod), NOT_LIMITED, why.to_string());
         }
         tracing::debug!(pod = %self.pod_ref, "network is ready");
         let sysctls = pod.spec.security_context.iter().flat_map(|s| &s.sysctls);

@@ -144,6 +144,7 @@ fn loopback_only(dir: &Path) -> Cni {
         built_in: Some(BuiltIn {
             kind: "none",
             restore: |_, _| Ok(None),
+            no_shaping: "no shaping",
             answer: |_, _| {
                 Ok(Some(json!({"cniVersion": "1.0.0", "ips": [{"address": "192.0.2.2/24"}]})))
             },

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
 use skiff_admin::registries::RegistryArgs;
-use skiff_cluster::directories::Dirs;
+use skiff_cluster::directories::{Dirs, RUN_DIR};
 use skiff_cni::CniError;
 use skiff_kubelet::Config;
 use skiff_kubelet::config::TRASH_RETENTION;
 use skiff_kubelet::config::shutdown::Grace;
+use skiff_kubelet::host::cni_dirs::CniDirs;
 use skiff_kubelet::network::{self, BuiltIn, Environment};
 use skiff_kubelet::setup::{Setup, own_containerd};
 use skiff_proto::model::Taint;
@@ -54,6 +55,10 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
         )
     };
     let paths = Paths::new(data_dir);
+    // A host has only one node with the default run directory.
+    let cni_dirs = (args.cni_conf_dir.is_none() && run_dir == Path::new(RUN_DIR)).then(|| {
+        CniDirs { conf_dir: paths.conf.clone(), plugin: paths.bin.join(skiff_cni::PLUGIN_TYPE) }
+    });
     let network = network::Config {
         conf_dir: args.cni_conf_dir.clone().unwrap_or(paths.conf),
         bin_dirs: vec![paths.bin, "/opt/cni/bin".into(), "/usr/lib/cni".into()],
@@ -63,6 +68,7 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
         cache_dir: paths.results,
     };
     let kubelet = Config {
+        cni_dirs,
         pod_max_pids: settings.pod_max_pids,
         allowed_unsafe_sysctls: settings.allowed_unsafe_sysctls,
         ..node(args, common, faults)
@@ -159,6 +165,7 @@ pub fn labels_and_taints(
 fn built_in() -> BuiltIn {
     BuiltIn {
         kind: skiff_cni::PLUGIN_TYPE,
+        no_shaping: skiff_cni::error::NO_SHAPING,
         answer: |environment, input| call(skiff_cni::answer, environment, input),
         restore: |environment, input| {
             call(|of, input| skiff_cni::restore(of, input).map(|()| None), environment, input)

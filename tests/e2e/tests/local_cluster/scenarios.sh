@@ -32,11 +32,14 @@ lifecycle() {
   spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: client}, spec: {nodeSelector: {kubernetes.io/hostname: agent-1},
-  containers: [{name: c, image: "$image", volumeMounts: [{name: data, mountPath: /data}]}],
-  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]}}
+  containers: [{name: c, image: "$image", volumeMounts: [{name: data, mountPath: /data}, {name: cni, mountPath: /cni}]}],
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}, {name: cni, hostPath: {path: /etc/cni/net.d}}]}}
 END
     ready pod/client
     skiff exec client -- sh -c 'echo kept >/data/file'
+    # The installer of a CNI plugin finds the network at the standard paths.
+    prints skiff-bridge skiff exec client -- cat /cni/10-skiff.conflist
+    prints supportedVersions skiff cluster shell agent-1 sh -c 'echo {} | CNI_COMMAND=VERSION /opt/cni/bin/skiff-bridge'
     eventually prints 'Hello from' skiff exec client -- wget -qO- http://web.skiff-demo/
     busybox httpd -p 8081
     prints nobody: skiff exec client -- wget -qO- http://198.18.254.1:8081/ids
