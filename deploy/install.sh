@@ -28,7 +28,7 @@ conf=/etc/skiff
 
 fail() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
 
-run=(iptables nftables iproute2 conntrack ca-certificates)
+run=(iptables nftables ca-certificates)
 # Debian's packages conflict with Docker's containerd.io, which provides both programs.
 command -v containerd >/dev/null || run+=(containerd)
 command -v runc >/dev/null || run+=(runc)
@@ -96,7 +96,7 @@ runtime_packages() {
         packages "${run[@]}"
         return
     fi
-    for pair in iptables:iptables nft:nftables ip:iproute conntrack:conntrack-tools containerd:containerd; do
+    for pair in iptables:iptables nft:nftables containerd:containerd; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     # Both containerd packages bring a runc. Docker's conflicts with a separate one.

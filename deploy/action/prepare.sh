@@ -4,7 +4,7 @@ set -euo pipefail
 
 binary=$(realpath "${1:?the path of the skiff binary}")
 missing=()
-for pair in containerd:containerd runc:runc ip:iproute2 nft:nftables newuidmap:uidmap slirp4netns:slirp4netns; do
+for pair in containerd:containerd runc:runc nft:nftables newuidmap:uidmap slirp4netns:slirp4netns; do
     command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
 done
 if [ ${#missing[@]} -gt 0 ]; then

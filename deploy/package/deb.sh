@@ -57,8 +57,8 @@ Version: $version
 Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $size
-Depends: $libraries, containerd | containerd.io, iptables, nftables, iproute2, conntrack, ca-certificates
-Recommends: kmod, uidmap, slirp4netns | passt, dbus-user-session
+Depends: $libraries, containerd | containerd.io, nftables, ca-certificates
+Recommends: iptables, kmod, uidmap, slirp4netns | passt, dbus-user-session
 Section: admin
 Priority: optional
 Description: Kubernetes-compatible cluster in one binary

@@ -42,7 +42,7 @@ unpack() { # NAME ARCHITECTURE PACKAGES
 package_root() { # DEBIAN_RELEASE
     cp "$artifact" "$work/skiff.deb"
     # The package's dependencies are only downloaded, so that apt installs them in the machine.
-    mmdebstrap --variant=apt --include=systemd-sysv,dbus,udev,kmod,passwd,procps,sudo,curl,uidmap,slirp4netns,dbus-user-session --skip=cleanup/apt \
+    mmdebstrap --variant=apt --include=systemd-sysv,dbus,udev,kmod,iproute2,passwd,procps,sudo,curl,uidmap,slirp4netns,dbus-user-session --skip=cleanup/apt \
         --customize-hook="upload $work/skiff.deb /opt/skiff.deb" \
         --customize-hook="chroot $root apt-get install -qq --download-only /opt/skiff.deb" "$1" "$root" "$mirror"
     python3 deploy/demo/image.py "$root/opt/images" >/dev/null

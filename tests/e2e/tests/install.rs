@@ -27,7 +27,7 @@ impl Debian {
              DPkg::Options {{ \"--root={dir}\"; \"--log=/dev/null\"; }};\n"
         );
         fs::write(debian.path("apt.conf"), config).unwrap();
-        for name in "containerd runc iptables nftables iproute2 ca-certificates".split(' ') {
+        for name in "containerd runc iptables ca-certificates".split(' ') {
             debian.publish(name, "1", "");
         }
         debian
@@ -102,16 +102,16 @@ fn assert_stops_for(debian: &Debian, package: &str) {
 #[test]
 fn a_bare_host_gets_a_container_runtime() {
     let debian = Debian::new();
-    debian.publish("conntrack", "1", "");
+    debian.publish("nftables", "1", "");
     assert_succeeds(&debian.install_sh());
-    assert!(debian.installed().contains("conntrack=1 containerd=1 iproute2=1"));
+    assert!(debian.installed().contains("containerd=1 iptables=1 nftables=1"));
     assert!(!Path::exists(&debian.path("usr/sbin/policy-rc.d")));
 }
 
 #[test]
 fn dockers_containerd_is_used_and_stays() {
     let debian = Debian::new();
-    debian.publish("conntrack", "1", "");
+    debian.publish("nftables", "1", "");
     debian.preinstall(
         "containerd.io",
         "2",
@@ -122,14 +122,14 @@ fn dockers_containerd_is_used_and_stays() {
     assert_succeeds(&debian.install_sh());
     assert_eq!(
         debian.installed().trim(),
-        "ca-certificates=1 conntrack=1 containerd.io=2 docker-ce=2 iproute2=1 iptables=1 nftables=1"
+        "ca-certificates=1 containerd.io=2 docker-ce=2 iptables=1 nftables=1"
     );
 }
 
 #[test]
 fn a_conflict_stops_the_installation() {
     let debian = Debian::new();
-    debian.publish("conntrack", "1", "Conflicts: firewall\\n");
+    debian.publish("nftables", "1", "Conflicts: firewall\\n");
     debian.preinstall("firewall", "1", "");
     assert_stops_for(&debian, "firewall");
 }
@@ -139,7 +139,7 @@ fn a_downgrade_stops_the_installation() {
     let debian = Debian::new();
     debian.publish("library", "1", "");
     debian.preinstall("library", "2", "");
-    debian.publish("conntrack", "1", "Depends: library (= 1)\\n");
+    debian.publish("nftables", "1", "Depends: library (= 1)\\n");
     let pin = "Package: library\nPin: version 1\nPin-Priority: 1001\n";
     fs::write(debian.path("etc/apt/preferences"), pin).unwrap();
     fs::write(debian.path("etc/apt/apt.conf.d/99"), "APT::Get::allow-downgrades \"true\";")
@@ -149,7 +149,7 @@ fn a_downgrade_stops_the_installation() {
 
 #[test]
 fn a_wrong_binary_path_stops_the_installation_before_apt_runs() {
-    // The repository lacks conntrack, so apt fails before a service can be installed on this host.
+    // The repository lacks nftables, so apt fails before a service can be installed on this host.
     let debian = Debian::new();
     for path in [debian.path("missing"), debian.path("apt.conf"), debian.path("bin")] {
         let output = debian.command().arg("--server").env("SKIFF_BINARY", &path).output().unwrap();
@@ -195,7 +195,7 @@ fn a_host_without_apt_gets_its_packages_from_dnf() {
         ));
     };
     host.shell(
-        r#"rm bin/{apt-get,dnf,iptables,nft,ip,conntrack}
+        r#"rm bin/{apt-get,dnf,iptables,nft}
            cat >bin/dnf <<END
 #!/bin/sh
 exec /usr/bin/dnf --installroot "$PWD/root" --releasever 9 --repofrompath "test,$PWD/rpms" --repo test --nogpgcheck --refresh "\$@"
@@ -204,9 +204,7 @@ END
     );
     // RHEL 9 has these names.
     publish("iptables-nft", "iptables");
-    for name in ["nftables", "iproute", "conntrack-tools"] {
-        publish(name, name);
-    }
+    publish("nftables", "nftables");
     let output = host.install_sh();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("enable EPEL or Docker's repository"), "{error}");
@@ -216,7 +214,7 @@ END
     assert_succeeds(&host.install_sh());
     assert_eq!(
         host.shell("rpm --root $PWD/root -qa --queryformat '%{NAME}\\n' | sort | xargs"),
-        "conntrack-tools containerd.io iproute iptables-nft nftables\n"
+        "containerd.io iptables-nft nftables\n"
     );
 }
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 /// The subordinate IDs that a cluster uses. Images commonly use IDs up to 65535.
 pub const IDS: u64 = 65_536;
 /// Programs, with their Debian packages.
-const PROGRAMS: [(&str, &str); 4] =
-    [("containerd", "containerd"), ("runc", "runc"), ("ip", "iproute2"), ("nft", "nftables")];
+const PROGRAMS: [(&str, &str); 3] =
+    [("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")];
 /// The last three are CIFS, SMB2 and 9P.
 const REMOTE_FILE_SYSTEMS: [FsType; 5] = [
     NFS_SUPER_MAGIC,

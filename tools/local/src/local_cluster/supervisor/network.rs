@@ -8,6 +8,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,7 +19,9 @@ use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use skiff_host::netns::{on_new_thread, within};
 use skiff_host::program::Program;
-use skiff_host::rtnetlink::Netlink;
+use skiff_host::rtnetlink::{
+    Address, Cidr, KernelRoute, LOOPBACK, MAIN_TABLE, Netlink, PairEnd, Route,
+};
 use tokio::net::{TcpSocket, TcpStream};
 
 use crate::local_cluster::namespaces;
@@ -26,6 +29,7 @@ use crate::local_cluster::requirements::{self, Problem};
 use crate::local_cluster::spec::{GATEWAY, NodeId, Options};
 use crate::local_cluster::state::Cluster;
 
+const BRIDGE: &str = "br0";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UPLINK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The user-mode network stacks, with their arguments. Neither reaches the host's loopback address.
@@ -51,11 +55,10 @@ pub struct Switch {
     uplink: Mutex<Option<Child>>,
 }
 
-/// Runs a script of `ip` or `nft` in a network namespace.
-fn run(namespace: &File, program: &str, script: &str) -> anyhow::Result<()> {
-    let args = [if program == "ip" { "-batch" } else { "-f" }, "-"];
-    let ran = within(namespace, || Ok(Program::new(program, args).input(script).run()))?;
-    ran.map(drop).with_context(|| format!("configure the network with {program}"))
+/// Runs a script of `nft` in a network namespace.
+fn nft(namespace: &File, script: &str) -> anyhow::Result<()> {
+    let ran = within(namespace, || Ok(Program::new("nft", ["-f", "-"]).input(script).run()))?;
+    ran.map(drop).context("configure the network with nft")
 }
 
 impl Switch {
@@ -71,9 +74,7 @@ impl Switch {
         let mut switch =
             Self { namespace, options: cluster.spec.options.clone(), uplink: None.into() };
         let own = if switch.options.host_link.is_some() { GATEWAY - 1 } else { GATEWAY };
-        let bridge =
-            format!("link set lo up\nlink add br0 address {} type bridge\n", switch.mac(own));
-        run(&switch.namespace, "ip", &(bridge + &switch.addresses("br0", own)))?;
+        switch.create_bridge(own).context("create the cluster's bridge")?;
         let resolver = if let Some(name) = &switch.options.host_link {
             switch.link_host(name).with_context(|| format!("create the interface {name}"))?;
             fs::read("/etc/resolv.conf").unwrap_or_default()
@@ -89,29 +90,58 @@ impl Switch {
     }
 
     /// It is the same after a reboot, because other nodes remember it.
-    fn mac(&self, byte: u8) -> String {
+    fn mac(&self, byte: u8) -> [u8; 6] {
         let [a, b, c, d] = self.options.ipv4(byte).octets();
-        format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+        [0x02, 0x42, a, b, c, d]
     }
 
-    fn addresses(&self, link: &str, byte: u8) -> String {
-        let ipv6 = self.options.ipv6(byte).map(|ip| format!("addr add {ip}/64 dev {link} nodad\n"));
-        let (ipv4, ipv6) = (self.options.ipv4(byte), ipv6.unwrap_or_default());
-        format!("addr add {ipv4}/24 dev {link}\n{ipv6}link set dev {link} up\n")
+    fn addresses(&self, byte: u8) -> impl Iterator<Item = Cidr> {
+        let ipv6 = self.options.ipv6(byte).and_then(|ip| ip.parse().ok());
+        let ipv4 = Cidr::new(self.options.ipv4(byte).into(), 24);
+        [ipv4].into_iter().chain(ipv6.map(|ip| Cidr::new(ip, 64)))
+    }
+
+    /// Gives a link its addresses and brings it up. Returns its index.
+    fn configure(&self, netlink: &mut Netlink, name: &str, byte: u8) -> io::Result<u32> {
+        let link = netlink.index(name)?;
+        for cidr in self.addresses(byte) {
+            netlink.add_address(Address { skip_dad: true, ..Address::new(link, cidr) })?;
+        }
+        netlink.set_up(link).map(|()| link)
+    }
+
+    fn create_bridge(&self, byte: u8) -> io::Result<()> {
+        let mut netlink = within(&self.namespace, Netlink::open)?;
+        netlink.set_up(LOOPBACK)?;
+        netlink.create_bridge(BRIDGE, self.mac(byte), 0, false)?;
+        self.configure(&mut netlink, BRIDGE, byte).map(drop)
+    }
+
+    /// Connects the bridge to a new link in another namespace.
+    fn add_port(&self, port: &str, namespace: &File, name: &str, byte: u8) -> io::Result<()> {
+        let mut netlink = within(&self.namespace, Netlink::open)?;
+        let peer = PairEnd { name, mac: Some(self.mac(byte)) };
+        netlink.create_pair(
+            PairEnd { name: port, mac: None },
+            peer,
+            Some(namespace.as_raw_fd()),
+            0,
+        )?;
+        let (port, bridge) = (netlink.index(port)?, netlink.index(BRIDGE)?);
+        netlink.attach_port(port, "", bridge)
     }
 
     fn link_host(&self, name: &str) -> anyhow::Result<()> {
-        let (network, pid) = (format!("{}/24", self.options.network), std::process::id());
-        let routes = Program::new("ip", ["-4", "route", "show", "root", &network]).output()?;
-        ensure!(routes.stdout.is_empty(), "this machine already uses {network}: change --network");
-        let peer = format!("name {name} address {} netns {pid}", self.mac(GATEWAY));
-        run(
-            &self.namespace,
-            "ip",
-            &format!("link add name host master br0 up type veth peer {peer}\n"),
-        )?;
-        let script = self.addresses(name, GATEWAY);
-        Ok(Program::new("ip", ["-batch", "-"]).input(&script).run().map(drop)?)
+        let (network, mut netlink) = (Cidr::new(self.options.network.into(), 24), Netlink::open()?);
+        let is_inside = |route: &KernelRoute| {
+            route.table == MAIN_TABLE
+                && route.dst.prefix_len() >= 24
+                && network.overlaps(&route.dst)
+        };
+        let is_used = netlink.routes()?.iter().any(is_inside);
+        ensure!(!is_used, "this machine already uses {network}: change --network");
+        self.add_port("host", &File::open("/proc/self/ns/net")?, name, GATEWAY)?;
+        Ok(self.configure(&mut netlink, name, GATEWAY).map(drop)?)
     }
 
     /// It must run on the main thread, because the program ends with the thread that started it.
@@ -120,7 +150,7 @@ impl Switch {
         let (program, args) = found.context("run `sudo apt-get install slirp4netns`")?;
         let tun = File::options().read(true).write(true).open("/dev/net/tun");
         tun.ok().context("run `sudo modprobe tun; sudo chmod 666 /dev/net/tun`")?;
-        run(&self.namespace, "nft", MASQUERADE)?;
+        nft(&self.namespace, MASQUERADE)?;
         let mut command = Command::new(program);
         command.args(args.split(' '));
         // SAFETY: one system call without pointers.
@@ -145,16 +175,17 @@ impl Switch {
 
     pub fn attach(&self, node: NodeId, init_pid: u32) -> anyhow::Result<()> {
         self.detach(node)?;
-        let peer = format!("name eth0 address {} netns {init_pid}", self.mac(node.byte()));
-        run(
-            &self.namespace,
-            "ip",
-            &format!("link add {node} master br0 up type veth peer {peer}\n"),
-        )?;
-        let gateways = [Some(self.options.ipv4(GATEWAY).to_string()), self.options.ipv6(GATEWAY)];
-        let mut script = format!("link set lo up\n{}", self.addresses("eth0", node.byte()));
-        script.extend(gateways.iter().flatten().map(|ip| format!("route add default via {ip}\n")));
-        run(&namespaces::open(init_pid, "net")?, "ip", &script)
+        let namespace = namespaces::open(init_pid, "net")?;
+        let connect = || {
+            self.add_port(&node.to_string(), &namespace, "eth0", node.byte())?;
+            let mut netlink = within(&namespace, Netlink::open)?;
+            netlink.set_up(LOOPBACK)?;
+            let link = self.configure(&mut netlink, "eth0", node.byte())?;
+            self.addresses(GATEWAY).map(|gateway| gateway.addr()).try_for_each(|gateway| {
+                netlink.add_route(link, &Route::new(Cidr::default_route(gateway), Some(gateway)))
+            })
+        };
+        connect().with_context(|| format!("connect {node} to the cluster's bridge"))
     }
 
     /// The kernel would remove the link only some time after the node's last process.
@@ -165,14 +196,14 @@ impl Switch {
     /// Replaces the list of nodes whose packets a node drops.
     pub fn drop_packets(&self, init_pid: u32, senders: &[NodeId]) -> anyhow::Result<()> {
         const TABLE: &str = "table inet skiff_partition";
-        let rules =
-            senders.iter().map(|from| format!("ether saddr {} drop; ", self.mac(from.byte())));
+        let mac = |node: &NodeId| self.mac(node.byte()).map(|byte| format!("{byte:02x}")).join(":");
+        let rules = senders.iter().map(|from| format!("ether saddr {} drop; ", mac(from)));
         let (rules, mut script) = (String::from_iter(rules), format!("{TABLE}\ndelete {TABLE}\n"));
         if !rules.is_empty() {
             let hook = "type filter hook prerouting priority -300;";
             script += &format!("{TABLE} {{ chain in {{ {hook} {rules}}}; }}\n");
         }
-        run(&namespaces::open(init_pid, "net")?, "nft", &script)
+        nft(&namespaces::open(init_pid, "net")?, &script)
     }
 
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
