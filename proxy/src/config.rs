@@ -27,6 +27,8 @@ pub struct Config {
     /// Whether node ports answer on 127.0.0.1 too, as kube-proxy's iptables mode does. It takes the sysctl
     /// `route_localnet`, and a rule that keeps others on the wire from using it.
     pub localhost_node_ports: bool,
+    /// The conntrack table holds at least this many entries for each CPU core. With 0 it keeps its size.
+    pub conntrack_max_per_core: u32,
     /// Where programs of the node listen, by TCP: no Service may take these from it.
     pub listening: Vec<SocketAddr>,
     /// This node's DNS server and ingress, which network policies match as pods.
@@ -46,6 +48,7 @@ impl Config {
             ipvs_scheduler: Scheduler::default(),
             node_port_addresses: Vec::new(),
             localhost_node_ports: true,
+            conntrack_max_per_core: 32_768,
             listening: Vec::new(),
             builtins: Builtins::default(),
             counters: Counters::default(),

@@ -4,18 +4,21 @@
 //! is written before both caches have seen everything: a half-known table would refuse services that work.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use serde_json::Value;
 use skiff_client::event::Recorder;
 use skiff_client::{Api, Cache};
+use skiff_kit::cidr::Cidr;
 use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::{memory, panics};
 use skiff_proto::model::{EndpointSlice, Node, Service};
 use skiff_proto::{FieldSelector, resource};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::{self, RelayPolicy};
@@ -32,6 +35,8 @@ use crate::service::writer::{Teller, Writer};
 
 /// Who the proxy is in Events; upstream's name, which people look for.
 const COMPONENT: &str = "kube-proxy";
+/// How long the first write waits for the ServiceCIDRs, which an older server does not let nodes list.
+const SERVICE_CIDRS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the proxy until `shutdown`, calling `ready` once the first transaction is in. The rules stay when it ends:
 /// traffic goes on while the process restarts.
@@ -46,25 +51,30 @@ pub fn run(
     Box::pin(async move {
         let settings = config.settings()?;
         tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "starting the service proxy");
-        let families = settings.iter().map(|of_family| of_family.family).collect();
+        let sysctls = sysctl::wanted(&settings, config.mode, config.conntrack_max_per_core);
+        let families: Vec<_> = settings.iter().map(|of_family| of_family.family).collect();
         // A mode may ask programs what they know; meanwhile the caches fill.
         let (mode, scheduler) = (config.mode, config.ipvs_scheduler);
         let relay_policy = policies.clone().map(|gate| Arc::new(gate) as Arc<dyn RelayPolicy>);
+        let bridged = families.clone();
         let opening = spawn_blocking(move || {
-            sysctl::prepare(&settings, mode);
+            sysctl::show_bridged(&bridged);
             backend::open(mode, scheduler, settings, relay_policy)
         });
         let changes = Arc::new(Pending::default());
         let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
+        let service_cidrs = follow_service_cidrs(api.clone(), changes.clone(), &shutdown);
         let services = match follow(api, &config, policies, &changes, &shutdown).await {
             Some(services) => services,
             None => return Ok(()),
         };
         let backend = opening.await??;
+        sysctl::try_all(&sysctls);
+        let _ = timeout(SERVICE_CIDRS_TIMEOUT, service_cidrs.synced()).await;
         let mut watchdog = Watchdog::open(backend.concerns())?;
         let mut health_checks = HealthCheckServer::new(recorder.clone(), services.clone());
         let teller = Teller::new(recorder, services);
-        let mut writer = Some(Writer::new(&config, backend, families, teller));
+        let mut writer = Some(Writer::new(&config, backend, families, teller, service_cidrs));
         let mut pace = Pace::default();
         let mut ready = Some(ready);
         pace.due = Some(Instant::now());
@@ -115,7 +125,8 @@ pub fn run(
                 && done.is_ok()
                 && let Some(ready) = ready.take()
             {
-                sysctl::keep_half_closed_connections();
+                // The first rules have loaded the conntrack module.
+                sysctl::try_all(&sysctls);
                 ready();
                 // All objects were listed, and all rules written.
                 memory::give_back();
@@ -157,6 +168,22 @@ impl Pending {
             self.wake.notify_one();
         }
     }
+}
+
+fn follow_service_cidrs(
+    api: Arc<dyn Api>,
+    changes: Arc<Pending>,
+    shutdown: &CancellationToken,
+) -> Arc<Cache<Vec<Cidr>>> {
+    Cache::projected(api, &resource::SERVICE_CIDRS, |object| {
+        let object: Value = object.parse()?;
+        let cidrs = object["spec"]["cidrs"].as_array().into_iter().flatten();
+        Ok(cidrs.filter_map(|cidr| cidr.as_str()?.parse().ok()).collect::<Vec<Cidr>>())
+    })
+    .optional()
+    .without_objects()
+    .on_change(move |_| changes.wake.notify_one())
+    .start(shutdown)
 }
 
 /// Starts the caches and waits until they have seen everything; none when shut down before.

@@ -269,6 +269,7 @@ pub static SERVED: &[Served] = &[
     served(resource::PRIORITY_CLASSES, "PriorityClass", false, false, true),
     served(resource::RUNTIME_CLASSES, "RuntimeClass", false, false, false),
     served(resource::NETWORK_POLICIES, "NetworkPolicy", true, false, true),
+    served(resource::SERVICE_CIDRS, "ServiceCIDR", false, true, false),
 ];
 
 const fn served(

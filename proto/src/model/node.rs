@@ -55,6 +55,10 @@ pub const AUTHORITY_KEY: &str = "skiff.io/authority";
 pub const INGRESS_PORTS: &str = "skiff.io/ingress-ports";
 /// The annotation in which a node reports that its host's firewall blocks pods.
 pub const FIREWALL_WARNING: &str = "skiff.dev/firewall-warning";
+/// The annotation in which a node reports the sysctls that its service proxy cannot set.
+pub const SYSCTL_WARNING: &str = "skiff.dev/sysctl-warning";
+/// The annotation in which a node reports a fault of its pod network that it cannot repair.
+pub const NETWORK_WARNING: &str = "skiff.dev/network-warning";
 /// The label and the taint of the nodes of `skiff simulate`.
 pub const SIMULATED: &str = "skiff.io/simulated";
 /// The TTL, or IPv6 hop limit, of the ingress's connections to pods. Masqueraded traffic has the same source address,
@@ -62,6 +66,8 @@ pub const SIMULATED: &str = "skiff.io/simulated";
 pub const INGRESS_TTL: u8 = 255;
 /// The UDP port at which every node takes packets for its pods out of the VXLAN tunnel.
 pub const TUNNEL_PORT: u16 = 8472;
+/// The UDP port of the pod network's WireGuard backend.
+pub const WIREGUARD_PORT: u16 = 51871;
 
 impl Node {
     pub fn is_ready(&self) -> bool {

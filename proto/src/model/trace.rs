@@ -128,6 +128,8 @@ model! {
         firewalls: Vec<String>,
         /// The sysctl that keeps the node from forwarding it, `net.ipv4.ip_forward`; empty: none does.
         forwarding_off: String,
+        /// It is dropped because its destination is in a Service CIDR and has no rule.
+        unused_service_ip: bool,
     }
     /// What the rules of network policies do to it on this node; none: there are none.
     TracedPolicy [allowed: bool] {

@@ -144,6 +144,9 @@ pub fn clean_up_but(kept: Option<Mode>) -> Result<bool, ProxyError> {
     if !matches!(kept, Some(Mode::Nftables | Mode::Ipvs)) {
         removed |= nftables::clean_up()?;
     }
+    if matches!(kept, None | Some(Mode::Iptables)) {
+        removed |= nftables::service_cidrs::clean_up()?;
+    }
     if kept != Some(Mode::Userspace) {
         removed |= userspace::clean_up()?;
     }

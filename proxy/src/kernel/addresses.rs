@@ -7,6 +7,7 @@ use std::io;
 use std::net::IpAddr;
 
 use skiff_host::rtnetlink::{Address, LOOPBACK, Netlink};
+use skiff_kit::cidr::Cidr;
 
 use crate::error::{ProxyError, kernel};
 
@@ -38,6 +39,14 @@ fn connect() -> Result<Netlink, ProxyError> {
 pub fn of_node() -> Result<BTreeSet<IpAddr>, ProxyError> {
     let own = select(&mut connect()?, |address| address.owner != PROXY && !is_expiring(address));
     own.map_err(kernel("list the node's addresses"))
+}
+
+/// The networks that the node is attached to. A single address, such as a Service's, is not one.
+pub fn networks() -> Result<Vec<Cidr>, ProxyError> {
+    let addresses = connect()?.addresses().map_err(kernel("list the node's addresses"))?;
+    let cidrs = addresses.iter().map(|address| address.cidr);
+    let networks = cidrs.filter(|cidr| cidr.prefix_len() < cidr.max_prefix_len());
+    Ok(networks.filter_map(|cidr| Cidr::containing(cidr.addr(), cidr.prefix_len())).collect())
 }
 
 fn select<C: FromIterator<IpAddr>>(

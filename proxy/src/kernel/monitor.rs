@@ -55,7 +55,11 @@ pub struct Monitor {
 impl Monitor {
     /// Subscribes to the changes that `concerns` tells. Needs a tokio runtime.
     pub fn open(concerns: fn(&Announcement) -> bool) -> io::Result<Monitor> {
-        let socket = subscribe(protocols::NETLINK_NETFILTER, [GROUP])?;
+        Monitor::of(subscribe(protocols::NETLINK_NETFILTER, [GROUP])?, concerns)
+    }
+
+    /// The same for any subscription.
+    pub fn of(socket: Socket, concerns: fn(&Announcement) -> bool) -> io::Result<Monitor> {
         // In a user namespace, the buffer cannot exceed the system's limit.
         setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)
             .or_else(|_| setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES))?;

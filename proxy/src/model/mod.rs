@@ -9,6 +9,7 @@ pub(crate) mod escape;
 pub mod mode;
 pub(crate) mod range;
 pub mod reserved;
+pub mod service_cidrs;
 pub mod settings;
 pub mod table;
 pub mod tracer;

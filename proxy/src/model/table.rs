@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use skiff_kit::cidr::Cidr;
 use skiff_proto::ObjectKey;
 use skiff_proto::endpoints::{Location, Nearness, Readiness, nearest, taking_traffic};
 
@@ -23,6 +24,8 @@ pub struct Table {
     changed: BTreeSet<ObjectKey>,
     /// Services that could not be rendered when it was last tried.
     left_out: BTreeSet<ObjectKey>,
+    /// Packets to these ranges are dropped unless a Service or the node has their address.
+    pub service_cidrs: Vec<Cidr>,
 }
 
 /// A Service with its slices; either may come first.
@@ -104,6 +107,7 @@ impl Table {
             slices: BTreeMap::new(),
             changed: BTreeSet::new(),
             left_out: BTreeSet::new(),
+            service_cidrs: Vec::new(),
         }
     }
 

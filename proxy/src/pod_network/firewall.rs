@@ -6,20 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::socket::SockaddrStorage;
-use serde_json::json;
-use skiff_client::event::{Recorder, reference};
-use skiff_client::{Api, Patch, Target, WriteOptions};
+use skiff_client::Api;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::cidr::{Cidr, Ranges};
-use skiff_proto::model::{FIREWALL_WARNING as ANNOTATION, Node};
-use skiff_proto::{Status, resource};
+use skiff_proto::model::FIREWALL_WARNING;
 use tokio::time::sleep;
 
 use super::conf::BRIDGE;
 use crate::diagnose::firewall::{self, Finding, FirewallError, Firewalls, Uplink};
 use crate::kernel::monitor::Monitor;
+use crate::node_warning::NodeWarning;
 
-const EVENT_REASON: &str = "FirewallBlocksPods";
+const WARNING: NodeWarning =
+    NodeWarning { annotation: FIREWALL_WARNING, event_reason: "FirewallBlocksPods" };
 
 /// A firewall loads its rules in many transactions. This also limits how often they are read.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -122,7 +121,7 @@ pub(super) async fn watch(api: Arc<dyn Api>, config: Arc<super::Config>) {
                 last_error = Some(error);
             }
         }
-        let retry = match publish(&api, &config.node_name, current.as_ref()).await {
+        let retry = match WARNING.publish(&api, &config.node_name, current.as_ref()).await {
             Ok(()) => {
                 backoff.reset();
                 current.is_some().then_some(RECHECK_BLOCKED)
@@ -147,22 +146,4 @@ async fn changed(monitor: &mut Option<Monitor>) {
         *monitor = None;
     }
     std::future::pending().await
-}
-
-/// Writes only if the annotation differs.
-async fn publish(api: &Arc<dyn Api>, name: &str, warning: Option<&String>) -> Result<(), Status> {
-    let target = Target::one(&resource::NODES, "", name);
-    let object = api.get(&target).await?;
-    let node: Node = object.parse().map_err(Status::internal)?;
-    if node.metadata.annotations.get(ANNOTATION) == warning {
-        return Ok(());
-    }
-    let patch = json!({"metadata": {"annotations": {ANNOTATION: warning}}});
-    api.patch(&target, Patch::Merge(patch.to_string().into()), &WriteOptions::default()).await?;
-    if let Some(warning) = warning {
-        // The recorder's task writes the Event after the recorder is dropped, and then ends.
-        let recorder = Recorder::new(api.clone(), "kubelet", name);
-        recorder.warning(&reference(&object), EVENT_REASON, warning);
-    }
-    Ok(())
 }

@@ -1,4 +1,5 @@
 //! Serves the Services, in any proxy mode.
 
 pub mod health_check;
+pub mod sysctls;
 pub mod writer;

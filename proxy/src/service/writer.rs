@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use skiff_client::Cache;
 use skiff_client::event::Recorder;
+use skiff_kit::cidr::Cidr;
 use skiff_kit::panics::{self, Panicked};
 use skiff_proto::ObjectKey;
 
@@ -18,6 +19,7 @@ use crate::kernel::conntrack;
 use crate::kernel::sysctl;
 use crate::model::ServiceInfo;
 use crate::model::counters::Traffic;
+use crate::model::service_cidrs;
 use crate::model::settings::Family;
 use crate::model::table::{HealthChecks, Retired, Table};
 use crate::model::tracker::Changes;
@@ -41,6 +43,12 @@ pub struct Writer {
     changed: BTreeSet<ObjectKey>,
     /// What connection tracking has to forget, kept until that has worked.
     retired: Retired,
+    /// A Service address may have had no rule while packets to it could leave the node.
+    may_have_leaked: bool,
+    /// The ranges of each ServiceCIDR.
+    service_cidrs: Arc<Cache<Vec<Cidr>>>,
+    /// Those that were last compared with the node's networks.
+    known_cidrs: Vec<Cidr>,
     /// What another mode left in an earlier run is gone.
     is_alone: bool,
 }
@@ -51,6 +59,7 @@ impl Writer {
         backend: Box<dyn Backend>,
         families: Vec<Family>,
         teller: Teller,
+        service_cidrs: Arc<Cache<Vec<Cidr>>>,
     ) -> Writer {
         Writer {
             backend,
@@ -63,6 +72,9 @@ impl Writer {
             table: Table::new(&config.node_name),
             changed: BTreeSet::new(),
             retired: Retired { udp_changed: true, ..Retired::default() },
+            may_have_leaked: true,
+            service_cidrs,
+            known_cidrs: Vec::new(),
             is_alone: false,
         }
     }
@@ -71,6 +83,7 @@ impl Writer {
     pub fn write(&mut self, taken: Changes) -> Result<bool, ProxyError> {
         self.apply(taken);
         self.look_at_node();
+        self.select_service_cidrs()?;
         self.changed.append(&mut self.table.take_changed());
         let wanted = Wanted {
             table: &self.table,
@@ -84,6 +97,7 @@ impl Writer {
         self.teller.tell(written.left_out);
         self.take_over();
         self.forget_flows();
+        self.forget_attempts();
         Ok(written.changed)
     }
 
@@ -92,6 +106,7 @@ impl Writer {
         let intact = self.backend.verify()?;
         if !intact {
             tracing::warn!("another program removed Service rules, restoring them");
+            self.may_have_leaked = true;
         }
         Ok(intact)
     }
@@ -150,6 +165,7 @@ impl Writer {
             if let Some(info) = info.as_ref().filter(|info| !info.load_balancer_ips.is_empty()) {
                 self.balanced.insert(key.clone(), info.clone());
             }
+            self.may_have_leaked |= info.as_deref().is_some_and(|info| self.can_leak(info));
             let info = info.map(|info| self.at_own_address(info));
             let applied = panics::catch(|| {
                 panics::drill("proxy-table", &key);
@@ -198,6 +214,49 @@ impl Writer {
                     addresses.into_iter().chain(self.node_ips.iter().copied()).collect();
             }
             Err(error) => tracing::warn!(%error, "the node's addresses cannot be read"),
+        }
+    }
+
+    fn select_service_cidrs(&mut self) -> Result<(), ProxyError> {
+        let entries = self.service_cidrs.list();
+        let cidrs = entries.iter().flat_map(|entry| entry.value.iter().copied());
+        let is_served = |cidr: &Cidr| self.families.iter().any(|family| family.holds(cidr.base()));
+        let cidrs = Vec::from_iter(cidrs.filter(is_served).collect::<BTreeSet<Cidr>>());
+        if cidrs == self.known_cidrs {
+            return Ok(());
+        }
+        let mut networks = addresses::networks()?;
+        let single = |ip: &IpAddr| Cidr::containing(*ip, if ip.is_ipv4() { 32 } else { 128 });
+        networks.extend(self.node_ips.iter().filter_map(single));
+        let (dropped, overlapping) = service_cidrs::partition(&cidrs, &networks);
+        for cidr in overlapping {
+            tracing::warn!(%cidr, "a Service CIDR overlaps a network of this node, so its unused addresses are not dropped");
+        }
+        (self.table.service_cidrs, self.known_cidrs) = (dropped, cidrs);
+        self.may_have_leaked = true;
+        Ok(())
+    }
+
+    /// True if packets to one of a Service's addresses leave the node until it has a rule.
+    fn can_leak(&self, info: &ServiceInfo) -> bool {
+        let is_dropped =
+            |ip: &IpAddr| self.table.service_cidrs.iter().any(|cidr| cidr.contains(*ip));
+        let external = info.external_ips.iter().chain(&info.load_balancer_ips);
+        !info.cluster_ips.iter().chain(external).all(is_dropped)
+    }
+
+    fn forget_attempts(&mut self) {
+        if !self.may_have_leaked {
+            return;
+        }
+        let forget =
+            |family: &Family| conntrack::forget_untranslated(&self.table, *family).map(drop);
+        match self.families.iter().try_for_each(forget) {
+            // The relay also runs on kernels without connection tracking.
+            Err(error) if self.backend.translates() => {
+                tracing::warn!(%error, "failed to delete stale conntrack entries, retrying at the next change");
+            }
+            _ => self.may_have_leaked = false,
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 
+use skiff_kit::cidr::Cidr;
 use skiff_proto::ObjectKey;
 
 use crate::backend::iptables::render::{
@@ -22,6 +23,7 @@ pub struct Parts {
     services: BTreeMap<ObjectKey, Part>,
     /// Endpoints that may reach themselves, with how many Services have them.
     hairpin: BTreeMap<IpAddr, usize>,
+    service_cidrs: Vec<Cidr>,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +36,7 @@ struct Part {
 impl Parts {
     /// Renders the whole table, and remembers what each Service has in it.
     pub fn render(table: &Table, settings: &Settings) -> (Outcome, Parts) {
-        let mut parts = Parts::default();
+        let mut parts = Parts { service_cidrs: table.service_cidrs.clone(), ..Parts::default() };
         (render_each(table, settings, |key, rules| parts.note(key, rules)), parts)
     }
 
@@ -64,6 +66,9 @@ impl Parts {
         settings: &Settings,
         changed: &BTreeSet<ObjectKey>,
     ) -> Option<Rendered> {
+        if self.service_cidrs != table.service_cidrs {
+            return None;
+        }
         let mut rendered = Rendered::default();
         for key in changed {
             let rules = rules_of(table, settings, key).ok()?;

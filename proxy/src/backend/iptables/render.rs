@@ -10,7 +10,7 @@
 //!       POSTROUTING -> SKIFF-POSTROUTING
 //!         DNAT back to the sender      -> SKIFF-HAIRPIN   masquerade
 //!         marked: unmark, masquerade
-//! filter INPUT, FORWARD, OUTPUT, new connections -> SKIFF-REJECT   services that nobody serves
+//! filter INPUT, FORWARD, OUTPUT, new connections -> SKIFF-REJECT   services that nobody serves, unused addresses
 //!        INPUT -> SKIFF-FIREWALL    nobody on the wire talks to 127.0.0.1
 //!        FORWARD -> SKIFF-FORWARD   what is ours passes a FORWARD policy of DROP
 //! ```
@@ -27,12 +27,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_kit::cidr::Cidr;
 use skiff_kit::panics::{self, Panicked};
 use skiff_proto::ObjectKey;
 use skiff_proto::fnv;
 
 use crate::backend::LeftOut;
 use crate::model::escape;
+use crate::model::service_cidrs::UNUSED;
 use crate::model::settings::{Family, MASQUERADE_MARK, OTHER_MARKS, Settings};
 use crate::model::table::{ServicePort, Table};
 use crate::model::{Endpoint, Policy, Protocol};
@@ -131,6 +133,7 @@ pub(super) fn render_each(
     rules.finish_services();
     rules.postrouting();
     rules.filter_chains();
+    rules.drop_unused(&table.service_cidrs);
     outcome.rendered = rules.rendered;
     outcome
 }
@@ -444,6 +447,16 @@ impl<'a> Rules<'a> {
             format!("-s {cidr} -j ACCEPT"),
             format!("-d {cidr} -j ACCEPT"),
         ];
+    }
+
+    /// The rule is in SKIFF-FORWARD too, because SKIFF-REJECT sees only new connections.
+    fn drop_unused(&mut self, service_cidrs: &[Cidr]) {
+        let (family, note) = (self.settings.family, comment(UNUSED));
+        for cidr in service_cidrs.iter().filter(|cidr| family.holds(cidr.base())) {
+            let rule = format!("-d {cidr} -m addrtype ! --dst-type LOCAL {note} -j DROP");
+            self.filter(FORWARD).insert(0, rule.clone());
+            self.filter(REJECT).push(rule);
+        }
     }
 }
 

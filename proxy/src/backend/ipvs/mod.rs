@@ -24,7 +24,6 @@ use crate::backend::{Backend, LeftOut, Wanted, Written};
 use crate::error::ProxyError;
 use crate::kernel::addresses::{self, ServiceAddresses};
 use crate::kernel::monitor::Announcement;
-use crate::kernel::sysctl;
 use crate::model::Protocol;
 use crate::model::counters::{Owners, Traffic};
 use crate::model::mode::{Mode, Scheduler};
@@ -57,7 +56,6 @@ struct InKernel {
 impl Ipvs {
     pub fn new(settings: Vec<Settings>, scheduler: Scheduler) -> Result<Ipvs, ProxyError> {
         exec::Ipvs::open()?;
-        sysctl::prepare_ipvs();
         let rules = Nftables::new(settings.clone(), Balancing::Ipvs)?;
         Ok(Ipvs { rules, settings, scheduler, plan: Plan::default(), there: None })
     }

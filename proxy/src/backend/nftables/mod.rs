@@ -19,6 +19,7 @@ mod packed;
 pub mod plan;
 pub mod render;
 pub mod ruleset;
+pub mod service_cidrs;
 pub mod tracer;
 pub mod wire;
 
@@ -36,10 +37,12 @@ use crate::model::table::Table;
 use exec::{Observed, Session};
 use plan::{Change, Plan, may_lose_clients, remembered_seconds};
 use ruleset::{Balancing, Chain, Ruleset, TABLE, TRAFFIC, remembering, script};
+use service_cidrs::ServiceCidrs;
 
 /// Writes through nft and netlink.
 pub struct Nftables {
     families: Vec<OfFamily>,
+    service_cidrs: ServiceCidrs,
 }
 
 struct OfFamily {
@@ -83,7 +86,7 @@ impl Nftables {
             let session = Session::default();
             families.push(OfFamily { ruleset, plan, is_complete: false, written: None, session });
         }
-        Ok(Nftables { families })
+        Ok(Nftables { families, service_cidrs: ServiceCidrs::default() })
     }
 }
 
@@ -93,7 +96,8 @@ impl Backend for Nftables {
     }
 
     fn write(&mut self, wanted: &Wanted) -> Result<Written, ProxyError> {
-        let mut written = Written::default();
+        let changed = self.service_cidrs.write(&wanted.table.service_cidrs)?;
+        let mut written = Written { changed, ..Written::default() };
         for family in &mut self.families {
             let changes = family.update(wanted);
             written.changed |= family.bring_in(&changes)?;
@@ -103,7 +107,7 @@ impl Backend for Nftables {
     }
 
     fn verify(&mut self) -> Result<bool, ProxyError> {
-        let mut intact = true;
+        let mut intact = self.service_cidrs.verify()?;
         for family in &mut self.families {
             if family.written.is_some() && !family.is_intact()? {
                 family.written = None;
@@ -156,7 +160,7 @@ impl Backend for Nftables {
 
 /// Whether an announcement is about our table or anything in it.
 fn concerns(announced: &Announcement) -> bool {
-    exec::is_about(announced, TABLE)
+    exec::is_about(announced, TABLE) || service_cidrs::concerns(announced)
 }
 
 impl OfFamily {

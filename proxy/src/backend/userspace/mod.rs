@@ -27,13 +27,16 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::backend::nftables::exec;
+use crate::backend::nftables::service_cidrs::{self, ServiceCidrs};
 use crate::backend::{Backend, RelayPolicy, Wanted, Written};
 use crate::error::ProxyError;
 use crate::kernel::addresses::ServiceAddresses;
+use crate::kernel::monitor::Announcement;
 use crate::model::Protocol;
 use crate::model::counters::{Owners, Traffic};
 use crate::model::mode::Mode;
-use crate::model::settings::Settings;
+use crate::model::settings::{Family, Settings};
 use crate::model::table::Table;
 use plan::{Plan, Route, differences};
 use relay::{Limits, Served};
@@ -51,6 +54,8 @@ pub struct Userspace {
     listeners: BTreeMap<At, Listener>,
     limits: Arc<Limits>,
     runtime: Handle,
+    /// `None` on a host without nftables, which the relay itself does not need.
+    service_cidrs: Option<ServiceCidrs>,
 }
 
 /// Stops when dropped; TCP connections that it accepted go on.
@@ -69,7 +74,9 @@ impl Drop for Listener {
 impl Userspace {
     /// Needs a tokio runtime.
     pub fn new(settings: Vec<Settings>, policies: Option<Arc<dyn RelayPolicy>>) -> Userspace {
+        let nftables = exec::has(Family::Ipv4, service_cidrs::TABLE).inspect_err(warn_of_leaks);
         Userspace {
+            service_cidrs: nftables.ok().map(|_| ServiceCidrs::default()),
             settings,
             listeners: BTreeMap::new(),
             limits: Arc::new(Limits::new(policies)),
@@ -102,6 +109,12 @@ impl Backend for Userspace {
     }
 
     fn write(&mut self, wanted: &Wanted) -> Result<Written, ProxyError> {
+        if let Some(cidrs) = &mut self.service_cidrs
+            && let Err(error) = cidrs.write(&wanted.table.service_cidrs)
+        {
+            warn_of_leaks(&error);
+            self.service_cidrs = None;
+        }
         let mut addresses = ServiceAddresses::open(LINK)?;
         let there = addresses.list()?;
         let mut plan = Plan::default();
@@ -110,9 +123,6 @@ impl Backend for Userspace {
             plan.add(wanted.table, settings, wanted.node_addresses);
         }
         let (gone, new) = differences(there.iter(), plan.addresses.iter());
-        for address in new {
-            addresses.add(address)?;
-        }
         let (stopped, begun) = differences(self.listeners.keys(), plan.routes.keys());
         let mut written = Written {
             changed: !gone.is_empty() || !stopped.is_empty() || !begun.is_empty(),
@@ -142,15 +152,22 @@ impl Backend for Userspace {
         if let Some(policies) = &self.limits.policies {
             policies.set_relayed(self.listeners.keys().copied().collect());
         }
+        // Only now: an address without its listeners would refuse connections.
+        for address in new {
+            addresses.add(address)?;
+        }
         for address in gone {
             addresses.remove(address)?;
         }
         Ok(written)
     }
 
-    /// Nobody else writes here.
     fn verify(&mut self) -> Result<bool, ProxyError> {
-        Ok(true)
+        self.service_cidrs.as_mut().map_or(Ok(true), ServiceCidrs::verify)
+    }
+
+    fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
+        self.service_cidrs.is_some().then_some(service_cidrs::concerns)
     }
 
     fn traffic(&mut self, table: &Table) -> Result<Traffic, ProxyError> {
@@ -175,6 +192,10 @@ impl Backend for Userspace {
     }
 }
 
+fn warn_of_leaks(error: &ProxyError) {
+    tracing::warn!(%error, "cannot use nftables, so packets to unused Service addresses can leave the node");
+}
+
 /// The ingress may listen on all addresses of the node at the same port: the more exact address wins where both ask for
 /// the port to be shared.
 fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<OwnedFd> {
@@ -184,6 +205,7 @@ fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<OwnedFd> {
     let socket = socket::socket(family, kind, flags, None)?;
     setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     setsockopt(&socket, sockopt::ReusePort, &true)?;
+    setsockopt(&socket, sockopt::IpFreebind, &true)?;
     if at.is_ipv6() {
         setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
     }

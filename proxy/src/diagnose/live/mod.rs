@@ -26,6 +26,7 @@ use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedPro
 use super::firewall::Hook;
 use super::firewall::chains::{self, Firewall};
 use crate::kernel::conntrack::node_addresses;
+use crate::kernel::sysctl;
 use crate::model::Protocol;
 use crate::model::settings::Family;
 use crate::model::tracer::{Node, Packet};
@@ -188,7 +189,7 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
         .and_then(|listed| Ok((Services::read(&listed)?, Policies::read(&listed))))
         .unwrap_or_else(|why| {
             status.unknown.push(format!("cannot read the kernel's rules: {why}"));
-            (Services::None, None)
+            (Services::NONE, None)
         });
     status.proxy_mode = services.mode().to_owned();
     let firewalls = chains::read(family).unwrap_or_else(|why| {
@@ -294,10 +295,7 @@ fn share_a_link(one: &TracedRoute, other: &TracedRoute) -> bool {
 
 /// The sysctl, if it is 0.
 fn forwarding_off(family: Family) -> Option<&'static str> {
-    let key = match family {
-        Family::Ipv4 => "net.ipv4.ip_forward",
-        Family::Ipv6 => "net.ipv6.conf.all.forwarding",
-    };
+    let key = sysctl::forwarding(family);
     let value = std::fs::read_to_string(format!("/proc/sys/{}", key.replace('.', "/"))).ok()?;
     (value.trim() == "0").then_some(key)
 }

@@ -14,10 +14,12 @@ use crate::backend::iptables::{tracer, transaction};
 use crate::backend::ipvs::{self, wire::Destination};
 use crate::backend::nftables::exec::{self, Lent};
 use crate::backend::nftables::ruleset::{Balancing, Chain, LOCAL_SLOTS, MOST_ENDPOINTS, TABLE};
+use crate::backend::nftables::service_cidrs::TABLE as SERVICE_CIDRS;
 use crate::backend::nftables::tracer::{Maps, Table};
 use crate::backend::nftables::wire::{RawValue, put_address, put_front};
 use crate::backend::userspace;
 use crate::error::ProxyError;
+use crate::model::service_cidrs::UNUSED;
 use crate::model::settings::Family;
 use crate::model::tracer::{Fate, Node, Outcome, Packet};
 use crate::model::{Front, Protocol};
@@ -31,7 +33,8 @@ pub struct Listing {
 
 impl Listing {
     pub fn read(family: Family) -> Result<Listing, ProxyError> {
-        let text = match (exec::has(family, TABLE)?, exec::has(family, POLICIES)?) {
+        let has_proxy = exec::has(family, TABLE)? || exec::has(family, SERVICE_CIDRS)?;
+        let text = match (has_proxy, exec::has(family, POLICIES)?) {
             (true, _) => exec::listing(family, None)?,
             (false, true) => exec::listing(family, Some(POLICIES))?,
             (false, false) => String::new(),
@@ -45,7 +48,48 @@ impl Listing {
 }
 
 /// The rules of services, of whatever mode has left some in the kernel.
-pub enum Services {
+pub struct Services {
+    mode: ModeRules,
+    /// The chains that drop unused addresses of the Service CIDRs.
+    service_cidrs: Vec<Chain>,
+}
+
+impl Services {
+    pub const NONE: Services = Services { mode: ModeRules::None, service_cidrs: Vec::new() };
+
+    pub fn read(listed: &Listing) -> Result<Services, ProxyError> {
+        let service_cidrs = listing::chains(listed.table(SERVICE_CIDRS).unwrap_or_default());
+        Ok(Services { mode: ModeRules::read(listed)?, service_cidrs })
+    }
+
+    /// The name of the mode; empty: there are no rules.
+    pub fn mode(&self) -> &'static str {
+        self.mode.name()
+    }
+
+    /// What they do to a packet.
+    pub fn ask(&self, packet: &Packet, node: &Node) -> Result<Vec<TraceOutcome>, ProxyError> {
+        let mut outcomes = self.mode.ask(packet, node)?;
+        let table = Table::of(&self.service_cidrs, Cow::Owned(Maps::new()));
+        for outcome in
+            outcomes.iter_mut().filter(|of| matches!(&*of.verdict, "endpoint" | "untouched"))
+        {
+            let destination = outcome.target.parse().unwrap_or(packet.destination);
+            let walked =
+                table.steps(&Packet { destination, ..packet.clone() }, node, "postrouting");
+            let (passes, rules) =
+                walked.map_err(|why| ProxyError::NotUnderstood(why.to_string()))?;
+            if !passes {
+                outcome.rules.extend(rules);
+                (outcome.verdict, outcome.masqueraded) = ("dropped".to_owned(), false);
+                outcome.unused_service_ip = true;
+            }
+        }
+        Ok(outcomes)
+    }
+}
+
+enum ModeRules {
     Nftables {
         chains: Vec<Chain>,
         balancing: Balancing,
@@ -60,49 +104,47 @@ pub enum Services {
     None,
 }
 
-impl Services {
-    pub fn read(listed: &Listing) -> Result<Services, ProxyError> {
+impl ModeRules {
+    fn read(listed: &Listing) -> Result<ModeRules, ProxyError> {
         let family = listed.family;
         if let Some(text) = listed.table(TABLE) {
             let balancing = if ipvs::is_there() { Balancing::Ipvs } else { Balancing::Rules };
-            return Ok(Services::Nftables { chains: listing::chains(text), balancing });
+            return Ok(ModeRules::Nftables { chains: listing::chains(text), balancing });
         }
         if iptables::may_have_chains() {
             let saved = iptables::save(family)?;
             if saved.contains(SERVICES) {
-                return Ok(Services::Iptables { saved });
+                return Ok(ModeRules::Iptables { saved });
             }
         }
         let addresses = userspace::addresses()?;
         Ok(match addresses.is_empty() {
-            true => Services::None,
-            false => Services::Userspace { addresses },
+            true => ModeRules::None,
+            false => ModeRules::Userspace { addresses },
         })
     }
 
-    /// The name of the mode; empty: there are no rules.
-    pub fn mode(&self) -> &'static str {
+    fn name(&self) -> &'static str {
         match self {
-            Services::Nftables { balancing: Balancing::Rules, .. } => "nftables",
-            Services::Nftables { balancing: Balancing::Ipvs, .. } => "ipvs",
-            Services::Iptables { .. } => "iptables",
-            Services::Userspace { .. } => "userspace",
-            Services::None => "",
+            ModeRules::Nftables { balancing: Balancing::Rules, .. } => "nftables",
+            ModeRules::Nftables { balancing: Balancing::Ipvs, .. } => "ipvs",
+            ModeRules::Iptables { .. } => "iptables",
+            ModeRules::Userspace { .. } => "userspace",
+            ModeRules::None => "",
         }
     }
 
-    /// What they do to a packet.
-    pub fn ask(&self, packet: &Packet, node: &Node) -> Result<Vec<TraceOutcome>, ProxyError> {
+    fn ask(&self, packet: &Packet, node: &Node) -> Result<Vec<TraceOutcome>, ProxyError> {
         let to = packet.destination.ip();
         if !packet.from_node && packet.source == to {
             // A pod that calls its own address does so within itself: no rule of the node sees that.
             return Ok(vec![untouched(packet)]);
         }
         match self {
-            Services::Nftables { chains, balancing: Balancing::Rules } => {
+            ModeRules::Nftables { chains, balancing: Balancing::Rules } => {
                 nftables(chains, packet, node)
             }
-            Services::Nftables { chains, balancing: Balancing::Ipvs } => {
+            ModeRules::Nftables { chains, balancing: Balancing::Ipvs } => {
                 let outcomes = nftables(chains, packet, node)?;
                 // What these rules let pass, IPVS takes.
                 let endpoints = ipvs::endpoints(packet.protocol, packet.destination)?;
@@ -112,8 +154,8 @@ impl Services {
                 let outcomes = outcomes.into_iter();
                 Ok(outcomes.flat_map(|of| balanced(of, &endpoints, packet)).collect())
             }
-            Services::Iptables { saved } => Ok(through_iptables(saved, packet, node)),
-            Services::Userspace { addresses } => {
+            ModeRules::Iptables { saved } => Ok(through_iptables(saved, packet, node)),
+            ModeRules::Userspace { addresses } => {
                 let mut outcome = untouched(packet);
                 // A port of the node at which nobody listens is no Service's.
                 let is_idle = || {
@@ -125,7 +167,7 @@ impl Services {
                 }
                 Ok(vec![outcome])
             }
-            Services::None => Ok(vec![untouched(packet)]),
+            ModeRules::None => Ok(vec![untouched(packet)]),
         }
     }
 }
@@ -330,11 +372,13 @@ fn through_iptables(saved: &str, packet: &Packet, node: &Node) -> Vec<TraceOutco
             rules.push(rule.to_owned());
         }
     }
-    match tracer::trace(&rendered, packet, node) {
+    match tracer::explain(&rendered, packet, node) {
         Ok(outcomes) => outcomes
-            .iter()
-            .map(|outcome| {
-                let mut told = told(outcome, Vec::new(), packet);
+            .into_iter()
+            .map(|(outcome, mut steps)| {
+                steps.retain(|step| step.contains(UNUSED) && step.ends_with("-j DROP"));
+                let mut told = told(&outcome, steps, packet);
+                told.unused_service_ip = !told.rules.is_empty();
                 with_saved_rules(&mut told, saved, packet.destination);
                 told
             })
