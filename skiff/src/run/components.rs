@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 use super::access::{Access, Leadership};
 use super::node::{self, Identity, Links};
 use super::storage::{self, Storage};
-use super::{apiserver, leaders, membership, virtual_ip};
+use super::{apiserver, guard, leaders, membership, virtual_ip};
 use crate::config::control_plane::{ControlPlane, Store};
 use crate::config::{Common, Components};
 
@@ -136,8 +136,8 @@ pub fn add_components(
     identity: Identity,
     mut links: Links,
 ) {
-    let (gate, arrivals) =
-        config.network_policy.as_ref().map(|_| skiff_proxy::policy::gate()).unzip();
+    let network = config.kubelet.as_ref().map(|kubelet| &kubelet.setup.network);
+    let (gate, arrivals) = config.network_policy.as_ref().map(|_| guard::gate(network)).unzip();
     links.gate = gate;
     if let Some(config) = config.controllers {
         graph.add("controllers", api.clone(), leaders::controllers(config, identity.trust.clone()));
@@ -177,7 +177,9 @@ pub fn add_components(
         });
         // It writes files, so it follows containerd, which waits for space on a full disk.
         let pod_network = config.pod_network.map(|config| {
-            graph.add("pod-network", (api.clone(), containerd.clone()), node::pod_network(config))
+            links.rules_error = Some(config.rules_error.subscribe());
+            let component = node::pod_network(config, &mut links);
+            graph.add("pod-network", (api.clone(), containerd.clone()), component)
         });
         graph.add(
             "kubelet",

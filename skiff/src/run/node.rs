@@ -14,6 +14,7 @@ use skiff_kit::tls::{ClientAuth, Live, Trust, live_server_config};
 use skiff_kubelet::NodeServer;
 use skiff_kubelet::network::Cni;
 use skiff_kubelet::setup::host_paths;
+use skiff_proxy::pod_network::path_check;
 use skiff_proxy::policy::Gate;
 use skiff_proxy::{Counters, pod_network};
 use tokio::net::TcpListener;
@@ -45,8 +46,12 @@ pub struct Links {
     pub gate: Option<Gate>,
     pub counters: Counters,
     pub inspector: Inspector,
+    /// `None` without the built-in pod network.
+    pub paths: Option<path_check::Checker>,
     /// Has a message while the host lacks the node IP.
     pub address_lost: watch::Sender<Option<String>>,
+    /// Has a message while the pod network's rules cannot be written.
+    pub rules_error: Option<watch::Receiver<Option<String>>>,
     /// On an agent, the connections over which servers call the kubelet.
     pub calls: Option<mpsc::Receiver<Link>>,
     /// On a server, whether there have been several.
@@ -57,6 +62,8 @@ pub fn proxy(config: skiff_proxy::Config, links: &Links) -> Component<Access> {
     let config = skiff_proxy::Config { counters: links.counters.clone(), ..config };
     let policies = links.gate.clone();
     component(|api: Access, part: Context| async move {
+        let mut sysctls = JoinSet::new();
+        sysctls.spawn(skiff_proxy::keep_sysctls(api.as_node(&config.node_name), &config));
         let api = api.as_user("system:kube-proxy", &["system:node-proxier"]);
         let mut announcer = JoinSet::new();
         announcer.spawn(skiff_proxy::announcer::run(api.clone(), &config, part.shutdown.clone()));
@@ -90,16 +97,20 @@ pub fn ingress(
     })
 }
 
-pub fn pod_network(config: pod_network::Config) -> Component<(Access, ())> {
+pub fn pod_network(config: pod_network::Config, links: &mut Links) -> Component<(Access, ())> {
+    let (checker, requests) = path_check::channel();
+    links.paths = Some(checker);
     // `nft flush ruleset` also removes the table of the cluster's DNS.
     let dns = config.firewall.dns.clone();
     let on_flush = move || match dns.is_empty() {
         true => Ok(()),
         false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
     };
-    component(|(api, ()): (Access, ()), part: Context| {
+    component(|(api, ()): (Access, ()), part: Context| async move {
         let api = api.as_node(&config.node_name);
-        pod_network::run(api, config, Arc::new(on_flush), part.shutdown.clone(), part.ready())
+        let mut paths = JoinSet::new();
+        paths.spawn(path_check::run(api.clone(), config.clone(), requests, part.shutdown.clone()));
+        pod_network::run(api, config, Arc::new(on_flush), part.shutdown.clone(), part.ready()).await
     })
 }
 
@@ -119,7 +130,16 @@ async fn run_kubelet(
     links: Links,
     part: Context,
 ) -> anyhow::Result<()> {
-    let Links { gate, counters, inspector, address_lost, mut calls, mut several } = links;
+    let Links {
+        gate,
+        counters,
+        inspector,
+        paths,
+        address_lost,
+        rules_error,
+        mut calls,
+        mut several,
+    } = links;
     let Kubelet { setup, dirs, .. } = &config;
     let runtime = Arc::new(setup.connect().await?);
     config.registries.publish(&dirs.run_dir);
@@ -127,6 +147,7 @@ async fn run_kubelet(
     let netns_dir =
         (dirs.run_dir == Path::new(RUN_DIR)).then(|| host_paths::prepare(setup)).flatten();
     let cni = Cni::new(setup.network.clone()).with_shared_netns_dir(netns_dir);
+    let cni = cni.with_rules_error(rules_error);
     let network = guard::network(cni, gate, address_lost.subscribe());
     let api = api.as_node(&setup.kubelet.node_name);
     let tls = Arc::new(live_server_config(
@@ -142,7 +163,7 @@ async fn run_kubelet(
             listener: TcpListener::from_std(socket.try_clone()?)?,
             links: calls.take(),
             tls: tls.clone(),
-            tracer: Some(trace::tracer(&counters, &inspector)),
+            tracer: Some(trace::tracer(&counters, &inspector, paths.clone())),
             services: config.has_proxy.then(|| trace::services(&counters)),
             ingress: Some(trace::ingress(&inspector)),
         };

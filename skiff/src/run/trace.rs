@@ -7,15 +7,19 @@ use std::sync::Arc;
 use skiff_ingress::Inspector;
 use skiff_kubelet::server::metrics::{IngressPage, ServicesError, ServicesPage};
 use skiff_kubelet::server::trace::Tracer;
-use skiff_proto::model::{NodeTraceStatus, TracedTraffic};
+use skiff_proto::model::{NodeTraceStatus, PathReport, TracedTraffic};
 use skiff_proxy::Counters;
 use skiff_proxy::diagnose::live::{Sandbox, look};
+use skiff_proxy::pod_network::path_check::Checker;
 use tokio::runtime::Handle;
 
 /// Answers on a thread of the runtime that may block.
-pub fn tracer(counters: &Counters, inspector: &Inspector) -> Tracer {
+pub fn tracer(counters: &Counters, inspector: &Inspector, paths: Option<Checker>) -> Tracer {
     let (counters, inspector) = (counters.clone(), inspector.clone());
     Arc::new(move |question, sandbox| {
+        if question.check_paths {
+            return check_paths(paths.as_ref(), &question.peers);
+        }
         if question.ingress_report {
             return NodeTraceStatus { ingress_report: inspector.report(), ..Default::default() };
         }
@@ -30,6 +34,18 @@ pub fn tracer(counters: &Counters, inspector: &Inspector) -> Tracer {
         }
         status
     })
+}
+
+/// A node without the built-in pod network has no checker.
+fn check_paths(checker: Option<&Checker>, peers: &[String]) -> NodeTraceStatus {
+    let report = match checker {
+        Some(checker) => Handle::current().block_on(checker.check(peers.to_vec())),
+        None => Ok(PathReport { disabled: true, ..Default::default() }),
+    };
+    match report {
+        Ok(report) => NodeTraceStatus { path_report: Some(report), ..Default::default() },
+        Err(error) => NodeTraceStatus { unknown: vec![error.to_string()], ..Default::default() },
+    }
 }
 
 /// Of one Service, `shop/web`.

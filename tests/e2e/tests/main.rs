@@ -4,6 +4,7 @@ mod access;
 mod backup;
 mod bad_input;
 mod client;
+mod cni_plugin;
 mod config_file;
 mod conformance;
 mod console;

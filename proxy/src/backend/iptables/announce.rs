@@ -14,9 +14,14 @@ const CHANGES: [u16; 4] = [0x0a03, 0x0a05, 0x0a06, 0x0a08];
 const TABLE_NAME: u16 = 1;
 
 impl Monitor {
-    /// Subscribes to changes of the pod network's chains, which are the CNI plugin's.
+    /// Subscribes to changes of the pod network's chains and tables, which are the CNI plugin's.
     pub fn of_pod_network() -> io::Result<Monitor> {
-        Monitor::open(|announced| concerns(announced, is_pod_network))
+        Monitor::open(|announced| {
+            // Without iptables, the plugin's tables have the names of its chains in lower case.
+            let table = attribute(announced.payload(), TABLE_NAME).unwrap_or_default();
+            is_pod_network(&String::from_utf8_lossy(table).to_ascii_uppercase())
+                || concerns(announced, is_pod_network)
+        })
     }
 }
 

@@ -12,6 +12,7 @@ use skiff_cli::out::print;
 use skiff_cluster::join::{explain, place};
 use skiff_kubelet::runtime;
 use skiff_kubelet::runtime::handlers::{Handler, KNOWN};
+use skiff_proxy::Mode;
 use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::{self, firewall};
 
@@ -41,6 +42,8 @@ pub struct Node {
     pub runtime: Option<runtime::Config>,
     pub pod_network: Option<pod_network::Config>,
     pub network_policy: bool,
+    /// `None` if the service proxy is disabled.
+    pub proxy_mode: Option<Mode>,
     pub firewall: firewall::Config,
     /// The ports that must be free, each with its purpose and flag.
     pub listening_ports: Vec<(u16, String)>,
@@ -72,13 +75,7 @@ impl Finding {
 }
 
 /// Programs, and the Debian packages that bring them.
-const PROGRAMS: [(&str, &str); 5] = [
-    ("containerd", "containerd"),
-    ("runc", "runc"),
-    ("iptables-restore", "iptables"),
-    ("ip", "iproute2"),
-    ("conntrack", "conntrack"),
-];
+const PROGRAMS: [(&str, &str); 2] = [("containerd", "containerd"), ("runc", "runc")];
 
 /// The exit code is the number of things missing, at most 1.
 pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
@@ -87,6 +84,7 @@ pub async fn run(global: &skiff_cli::Global, request: Request) -> i32 {
     findings.extend([cgroups(), overlay(), forwarding(), disk(&request.data_dir)]);
     match &request.node {
         Ok(node) => {
+            findings.push(rule_program(node.proxy_mode));
             if let Some(runtime) =
                 node.runtime.as_ref().filter(|_| nix::unistd::geteuid().is_root())
             {
@@ -217,6 +215,16 @@ fn installed(program: &str, package: &str) -> Finding {
     match dirs.iter().map(|dir| dir.join(program)).find(|file| file.is_file()) {
         Some(file) => Finding::Good(format!("{program} ({})", file.display())),
         None => Finding::Missing(program.into(), format!("apt-get install {package}")),
+    }
+}
+
+/// The program that writes the rules of Services. The pod network can use either.
+fn rule_program(mode: Option<Mode>) -> Finding {
+    let (nft, iptables) = (installed("nft", "nftables"), installed("iptables-restore", "iptables"));
+    match (mode, &nft, &iptables) {
+        (Some(Mode::Nftables | Mode::Ipvs), ..) => nft,
+        (Some(Mode::Iptables), ..) | (_, Finding::Missing(..), Finding::Good(_)) => iptables,
+        _ => nft,
     }
 }
 
