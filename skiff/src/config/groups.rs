@@ -297,8 +297,12 @@ pub struct RuleArgs {
     /// Load-balancing algorithm in IPVS mode: `rr`, `wrr`, `lc`, `wlc`, `sh` or `mh` [default: rr]
     #[arg(long, value_name = "NAME")]
     pub ipvs_scheduler: Option<String>,
+    /// Raise the host's limit of tracked connections to this number for each CPU core, and to at
+    /// least 131072. 0 leaves the limit as it is [default: 32768]
+    #[arg(long, value_name = "NUMBER")]
+    pub conntrack_max_per_core: Option<u32>,
 }
-over!(RuleArgs: proxy_mode ipvs_scheduler);
+over!(RuleArgs: proxy_mode ipvs_scheduler conntrack_max_per_core);
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Ingress")]

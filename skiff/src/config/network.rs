@@ -10,6 +10,8 @@ use super::groups::{PodArgs, RuleArgs};
 use super::{Common, Faults};
 
 pub const DNS_PORT: u16 = 53;
+/// The kernel allocates 2 bytes for each entry at once, and about 300 when it is used.
+const MAX_CONNTRACK_ENTRIES_PER_CORE: u32 = 1 << 22;
 
 fn node(common: &Common) -> Config {
     Config::new(
@@ -20,7 +22,14 @@ fn node(common: &Common) -> Config {
 }
 
 pub(super) fn proxy(args: &RuleArgs, common: &Common, faults: &mut Faults) -> Config {
+    let node = node(common);
+    let per_core = args.conntrack_max_per_core.unwrap_or(node.conntrack_max_per_core);
+    if per_core > MAX_CONNTRACK_ENTRIES_PER_CORE {
+        let why = format!("is more than {MAX_CONNTRACK_ENTRIES_PER_CORE}");
+        faults.add("conntrack-max-per-core", per_core, &why);
+    }
     Config {
+        conntrack_max_per_core: per_core,
         other_node_ip: common.addresses.other_node_ip,
         mode: common.proxy_mode,
         ipvs_scheduler: faults.parse(

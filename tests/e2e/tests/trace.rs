@@ -438,7 +438,7 @@ fn every_way_ends_in_one_true_sentence() {
         if mode == "nftables" {
             let url = format!("http://{}/both", cluster.host.address);
             cluster.http(&url, None).expect("the ingress takes the port for TCP, too");
-            without_forwarding(&cluster);
+            forwarding_is_restored(&cluster);
             as_json_and_as_a_picture(&cluster);
             followed(&cluster);
         }
@@ -472,23 +472,13 @@ fn beside_a_firewall(cluster: &Cluster, mode: &str) {
     nft("delete table inet fw");
 }
 
-fn without_forwarding(cluster: &Cluster) {
-    let set = |value: u8| {
-        let script = format!("echo {value} >/proc/sys/net/ipv4/ip_forward");
-        assert!(cluster.host.run("sh", &["-c", &script]).status.success());
-    };
-    set(0);
-    assert_eq!(
-        traced(cluster, "svc/web --from outside"),
-        "!An external client does not reach Service web: node node-1 has IP forwarding disabled: set \
-         net.ipv4.ip_forward=1 there."
-    );
-    // The bridge alone is between these two.
-    assert_eq!(
-        traced(cluster, "pod/web:8080 --from pod/other --live"),
-        "Pod other reaches Pod web; confirmed by the probe (connected)."
-    );
-    set(1);
+fn forwarding_is_restored(cluster: &Cluster) {
+    let script = "echo 0 >/proc/sys/net/ipv4/ip_forward";
+    assert!(cluster.host.run("sh", &["-c", script]).status.success());
+    eventually("the node forwards again", SOON, || {
+        let told = traced(cluster, "svc/web --from outside");
+        if told.starts_with('!') { Err(told) } else { Ok(()) }
+    });
 }
 
 fn as_json_and_as_a_picture(cluster: &Cluster) {

@@ -148,6 +148,9 @@ impl Leg {
         if let Some(denied) = self.policies().into_iter().find(|policy| !policy.allowed) {
             return Some(denial(denied, &self.name()));
         }
+        if self.outcome.unused_service_ip {
+            return Some("the address is in the Service CIDR but is not assigned".to_owned());
+        }
         if matches!(&*self.outcome.verdict, "dropped" | "rejected") {
             return Some(format!(
                 "the service proxy on node {} {} the packet",

@@ -299,12 +299,12 @@ fn stopped(
             "Node {node} rejects connections to Service {name} although it has endpoints: the node's rules are out \
              of date"
         )),
-        "dropped" => Some(dropped(origin, service, front)),
+        "dropped" if !first.unused_service_ip => Some(dropped(origin, service, front)),
         "untouched" if is_loopback(&front.address) => Some(format!(
             "Node {node} does not serve node ports on {}: use the node's IP",
             front.address
         )),
-        "untouched" if !is_headless => Some(format!(
+        "untouched" | "dropped" if !is_headless => Some(format!(
             "Node {node} has no rules for Service {name}: the service proxy is not running there, or has not synced yet"
         )),
         _ => None,

@@ -53,11 +53,17 @@ fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
             "has a firewall that blocks pods",
         ),
     ];
+    let sysctls =
+        node["metadata"]["annotations"][skiff_proto::model::SYSCTL_WARNING].as_str().map(|why| {
+            let finding = Cause::NodeNetwork.at(node, "cannot set the sysctls that Services need");
+            finding.evidence([why]).fix("Set them on the host with `sysctl -w KEY=VALUE`.")
+        });
     let network = network.into_iter().filter_map(|(message, cause, summary)| {
         message.map(|message| {
             cause.at(node, summary).evidence([message]).fix("Run `sudo skiff check` on the node.")
         })
     });
+    let network = network.chain(sysctls);
     let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
     rejects_pods(node).into_iter().chain(network).chain(reported.into_iter().flatten()).collect()
 }
