@@ -38,7 +38,7 @@ pub(super) fn proxy(args: &RuleArgs, common: &Common, faults: &mut Faults) -> Co
             Default::default(),
         ),
         listening: common.own_sockets(),
-        ..node(common)
+        ..node
     }
 }
 
