@@ -181,7 +181,7 @@ impl Publisher {
             return true;
         }
         let written = timeout(PUBLISH_TIMEOUT, self.write(api, &own.peer.name, &report)).await;
-        match written.unwrap_or_else(|_| Err(Status::unavailable("no response"))) {
+        match written.unwrap_or(Err(Status::unavailable("no response"))) {
             Ok(()) => self.published = report,
             Err(status) => tracing::debug!("cannot update the Node's path annotation: {status}"),
         }
