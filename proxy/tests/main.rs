@@ -18,6 +18,7 @@ mod kernel;
 mod lab;
 mod nftables;
 mod plan;
+mod pod_network;
 mod policies;
 mod policy;
 mod probe;

@@ -1,45 +1,32 @@
-//! Brings the kernel to what the plan wants, and takes all of it away again.
+//! Reads the kernel's routes and links, and applies the plan's changes.
 
 use std::io;
 use std::net::IpAddr;
 
-use skiff_host::rtnetlink::{KernelRoute, Link, NODE_ROUTE_PROTOCOL, Netlink};
+use skiff_host::netlink::ignore;
+use skiff_host::rtnetlink::{Address, KernelRoute, Link, NODE_ROUTE_PROTOCOL, Netlink};
 
-use super::plan::{Backend, Change, Hop, Node, Peer, State, changes, inner_mtu, wanted_on};
+use super::model::{Backend, Peer, VXLAN_LINK, WIREGUARD_LINK};
+use super::plan::{Change, Hop, State, default_mtu};
 use crate::error::CniError;
 use crate::exec::kernel;
+use crate::names::{POD_BRIDGE, stable_mac};
 
-const TUNNEL: &str = "skiff-vxlan";
 /// Ethernet's, where the node's address is on none of its links, as behind a cloud's NAT.
 const USUAL_MTU: u32 = 1500;
 
-/// What packets of pods may have, with this backend, on a node with this address.
-pub fn mtu(backend: Backend, address: IpAddr) -> Result<u32, CniError> {
-    let link = link_of(&mut open()?, address)?;
-    Ok(inner_mtu(backend, address, link.map_or(USUAL_MTU, |link| link.mtu)))
+/// The MTU of pods on a node with this address, unless the user sets one.
+pub fn pod_mtu(backend: Backend, address: IpAddr, has_ipv6: bool) -> Result<u32, CniError> {
+    let link_mtu = link_of(&mut open()?, address)?.map_or(USUAL_MTU, |link| link.mtu);
+    Ok(default_mtu(link_mtu, backend.overhead(address), has_ipv6))
 }
 
-/// Makes the way to all peers, and removes that to all others. Says what was changed. One peer that cannot be
-/// reached keeps no other from it.
-pub fn apply(backend: Backend, node: &Node, peers: &[Peer]) -> Result<Vec<Change>, CniError> {
-    let mtu = mtu(backend, node.address)?;
-    let mut netlink = open()?;
-    let networks =
-        link_of(&mut netlink, node.address)?.map(|link| link.addresses).unwrap_or_default();
-    let wanted = wanted_on(&networks, backend, node, mtu, peers);
-    let found = observe(&mut netlink)?;
-    let (mut done, mut errors) = (Vec::new(), Vec::new());
-    for change in changes(found, &wanted) {
-        match carry_out(&mut netlink, &change) {
-            Ok(()) => done.push(change),
-            Err(error) => errors.push(explain(&change, peers, error)),
-        }
-    }
-    CniError::gather(errors).map(|()| done)
+pub fn open() -> Result<Netlink, CniError> {
+    Netlink::open().map_err(kernel("open", "a netlink socket"))
 }
 
 /// The link that has this address.
-fn link_of(netlink: &mut Netlink, address: IpAddr) -> Result<Option<Link>, CniError> {
+pub fn link_of(netlink: &mut Netlink, address: IpAddr) -> Result<Option<Link>, CniError> {
     let link = netlink.addresses().and_then(|all| {
         let found = all.iter().find(|found| found.cidr.addr() == address);
         found.map_or(Ok(None), |found| netlink.link_at(found.link))
@@ -47,33 +34,25 @@ fn link_of(netlink: &mut Netlink, address: IpAddr) -> Result<Option<Link>, CniEr
     link.map_err(kernel("look up the link of", "the node"))
 }
 
-/// Takes tunnel and routes away; nothing there is fine. Says whether there was anything.
-pub fn remove() -> Result<bool, CniError> {
-    let mut netlink = open()?;
-    let found = observe(&mut netlink)?;
-    let (mut errors, mut removed) = (Vec::new(), false);
-    for change in changes(found, &State::default()) {
-        match carry_out(&mut netlink, &change) {
-            Ok(()) => removed = true,
-            Err(error) => errors.push(explain(&change, &[], error)),
-        }
-    }
-    CniError::gather(errors).map(|()| removed)
+pub fn find(netlink: &mut Netlink, name: &str) -> Result<Option<Link>, CniError> {
+    netlink.link(name).map_err(kernel("look up link", name))
 }
 
-fn open() -> Result<Netlink, CniError> {
-    Netlink::open().map_err(kernel("open", "a netlink socket"))
-}
-
-fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
+pub fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
     let mut look = || -> io::Result<State> {
         let mut state = State::default();
-        let tunnel = netlink.tunnel(TUNNEL)?;
-        let index = tunnel.as_ref().map(|(index, _)| *index);
+        let tunnel = netlink.tunnel(VXLAN_LINK)?;
+        let vxlan = tunnel.as_ref().map(|(index, _)| *index);
+        let wireguard = netlink.index(WIREGUARD_LINK).ok();
         for KernelRoute { dst, gateway, link, protocol, .. } in netlink.routes()? {
-            if let Some(gateway) = gateway.filter(|_| protocol == NODE_ROUTE_PROTOCOL) {
-                state.routes.insert(dst, Hop { gateway, tunnel: Some(link) == index });
-            }
+            let hop = match gateway {
+                _ if protocol != NODE_ROUTE_PROTOCOL => continue,
+                Some(end) if Some(link) == vxlan => Hop::Vxlan(end),
+                Some(node) => Hop::Direct(node),
+                None if Some(link) == wireguard => Hop::Wireguard,
+                None => Hop::Unreachable,
+            };
+            state.routes.insert(dst, hop);
         }
         if let Some((index, tunnel)) = tunnel {
             (state.neighbours, state.forwards) = netlink.entries(index)?;
@@ -84,108 +63,107 @@ fn observe(netlink: &mut Netlink) -> Result<State, CniError> {
     look().map_err(kernel("inspect", "the routes to other nodes"))
 }
 
+/// Appends the changes that succeed to `done`. A failure, such as one unreachable peer, does not stop the others.
+pub fn apply(
+    netlink: &mut Netlink,
+    changes: Vec<Change>,
+    peers: &[Peer],
+    done: &mut Vec<Change>,
+) -> Result<(), CniError> {
+    let mut errors = Vec::new();
+    for change in changes {
+        let Err(error) = carry_out(netlink, &change) else {
+            done.push(change);
+            continue;
+        };
+        // The link is gone: its pod has ended, or an earlier change failed, or a notification is on its way.
+        if error.raw_os_error() != Some(libc::ENODEV) {
+            errors.push(explain(&change, peers, error));
+        }
+    }
+    CniError::gather(errors)
+}
+
 fn carry_out(netlink: &mut Netlink, change: &Change) -> io::Result<()> {
+    let link = match change {
+        Change::SetMtu(name, _)
+        | Change::SetUp(name)
+        | Change::AddAddress(name, _)
+        | Change::RemoveAddress(name, _)
+        | Change::AttachPort { name, .. } => netlink.index(name)?,
+        Change::SetForward(..)
+        | Change::RemoveForward(..)
+        | Change::SetNeighbour(..)
+        | Change::RemoveNeighbour(_)
+        | Change::SetRoute(_, Hop::Vxlan(_)) => netlink.index(VXLAN_LINK)?,
+        Change::SetRoute(_, Hop::Wireguard) => netlink.index(WIREGUARD_LINK)?,
+        _ => 0,
+    };
     match change {
-        Change::RemoveTunnel => netlink.delete_link(TUNNEL).map(drop),
-        Change::AddTunnel(tunnel) => netlink.add_tunnel(TUNNEL, tunnel),
-        Change::SetForward(mac, node) => {
-            let tunnel = netlink.index(TUNNEL)?;
-            netlink.set_forward(tunnel, *mac, *node)
+        Change::RemoveLink(name) => netlink.delete_link(name).map(drop),
+        Change::AddTunnel(tunnel) => netlink.add_tunnel(VXLAN_LINK, tunnel),
+        Change::AddWireguard { mtu } => netlink.create_wireguard(WIREGUARD_LINK, *mtu),
+        Change::AddBridge { mtu } => add_bridge(netlink, *mtu),
+        Change::AttachPort { alias, .. } => {
+            let bridge = netlink.index(POD_BRIDGE)?;
+            netlink.attach_port(link, alias, bridge)?;
+            netlink.set_hairpin(link)
         }
-        Change::RemoveForward(mac, node) => {
-            let tunnel = netlink.index(TUNNEL)?;
-            netlink.remove_forward(tunnel, *mac, *node)
+        Change::SetMtu(_, mtu) => netlink.set_mtu(link, *mtu),
+        Change::SetUp(_) => netlink.set_up(link),
+        Change::AddAddress(_, address) => {
+            netlink.add_address(Address { skip_dad: true, ..Address::new(link, *address) })
         }
-        Change::SetNeighbour(end, mac) => {
-            let tunnel = netlink.index(TUNNEL)?;
-            netlink.set_neighbour(tunnel, *end, *mac)
-        }
-        Change::RemoveNeighbour(end) => {
-            let tunnel = netlink.index(TUNNEL)?;
-            netlink.remove_neighbour(tunnel, *end)
-        }
-        Change::SetRoute(pods, hop) => {
-            let tunnel = if hop.tunnel { Some(netlink.index(TUNNEL)?) } else { None };
-            netlink.set_node_route(*pods, hop.gateway, tunnel)
-        }
+        Change::RemoveAddress(_, address) => netlink.remove_address(link, *address),
+        Change::SetForward(mac, node) => netlink.set_forward(link, *mac, *node),
+        Change::RemoveForward(mac, node) => netlink.remove_forward(link, *mac, *node),
+        Change::SetNeighbour(end, mac) => netlink.set_neighbour(link, *end, *mac),
+        Change::RemoveNeighbour(end) => netlink.remove_neighbour(link, *end),
+        Change::SetRoute(pods, hop) => match hop {
+            Hop::Direct(node) => netlink.set_node_route(*pods, Some(*node), None),
+            Hop::Vxlan(end) => netlink.set_node_route(*pods, Some(*end), Some(link)),
+            Hop::Wireguard => netlink.set_node_route(*pods, None, Some(link)),
+            Hop::Unreachable => netlink.set_unreachable(*pods),
+        },
         Change::RemoveRoute(pods) => netlink.remove_node_route(*pods),
     }
 }
 
-fn explain(change: &Change, peers: &[Peer], error: io::Error) -> CniError {
-    match change {
-        Change::AddTunnel(_) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => CniError::Conflict(
-            "this kernel has no VXLAN (CONFIG_VXLAN): where all nodes share a link, start the server with \
-             --network-backend host-gw"
-                .to_owned(),
-        ),
-        Change::SetRoute(pods, hop)
-            if !hop.tunnel
-                && matches!(error.raw_os_error(), Some(libc::ENETUNREACH | libc::EHOSTUNREACH)) =>
-        {
-            let name = peers.iter().find(|peer| peer.pods.contains(pods)).map_or("?", |peer| &peer.name);
-            CniError::Conflict(format!(
-                "node {name} at {} is not on a directly connected network, so host-gw cannot reach its pods: start the server with --network-backend vxlan",
-                hop.gateway
-            ))
-        }
-        _ => kernel("update the routes to other nodes:", &format!("{change:?}"))(error),
-    }
+/// As the plugin creates it. The hardware address is the same, so the pods' neighbour entries stay valid.
+fn add_bridge(netlink: &mut Netlink, mtu: u32) -> io::Result<()> {
+    let mac = stable_mac(&["bridge", super::bridge::NETWORK, POD_BRIDGE]);
+    netlink.create_bridge(POD_BRIDGE, mac, mtu, true)?;
+    let accept_ra = format!("/proc/sys/net/ipv6/conf/{POD_BRIDGE}/accept_ra");
+    ignore(&[libc::ENOENT], std::fs::write(accept_ra, "0"))
 }
 
-#[cfg(test)]
-mod tests {
-    mod as_root {
-        use nix::sched::{CloneFlags, unshare};
-        use skiff_host::netns::on_new_thread;
-        use skiff_host::program::Program;
-
-        use super::super::*;
-
-        fn ip(script: &str) -> String {
-            Program::new("ip", ["-batch", "-"]).input(script).run().unwrap()
+fn explain(change: &Change, peers: &[Peer], error: io::Error) -> CniError {
+    let message = match (change, error.raw_os_error().unwrap_or_default()) {
+        (Change::AddTunnel(_), libc::EOPNOTSUPP) => {
+            "this kernel has no VXLAN (CONFIG_VXLAN): where all nodes share a link, start the server with \
+             --network-backend host-gw"
+                .to_owned()
         }
-
-        #[test]
-        fn routes_to_other_nodes_are_added_once_and_removed() {
-            let cidrs = |list: &str| list.split(',').map(|text| text.parse().unwrap()).collect();
-            let node = Node {
-                address: "192.0.2.1".parse().unwrap(),
-                pods: cidrs("10.42.0.0/24,fd42::/64"),
-                cluster: cidrs("10.42.0.0/16,fd42::/56"),
-            };
-            let peer = |address: &str, pods| Peer {
-                name: address.to_owned(),
-                addresses: vec![address.parse().unwrap()],
-                pods: cidrs(pods),
-            };
-            let peers = [
-                peer("192.0.2.2", "10.42.1.0/24"),
-                peer("198.51.100.2", "10.42.2.0/24,fd42:0:0:2::/64"),
-            ];
-            let check = || {
-                unshare(CloneFlags::CLONE_NEWNET)?;
-                ip(
-                    "link add up0 mtu 1400 up type veth peer up1\nlink set up1 up\naddress add 192.0.2.1/24 dev up0\n",
-                );
-                assert_eq!(mtu(Backend::Auto, node.address).unwrap(), 1350);
-                apply(Backend::Auto, &node, &peers).unwrap();
-                let routes = ip("route show proto 83\n");
-                assert_eq!(
-                    Vec::from_iter(routes.lines().map(str::trim)),
-                    [
-                        "10.42.1.0/24 via 192.0.2.2 dev up0",
-                        "10.42.2.0/24 via 10.42.2.0 dev skiff-vxlan onlink"
-                    ]
-                );
-                assert_eq!(apply(Backend::Auto, &node, &peers).unwrap(), []);
-                assert!(!apply(Backend::Auto, &node, &peers[..1]).unwrap().is_empty());
-                assert_eq!(apply(Backend::Auto, &node, &peers[..1]).unwrap(), []);
-                assert!(remove().unwrap() && !remove().unwrap());
-                assert_eq!(ip("route show proto 83\n"), "");
-                Ok(())
-            };
-            on_new_thread(check).unwrap();
+        (Change::AddWireguard { .. }, libc::EOPNOTSUPP) => {
+            "this kernel has no WireGuard (CONFIG_WIREGUARD), so traffic to the pods of other nodes is blocked: \
+             install the kernel's modules, and run: modprobe wireguard"
+                .to_owned()
         }
-    }
+        (Change::AddTunnel(_), libc::EADDRINUSE) => port_in_use(Backend::Vxlan),
+        (Change::SetUp(_), libc::EADDRINUSE) => port_in_use(Backend::Wireguard),
+        (Change::SetRoute(pods, Hop::Direct(gateway)), libc::ENETUNREACH | libc::EHOSTUNREACH) => {
+            let peer = peers.iter().find(|peer| peer.pods.contains(pods));
+            format!(
+                "node {} at {gateway} is not on a directly connected network, so host-gw cannot reach its pods: start the server with --network-backend vxlan",
+                peer.map_or("?", |peer| &peer.name)
+            )
+        }
+        _ => return kernel("update the pod network:", &format!("{change:?}"))(error),
+    };
+    CniError::Conflict(message)
+}
+
+fn port_in_use(backend: Backend) -> String {
+    let port = backend.udp_port().unwrap_or_default();
+    format!("another program uses UDP port {port}, which the {backend} backend needs")
 }

@@ -1,20 +1,28 @@
-//! The way between nodes: how packets of one node's pods reach the pods of the others.
+//! The node's part of the pod network: the routes to the pods of other nodes, the tunnels, and the bridge.
 //!
 //! ```text
-//! host-gw   10.42.1.0/24 via 192.168.56.11                    the node itself, on a shared link
-//! vxlan     10.42.1.0/24 via 10.42.1.0 dev skiff-vxlan        the other end of the tunnel
-//!           10.42.1.0 is at 0a:53:0a:2a:01:00                 neighbour entry
-//!           0a:53:0a:2a:01:00 is behind 192.168.56.11         forwarding entry
-//! auto      the first between nodes that share a link, the second between others
+//! host-gw    10.42.1.0/24 via 192.168.56.11                    the node itself, on a shared link
+//! vxlan      10.42.1.0/24 via 10.42.1.0 dev skiff-vxlan        the other end of the tunnel
+//!            10.42.1.0 is at 0a:53:0a:2a:01:00                 neighbour entry
+//!            0a:53:0a:2a:01:00 is behind 192.168.56.11         forwarding entry
+//! auto       host-gw between nodes that share a link, vxlan between others
+//! wireguard  10.42.1.0/24 dev skiff-wg                         the peer with this allowed range
+//!            unreachable 10.42.0.0/16                          so that nothing takes the default route
 //! ```
 //!
-//! IPv6 goes the same way; one tunnel carries both families. A tunnel's end has the first address of its node's pod range, and a hardware address made of that: so whoever
-//! knows a node's range and address knows all, and nodes need not tell each other anything. The kernel learns nothing
-//! from packets. Names follow flannel's backends.
+//! One tunnel carries both IP families. A node's end of it has the first address of its pod CIDR. With VXLAN,
+//! the hardware address is derived from that, so the kernel learns nothing from packets.
 
+mod bridge;
 mod exec;
+mod filter;
+mod model;
+mod network;
 mod plan;
+pub mod wireguard;
 
-pub use exec::{apply, mtu, remove};
-pub use plan::{Backend, Change, Node, Peer, Tunnel};
-pub use skiff_host::rtnetlink::Changes;
+pub use exec::pod_mtu;
+pub use model::{Backend, IPV6_MIN_MTU, Node, Peer, VXLAN_LINK, WIREGUARD_LINK};
+pub use network::{Network, Outcome, fail_closed, remove};
+pub use plan::Change;
+pub use skiff_host::rtnetlink::{Changes, Notification};

@@ -1,91 +1,25 @@
 //! What the kernel must have for the other nodes, and what to change for it. Pure.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::str::FromStr;
 
-pub use skiff_host::rtnetlink::Tunnel;
+use skiff_host::rtnetlink::{Link, Tunnel};
 
+use super::model::{Backend, IPV6_MIN_MTU, Node, Peer, VNI, VXLAN_LINK, VXLAN_PORT};
 use crate::addr::Cidr;
-
-/// Tells our tunnel's packets from those of other tunnels between the same machines.
-const VNI: u32 = 21355;
-/// The port that Linux, flannel and k3s use, so that firewalls which know those need no new rule.
-const PORT: u16 = 8472;
-/// What a packet grows by in the tunnel: the inner Ethernet header, VXLAN and UDP; and IPv4 or IPv6.
-const TUNNEL_BYTES: u32 = 14 + 8 + 8;
-const IPV4_BYTES: u32 = 20;
-const IPV6_BYTES: u32 = 40;
-
-/// How packets get from node to node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Backend {
-    /// By a route to the node itself: nothing is added to a packet, and all nodes must share a link.
-    HostGw,
-    /// In UDP packets: works wherever the nodes reach each other.
-    #[default]
-    Vxlan,
-    /// By a route between two nodes that share a link, in UDP packets between others.
-    Auto,
-}
-
-impl FromStr for Backend {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Backend, String> {
-        match text {
-            "host-gw" => Ok(Backend::HostGw),
-            "vxlan" => Ok(Backend::Vxlan),
-            "auto" => Ok(Backend::Auto),
-            _ => Err("expected vxlan, host-gw or auto".to_owned()),
-        }
-    }
-}
-
-impl fmt::Display for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Backend::HostGw => "host-gw",
-            Backend::Vxlan => "vxlan",
-            Backend::Auto => "auto",
-        })
-    }
-}
-
-/// This node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
-    pub address: IpAddr,
-    /// The ranges of its pods, one a family; the first names its end of the tunnel.
-    pub pods: Vec<Cidr>,
-    /// The ranges of all pods of the cluster.
-    pub cluster: Vec<Cidr>,
-}
-
-/// Another node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
-    pub name: String,
-    /// One a family.
-    pub addresses: Vec<IpAddr>,
-    pub pods: Vec<Cidr>,
-}
-
-impl Peer {
-    fn address(&self, is_ipv4: bool) -> Option<IpAddr> {
-        self.addresses.iter().copied().find(|address| address.is_ipv4() == is_ipv4)
-    }
-}
 
 /// Where packets for a range of pods go next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hop {
-    pub gateway: IpAddr,
-    pub tunnel: bool,
+pub enum Hop {
+    /// A node on the same link.
+    Direct(IpAddr),
+    /// A node's end of the VXLAN tunnel.
+    Vxlan(IpAddr),
+    Wireguard,
+    Unreachable,
 }
 
-/// All that is ours in the kernel.
+/// The routes to other nodes, and the VXLAN tunnel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     pub tunnel: Option<Tunnel>,
@@ -100,8 +34,22 @@ pub struct State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Takes its routes and entries with it.
-    RemoveTunnel,
+    RemoveLink(&'static str),
     AddTunnel(Tunnel),
+    AddWireguard {
+        mtu: u32,
+    },
+    AddBridge {
+        mtu: u32,
+    },
+    AttachPort {
+        name: String,
+        alias: String,
+    },
+    SetMtu(String, u32),
+    SetUp(String),
+    AddAddress(String, Cidr),
+    RemoveAddress(String, Cidr),
     RemoveForward([u8; 6], IpAddr),
     SetForward([u8; 6], IpAddr),
     RemoveNeighbour(IpAddr),
@@ -110,74 +58,87 @@ pub enum Change {
     SetRoute(Cidr, Hop),
 }
 
-/// The MTU inside, on a link with this one, between nodes with addresses like this.
-pub fn inner_mtu(backend: Backend, address: IpAddr, link_mtu: u32) -> u32 {
-    let header = if address.is_ipv4() { IPV4_BYTES } else { IPV6_BYTES };
-    match backend {
-        Backend::HostGw => link_mtu,
-        Backend::Vxlan | Backend::Auto => link_mtu.saturating_sub(TUNNEL_BYTES + header),
-    }
+/// The largest packet that fits on the link with the backend's headers. IPv6 needs 1280 bytes even if they do
+/// not fit, so the tunnel's packets are then fragmented.
+pub fn default_mtu(link_mtu: u32, overhead: u32, has_ipv6: bool) -> u32 {
+    link_mtu.saturating_sub(overhead).max(if has_ipv6 { IPV6_MIN_MTU } else { 0 })
 }
 
-/// On a link with these networks. Where routes are enough the tunnel is there all the same: a peer may see it otherwise.
-pub fn wanted_on(
-    networks: &[Cidr],
-    backend: Backend,
-    node: &Node,
-    mtu: u32,
-    peers: &[Peer],
-) -> State {
-    if backend != Backend::Auto {
-        return wanted(backend, node, mtu, peers);
+/// `networks` are those of the node's link. A node without peers needs no VXLAN tunnel. With `auto` there is one
+/// even if all peers are on the link, because a peer may see that differently.
+pub fn wanted(networks: &[Cidr], node: &Node, peers: &[Peer]) -> State {
+    if node.backend == Backend::Wireguard {
+        let mut state = closed(&node.cluster);
+        let ranges = peers.iter().flat_map(|peer| node.ranges_of(peer));
+        state.routes.extend(ranges.map(|pods| (pods, Hop::Wireguard)));
+        return state;
     }
-    let shares_link = |peer: &&Peer| {
+    let shares_link = |peer: &Peer| {
         let mut ways = peer.pods.iter().map(|pods| peer.address(pods.is_ipv4()));
         ways.all(|way| way.is_some_and(|way| networks.iter().any(|network| network.contains(&way))))
     };
-    let near: Vec<Peer> = peers.iter().filter(shares_link).cloned().collect();
-    let mut state = wanted(Backend::Vxlan, node, mtu, peers);
-    state.routes.extend(wanted(Backend::HostGw, node, mtu, &near).routes);
-    state
-}
-
-/// A node alone needs nothing. A range that is not a part of the cluster's own is left out: it would draw other packets
-/// away. A tunnel carries both families between two addresses of the one that the cluster prefers.
-fn wanted(backend: Backend, node: &Node, mtu: u32, peers: &[Peer]) -> State {
     let mut state = State::default();
     for peer in peers.iter().filter(|peer| !peer.addresses.contains(&node.address)) {
-        let (behind, mac) = (peer.address(node.address.is_ipv4()), mac(&peer.pods));
-        for pods in peer.pods.iter().filter(|pods| is_sound(node, pods)).map(Cidr::truncated) {
-            let end = pods.network();
-            let hop = match (backend, peer.address(pods.is_ipv4()), behind) {
-                (Backend::HostGw, Some(gateway), _) => Hop { gateway, tunnel: false },
-                (Backend::Vxlan, _, Some(behind)) => {
-                    state.neighbours.insert(end, mac);
-                    state.forwards.insert(mac, behind);
-                    Hop { gateway: end, tunnel: true }
-                }
-                // The two have no family in common.
-                _ => continue,
-            };
-            state.routes.insert(pods, hop);
+        let is_direct =
+            node.backend == Backend::HostGw || (node.backend == Backend::Auto && shares_link(peer));
+        // The tunnel carries both families between two addresses of the cluster's first family.
+        let behind = peer.address(node.address.is_ipv4()).filter(|_| node.backend.uses_vxlan());
+        for pods in node.ranges_of(peer) {
+            if let Some(behind) = behind {
+                state.neighbours.insert(pods.network(), mac(&peer.pods));
+                state.forwards.insert(mac(&peer.pods), behind);
+                state.routes.insert(pods, Hop::Vxlan(pods.network()));
+            }
+            if let Some(gateway) = peer.address(pods.is_ipv4()).filter(|_| is_direct) {
+                state.routes.insert(pods, Hop::Direct(gateway));
+            }
         }
     }
     if !state.forwards.is_empty() {
-        let end = |pods: &Cidr| Cidr::new(pods.network(), pods.max_prefix_len());
         state.tunnel = Some(Tunnel {
             vni: VNI,
-            port: PORT,
+            port: VXLAN_PORT,
             local: node.address,
-            addresses: node.pods.iter().map(end).collect(),
+            addresses: node.tunnel_addresses(),
             mac: mac(&node.pods),
-            mtu,
+            mtu: node.mtu,
+            up: true,
         });
     }
     state
 }
 
-fn is_sound(node: &Node, pods: &Cidr) -> bool {
-    let within = |cluster: &Cidr| cluster.contains(&pods.trunc());
-    node.cluster.iter().any(within) && !node.pods.iter().any(|own| own.overlaps(pods))
+/// No route to the pods of other nodes, not even the default route.
+pub fn closed(cluster: &[Cidr]) -> State {
+    let routes = cluster.iter().map(|range| (range.truncated(), Hop::Unreachable));
+    State { routes: routes.collect(), ..State::default() }
+}
+
+/// Gives a link its MTU and addresses, and brings it up. `found` is `None` for a link that is about to be created
+/// with this MTU. Other addresses stay unless they are in `cluster`.
+pub fn link_changes(
+    name: &str,
+    found: Option<&Link>,
+    mtu: u32,
+    addresses: &BTreeSet<Cidr>,
+    cluster: &[Cidr],
+) -> Vec<Change> {
+    let held: &[Cidr] = found.map_or(&[], |link| &link.addresses);
+    let mut changes = Vec::new();
+    // First, because a link with a small MTU accepts no IPv6 address.
+    if found.is_some_and(|link| link.mtu != mtu) {
+        changes.push(Change::SetMtu(name.to_owned(), mtu));
+    }
+    if !found.is_some_and(|link| link.up) {
+        changes.push(Change::SetUp(name.to_owned()));
+    }
+    let stale = held.iter().filter(|address| {
+        !addresses.contains(address) && cluster.iter().any(|range| range.contains(&address.addr()))
+    });
+    changes.extend(stale.map(|address| Change::RemoveAddress(name.to_owned(), *address)));
+    let missing = addresses.iter().filter(|address| !held.contains(address));
+    changes.extend(missing.map(|address| Change::AddAddress(name.to_owned(), *address)));
+    changes
 }
 
 /// Locally administered, and unique as the first range of the node's pods is: of IPv6 the last 32 bits of the prefix,
@@ -193,13 +154,18 @@ fn mac(pods: &[Cidr]) -> [u8; 6] {
     [0x0a, 0x53, a, b, c, d]
 }
 
-/// In an order in which a packet always finds all it needs behind its route.
+/// In an order in which a packet always finds all it needs behind its route, and never takes the default
+/// route if the cluster CIDR is to be unreachable.
 pub fn changes(mut found: State, wanted: &State) -> Vec<Change> {
-    let mut changes = Vec::new();
+    let is_new = |(pods, hop): &(&Cidr, &Hop)| found.routes.get(*pods) != Some(hop);
+    let first = wanted.routes.iter().filter(is_new).filter(|(_, hop)| **hop == Hop::Unreachable);
+    let first: Vec<(Cidr, Hop)> = first.map(|(pods, hop)| (*pods, *hop)).collect();
+    let mut changes = Vec::from_iter(first.iter().map(|(pods, hop)| Change::SetRoute(*pods, *hop)));
+    found.routes.extend(first);
     if found.tunnel != wanted.tunnel {
         if found.tunnel.is_some() {
-            changes.push(Change::RemoveTunnel);
-            found.routes.retain(|_, hop| !hop.tunnel);
+            changes.push(Change::RemoveLink(VXLAN_LINK));
+            found.routes.retain(|_, hop| !matches!(hop, Hop::Vxlan(_)));
             found.neighbours.clear();
             found.forwards.clear();
         }
@@ -222,32 +188,15 @@ pub fn changes(mut found: State, wanted: &State) -> Vec<Change> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::model::fixtures::*;
     use super::*;
-
-    fn cidr(text: &str) -> Cidr {
-        text.parse().unwrap()
-    }
-
-    fn ip(text: &str) -> IpAddr {
-        text.parse().unwrap()
-    }
-
-    fn node() -> Node {
-        let address = ip("192.168.56.10");
-        Node { address, pods: vec![cidr("10.42.0.0/24")], cluster: vec![cidr("10.42.0.0/16")] }
-    }
-
-    fn peer(last: u8, pods: &str) -> Peer {
-        let addresses = vec![IpAddr::from([192, 168, 56, last])];
-        Peer { name: format!("node-{last}"), addresses, pods: vec![cidr(pods)] }
-    }
 
     const MAC: [u8; 6] = [0x0a, 0x53, 10, 42, 1, 0];
 
     #[test]
     fn a_peer_on_the_link_is_the_next_hop() {
-        let state = wanted(Backend::HostGw, &node(), 1500, &[peer(11, "10.42.1.0/24")]);
-        let hop = Hop { gateway: ip("192.168.56.11"), tunnel: false };
+        let state = wanted(&[], &node(Backend::HostGw), &[peer(11, "10.42.1.0/24")]);
+        let hop = Hop::Direct(ip("192.168.56.11"));
         assert_eq!(
             changes(State::default(), &state),
             [Change::SetRoute(cidr("10.42.1.0/24"), hop)]
@@ -258,18 +207,19 @@ mod tests {
 
     #[test]
     fn a_tunnel_is_made_with_the_first_peer_and_its_entries_come_before_the_route() {
-        assert_eq!(wanted(Backend::Vxlan, &node(), 1450, &[]), State::default());
-        let state = wanted(Backend::Vxlan, &node(), 1450, &[peer(11, "10.42.1.0/24")]);
+        assert_eq!(wanted(&[], &node(Backend::Vxlan), &[]), State::default());
+        let state = wanted(&[], &node(Backend::Vxlan), &[peer(11, "10.42.1.0/24")]);
         let end = ip("10.42.1.0");
         let tunnel = Tunnel {
             vni: VNI,
-            port: PORT,
-            local: node().address,
+            port: VXLAN_PORT,
+            local: ip("192.168.56.10"),
             addresses: [cidr("10.42.0.0/32")].into(),
             mac: [0x0a, 0x53, 10, 42, 0, 0],
             mtu: 1450,
+            up: true,
         };
-        let hop = Hop { gateway: end, tunnel: true };
+        let hop = Hop::Vxlan(end);
         let entries = [
             Change::SetForward(MAC, ip("192.168.56.11")),
             Change::SetNeighbour(end, MAC),
@@ -281,13 +231,14 @@ mod tests {
         let mut moved = state.clone();
         let tunnel = Tunnel { local: ip("192.168.56.99"), ..tunnel };
         moved.tunnel = Some(tunnel.clone());
-        let all = [&[Change::RemoveTunnel, Change::AddTunnel(tunnel)][..], &entries].concat();
+        let all =
+            [&[Change::RemoveLink(VXLAN_LINK), Change::AddTunnel(tunnel)][..], &entries].concat();
         assert_eq!(changes(state, &moved), all);
     }
 
     #[test]
     fn a_peer_that_moved_changes_one_entry_and_one_that_left_takes_its_own_along() {
-        let of = |peers: &[Peer]| wanted(Backend::Vxlan, &node(), 1450, peers);
+        let of = |peers: &[Peer]| wanted(&[], &node(Backend::Vxlan), peers);
         let (one, other) = (peer(11, "10.42.1.0/24"), peer(12, "10.42.2.0/24"));
         let both = of(&[one.clone(), other.clone()]);
         let moved = Peer { addresses: vec![ip("192.168.56.50")], ..one };
@@ -308,28 +259,27 @@ mod tests {
     #[test]
     fn a_range_that_is_not_the_clusters_draws_nothing_away() {
         for pods in ["0.0.0.0/0", "10.0.0.0/8", "10.43.0.0/24", "10.42.0.128/25", "fd00::/64"] {
-            let state = wanted(Backend::HostGw, &node(), 1500, &[peer(11, pods)]);
+            let state = wanted(&[], &node(Backend::HostGw), &[peer(11, pods)]);
             assert_eq!(state, State::default(), "{pods}");
         }
-        let own = Peer { addresses: vec![node().address], ..peer(11, "10.42.1.0/24") };
-        assert_eq!(wanted(Backend::Vxlan, &node(), 1450, &[own]), State::default());
+        let own = Peer { addresses: vec![ip("192.168.56.10")], ..peer(11, "10.42.1.0/24") };
+        assert_eq!(wanted(&[], &node(Backend::Vxlan), &[own]), State::default());
     }
 
     #[test]
     fn only_who_is_on_another_link_is_behind_the_tunnel() {
         let far = Peer { addresses: vec![ip("172.16.0.12")], ..peer(12, "10.42.2.0/24") };
         let peers = [peer(11, "10.42.1.0/24"), far];
-        let state = wanted_on(&[cidr("192.168.56.10/24")], Backend::Auto, &node(), 1450, &peers);
-        let near = Hop { gateway: ip("192.168.56.11"), tunnel: false };
-        let far = Hop { gateway: ip("10.42.2.0"), tunnel: true };
+        let state = wanted(&[cidr("192.168.56.10/24")], &node(Backend::Auto), &peers);
+        let near = Hop::Direct(ip("192.168.56.11"));
+        let far = Hop::Vxlan(ip("10.42.2.0"));
         let routes = [(cidr("10.42.1.0/24"), near), (cidr("10.42.2.0/24"), far)];
         assert_eq!(state.routes, routes.into());
         assert_eq!(state.forwards.len(), 2, "the near one may send through it");
-        assert_eq!(inner_mtu(Backend::Auto, ip("192.0.2.1"), 1500), 1450);
     }
 
-    fn dual_node() -> Node {
-        let mut node = node();
+    fn dual_node(backend: Backend) -> Node {
+        let mut node = node(backend);
         node.pods.push(cidr("fd42::/64"));
         node.cluster.push(cidr("fd42::/56"));
         node
@@ -344,8 +294,8 @@ mod tests {
 
     #[test]
     fn both_families_go_by_the_nodes_addresses_of_the_same() {
-        let state = wanted(Backend::HostGw, &dual_node(), 1500, &[dual_peer()]);
-        let hop = |gateway: &str| Hop { gateway: ip(gateway), tunnel: false };
+        let state = wanted(&[], &dual_node(Backend::HostGw), &[dual_peer()]);
+        let hop = |gateway: &str| Hop::Direct(ip(gateway));
         assert_eq!(
             changes(State::default(), &state),
             [
@@ -354,7 +304,7 @@ mod tests {
             ]
         );
         let lame = Peer { addresses: vec![ip("192.168.56.11")], ..dual_peer() };
-        let state = wanted(Backend::HostGw, &dual_node(), 1500, &[lame]);
+        let state = wanted(&[], &dual_node(Backend::HostGw), &[lame]);
         assert_eq!(state.routes.len(), 1, "no way for IPv6 to a node that has no such address");
     }
 
@@ -362,12 +312,12 @@ mod tests {
     fn one_tunnel_carries_both_families() {
         // Even to a node without an IPv6 address of its own.
         let peer = Peer { addresses: vec![ip("192.168.56.11")], ..dual_peer() };
-        let state = wanted(Backend::Vxlan, &dual_node(), 1450, &[peer]);
+        let state = wanted(&[], &dual_node(Backend::Vxlan), &[peer]);
         let tunnel = state.tunnel.clone().unwrap();
         assert_eq!(tunnel.addresses, [cidr("10.42.0.0/32"), cidr("fd42::/128")].into());
         assert_eq!(state.forwards, [(MAC, ip("192.168.56.11"))].into());
         assert_eq!(state.neighbours, [(ip("10.42.1.0"), MAC), (ip("fd42:0:0:1::"), MAC)].into());
-        let hop = Hop { gateway: ip("fd42:0:0:1::"), tunnel: true };
+        let hop = Hop::Vxlan(ip("fd42:0:0:1::"));
         assert_eq!(state.routes[&cidr("fd42:0:0:1::/64")], hop);
     }
 
@@ -377,16 +327,44 @@ mod tests {
             address: ip("fd01::10"),
             pods: vec![cidr("fd42:0:0:7::/64")],
             cluster: vec![cidr("fd42::/56")],
+            ..node(Backend::Vxlan)
         };
         let peer = Peer {
             name: "b".into(),
             addresses: vec![ip("fd01::11")],
             pods: vec![cidr("fd42:0:0:8::/64")],
+            ..Peer::default()
         };
-        let state = wanted(Backend::Vxlan, &node, 1430, &[peer]);
+        let state = wanted(&[], &node, &[peer]);
         assert_eq!(state.tunnel.unwrap().mac, [0x0a, 0x53, 0, 0, 0, 7]);
         assert_eq!(state.forwards, [([0x0a, 0x53, 0, 0, 0, 8], ip("fd01::11"))].into());
-        assert_eq!(inner_mtu(Backend::Vxlan, node.address, 1500), 1430);
-        assert_eq!(inner_mtu(Backend::Vxlan, ip("192.0.2.1"), 1500), 1450);
+    }
+
+    #[test]
+    fn the_default_mtu_leaves_room_for_the_headers_but_keeps_ipv6_working() {
+        for (backend, address, link, has_ipv6, expected) in [
+            (Backend::HostGw, "192.0.2.1", 1500, false, 1500),
+            (Backend::Vxlan, "192.0.2.1", 1500, true, 1450),
+            (Backend::Auto, "fd01::1", 1500, true, 1430),
+            (Backend::Wireguard, "192.0.2.1", 1500, false, 1420),
+            (Backend::Vxlan, "192.0.2.1", 1280, false, 1230),
+            (Backend::Vxlan, "192.0.2.1", 1280, true, 1280),
+        ] {
+            assert_eq!(default_mtu(link, backend.overhead(ip(address)), has_ipv6), expected);
+        }
+    }
+
+    #[test]
+    fn a_switch_to_wireguard_blocks_the_default_route_before_it_removes_the_tunnel() {
+        let peers = [peer(11, "10.42.1.0/24")];
+        let before = wanted(&[], &node(Backend::Vxlan), &peers);
+        assert_eq!(
+            changes(before, &wanted(&[], &node(Backend::Wireguard), &peers)),
+            [
+                Change::SetRoute(cidr("10.42.0.0/16"), Hop::Unreachable),
+                Change::RemoveLink(VXLAN_LINK),
+                Change::SetRoute(cidr("10.42.1.0/24"), Hop::Wireguard),
+            ]
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_client::cache::Entry;
 use skiff_proto::ObjectKey;
-use skiff_proto::model::{LoadBalancerIngress, Node, Service, TUNNEL_PORT};
+use skiff_proto::model::{LoadBalancerIngress, Node, Service, TUNNEL_PORT, WIREGUARD_PORT};
 
 /// The `spec.loadBalancerClass` of this controller, which also serves those that name none.
 const CLASS: &str = "skiff.dev/node";
@@ -189,8 +189,13 @@ fn taken_by_the_cluster(
     let outside = listening.iter().filter(|(_, at)| !at.ip().is_loopback());
     let outside =
         outside.map(|(whose, at)| (("TCP".into(), at.port()), format!("in use by {whose}")));
-    let tunnel = (("UDP".into(), TUNNEL_PORT), "in use by the pod network".into());
-    nodes.iter().flat_map(of_node).chain(outside).chain([tunnel]).collect()
+    let tunnel = |port| (("UDP".into(), port), "in use by the pod network".into());
+    nodes
+        .iter()
+        .flat_map(of_node)
+        .chain(outside)
+        .chain([TUNNEL_PORT, WIREGUARD_PORT].map(tunnel))
+        .collect()
 }
 
 fn node_ports(services: &[Entry<Service>]) -> BTreeMap<Port, ObjectKey> {

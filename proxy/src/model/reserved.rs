@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use skiff_kit::address::is_special;
-use skiff_proto::model::TUNNEL_PORT;
+use skiff_proto::model::{TUNNEL_PORT, WIREGUARD_PORT};
 
 use crate::model::{PortInfo, Protocol, ServiceInfo};
 
@@ -69,7 +69,7 @@ impl Reserved {
         if is_special(address) {
             return Some("the address is special (loopback, link-local, multicast or unspecified)");
         }
-        if (port.protocol, port.port) == (Protocol::Udp, TUNNEL_PORT)
+        if matches!((port.protocol, port.port), (Protocol::Udp, TUNNEL_PORT | WIREGUARD_PORT))
             && self.node_addresses.contains(&address)
         {
             return Some("the port is in use by the pod network's tunnel");

@@ -3,9 +3,12 @@
 
 pub mod conf;
 pub mod firewall;
+mod nodes;
 mod overlap;
+pub mod path_check;
 mod routes;
 mod rules;
+mod triggers;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -15,10 +18,12 @@ use futures_util::future::BoxFuture;
 use skiff_client::Api;
 use skiff_cni::backend::Backend;
 use skiff_kit::cidr::Ranges;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use overlap::check_routes;
+pub use routes::{fail_closed, used_wireguard};
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -28,7 +33,13 @@ pub struct Config {
     pub cluster_cidr: Ranges,
     pub service_cidr: Ranges,
     pub backend: Backend,
+    /// `None` derives it from the MTU of the node's link.
+    pub pod_mtu: Option<u32>,
+    /// The servers that this node has joined, as `HOST:PORT`.
+    pub servers: Vec<String>,
     pub firewall: firewall::Config,
+    /// Has a message while the CNI plugin's rules cannot be written.
+    pub rules_error: watch::Sender<Option<String>>,
 }
 
 /// Restores what other components lose when the pod network's rules are flushed. It may block.

@@ -9,6 +9,8 @@ use super::Config;
 
 /// Links of skiff's own begin with it.
 const OWN: &str = "skiff";
+/// RTF_REJECT: an unreachable route, such as the WireGuard backend's.
+const REJECT: u32 = 0x200;
 
 /// Fails if the pod or Service CIDR contains one of this host's networks.
 pub fn check_routes(config: &Config) -> anyhow::Result<()> {
@@ -44,7 +46,7 @@ fn of_ipv4(table: &str) -> Vec<(String, Cidr)> {
         let number = |at: usize| u32::from_str_radix(fields.get(at)?, 16).ok();
         let (base, gateway, mask) = (number(1)?, number(2)?, number(7)?);
         let base = IpAddr::from(Ipv4Addr::from(base.to_ne_bytes()));
-        network(fields[0], base, mask.count_ones(), gateway == 0)
+        network(fields[0], base, mask.count_ones(), gateway == 0 && number(3)? & REJECT == 0)
     };
     table.lines().skip(1).filter_map(read).collect()
 }
@@ -55,7 +57,8 @@ fn of_ipv6(table: &str) -> Vec<(String, Cidr)> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let base = u128::from_str_radix(fields.first()?, 16).ok()?;
         let (prefix, gateway) = (u32::from_str_radix(fields.get(1)?, 16).ok()?, fields.get(4)?);
-        let direct = gateway.bytes().all(|digit| digit == b'0');
+        let flags = u32::from_str_radix(fields.get(8)?, 16).ok()?;
+        let direct = gateway.bytes().all(|digit| digit == b'0') && flags & REJECT == 0;
         network(fields.get(9)?, Ipv6Addr::from(base).into(), prefix, direct)
     };
     table.lines().filter_map(read).collect()

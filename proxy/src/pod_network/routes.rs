@@ -1,162 +1,304 @@
-//! Keeps the pod network as the Node objects have it: this node's own range of addresses, which the node IPAM
-//! controller gives, and the way to the pods of all others. Whatever changes, all is looked at and set again.
+//! Keeps the node's pod network in line with the Node objects: the CNI configuration for its own pod CIDR, the
+//! bridge, and the routes and tunnels to other nodes. Every trigger causes a comparison of all of it.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use skiff_client::{Api, Cache};
+use anyhow::Context;
+use parking_lot::Mutex;
+use serde_json::{Map, Value, json};
+use skiff_client::event::{Recorder, reference};
+use skiff_client::{Api, Cache, Patch, Target, WriteOptions};
 use skiff_cni::addr::Cidr;
-use skiff_cni::backend::{self, Change, Changes, Peer};
+use skiff_cni::backend::wireguard::PrivateKey;
+use skiff_cni::backend::{self, Backend, Network, Outcome, Peer};
 use skiff_kit::backoff::Backoff;
 use skiff_kit::panics;
-use skiff_proto::model::Node;
+use skiff_proto::model::NETWORK_WARNING;
 use skiff_proto::resource;
-use tokio::io::unix::AsyncFd;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::nodes::{self, NodeNetwork};
+use super::triggers::Triggers;
 use super::{Config, conf};
+use crate::kernel::monitor::remember_own;
 
-/// A link that goes down or up is announced several times.
-const SETTLE: Duration = Duration::from_millis(100);
 /// A node that joins has its share of the pods' addresses long before.
 const SHARE_WITHIN: Duration = Duration::from_secs(10);
+/// A shorter fault may be a race with another program, or a switch of the backend.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// The kernel reports neither handshakes nor changes to WireGuard's peers.
+const CHECK_WIREGUARD: Duration = Duration::from_secs(60);
+const KEY_FILE: &str = "cni/wireguard.key";
+const EVENT_REASON: &str = "PodNetworkFault";
 
 const NO_SHARE: &str = "this node has no pod CIDR. If `skiff get events` shows CIDRNotAvailable, the cluster CIDR is exhausted: delete \
      unused nodes, or recreate the cluster with a larger --cluster-cidr";
 
-/// Where a node is, and which addresses its pods have, of one family or of both.
-#[derive(Debug, PartialEq, Eq)]
-struct NodeNetwork {
-    pods: Vec<Cidr>,
-    addresses: Vec<IpAddr>,
-}
-
-impl NodeNetwork {
-    fn of(node: &Node) -> NodeNetwork {
-        let addresses = node.status.addresses.iter();
-        let internal = addresses.filter(|address| address.type_ == "InternalIP");
-        let (first, all) = (&node.spec.pod_cidr, &node.spec.pod_cidrs);
-        let pods = if all.is_empty() { std::slice::from_ref(first) } else { all };
-        NodeNetwork {
-            pods: pods.iter().filter_map(|cidr| cidr.parse().ok()).collect(),
-            addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
-        }
+/// With WireGuard, blocks all unencrypted paths to the pods of other nodes. Call it before any component starts.
+pub fn fail_closed(config: &Config) -> anyhow::Result<()> {
+    if config.backend != Backend::Wireguard {
+        return Ok(());
     }
+    backend::fail_closed(&cluster_cidr(config)).context("block unencrypted pod traffic")
 }
 
-/// Runs until `shutdown`.
+/// Whether the node with this data directory last ran with the WireGuard backend.
+pub fn used_wireguard(data_dir: &Path) -> bool {
+    data_dir.join(KEY_FILE).exists()
+}
+
+/// Runs until it is dropped.
 pub async fn follow(api: Arc<dyn Api>, config: Arc<Config>, shutdown: CancellationToken) {
     let changed = Arc::new(Notify::new());
     let tell = changed.clone();
-    let nodes = Cache::projected(api, &resource::NODES, |node| Ok(NodeNetwork::of(&node.parse()?)))
-        .on_change(move |change| {
-            // A node without a pod CIDR needs no route.
-            let [old, new] = [change.old, change.new]
-                .map(|node| node.map(|node| &node.value).filter(|node| !node.pods.is_empty()));
-            if old != new {
-                tell.notify_one();
-            }
-        })
-        .start(&shutdown);
+    let nodes =
+        Cache::projected(api.clone(), &resource::NODES, |node| Ok(NodeNetwork::of(node.parse()?)))
+            .without_objects()
+            .on_change(move |change| {
+                // A node without a pod CIDR needs no route.
+                let [old, new] = [change.old, change.new].map(|node| {
+                    node.map(|node| &node.value).filter(|node| !node.peer.pods.is_empty())
+                });
+                if old != new {
+                    tell.notify_one();
+                }
+            })
+            .start(&shutdown);
     // Before that, all others would look as if they were gone.
     nodes.synced().await;
-    let mut links = links(config.cluster_cidr.of_family(false).is_some());
-    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
-    let (mut unshared_since, mut told) = (None, false);
-    while !shutdown.is_cancelled() {
-        let set = panics::caught(set(&config, &nodes)).await;
-        unshared_since =
-            matches!(set, Ok(Ok(false))).then(|| unshared_since.unwrap_or_else(Instant::now));
-        let is_early = unshared_since.is_some_and(|since| since.elapsed() < SHARE_WITHIN);
-        let failed = match set {
-            Ok(Ok(true)) => None,
-            Ok(Ok(false)) if is_early => None,
-            Ok(Ok(false)) => {
-                if !std::mem::replace(&mut told, true) {
-                    tracing::warn!("{NO_SHARE}");
-                }
-                None
-            }
-            Ok(Err(error)) => Some(format!("{error:#}")),
-            Err(panicked) => Some(panicked.to_string()),
-        };
-        let again = match failed {
-            None => {
-                backoff.reset();
-                Duration::MAX
-            }
-            Some(why) => {
-                tracing::warn!("cannot set up routes to other nodes, retrying: {why}");
-                backoff.next()
-            }
-        };
-        tokio::select! {
-            () = shutdown.cancelled() => {}
-            () = changed.notified() => {}
-            () = disturbed(&mut links) => tokio::time::sleep(SETTLE).await,
-            () = tokio::time::sleep(again) => {}
-            // Looked at once more, to tell.
-            () = tokio::time::sleep(SHARE_WITHIN), if is_early => {}
-        }
-    }
-}
-
-/// False: this node has no share of the pods' addresses yet.
-async fn set(config: &Arc<Config>, nodes: &Cache<NodeNetwork>) -> anyhow::Result<bool> {
-    let own = nodes.get("", &config.node_name);
-    let Some(own) = own.filter(|own| !own.value.pods.is_empty()) else {
-        tracing::debug!(node = config.node_name, "waiting for a pod CIDR");
-        return Ok(false);
+    let (patch, patches) = watch::channel(Map::new());
+    let servers = Mutex::new(Vec::new());
+    let driver = Driver {
+        triggers: Triggers::open(config.clone()),
+        network: Arc::new(Mutex::new(Network::new(remember_own))),
+        config: config.clone(),
+        backoff: backoff(),
+        fault: None,
+        patch,
     };
-    let mut peers = Vec::new();
-    for node in nodes.list() {
-        let (name, NodeNetwork { pods, addresses }) = (node.object.name(), &*node.value);
-        if name != config.node_name && !pods.is_empty() && !addresses.is_empty() {
-            let (addresses, pods) = (addresses.clone(), pods.clone());
-            peers.push(Peer { name: name.to_owned(), addresses, pods });
-        }
-    }
-    let (config, pods) = (config.clone(), own.value.pods.clone());
-    let changes = tokio::task::spawn_blocking(move || apply(&config, pods, &peers)).await??;
-    if !changes.is_empty() {
-        tracing::info!(changes = changes.len(), "updated routes to other nodes");
-        tracing::debug!(?changes, "route changes");
-    }
-    Ok(true)
+    // The API server and DNS may be slow, and must not delay a repair.
+    tokio::join!(
+        driver.run(&nodes, &changed, &servers),
+        publish(&api, &config.node_name, patches),
+        resolve_servers(&config, &servers),
+    );
 }
 
-fn apply(config: &Config, pods: Vec<Cidr>, peers: &[Peer]) -> anyhow::Result<Vec<Change>> {
-    let backend = config.backend;
-    conf::write(config, &pods, backend::mtu(backend, config.node_ip)?)?;
-    let cluster = config.cluster_cidr.iter().map(|range| Cidr::new(range.base(), range.prefix()));
-    let node = backend::Node { address: config.node_ip, pods, cluster: cluster.collect() };
-    Ok(backend::apply(backend, &node, peers)?)
+struct Driver {
+    config: Arc<Config>,
+    network: Arc<Mutex<Network>>,
+    triggers: Triggers,
+    backoff: Backoff,
+    /// The current fault, and since when there has been one.
+    fault: Option<(String, Instant)>,
+    /// The annotations that this node's Node still needs.
+    patch: watch::Sender<Map<String, Value>>,
 }
 
-fn links(has_ipv6: bool) -> Option<AsyncFd<Changes>> {
-    // SAFETY: the subscription owns its descriptor, and nobody replaces or closes it while the AsyncFd has it.
-    let opened =
-        Changes::open(has_ipv6).and_then(|changes| Ok(unsafe { AsyncFd::register(changes) }?));
-    opened
-        .inspect_err(|error| tracing::warn!(%error, "cannot watch network interfaces; after one goes down, routes to other nodes are restored only when a \
-             Node changes"))
-        .ok()
-}
-
-/// Returns when the way to other nodes may be broken.
-async fn disturbed(links: &mut Option<AsyncFd<Changes>>) {
-    while let Some(subscribed) = links {
-        let Ok(mut ready) = subscribed.readable_mut().await else { break };
-        match ready.try_io(|changes| changes.get_mut().concern_us()) {
-            Ok(Ok(true)) => return,
-            Ok(Ok(false)) | Err(_) => {}
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "stopped watching network interfaces");
-                *links = None;
+impl Driver {
+    async fn run(
+        mut self,
+        nodes: &Cache<NodeNetwork>,
+        changed: &Notify,
+        servers: &Mutex<Vec<IpAddr>>,
+    ) {
+        loop {
+            let own = self.own_node(nodes, changed).await;
+            let all = nodes.list();
+            let all = Vec::from_iter(all.iter().map(|node| &*node.value));
+            let peers = nodes::peers(&all, &self.config.node_name, &servers.lock());
+            let again = self.sync(own, peers.into()).await;
+            tokio::select! {
+                () = changed.notified() => {}
+                () = self.triggers.wait() => {}
+                () = sleep(again) => {}
             }
         }
     }
-    std::future::pending().await
+
+    /// Waits until this node has a pod CIDR.
+    async fn own_node(&self, nodes: &Cache<NodeNetwork>, changed: &Notify) -> Arc<NodeNetwork> {
+        let (deadline, mut has_warned) = (tokio::time::Instant::now() + SHARE_WITHIN, false);
+        loop {
+            match nodes.get("", &self.config.node_name) {
+                Some(own) if !own.value.peer.pods.is_empty() => return own.value,
+                _ => tracing::debug!(node = self.config.node_name, "waiting for a pod CIDR"),
+            }
+            tokio::select! {
+                () = changed.notified() => {}
+                () = tokio::time::sleep_until(deadline), if !has_warned => {
+                    tracing::warn!("{NO_SHARE}");
+                    has_warned = true;
+                }
+            }
+        }
+    }
+
+    /// Returns the time until the next one is due, if nothing triggers it earlier.
+    async fn sync(&mut self, own: Arc<NodeNetwork>, peers: Arc<[Peer]>) -> Duration {
+        let backend = self.config.backend;
+        if self.triggers.reset(backend == Backend::Wireguard || !peers.is_empty()) {
+            self.network.lock().forget_table();
+        }
+        let inputs = (self.config.clone(), self.network.clone(), own.clone(), peers.clone());
+        let applied = tokio::task::spawn_blocking(move || {
+            let (config, network, own, peers) = inputs;
+            panics::catch(|| apply(&config, &mut network.lock(), &own, &peers))
+        });
+        let (outcome, mut errors) = match applied.await {
+            Ok(Ok(applied)) => applied,
+            Ok(Err(panicked)) => (Outcome::default(), vec![panicked.to_string()]),
+            // The process is ending.
+            Err(_) => return Duration::MAX,
+        };
+        self.triggers.watch(&outcome);
+        if !outcome.changes.is_empty() {
+            tracing::info!(changes = outcome.changes.len(), "updated routes to other nodes");
+            tracing::debug!(changes = ?outcome.changes, "route changes");
+        }
+        errors.extend(outcome.errors.iter().map(ToString::to_string));
+        errors.extend(nodes::unencrypted_peers(backend, &peers));
+        let retry = self.record(errors);
+        let warning = match &self.fault {
+            Some((fault, since)) if since.elapsed() >= REPORT_AFTER => Some(fault.as_str()),
+            Some(_) => own.warning(),
+            None => None,
+        };
+        self.patch.send_replace(own.patch(backend, &peers, outcome.wireguard.as_ref(), warning));
+        match outcome.wireguard {
+            Some(status) if status.is_connecting => retry.min(Network::ENDPOINT_TIMEOUT),
+            Some(_) => retry.min(CHECK_WIREGUARD),
+            None => retry,
+        }
+    }
+
+    /// Logs a fault when it changes. Returns the delay of the next attempt.
+    fn record(&mut self, errors: Vec<String>) -> Duration {
+        let before = self.fault.take();
+        if errors.is_empty() {
+            if before.is_some() {
+                tracing::info!("the pod network has no fault anymore");
+            }
+            self.backoff.reset();
+            return Duration::MAX;
+        }
+        let fault = shorten(errors.join("; "));
+        if before.as_ref().is_none_or(|(before, _)| *before != fault) {
+            tracing::warn!("cannot set up routes to other nodes, retrying: {fault}");
+        }
+        let since = before.map_or_else(Instant::now, |(_, since)| since);
+        self.fault = Some((fault, since));
+        let until_report = REPORT_AFTER.checked_sub(since.elapsed());
+        self.backoff.next().min(until_report.unwrap_or(Duration::MAX))
+    }
+}
+
+/// Every peer can add an error, and the message of an Event is limited.
+fn shorten(mut message: String) -> String {
+    const MAX_CHARS: usize = 1000;
+    if let Some((end, _)) = message.char_indices().nth(MAX_CHARS) {
+        message.replace_range(end.., "...");
+    }
+    message
+}
+
+fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(200), Duration::from_secs(30))
+}
+
+fn cluster_cidr(config: &Config) -> Vec<Cidr> {
+    config.cluster_cidr.iter().map(|range| Cidr::new(range.base(), range.prefix())).collect()
+}
+
+/// Blocks. Returns the errors that are not the outcome's.
+fn apply(
+    config: &Config,
+    network: &mut Network,
+    own: &NodeNetwork,
+    peers: &[Peer],
+) -> (Outcome, Vec<String>) {
+    let (backend, address) = (config.backend, config.node_ip);
+    let has_ipv6 = config.cluster_cidr.of_family(false).is_some();
+    let mtu = match config.pod_mtu.map_or_else(|| backend::pod_mtu(backend, address, has_ipv6), Ok)
+    {
+        Ok(mtu) => mtu,
+        Err(error) => return (Outcome::default(), vec![error.to_string()]),
+    };
+    let node = backend::Node {
+        backend,
+        address,
+        pods: own.peer.pods.clone(),
+        cluster: cluster_cidr(config),
+        mtu,
+    };
+    let mut errors = Vec::from_iter(
+        conf::write(config, &node.pods, mtu).err().map(|error| format!("{error:#}")),
+    );
+    let path = config.data_dir.join(KEY_FILE);
+    let key = match backend {
+        Backend::Wireguard => {
+            PrivateKey::load_or_create(&path, &own.uid).map(Some).map_err(|error| error.to_string())
+        }
+        _ if !path.exists() => Ok(None),
+        _ => std::fs::remove_file(&path)
+            .map(|()| None)
+            .map_err(|error| format!("remove {}: {error}", path.display())),
+    };
+    let key = key.map_err(|error| errors.push(error)).ok().flatten();
+    (network.sync(&node, peers, key.as_ref()), errors)
+}
+
+/// Applies the latest patch to the Node's annotations, and records a new warning as an Event.
+async fn publish(api: &Arc<dyn Api>, name: &str, mut patches: watch::Receiver<Map<String, Value>>) {
+    let (target, mut backoff) = (Target::one(&resource::NODES, "", name), backoff());
+    let mut last_warning = None;
+    while patches.changed().await.is_ok() {
+        let annotations = patches.borrow_and_update().clone();
+        if annotations.is_empty() {
+            continue;
+        }
+        let warning = annotations.get(NETWORK_WARNING).cloned();
+        let patch =
+            Patch::Merge(json!({"metadata": {"annotations": annotations}}).to_string().into());
+        match api.patch(&target, patch, &WriteOptions::default()).await {
+            Ok(node) => {
+                backoff.reset();
+                if let Some(Value::String(message)) =
+                    warning.as_ref().filter(|_| warning != last_warning)
+                {
+                    Recorder::new(api.clone(), "kubelet", name).warning(
+                        &reference(&node.object),
+                        EVENT_REASON,
+                        message,
+                    );
+                }
+                last_warning = warning.or(last_warning);
+            }
+            Err(status) => {
+                tracing::debug!("cannot update the Node's pod network annotations: {status}");
+                sleep(backoff.next()).await;
+                patches.mark_changed();
+            }
+        }
+    }
+}
+
+/// Looks up the hosts in `--server`, until each has an address.
+async fn resolve_servers(config: &Config, servers: &Mutex<Vec<IpAddr>>) {
+    let wanted = config.servers.iter().filter(|_| config.backend == Backend::Wireguard);
+    let (mut waiting, mut backoff) = (Vec::from_iter(wanted), backoff());
+    while !waiting.is_empty() {
+        for server in std::mem::take(&mut waiting) {
+            match tokio::net::lookup_host(server.as_str()).await {
+                Ok(found) => servers.lock().extend(found.map(|address| address.ip())),
+                Err(_) => waiting.push(server),
+            }
+        }
+        sleep(backoff.next()).await;
+    }
 }

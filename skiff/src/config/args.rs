@@ -213,6 +213,7 @@ impl ServerArgs {
             },
             pods: PodArgs {
                 ingress_policy_namespace: list(settings, "ingress-policy-namespace"),
+                pod_mtu: text("pod-mtu").and_then(|mtu| mtu.parse().ok()),
                 ..PodArgs::default()
             },
             disable: list(settings, "disable"),

@@ -6,9 +6,9 @@ use clap::Args;
 use skiff_admin::check::{Node, Request};
 use skiff_cluster::directories::DATA_DIR;
 use skiff_cluster::join::towards;
-use skiff_proto::model::TUNNEL_PORT;
 use skiff_proxy::diagnose::firewall::Port;
 use skiff_proxy::pod_network::conf::stored_cluster_cidr;
+use skiff_proxy::pod_network::used_wireguard;
 
 use super::groups::{FolderArgs, MachineArgs, PodRangeArgs, RuleArgs, ServiceArgs};
 use super::ports::Listener;
@@ -72,6 +72,9 @@ fn node(mut flags: ServerArgs, data_dir: &Path, skip_ports: bool) -> anyhow::Res
     if flags.pod_range.cluster_cidr.is_empty() {
         flags.pod_range.cluster_cidr = stored_cluster_cidr(data_dir).unwrap_or_default();
     }
+    if flags.backend.network_backend.is_none() && used_wireguard(data_dir) {
+        flags.backend.network_backend = Some("wireguard".into());
+    }
     flags.folders.data_dir = Some(data_dir.to_owned());
     flags.towards = towards(&flags.server);
     let server = ServerConfig::from_args(flags.clone())?;
@@ -86,6 +89,7 @@ fn node(mut flags: ServerArgs, data_dir: &Path, skip_ports: bool) -> anyhow::Res
         runtime: config.components.kubelet.map(|kubelet| kubelet.setup.runtime),
         pod_network: config.components.pod_network,
         network_policy: common.enabled.network_policy,
+        proxy_mode: common.enabled.proxy.then_some(common.proxy_mode),
         firewall: network::firewall(common),
         listening_ports: if skip_ports { Vec::new() } else { listening_ports(common) },
         external_ports: external_ports(common),
@@ -110,7 +114,9 @@ fn external_ports(config: &Common) -> Vec<Port> {
     let mut ports: Vec<_> = config.listeners().into_iter().filter_map(remote).collect();
     ports.dedup_by_key(|port| port.number);
     let after_kubelet = ports.iter().take_while(|port| port.purpose != "ingress").count();
-    ports.insert(after_kubelet, Port { protocol: "udp", ..tcp(TUNNEL_PORT, "pod network") });
+    if let Some(port) = config.network_backend.udp_port() {
+        ports.insert(after_kubelet, Port { protocol: "udp", ..tcp(port, "pod network") });
+    }
     if !config.load_balancer_pool.is_empty() {
         let (first, last) = skiff_proto::model::gateway::TARGET_PORTS.into_inner();
         let range = Port { last: Some(last), ..tcp(first, "Gateways") };

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use skiff_cluster::directories::{DATA_DIR, Dirs, RUN_DIR};
+use skiff_cluster::join::place;
 use skiff_cluster::node_name;
-use skiff_cni::backend::Backend;
+use skiff_cni::backend::{Backend, IPV6_MIN_MTU};
 use skiff_controllers::Pool;
 
 use super::addresses::{self, Addresses};
@@ -39,6 +40,8 @@ pub struct Common {
     pub cluster_dns: Vec<IpAddr>,
     pub load_balancer_pool: Pool,
     pub network_backend: Backend,
+    /// The hosts of `--server`, as `HOST:PORT`.
+    pub servers: Vec<String>,
     pub proxy_mode: skiff_proxy::Mode,
 }
 
@@ -49,6 +52,8 @@ pub struct Enabled {
     pub controllers: bool,
     pub scheduler: bool,
     pub kubelet: bool,
+    /// False with `--cni-conf-dir`.
+    pub pod_network: bool,
     pub proxy: bool,
     pub network_policy: bool,
     pub ingress: bool,
@@ -73,6 +78,7 @@ impl Enabled {
             controllers: apiserver && controllers,
             scheduler: apiserver && scheduler,
             kubelet: is_node && kubelet,
+            pod_network: is_node && kubelet && args.pods.cni_conf_dir.is_none(),
             proxy: is_node && proxy,
             network_policy: is_node && network_policy,
             ingress: is_node && ingress,
@@ -100,6 +106,7 @@ impl Common {
         }
         let enabled = Enabled::new(args, has_apiserver, faults);
         let backend = args.backend.network_backend.clone();
+        check_pod_mtu(args, &addresses, faults);
         Self {
             node_name: name(&args.machine, &dirs.data_dir, faults),
             ports: Ports::new(args, bind),
@@ -117,6 +124,7 @@ impl Common {
             cluster_dns: cluster_dns(args, &addresses, enabled.cluster_dns, faults),
             load_balancer_pool: pool(args, &addresses, faults),
             network_backend: faults.parse("network-backend", backend, Backend::default()),
+            servers: args.server.iter().filter_map(|url| place(url)).collect(),
             proxy_mode: faults.parse(
                 "proxy-mode",
                 args.rules.proxy_mode.clone(),
@@ -157,6 +165,18 @@ fn name(args: &MachineArgs, data_dir: &Path, faults: &mut Faults) -> String {
         faults.add("node-name", &name, why);
     }
     name
+}
+
+fn check_pod_mtu(args: &ServerArgs, addresses: &Addresses, faults: &mut Faults) {
+    // Every IPv4 host must accept 576 bytes. The largest packet must still fit into a tunnel's.
+    let (min, max) = match addresses.cluster_cidr.of_family(false) {
+        Some(_) => (IPV6_MIN_MTU, 65000),
+        None => (576, 65000),
+    };
+    if let Some(mtu) = args.pods.pod_mtu.filter(|mtu| !(min..=max).contains(mtu)) {
+        let family = if min == IPV6_MIN_MTU { " in a cluster with IPv6" } else { "" };
+        faults.add("pod-mtu", mtu, &format!("must be between {min} and {max}{family}"));
+    }
 }
 
 fn cluster_dns(

@@ -203,8 +203,8 @@ over!(ShareArgs: node_cidr_mask_size node_cidr_mask_size_ipv4 node_cidr_mask_siz
 #[command(next_help_heading = "Networking")]
 pub struct BackendArgs {
     /// How pod traffic travels between nodes: `vxlan`, `host-gw` (all nodes must share a layer 2
-    /// network), or `auto` (host-gw between nodes that share one, otherwise vxlan). Must be the
-    /// same on all nodes [default: vxlan]
+    /// network), `auto` (host-gw between nodes that share one, otherwise vxlan), or `wireguard`
+    /// (encrypted). Must be the same on all nodes [default: vxlan]
     #[arg(long, value_name = "BACKEND")]
     pub network_backend: Option<String>,
 }
@@ -243,6 +243,10 @@ pub struct PodArgs {
     /// Use the CNI configuration in this directory instead of the built-in pod network
     #[arg(long, value_name = "DIR")]
     pub cni_conf_dir: Option<PathBuf>,
+    /// MTU of new pods in the built-in pod network [default: the server's value on a joined node,
+    /// or the link's MTU minus the backend's headers]
+    #[arg(long, value_name = "BYTES")]
+    pub pod_mtu: Option<u32>,
     /// Directory of static pod manifests [default: <data-dir>/kubelet/pod-manifests]
     #[arg(long, value_name = "DIR")]
     pub pod_manifest_path: Option<PathBuf>,
@@ -282,7 +286,7 @@ pub struct PodArgs {
     #[command(flatten)]
     pub eviction: super::eviction::EvictionArgs,
 }
-over!(PodArgs: kubelet_port containerd_address registries cni_conf_dir pod_manifest_path device_plugin_dir node_label node_taint max_pods
+over!(PodArgs: kubelet_port containerd_address registries cni_conf_dir pod_mtu pod_manifest_path device_plugin_dir node_label node_taint max_pods
     eviction image_gc runtime volume_trash_retention
     shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 

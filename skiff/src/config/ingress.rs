@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use skiff_proto::model::{TUNNEL_PORT, WIREGUARD_PORT};
+
 use super::Common;
 use super::network::DNS_PORT;
 
@@ -35,7 +37,7 @@ pub(super) fn config(common: &Common) -> Ingress {
 /// The ports of this process and of other skiff nodes, which a Gateway's listener must not take.
 pub(super) fn reserved_ports(common: &Common, more: &[u16]) -> Vec<u16> {
     let mut ports: BTreeSet<u16> = common.listeners().iter().map(|l| l.address.port()).collect();
-    ports.extend(more.iter().chain([&skiff_proto::model::TUNNEL_PORT]));
+    ports.extend(more.iter().chain([&TUNNEL_PORT, &WIREGUARD_PORT]));
     if common.enabled.cluster_dns
         && common.cluster_dns.iter().any(|address| address.is_unspecified())
     {

@@ -7,7 +7,7 @@ type Setting = (&'static str, &'static str);
 
 /// Keys and values that mean the same as a skiff key and value.
 #[rustfmt::skip]
-const EQUIVALENTS: [(Setting, Setting); 8] = [
+const EQUIVALENTS: [(Setting, Setting); 9] = [
     (("disable", "servicelb"), ("disable", "loadbalancer")),
     (("disable", "traefik"), ("disable", "ingress")),
     (("disable-controller-manager", "true"), ("disable", "controllers")),
@@ -16,6 +16,7 @@ const EQUIVALENTS: [(Setting, Setting); 8] = [
     (("disable-scheduler", "true"), ("disable", "scheduler")),
     (("flannel-backend", "host-gw"), ("network-backend", "host-gw")),
     (("flannel-backend", "vxlan"), ("network-backend", "vxlan")),
+    (("flannel-backend", "wireguard-native"), ("network-backend", "wireguard")),
 ];
 
 /// Advice by key or `KEY=VALUE`. It also covers flags in `kubelet-arg` and the other `*-arg` keys.
@@ -49,7 +50,7 @@ const ADVICE: &[(&str, &str)] = &[
     ("etcd-snapshot-name etcd-snapshot-reconcile-interval", "not needed: skiff names and lists snapshots itself"),
     ("feature-gates", "skiff has no feature gates"),
     ("flannel-backend=none flannel-cni-conf", "use cni-conf-dir for another network plugin"),
-    ("flannel-backend flannel-conf", "use network-backend: vxlan, host-gw or auto. None of them encrypts traffic"),
+    ("flannel-backend flannel-conf", "use network-backend: vxlan, host-gw, auto or wireguard"),
     ("flannel-iface", "use node-ip or node-ip-cidr"),
     ("flannel-ipv6-masq", "not needed: traffic that leaves the pod CIDR is masqueraded"),
     ("hostname-override with-node-id", "use node-name"),

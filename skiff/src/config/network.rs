@@ -58,14 +58,17 @@ pub(super) fn policy(args: &PodArgs, common: &Common, faults: &mut Faults) -> Co
 
 /// `None` without a kubelet, or with another CNI configuration.
 pub(super) fn pod_network(args: &PodArgs, common: &Common) -> Option<pod_network::Config> {
-    (common.enabled.kubelet && args.cni_conf_dir.is_none()).then(|| pod_network::Config {
+    common.enabled.pod_network.then(|| pod_network::Config {
         data_dir: common.dirs.data_dir.clone(),
         node_name: common.node_name.clone(),
         node_ip: common.addresses.node_ip,
         cluster_cidr: common.addresses.cluster_cidr,
         service_cidr: common.addresses.service_cidr,
         backend: common.network_backend,
+        pod_mtu: args.pod_mtu,
+        servers: common.servers.clone(),
         firewall: firewall(common),
+        rules_error: Default::default(),
     })
 }
 

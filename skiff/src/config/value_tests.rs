@@ -65,6 +65,16 @@ fn every_value_is_checked() {
 }
 
 #[test]
+fn the_pod_mtu_must_suit_the_ip_families() {
+    let dual = "cluster-cidr: 10.42.0.0/16,fd00:42::/56";
+    assert_eq!(error("pod-mtu: 1200"), "");
+    assert_eq!(error(&format!("pod-mtu: 1280\n{dual}")), "");
+    assert!(error(&format!("pod-mtu: 1279\n{dual}")).contains("between 1280 and 65000"));
+    assert!(error("pod-mtu: 575").contains("between 576 and 65000"));
+    assert!(error("pod-mtu: 65001").contains("between 576 and 65000"));
+}
+
+#[test]
 fn newly_checked_values_stop_only_a_first_start() {
     let used = tempfile::tempdir().expect("a directory");
     std::fs::create_dir(used.path().join("agent")).expect("creates");

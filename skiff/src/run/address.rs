@@ -135,7 +135,7 @@ fn subscribe(is_ipv6: bool) -> std::io::Result<AsyncFd<Changes>> {
 async fn changed(changes: &mut AsyncFd<Changes>) -> std::io::Result<()> {
     let mut ready = changes.readable_mut().await?;
     sleep(SETTLE).await;
-    while let Ok(read) = ready.try_io(|changes| changes.get_mut().concern_us()) {
+    while let Ok(read) = ready.try_io(|changes| changes.get_mut().read()) {
         read?;
     }
     Ok(())

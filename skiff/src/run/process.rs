@@ -36,6 +36,7 @@ impl Process {
     /// If the host's address changes, it stops the components and fails with [`address::Moved`].
     pub async fn run(self) -> anyhow::Result<()> {
         let Self { mut graph, api, components, .. } = self;
+        components.pod_network.iter().try_for_each(skiff_proxy::pod_network::fail_closed)?;
         let kubelet = components.kubelet.as_ref().map(|kubelet| &kubelet.setup.kubelet);
         let pods = kubelet.map(|config| (config.shutdown_grace.whole(), config.shutdown.clone()));
         add_components(&mut graph, components, &api, self.identity, self.links);
@@ -113,6 +114,9 @@ pub fn remove_leftovers(Common { enabled, .. }: &Common, claims: &Claims) {
     }
     if is_left_out("network-policy", enabled.network_policy) {
         removed("network-policy", skiff_proxy::policy::cleanup().map_err(Into::into));
+    }
+    if is_left_out("pod-network", enabled.pod_network) {
+        removed("pod-network", skiff_cni::backend::remove().map_err(Into::into));
     }
     if is_left_out("dns", enabled.dns) {
         removed("dns", skiff_dns::host::remove_left().map_err(Into::into));

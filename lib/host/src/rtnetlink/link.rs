@@ -87,13 +87,26 @@ impl Netlink {
         Ok(Link { addresses: own.map(|address| address.cidr).collect(), ..read_link(message) })
     }
 
+    /// All links, without their addresses.
+    pub fn links(&mut self) -> io::Result<Vec<Link>> {
+        let query = indexed(0, vec![LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])]);
+        self.dump(GetLink(query), |reply| Some(read_link(&link_message(reply)?)))
+    }
+
     /// Names and aliases of all links that have one.
     pub fn aliases(&mut self) -> io::Result<Vec<(String, String)>> {
-        let query = indexed(0, vec![LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats])]);
-        self.dump(GetLink(query), |reply| {
-            let link = read_link(&link_message(reply)?);
-            Some((link.name, link.alias?))
-        })
+        Ok(self.links()?.into_iter().filter_map(|link| Some((link.name, link.alias?))).collect())
+    }
+
+    /// The MTU of the other end of a veth pair, which may be in another namespace.
+    pub fn peer_mtu(&mut self, link: u32) -> io::Result<Option<u32>> {
+        let Some(own) = self.find_link(indexed(link, Vec::new()))? else { return Ok(None) };
+        let Some(peer) = read_link(&own).peer else { return Ok(None) };
+        let namespace = own.attributes.iter().filter_map(|attribute| match attribute {
+            LinkAttribute::LinkNetNsId(id) => Some(LinkAttribute::IfNetnsId(*id)),
+            _ => None,
+        });
+        Ok(self.find_link(indexed(peer, namespace.collect()))?.map(|peer| read_link(&peer).mtu))
     }
 
     /// Creates a bridge, unless it exists. With `netfilter`, bridged packets pass through iptables and
@@ -117,6 +130,11 @@ impl Netlink {
     pub fn create_dummy(&mut self, name: &str) -> io::Result<()> {
         let message = new_link(name, None, 0, vec![LinkInfo::Kind(InfoKind::Dummy)]);
         self.create(NewLink(with_flag(message, LinkFlags::Up)))
+    }
+
+    /// Creates a WireGuard link that is down, unless a link of this name exists.
+    pub fn create_wireguard(&mut self, name: &str, mtu: u32) -> io::Result<()> {
+        self.create(NewLink(new_link(name, None, mtu, vec![LinkInfo::Kind(InfoKind::Wireguard)])))
     }
 
     /// Creates a veth pair. With `netns`, the second end appears in that namespace.
@@ -148,6 +166,10 @@ impl Netlink {
 
     pub fn set_up(&mut self, link: u32) -> io::Result<()> {
         self.change(NewLink(with_flag(indexed(link, Vec::new()), LinkFlags::Up)), 0)
+    }
+
+    pub fn set_mtu(&mut self, link: u32, mtu: u32) -> io::Result<()> {
+        self.change(NewLink(indexed(link, vec![LinkAttribute::Mtu(mtu)])), 0)
     }
 
     /// Puts a port into a VLAN; the native one carries no tag on the wire.

@@ -25,7 +25,7 @@ pub use cidr::{BadCidr, Cidr};
 pub use link::{Link, LinkKind, PairEnd};
 pub use route::{KernelRoute, MAIN_TABLE, NODE_ROUTE_PROTOCOL, Route};
 pub use tunnel::Tunnel;
-pub use watch::Changes;
+pub use watch::{Changes, Notification};
 
 /// A connection to the kernel's routing subsystem in one namespace.
 pub struct Netlink(Connection);

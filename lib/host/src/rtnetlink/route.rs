@@ -19,6 +19,8 @@ use crate::netlink::ignore;
 pub const MAIN_TABLE: u32 = RouteHeader::RT_TABLE_MAIN as u32;
 /// Marks the routes to other nodes (`proto 83` in `ip route`). No routing daemon uses this number.
 pub const NODE_ROUTE_PROTOCOL: u8 = 83;
+/// Any other route to the same destination takes precedence.
+const UNREACHABLE_METRIC: u32 = 1 << 30;
 
 /// A route to add.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +56,7 @@ pub struct KernelRoute {
 }
 
 impl Netlink {
-    /// The unicast routes of every table, in both families.
+    /// The unicast routes of every table, in both families, and those of [`Self::set_unreachable`].
     pub fn routes(&mut self) -> io::Result<Vec<KernelRoute>> {
         let mut routes = Vec::new();
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -62,6 +64,9 @@ impl Netlink {
             message.header.address_family = family;
             routes.extend(self.dump(GetRoute(message), |reply| match &reply {
                 NewRoute(route) if route.header.kind == RouteType::Unicast => read_route(reply),
+                NewRoute(route) if u8::from(route.header.protocol) == NODE_ROUTE_PROTOCOL => {
+                    read_route(reply)
+                }
                 _ => None,
             })?);
         }
@@ -87,17 +92,27 @@ impl Netlink {
     pub fn set_node_route(
         &mut self,
         pods: Cidr,
-        gateway: IpAddr,
+        gateway: Option<IpAddr>,
         tunnel: Option<u32>,
     ) -> io::Result<()> {
-        let mut message = node_route(pods, Some(gateway), tunnel);
-        message.header.flags.set(RouteFlags::Onlink, tunnel.is_some());
+        let mut message = node_route(pods, gateway, tunnel);
+        message.header.flags.set(RouteFlags::Onlink, gateway.is_some() && tunnel.is_some());
+        self.replace(NewRoute(message))
+    }
+
+    /// Rejects packets to the addresses in `pods` that have no more specific route.
+    pub fn set_unreachable(&mut self, pods: Cidr) -> io::Result<()> {
+        let mut message = node_route(pods, None, None);
+        message.header.kind = RouteType::Unreachable;
+        message.attributes.push(RouteAttribute::Priority(UNREACHABLE_METRIC));
         self.replace(NewRoute(message))
     }
 
     /// Removes the route to a node's pods, if there is one.
     pub fn remove_node_route(&mut self, pods: Cidr) -> io::Result<()> {
-        ignore(&[libc::ESRCH], self.change(DelRoute(node_route(pods, None, None)), 0))
+        let mut message = node_route(pods, None, None);
+        (message.header.kind, message.header.scope) = (RouteType::Unspec, RouteScope::NoWhere);
+        ignore(&[libc::ESRCH], self.change(DelRoute(message), 0))
     }
 }
 
@@ -161,7 +176,7 @@ fn read_route(reply: RouteNetlinkMessage) -> Option<KernelRoute> {
     Some(KernelRoute {
         dst: Cidr::new(dst, message.header.destination_prefix_length),
         gateway,
-        link: link?,
+        link: link.or((message.header.kind == RouteType::Unreachable).then_some(0))?,
         table,
         source,
         protocol: message.header.protocol.into(),

@@ -32,6 +32,8 @@ pub struct Tunnel {
     pub addresses: BTreeSet<Cidr>,
     pub mac: [u8; 6],
     pub mtu: u32,
+    /// A new tunnel is always brought up.
+    pub up: bool,
 }
 
 impl Netlink {
@@ -115,6 +117,7 @@ fn read_tunnel(message: &LinkMessage, link: Link) -> Tunnel {
         addresses: link.addresses.into_iter().filter(is_given).collect(),
         mac: link.mac.try_into().unwrap_or_default(),
         mtu: link.mtu,
+        up: link.up,
     };
     for attribute in &message.attributes {
         let LinkAttribute::LinkInfo(infos) = attribute else { continue };

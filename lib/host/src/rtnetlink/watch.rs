@@ -1,39 +1,65 @@
-//! Hears when the way to other nodes may be broken: a link that goes down takes its routes with it, and the kernel
-//! announces the link alone; another program may remove a route or the tunnel.
+//! The kernel's notifications about links, addresses, routes and neighbours.
+//!
+//! Source: linux/rtnetlink.h. Only a few fields are read, because busy hosts send many notifications.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
-use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
-use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use nix::libc;
 
-use super::NODE_ROUTE_PROTOCOL;
-use crate::netlink::{Socket, protocols, subscribe};
+use crate::netlink::{Message, Socket, attribute, messages, protocols, subscribe};
 
 /// The kernel's RTNLGRP_ groups.
 const LINK: u32 = 1;
+const NEIGHBOUR: u32 = 3;
 const IPV4_ADDRESS: u32 = 5;
 const IPV4_ROUTE: u32 = 7;
 const IPV6_ADDRESS: u32 = 9;
 const IPV6_ROUTE: u32 = 11;
 /// Larger than any datagram the kernel sends here.
 const DATAGRAM_BYTES: usize = 64 << 10;
-/// The host's ends of containers' pairs are named so. They come and go all the time, and carry nobody's route.
-const PAIR: &str = "veth";
+/// The sizes of `ifinfomsg`, `ifaddrmsg` and `rtmsg`.
+const LINK_HEADER_BYTES: usize = 16;
+const ADDRESS_HEADER_BYTES: usize = 8;
+const ROUTE_HEADER_BYTES: usize = 12;
 
-/// A subscription to links and routes, in the network namespace of the thread that opened it. Its descriptor is
-/// readable when there is something to [`Changes::concern_us`].
+/// What was added, changed or removed. `link` is an interface index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notification {
+    Link {
+        name: String,
+        alias: String,
+        controller: Option<u32>,
+    },
+    Address {
+        link: u32,
+        address: IpAddr,
+        removed: bool,
+    },
+    Route {
+        destination: IpAddr,
+    },
+    /// Also an entry of a forwarding table.
+    Neighbour {
+        link: u32,
+    },
+    /// The socket's buffer overflowed, so anything may have changed.
+    Lost,
+}
+
+/// A subscription in the network namespace of the thread that opened it. Its descriptor is readable
+/// when there is something to [`Changes::read`].
 pub struct Changes {
     socket: Socket,
     buffer: Vec<u8>,
 }
 
 impl Changes {
-    /// Routes of IPv6 come and go with each link that comes up, so they are followed only where pods have it.
+    /// Subscribes to links, addresses and routes. Each new link gets IPv6 routes, so IPv6 is optional.
     pub fn open(has_ipv6: bool) -> io::Result<Changes> {
-        Self::of_groups([LINK, IPV4_ROUTE].into_iter().chain(has_ipv6.then_some(IPV6_ROUTE)))
+        let ipv6 = [IPV6_ADDRESS, IPV6_ROUTE].into_iter().filter(|_| has_ipv6);
+        Self::of_groups([LINK, IPV4_ADDRESS, IPV4_ROUTE].into_iter().chain(ipv6))
     }
 
     /// The addresses and routes of one family instead.
@@ -50,13 +76,22 @@ impl Changes {
         Ok(Changes { socket, buffer: Vec::with_capacity(DATAGRAM_BYTES) })
     }
 
-    /// Reads one announcement; whether the way to other nodes must be looked at. `WouldBlock` when there is none.
-    pub fn concern_us(&mut self) -> io::Result<bool> {
+    /// Starts or stops the notifications about neighbours, which even an idle host sends.
+    pub fn include_neighbours(&self, include: bool) -> io::Result<()> {
+        match include {
+            true => self.socket.add_membership(NEIGHBOUR),
+            false => self.socket.drop_membership(NEIGHBOUR),
+        }
+    }
+
+    /// Reads one datagram. Fails with `WouldBlock` if there is none.
+    pub fn read(&mut self) -> io::Result<Vec<Notification>> {
         self.buffer.clear();
         match self.socket.recv(&mut self.buffer, 0) {
-            Ok(_) => Ok(concerns_us(&self.buffer)),
-            // Announcements were lost: one of them may have been meant for us.
-            Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => Ok(true),
+            Ok(_) => Ok(messages(&self.buffer).filter_map(|message| parse(&message)).collect()),
+            Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
+                Ok(vec![Notification::Lost])
+            }
             Err(error) => Err(error),
         }
     }
@@ -68,24 +103,37 @@ impl AsRawFd for Changes {
     }
 }
 
-fn concerns_us(datagram: &[u8]) -> bool {
-    let Ok(packet) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(datagram) else {
-        return false;
-    };
-    match packet.payload {
-        NetlinkPayload::InnerMessage(RouteNetlinkMessage::DelRoute(message)) => {
-            u8::from(message.header.protocol) == NODE_ROUTE_PROTOCOL
+fn parse(message: &Message) -> Option<Notification> {
+    let find = |header: usize, kind: u16| attribute(message.body.get(header..)?, kind);
+    let number = |bytes: &[u8]| bytes.try_into().ok().map(u32::from_ne_bytes);
+    let link = number(message.body.get(4..8)?)?;
+    Some(match message.kind {
+        libc::RTM_NEWLINK | libc::RTM_DELLINK => {
+            let text = |kind| {
+                let bytes = find(LINK_HEADER_BYTES, kind).unwrap_or_default();
+                String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned()
+            };
+            Notification::Link {
+                name: text(libc::IFLA_IFNAME),
+                alias: text(libc::IFLA_IFALIAS),
+                controller: find(LINK_HEADER_BYTES, libc::IFLA_MASTER).and_then(number),
+            }
         }
-        NetlinkPayload::InnerMessage(
-            RouteNetlinkMessage::NewLink(message) | RouteNetlinkMessage::DelLink(message),
-        ) => !is_pair(&message),
-        _ => false,
-    }
+        libc::RTM_NEWADDR | libc::RTM_DELADDR => {
+            // On a point-to-point link, IFA_ADDRESS is the peer's.
+            let local = find(ADDRESS_HEADER_BYTES, libc::IFA_LOCAL);
+            let address = ip(local.or(find(ADDRESS_HEADER_BYTES, libc::IFA_ADDRESS))?)?;
+            Notification::Address { link, address, removed: message.kind == libc::RTM_DELADDR }
+        }
+        libc::RTM_NEWROUTE | libc::RTM_DELROUTE => {
+            Notification::Route { destination: ip(find(ROUTE_HEADER_BYTES, libc::RTA_DST)?)? }
+        }
+        libc::RTM_NEWNEIGH | libc::RTM_DELNEIGH => Notification::Neighbour { link },
+        _ => return None,
+    })
 }
 
-fn is_pair(message: &LinkMessage) -> bool {
-    message.attributes.iter().any(|attribute| match attribute {
-        LinkAttribute::IfName(name) => name.starts_with(PAIR),
-        _ => false,
-    })
+fn ip(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from);
+    ipv4.or(<[u8; 16]>::try_from(bytes).ok().map(IpAddr::from))
 }

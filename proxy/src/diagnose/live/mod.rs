@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
+use skiff_cni::backend::{VXLAN_LINK, WIREGUARD_LINK};
 use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedProbe, TracedRoute};
 
 use super::firewall::Hook;
@@ -38,8 +39,8 @@ const FOLLOWED_OUTCOMES: usize = 32;
 /// Destinations beside the first: a question is about the endpoints of one service.
 const MOST_DESTINATIONS: usize = 64;
 
-/// The link through which the pod network's packets go to other nodes, wrapped in the node's own.
-const TUNNEL: &str = "skiff-vxlan";
+/// The links through which the pod network's packets go to other nodes, wrapped in the node's own.
+const TUNNELS: [&str; 2] = [VXLAN_LINK, WIREGUARD_LINK];
 
 /// Where a pod of this node is to be found.
 #[derive(Clone, Debug, Default)]
@@ -278,7 +279,7 @@ fn pass_node(packet: &Packet, firewalls: &[Firewall], outcome: &mut TraceOutcome
     if is_forwarded && !back.as_ref().is_some_and(|back| share_a_link(route, back)) {
         outcome.forwarding_off = forwarding_off(family_of(packet)).unwrap_or_default().to_owned();
     }
-    let is_tunnelled = back.iter().chain([route]).any(|route| route.device == TUNNEL);
+    let is_tunnelled = back.iter().chain([route]).any(|route| TUNNELS.contains(&&*route.device));
     // The answer has to come back, so the hooks of both directions count.
     let is_passed = |firewall: &&Firewall| match firewall.hook {
         Hook::Prerouting | Hook::Postrouting => true,

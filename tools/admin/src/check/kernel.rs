@@ -5,10 +5,13 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, openat2};
 use nix::sched::{CloneFlags, unshare};
-use skiff_host::program::Program;
+use skiff_cni::backend::Backend;
+use skiff_host::netlink::plain;
 use skiff_proxy::kernel::sysctl;
 
 use super::{Finding, Node};
+
+const IFLA_VXLAN_ID: u16 = 1;
 
 pub fn check(node: &Node) -> Vec<Finding> {
     let opened = openat2(AT_FDCWD, "/", OpenHow::new().flags(OFlag::O_PATH)).map(drop);
@@ -52,26 +55,23 @@ fn create_cgroup(controller: &str) -> anyhow::Result<()> {
 }
 
 fn network(node: &Node) -> Vec<Finding> {
-    let link = |kind: &str, options: &[&str], need: &str| {
+    let link = |kind: &str, options: &[u8], need: &str| {
         let fix = format!("{need}; install the kernel's modules, and run: modprobe {kind}");
-        Finding::of(&format!("{kind} interfaces"), add_link(kind, options), &fix)
+        let added = skiff_cni::link::add(&format!("check-{kind}"), kind, options);
+        Finding::of(&format!("{kind} interfaces"), added, &fix)
     };
     let mut findings = vec![link("veth", &[], "pods need them")];
-    if node.pod_network.is_some() {
+    if let Some(network) = &node.pod_network {
         findings.push(link("bridge", &[], "pods need one"));
-        findings.push(link("vxlan", &["id", "1"], "a second node needs one").required_if(false));
+        let id = plain(IFLA_VXLAN_ID, &1u32.to_ne_bytes());
+        findings.push(match network.backend {
+            Backend::Wireguard => link("wireguard", &[], "--network-backend wireguard needs one"),
+            _ => link("vxlan", &id, "a second node needs one").required_if(false),
+        });
     }
     if node.network_policy {
         let fix = "install nftables and its kernel modules, or pass --disable network-policy";
         findings.push(Finding::of("NetworkPolicy rules", skiff_proxy::policy::exec::check(), fix));
     }
     findings
-}
-
-fn add_link(kind: &str, options: &[&str]) -> anyhow::Result<()> {
-    let output =
-        Program::new("ip", ["link", "add", "type", kind].iter().chain(options)).output()?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}", stderr.lines().last().unwrap_or_default());
-    Ok(())
 }

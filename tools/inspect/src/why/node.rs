@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use skiff_proto::model::FIREWALL_WARNING;
+use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
 
 use super::{Cause, Facts, Finding, ingress, path};
 use crate::fields::{condition, is_ready, text};
@@ -51,6 +51,11 @@ fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
             node["metadata"]["annotations"][FIREWALL_WARNING].as_str(),
             Cause::NodeNetwork,
             "has a firewall that blocks pods",
+        ),
+        (
+            node["metadata"]["annotations"][NETWORK_WARNING].as_str(),
+            Cause::NodeNetwork,
+            "has a fault in its pod network",
         ),
     ];
     let sysctls =
