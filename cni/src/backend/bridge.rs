@@ -11,10 +11,7 @@ use super::plan::{Change, link_changes};
 use crate::addr::Cidr;
 use crate::error::CniError;
 use crate::exec::kernel;
-use crate::names::{POD_BRIDGE, alias_owner, host_veth};
-
-/// The CNI name of the built-in pod network.
-pub const NETWORK: &str = "skiff";
+use crate::names::{POD_BRIDGE, POD_NETWORK, alias_owner, host_veth};
 
 #[derive(Debug)]
 pub struct Bridge {
@@ -49,8 +46,8 @@ pub fn observe(netlink: &mut Netlink, pod_mtu: u32) -> Result<Bridge, CniError> 
 }
 
 fn is_pod_port(link: &Link) -> bool {
-    let owner = link.alias.as_deref().and_then(|alias| alias_owner(NETWORK, alias));
-    owner.is_some_and(|(container, ifname)| host_veth(NETWORK, container, ifname) == link.name)
+    let owner = link.alias.as_deref().and_then(|alias| alias_owner(POD_NETWORK, alias));
+    owner.is_some_and(|(container, ifname)| host_veth(POD_NETWORK, container, ifname) == link.name)
 }
 
 /// Pure. A node with peers has the bridge even without pods, because they probe its gateway address.

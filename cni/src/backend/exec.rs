@@ -10,7 +10,7 @@ use super::model::{Backend, Peer, VXLAN_LINK, WIREGUARD_LINK};
 use super::plan::{Change, Hop, State, default_mtu};
 use crate::error::CniError;
 use crate::exec::kernel;
-use crate::names::{POD_BRIDGE, stable_mac};
+use crate::names::{POD_BRIDGE, POD_NETWORK, stable_mac};
 
 /// Ethernet's, where the node's address is on none of its links, as behind a cloud's NAT.
 const USUAL_MTU: u32 = 1500;
@@ -131,7 +131,7 @@ fn carry_out(netlink: &mut Netlink, change: &Change) -> io::Result<()> {
 
 /// As the plugin creates it. The hardware address is the same, so the pods' neighbour entries stay valid.
 fn add_bridge(netlink: &mut Netlink, mtu: u32) -> io::Result<()> {
-    let mac = stable_mac(&["bridge", super::bridge::NETWORK, POD_BRIDGE]);
+    let mac = stable_mac(&["bridge", POD_NETWORK, POD_BRIDGE]);
     netlink.create_bridge(POD_BRIDGE, mac, mtu, true)?;
     let accept_ra = format!("/proc/sys/net/ipv6/conf/{POD_BRIDGE}/accept_ra");
     ignore(&[libc::ENOENT], std::fs::write(accept_ra, "0"))
