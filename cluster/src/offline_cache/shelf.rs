@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use skiff_apiserver::storage::encryption::key_id;
 use skiff_client::{List, WatchEvent};
 use skiff_host::file::{self, Survives};
-use skiff_proto::model::{PersistentVolumeClaim, Pod};
+use skiff_proto::model::{Node, PersistentVolumeClaim, Pod, WIREGUARD_KEY};
 use skiff_proto::storage::claim_name;
 use skiff_proto::{Model, Object, ObjectKey, Resource, Status, resource};
 use tokio::sync::Notify;
@@ -278,18 +278,24 @@ impl Collection {
         if self.version.is_empty() {
             return;
         }
-        match event {
+        let (old, new) = match event {
             WatchEvent::Bookmark { resource_version, .. } => {
                 return resource_version.clone_into(&mut self.version);
             }
             WatchEvent::Added(object) | WatchEvent::Modified(object) => {
-                self.objects.insert(object.key(), object.clone());
                 object.resource_version().clone_into(&mut self.version);
+                (self.objects.insert(object.key(), object.clone()), Some(object))
             }
             WatchEvent::Deleted(object) => {
-                self.objects.remove(&object.key());
                 object.resource_version().clone_into(&mut self.version);
+                (self.objects.remove(&object.key()), None)
             }
+        };
+        // After a crash, old keys would disconnect a peer, or admit a deleted node.
+        if self.rest == REST_OF_NODES
+            && old.as_ref().and_then(wireguard_key) != new.and_then(wireguard_key)
+        {
+            (self.due, self.written) = (self.due.map(|due| due.min(Instant::now() + SETTLE)), None);
         }
         self.touch();
     }
@@ -315,6 +321,10 @@ impl Collection {
     }
 }
 
+fn wireguard_key(node: &Arc<Object>) -> Option<String> {
+    node.parse::<Node>().ok()?.metadata.annotations.remove(WIREGUARD_KEY)
+}
+
 pub fn list(text: &[u8]) -> Option<List> {
     let mut lines = text.split(|byte| *byte == b'\n');
     if text.is_empty() || lines.clone().next_back()?.starts_with(b" ") {
@@ -332,4 +342,35 @@ pub fn object(text: &[u8]) -> Option<Arc<Object>> {
 fn write(path: &Path, text: &[u8]) -> io::Result<()> {
     file::create_dir_all(file::parent(path))?;
     file::replace(path, text, 0o600, Survives::PowerCut)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn nodes_are_written_early_only_when_a_wireguard_key_changes() {
+        let node = |key: &str| {
+            let metadata =
+                json!({"name": "n", "resourceVersion": "2", "annotations": {WIREGUARD_KEY: key}});
+            object(json!({"metadata": metadata}).to_string().as_bytes()).expect("a Node")
+        };
+        let is_urgent = |event: WatchEvent| {
+            let mut nodes = Collection {
+                version: "1".into(),
+                objects: [(node("a").key(), node("a"))].into(),
+                rest: REST_OF_NODES,
+                written: Some(Instant::now()),
+                ..Collection::default()
+            };
+            nodes.touch();
+            nodes.apply(&event);
+            nodes.due.expect("a write is due") <= Instant::now() + SETTLE
+        };
+        assert!(!is_urgent(WatchEvent::Modified(node("a"))));
+        assert!(is_urgent(WatchEvent::Modified(node("b"))));
+        assert!(is_urgent(WatchEvent::Deleted(node("a"))));
+    }
 }

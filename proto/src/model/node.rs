@@ -59,6 +59,8 @@ pub const FIREWALL_WARNING: &str = "skiff.dev/firewall-warning";
 pub const SYSCTL_WARNING: &str = "skiff.dev/sysctl-warning";
 /// The annotation in which a node reports a fault of its pod network that it cannot repair.
 pub const NETWORK_WARNING: &str = "skiff.dev/network-warning";
+/// The annotation in which a node publishes its WireGuard public key.
+pub const WIREGUARD_KEY: &str = "skiff.dev/wireguard-public-key";
 /// The label and the taint of the nodes of `skiff simulate`.
 pub const SIMULATED: &str = "skiff.io/simulated";
 /// The TTL, or IPv6 hop limit, of the ingress's connections to pods. Masqueraded traffic has the same source address,

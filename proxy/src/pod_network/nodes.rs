@@ -7,13 +7,12 @@ use serde_json::{Map, Value, json};
 use skiff_cni::addr::Cidr;
 use skiff_cni::backend::wireguard::{PublicKey, Status};
 use skiff_cni::backend::{Backend, Peer};
-use skiff_proto::model::{NETWORK_WARNING, Node, WIREGUARD_PORT};
+use skiff_proto::model::{NETWORK_WARNING, Node, WIREGUARD_KEY, WIREGUARD_PORT};
 
 const BACKEND: &str = "skiff.dev/network-backend";
-const PUBLIC_KEY: &str = "skiff.dev/wireguard-public-key";
 /// On a server: the endpoints from which peers behind NAT reach it, as JSON by node name.
 const SEEN_ENDPOINTS: &str = "skiff.dev/wireguard-endpoints";
-const ANNOTATIONS: [&str; 4] = [BACKEND, PUBLIC_KEY, SEEN_ENDPOINTS, NETWORK_WARNING];
+const ANNOTATIONS: [&str; 4] = [BACKEND, WIREGUARD_KEY, SEEN_ENDPOINTS, NETWORK_WARNING];
 /// An agent cannot give itself this label.
 const SERVER_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const MAX_NAMED_NODES: usize = 5;
@@ -41,7 +40,7 @@ impl NodeNetwork {
             external_addresses: addresses("ExternalIP"),
             pods: pods.iter().filter_map(|cidr| cidr.parse::<Cidr>().ok()).collect(),
             backend: annotation(BACKEND).and_then(|name| name.parse().ok()),
-            public_key: annotation(PUBLIC_KEY).and_then(|key| PublicKey::parse(key)),
+            public_key: annotation(WIREGUARD_KEY).and_then(|key| PublicKey::parse(key)),
             endpoints: Vec::new(),
         };
         let take = |key: &'static str| Some((key, node.metadata.annotations.remove(key)?));
@@ -70,7 +69,7 @@ impl NodeNetwork {
         let seen = wireguard.filter(|_| self.is_server).map(|status| self.see(peers, status));
         let wanted = [
             (BACKEND, Some(backend.to_string())),
-            (PUBLIC_KEY, wireguard.map(|status| status.public_key.to_string())),
+            (WIREGUARD_KEY, wireguard.map(|status| status.public_key.to_string())),
             (
                 SEEN_ENDPOINTS,
                 seen.filter(|seen| !seen.is_empty()).map(|seen| json!(seen).to_string()),
@@ -162,13 +161,13 @@ mod tests {
     #[test]
     fn a_server_publishes_the_last_endpoint_of_a_peer_behind_nat() {
         let key = PublicKey::parse(KEY).unwrap();
-        let peers = [node("far", 3, false, json!({PUBLIC_KEY: KEY})).peer];
+        let peers = [node("far", 3, false, json!({WIREGUARD_KEY: KEY})).peer];
         let seen = json!({"far": "203.0.113.7:4000"}).to_string();
         let server = node(
             "server",
             1,
             true,
-            json!({BACKEND: "wireguard", PUBLIC_KEY: KEY, SEEN_ENDPOINTS: seen}),
+            json!({BACKEND: "wireguard", WIREGUARD_KEY: KEY, SEEN_ENDPOINTS: seen}),
         );
         let patch = |at: Option<&str>| {
             let connected = BTreeMap::from_iter(at.map(|at| (key, at.parse().unwrap())));
@@ -185,7 +184,7 @@ mod tests {
         let switched_back = Value::Object(server.patch(Backend::Vxlan, &peers, None, None));
         assert_eq!(
             switched_back,
-            json!({BACKEND: "vxlan", PUBLIC_KEY: null, SEEN_ENDPOINTS: null})
+            json!({BACKEND: "vxlan", WIREGUARD_KEY: null, SEEN_ENDPOINTS: null})
         );
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use skiff_client::Target;
 use skiff_cni::backend::{self, Backend};
+use skiff_proto::model::WIREGUARD_KEY;
 use skiff_proto::resource::NODES;
 
 use super::full_size_packets_pass;
@@ -16,8 +17,6 @@ use crate::lab::{Space, eventually};
 use crate::plan::{service, slice};
 use crate::rerun;
 use crate::ways::apply;
-
-const PUBLIC_KEY: &str = "skiff.dev/wireguard-public-key";
 
 mod release_check {
     use super::*;
@@ -71,7 +70,7 @@ fn switch_and_repair() {
     two.wait_for(one);
 
     let (key, file) =
-        (two.annotation(PUBLIC_KEY).unwrap(), two.config.data_dir.join("cni/wireguard.key"));
+        (two.annotation(WIREGUARD_KEY).unwrap(), two.config.data_dir.join("cni/wireguard.key"));
     assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     let private = std::fs::read_to_string(&file).unwrap().lines().next().unwrap().to_owned();
     assert_eq!(sh(&two.host, &format!("echo {private} | wg pubkey")).trim(), key);
@@ -106,7 +105,7 @@ fn switch_and_repair() {
     let _copier =
         cluster.register(Space::new("copier"), 3, &["192.0.2.3".to_owned()], Backend::Wireguard);
     let target = Target::one(&NODES, "", "n3");
-    cluster.api.edit(&target, |node| node["metadata"]["annotations"] = json!({PUBLIC_KEY: key}));
+    cluster.api.edit(&target, |node| node["metadata"]["annotations"] = json!({WIREGUARD_KEY: key}));
     eventually("node 1 has seen the copy", || wg(one, "allowed-ips").contains("10.42.3.0/24"));
     one.wait_for(two);
     cluster.api.remove(&NODES, "", "n3");
@@ -120,7 +119,7 @@ fn switch_and_repair() {
     }
     let [one, two] = &nodes;
     eventually("the keys are withdrawn", || {
-        nodes.iter().all(|node| node.annotation(PUBLIC_KEY).is_none())
+        nodes.iter().all(|node| node.annotation(WIREGUARD_KEY).is_none())
     });
     one.wait_for(two);
     assert!(!sh(&two.host, "ip link; ip route").contains("skiff-wg") && !file.exists());
@@ -189,7 +188,7 @@ fn sites() {
     });
 
     // The deleted node keeps its configuration, and its peers drop it.
-    let key = hidden.annotation(PUBLIC_KEY).unwrap();
+    let key = hidden.annotation(WIREGUARD_KEY).unwrap();
     cluster.api.remove(&NODES, "", "n3");
     eventually("the peer is removed", || !wg(&public, "peers").contains(&key));
     assert_eq!(response(&hidden.pod, "10.42.2.2", 8080), "");
