@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use skiff_host::rtnetlink::{Link, LinkKind, MAIN_TABLE, Netlink};
 
@@ -81,6 +81,16 @@ pub fn changes(found: &Bridge, node: &Node, has_peers: bool) -> Vec<Change> {
             changes.push(Change::RemoveAddress(POD_BRIDGE.to_owned(), gateway));
             changes.push(Change::AddAddress(POD_BRIDGE.to_owned(), gateway));
         }
+    }
+    // Without a link-local address, the kernel cannot look up the pods to which it forwards IPv6.
+    let is_link_local =
+        |cidr: &Cidr| matches!(cidr.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+    if node.pods.iter().any(|pods| !pods.is_ipv4())
+        && !found.ports.is_empty()
+        && bridge.is_some_and(|link| link.up && !link.addresses.iter().any(is_link_local))
+    {
+        let address = Cidr::new(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1).into(), 64);
+        changes.push(Change::AddAddress(POD_BRIDGE.to_owned(), address));
     }
     changes
 }

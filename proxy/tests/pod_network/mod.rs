@@ -131,7 +131,7 @@ fn pods_stay_connected_while_a_cluster_switches_between_vxlan_and_auto() {
 
 /// What skiff has set on the host's links, in a stable order.
 fn link_state(host: &Space) -> Vec<String> {
-    let script = "ip route; ip -6 route | grep -v fe80; ip neigh show nud permanent; bridge fdb | grep ' dst ' || true";
+    let script = "ip route; ip -6 route | grep -v -e fe80 -e ':: dev'; ip neigh show nud permanent; bridge fdb | grep ' dst ' || true";
     let mut lines = Vec::from_iter(sh(host, script).lines().map(str::to_owned));
     for link in serde_json::from_str::<Vec<Value>>(&host.run("ip -d -j addr")).unwrap() {
         let (name, hairpin) = (&link["ifname"], &link["linkinfo"]["info_slave_data"]["hairpin"]);
@@ -179,6 +179,7 @@ fn links_are_repaired() {
     for damage in [of_link("skiff-vxlan"), of_link("skiff0"), others.to_vec()].concat() {
         sh(&two.host, &damage);
         eventually(&format!("repaired after: {damage}"), || link_state(&two.host) == healthy);
+        two.host.run("ip neigh flush dev skiff0");
         one.wait_for(&two);
     }
     assert_eq!(two.warning(), "");
