@@ -87,6 +87,14 @@ impl Search {
         probes
     }
 
+    /// A peer with a smaller MTU fragments its reply, which is no fault. But the size that a report
+    /// recommends must pass whole in both directions.
+    pub fn answered_in_fragments(&mut self, probe: Probe) {
+        if probe.size == self.mtu {
+            self.answered(probe);
+        }
+    }
+
     pub fn answered(&mut self, probe: Probe) {
         let is_better = |best: Probe| {
             probe.kind < best.kind || (probe.kind == best.kind && probe.size > best.size)

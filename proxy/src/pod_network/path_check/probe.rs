@@ -151,7 +151,10 @@ impl Prober {
                     && let Some(path) =
                         self.paths.get_mut(usize::from(tag.wrapping_sub(self.first_tag)))
                 {
-                    path.search.answered(probe);
+                    match wire::is_fragment(&buffer[..length]) {
+                        true => path.search.answered_in_fragments(probe),
+                        false => path.search.answered(probe),
+                    }
                 }
             }
         }
@@ -329,6 +332,10 @@ mod tests {
             filter(&far, "prerouting", "meta nfproto ipv6 drop");
             filter(&far, "postrouting", "meta length > 1333 drop");
             check(&near, [Outcome::TooLarge { largest: 1333, mtu: 1500 }, Outcome::NoReply]);
+            shell(&far, "ip route add 192.0.2.10 dev eth0 mtu 1300");
+            check(&near, [Outcome::TooLarge { largest: 1300, mtu: 1500 }, Outcome::NoReply]);
+            shell(&far, "nft flush ruleset");
+            check(&near, PASSES);
             shell(&near, "ip route delete 10.42.1.0/24; ip route delete fd42:1::/64");
             check(&near, [Outcome::NoRoute, Outcome::NoRoute]);
         }

@@ -15,6 +15,7 @@ pub const ICMPV6: u8 = 58;
 pub const TCP_PORT: u16 = 9;
 const TTL: u8 = 1;
 const DONT_FRAGMENT: u8 = 0x40;
+const MORE_FRAGMENTS: u8 = 0x20;
 const SYN: u8 = 0x02;
 
 /// Both addresses must be of one family.
@@ -82,6 +83,14 @@ pub fn decode(packet: &[u8]) -> Option<(u16, Probe)> {
             _ => None,
         },
         _ => None,
+    }
+}
+
+/// True if a packet that `decode` accepts is only the first fragment.
+pub fn is_fragment(packet: &[u8]) -> bool {
+    match packet {
+        [first, _, _, _, _, _, flags, ..] if first >> 4 == 4 => flags & MORE_FRAGMENTS != 0,
+        _ => packet.get(6) == Some(&IPV6_FRAGMENT),
     }
 }
 
