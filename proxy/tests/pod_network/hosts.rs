@@ -17,9 +17,9 @@ use nix::sys::socket::{setsockopt, sockopt};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_cni::backend::Backend;
-use skiff_proto::model::NETWORK_WARNING;
+use skiff_proto::model::{NETWORK_WARNING, PathProblem};
 use skiff_proto::resource::NODES;
-use skiff_proxy::pod_network::{self, Config, firewall};
+use skiff_proxy::pod_network::{self, Config, firewall, path_check};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio_util::sync::CancellationToken;
 
@@ -104,7 +104,8 @@ impl Cluster {
             addresses.iter().map(|address| json!({"type": "InternalIP", "address": address}));
         let object = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
-            "spec": {"podCIDRs": pods}, "status": {"addresses": Vec::from_iter(internal)},
+            "spec": {"podCIDRs": pods},
+            "status": {"addresses": Vec::from_iter(internal), "conditions": [{"type": "Ready", "status": "True"}]},
         });
         self.api.put(&NODES, object);
         let (dir, cluster_cidr) =
@@ -249,6 +250,24 @@ impl Node {
                 ask(&self.pod, to, 8080).is_some_and(|got| got == expected)
             });
         }
+    }
+
+    /// Runs the path check twice, because its packets can change the kernel's path MTU.
+    pub fn path_problems(&self) -> Vec<PathProblem> {
+        let (checker, requests) = path_check::channel();
+        let run = path_check::run(
+            self.api.clone(),
+            self.config.clone(),
+            requests,
+            CancellationToken::new(),
+        );
+        let check = async {
+            tokio::spawn(run);
+            checker.check(Vec::new()).await.unwrap();
+            checker.check(Vec::new()).await.unwrap().problems
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        self.host.within(|| Ok(runtime.block_on(check))).unwrap()
     }
 
     pub fn annotation(&self, key: &str) -> Option<String> {

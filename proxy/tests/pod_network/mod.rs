@@ -223,6 +223,7 @@ fn ipv6_pods_work_on_a_link_with_an_mtu_of_1280() {
     let [mut one, two] = pair(&cluster, Backend::Vxlan);
     assert!(one.pod.run("ip link show eth0").contains("mtu 1280"));
     full_size_packets_pass(&one, &two);
+    assert_eq!(one.path_problems(), []);
 
     one.config.pod_mtu = Some(1300);
     one.start();

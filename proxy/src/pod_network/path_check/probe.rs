@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -166,6 +166,9 @@ impl Path {
     fn send(&mut self, route: Route, tag: u16, probes: &[Probe]) -> io::Result<()> {
         let domain = if self.pods.is_ipv4() { Domain::IPV4 } else { Domain::IPV6 };
         let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(libc::IPPROTO_RAW.into()))?;
+        if self.pods.is_ipv4() {
+            ignore_path_mtu(&socket)?;
+        }
         for probe in probes {
             // The tunnel has the first address of a pod CIDR, the bridge the second, pods the rest.
             let host = match probe.kind {
@@ -181,6 +184,18 @@ impl Path {
         }
         Ok(())
     }
+}
+
+/// A tunnel that fragments its packets lowers the path MTU of the node's own packets, but not of
+/// those that it forwards for pods.
+fn ignore_path_mtu(socket: &Socket) -> io::Result<()> {
+    let (mode, size) = (libc::IP_PMTUDISC_PROBE, size_of::<libc::c_int>() as libc::socklen_t);
+    let (level, option) = (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER);
+    // SAFETY: the socket is open, and `mode` is an int that outlives the call.
+    let result = unsafe {
+        libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const mode).cast(), size)
+    };
+    Ok(Errno::result(result).map(drop)?)
 }
 
 fn explain(operation: &str, error: &io::Error) -> Outcome {
