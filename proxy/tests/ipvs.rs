@@ -12,7 +12,6 @@ use skiff_proxy::Mode;
 
 use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
 use crate::bypass::no_packet_gets_around_a_policy;
-use crate::early::early_connections_succeed;
 use crate::lab::{Lab, eventually};
 use crate::plan::{service, slice, web};
 use crate::policies::builtins::egress_policies_cover_dns_and_ingress;
@@ -25,7 +24,7 @@ use crate::ways::{
 
 type Scenario = (&'static str, fn(Mode));
 
-const SCENARIOS: [Scenario; 11] = [
+const SCENARIOS: [Scenario; 10] = [
     ("traces over IPv4", the_tracer_and_the_kernel_agree),
     ("traces over IPv6", they_agree_over_ipv6),
     ("Services over IPv4", every_way_to_a_service),
@@ -33,7 +32,6 @@ const SCENARIOS: [Scenario; 11] = [
     ("the node as an endpoint", the_node_can_be_an_endpoint),
     ("connection counters", connections_are_counted),
     ("endpoint changes under load", no_request_is_lost_while_endpoints_change),
-    ("connections before their Service", early_connections_succeed),
     ("removal and cleanup", endpoints_change_and_nothing_stays),
     ("policies for Services", services_lead_to_pods_under_policies),
     ("policies for DNS and ingress", egress_policies_cover_dns_and_ingress),
@@ -46,6 +44,15 @@ fn scenarios() {
 }
 
 mod release_check {
+    #[test]
+    #[ignore = "long: run ./dev test --release-checks"]
+    fn early_connections() {
+        if !super::rerun::is_child() && !std::path::Path::new("/sys/module/ip_vs").exists() {
+            return super::run_scenarios(&[]);
+        }
+        crate::early::early_connections_succeed(skiff_proxy::Mode::Ipvs);
+    }
+
     #[test]
     #[ignore = "long: run ./dev test --release-checks"]
     fn scenarios() {
