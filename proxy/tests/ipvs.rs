@@ -11,7 +11,7 @@ use skiff_proto::resource::SERVICES;
 use skiff_proxy::Mode;
 
 use crate::agree::{the_tracer_and_the_kernel_agree, they_agree_over_ipv6};
-use crate::bypass::no_packet_gets_around_a_policy;
+use crate::bypass::send_forged_packets;
 use crate::lab::{Lab, eventually};
 use crate::plan::{service, slice, web};
 use crate::policies::builtins::egress_policies_cover_dns_and_ingress;
@@ -65,7 +65,7 @@ mod release_check {
         if !super::rerun::is_child() && !std::path::Path::new("/sys/module/ip_vs").exists() {
             return super::run_scenarios(&[]);
         }
-        super::no_packet_gets_around_a_policy(skiff_proxy::Mode::Ipvs);
+        super::send_forged_packets(skiff_proxy::Mode::Ipvs);
     }
 }
 

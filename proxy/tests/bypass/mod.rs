@@ -181,7 +181,7 @@ fn pairs<'a, A: Copy, B: Copy>(a: &'a [A], b: &'a [B]) -> impl Iterator<Item = (
     a.iter().flat_map(move |a| b.iter().map(move |b| (*a, *b)))
 }
 
-pub fn no_packet_gets_around_a_policy(mode: Mode) {
+pub fn send_forged_packets(mode: Mode) {
     let mut node = Node::new(&[policies(), services("10.42.0.10")].concat());
     let (_proxy, ready) = node.lab.launch_under(&node.api, mode, Some(node.gate.clone()));
     ready.recv_timeout(RESPONSE_TIMEOUT).unwrap();
@@ -244,11 +244,13 @@ pub fn no_packet_gets_around_a_policy(mode: Mode) {
     }
     assert!(number > 30_000);
     let examples: Vec<_> = escaped.iter().step_by(escaped.len() / 20 + 1).collect();
-    assert!(escaped.is_empty(), "{} packets escaped, such as {examples:#?}", escaped.len());
+    assert!(escaped.is_empty(), "{mode}: {} packets escaped, such as {examples:#?}", escaped.len());
 }
 
-with_rules!(no_packet_gets_around_a_policy);
-in_mode!(Userspace, userspace, [no_packet_gets_around_a_policy]);
+#[test]
+fn no_packet_gets_around_a_policy() {
+    [Mode::Nftables, Mode::Iptables, Mode::Userspace].into_iter().for_each(send_forged_packets);
+}
 
 #[test]
 fn without_any_policy_a_pod_cannot_claim_another_address() {
