@@ -90,7 +90,7 @@ impl Conf {
         self.plugins.iter_mut().for_each(|plugin| plugin.shapes = shapes && plugin.kind == kind);
     }
 
-    fn has(&self, kind: &str) -> bool {
+    pub fn has(&self, kind: &str) -> bool {
         self.plugins.iter().any(|plugin| plugin.kind == kind)
     }
 

@@ -190,11 +190,28 @@ impl Cni {
                 failures.push(why);
             }
         }
+        failures.extend(self.delete_delegated(conf, attachment).await.err());
         if failures.is_empty() { Ok(()) } else { Err(AttachError::Several(failures)) }
     }
 }
 
 impl Cni {
+    /// Releases what the built-in plugin holds for a chain that may have delegated to it. Multus's thick plugin drops
+    /// the directory of the leases from its DEL, and reports success while its daemon is down.
+    async fn delete_delegated(
+        &self,
+        conf: &Conf,
+        attachment: &Attachment,
+    ) -> Result<(), CallError> {
+        let own = self.config.built_in.as_ref().filter(|own| !conf.has(own.kind));
+        let Some(own) = own else { return Ok(()) };
+        let Some(conf) = conf::load_with(&self.config.conf_dir, own.kind) else { return Ok(()) };
+        for plugin in conf.plugins.iter().filter(|plugin| plugin.kind == own.kind) {
+            self.call(&plan::call(&conf, plugin, "DEL", attachment, None)).await?;
+        }
+        Ok(())
+    }
+
     /// With the configuration of its addition, and where that fails with today's of the same network: it may
     /// have been mended.
     async fn detach(

@@ -1,7 +1,7 @@
 //! The built-in CNI plugin on a node: the programs that it needs, chained plugins and bandwidth limits.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -110,14 +110,24 @@ fn chained_plugins_stay_and_bandwidth_is_limited_once() {
     check_limits(&cluster, "chained", 18082);
     assert_eq!(fs::read_to_string(&path).expect("read"), compact);
 
-    // Another plugin comes first, as Multus does, and this one has no such capability.
+    // Another plugin comes first, as Multus does, and this one has no such capability. It also ignores DEL.
     let mut list = read();
     list["plugins"] = json!([list["plugins"][0]]);
     list["plugins"][0]["type"] = "delegate".into();
-    symlink("skiff-bridge", cluster.path("data/cni/bin/delegate")).expect("linked");
+    let delegate = cluster.path("data/cni/bin/delegate");
+    let script = "#!/bin/sh\n[ $CNI_COMMAND = DEL ] || exec \"${0%/*}/skiff-bridge\"\n";
+    fs::write(&delegate, script).expect("written");
+    fs::set_permissions(&delegate, fs::Permissions::from_mode(0o755)).expect("executable");
     fs::write(path.with_file_name("00-other.conflist"), list.to_string()).expect("written");
     start_pod(&cluster, "unlimited", limits.clone(), json!({}), 18083);
     cluster.wait_described(&["pod", "unlimited"], "BandwidthNotLimited");
+    let address = cluster.skiff(&["get", "pod", "unlimited", "-o", "jsonpath={.status.podIP}"]);
+    let lease = cluster.path("data/cni/networks/skiff").join(address.trim());
+    assert!(lease.is_file());
+    cluster.skiff(&["delete", "pod", "unlimited"]);
+    eventually("the lease to go", SOON, || {
+        if lease.exists() { Err("it is left".to_owned()) } else { Ok(()) }
+    });
     start_pod(&cluster, "host", limits.clone(), json!({"hostNetwork": true}), 8080);
     cluster.wait_described(&["pod", "host"], "not limited: it uses the host's network");
 }
