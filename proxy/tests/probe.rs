@@ -40,6 +40,19 @@ fn left(lab: &Lab) -> [String; 2] {
     ["nft list tables", "ip -o link show"].map(|line| lab.node.run(line))
 }
 
+#[test]
+fn a_node_without_a_route_to_a_service_does_not_reach_it() {
+    let (lab, api) = (Lab::new(), FakeApi::new());
+    apply(&api, &services());
+    let _proxy = lab.start(&api, Mode::Nftables);
+    lab.node.run("ip route del default");
+    assert!(lab.node.ask("10.43.0.10:80").is_err());
+    let (destination, protocol) = ("10.43.0.10".into(), "TCP".into());
+    let question = NodeTraceSpec { destination, port: 80, protocol, ..NodeTraceSpec::default() };
+    let outcomes = lab.node.within(|| Ok(look(&question, None))).unwrap().outcomes;
+    assert_eq!((&*outcomes[0].verdict, outcomes[0].route.is_some()), ("untouched", false));
+}
+
 with_rules!(the_kernel_reports_the_path_of_a_probe);
 
 fn the_kernel_reports_the_path_of_a_probe(mode: Mode) {

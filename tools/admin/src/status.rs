@@ -19,7 +19,7 @@ use skiff_proto::status::reason;
 pub struct StatusArgs {}
 
 /// Returns 1 if nothing can be written, if the servers' data differs, or if a node cannot enforce
-/// NetworkPolicies, start its ingress or reach the pods on another node.
+/// NetworkPolicies, start its ingress or carry the traffic of pods.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
@@ -90,7 +90,10 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     }
     let mut causes = findings.iter().map(|finding| finding.cause);
     let has_outage = causes.any(|cause| {
-        matches!(cause, Cause::PolicyUnenforced | Cause::IngressDown | Cause::NodePath)
+        matches!(
+            cause,
+            Cause::PolicyUnenforced | Cause::IngressDown | Cause::NodeNetwork | Cause::NodePath
+        )
     });
     Ok(i32::from(data_differs || has_outage))
 }

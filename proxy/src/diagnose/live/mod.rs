@@ -202,7 +202,11 @@ fn follow(family: Family, packets: &[&Packet], node: &Node, status: &mut NodeTra
         }]
     });
     for packet in packets {
-        let outcomes = services.ask(packet, node).unwrap_or_else(|why| {
+        // The kernel looks up a route for the node's own packets before any rule sees them.
+        let is_sent = !packet.from_node || link::route(packet.destination.ip()).is_ok();
+        let outcomes =
+            if is_sent { services.ask(packet, node) } else { Ok(vec![untouched(packet)]) };
+        let outcomes = outcomes.unwrap_or_else(|why| {
             status.unknown.push(format!("cannot evaluate the Service rules: {why}"));
             Vec::new()
         });

@@ -56,10 +56,13 @@ fn a_node_reports_a_firewall_and_the_commands_of_check_let_pods_through() {
     shell(&cluster.host, &NFTABLES.replace("TABLE", "skiff_test"));
     assert!(resolves().is_err(), "the firewall blocks DNS");
     let command = "nft insert rule inet skiff_test input ip saddr 10.42.0.0/16 accept";
-    for args in [&["status"][..], &["get", "events"]] {
+    for args in [&["status"][..], &["get", "events"], &["why", "pod/a"], &["why", "service/b"]] {
         eventually(&format!("the command in {args:?}"), SOON, || {
-            let output = cluster.skiff(args);
-            if output.contains(command) { Ok(()) } else { Err(output) }
+            let done = cluster.try_skiff(args);
+            let output = String::from_utf8_lossy(&done.stdout).into_owned();
+            let is_reported =
+                output.contains(command) && done.status.success() == (args[0] == "get");
+            if is_reported { Ok(()) } else { Err(output) }
         });
     }
     assert!(cluster.log().contains(command), "{}", cluster.log());

@@ -304,6 +304,10 @@ fn stopped(
             "Node {node} does not serve node ports on {}: use the node's IP",
             front.address
         )),
+        "untouched" if first.route.is_none() && !is_headless => Some(format!(
+            "Node {node} has no route to {}: give the host a default route",
+            front.address
+        )),
         "untouched" | "dropped" if !is_headless => Some(format!(
             "Node {node} has no rules for Service {name}: the service proxy is not running there, or has not synced yet"
         )),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
+use skiff_proto::resource::NODES;
 
 use super::{Cause, Facts, Finding, ingress, path};
 use crate::fields::{condition, is_ready, text};
@@ -39,6 +40,19 @@ pub fn all_problems(facts: Facts<'_>, nodes: &[&Value]) -> Vec<Finding> {
 
 fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
     facts.checked("conditions");
+    let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
+    let reported = reported.into_iter().flatten();
+    rejects_pods(node).into_iter().chain(network_problems(node)).chain(reported).collect()
+}
+
+/// The faults that affect all pods on a node, for the nodes of these pods.
+pub fn network_faults(facts: Facts<'_>, pods: &[&Value]) -> Vec<Finding> {
+    let nodes = path::by_node(pods.iter().copied()).into_keys();
+    let nodes = nodes.filter_map(|name| facts.quiet().find(&NODES, "", name));
+    nodes.flat_map(network_problems).filter(|found| found.cause == Cause::NodeNetwork).collect()
+}
+
+fn network_problems(node: &Value) -> Vec<Finding> {
     let message = |kind| Some(text(condition(node, kind, "True")?, &["message"]));
     let network = [
         (
@@ -68,9 +82,7 @@ fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
             cause.at(node, summary).evidence([message]).fix("Run `sudo skiff check` on the node.")
         })
     });
-    let network = network.chain(sysctls);
-    let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
-    rejects_pods(node).into_iter().chain(network).chain(reported.into_iter().flatten()).collect()
+    network.chain(sysctls).collect()
 }
 
 pub fn rejects_pods(node: &Value) -> Option<Finding> {

@@ -146,7 +146,7 @@ pub fn of_node(facts: Facts<'_>, node: &Value) -> Option<Finding> {
 }
 
 /// One pod for each node, of those that use the pod network.
-fn by_node<'p>(pods: impl IntoIterator<Item = &'p Value>) -> BTreeMap<&'p str, &'p Value> {
+pub fn by_node<'p>(pods: impl IntoIterator<Item = &'p Value>) -> BTreeMap<&'p str, &'p Value> {
     let pods = pods.into_iter().filter(|pod| pod["spec"]["hostNetwork"] != true);
     pods.filter_map(|pod| Some((pod["spec"]["nodeName"].as_str()?, pod))).collect()
 }

@@ -59,6 +59,7 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
             "refers to configuration that does not exist",
             references::of_pod(facts, namespace(pod), &pod["spec"]),
         ),
+        ("is on a node with a network fault", node::network_faults(facts, pods)),
         ("lacks permissions", Vec::from_iter(access::denied_to(facts, pods))),
         ("cannot resolve names", Vec::from_iter(policy::blocks_dns(facts, pod))),
         (

@@ -171,15 +171,22 @@ pub fn ready_pods<'a>(facts: Facts<'a>, service: &Value, wanted: &Value) -> Vec<
     serving.flat_map(ready).filter_map(pod).collect()
 }
 
-/// The broken paths between the nodes of its endpoints and other nodes.
+/// The network faults on the nodes of its endpoints, or else the broken paths between those and other nodes.
 pub fn cut_off(facts: Facts<'_>, service: &Value, wanted: &Value) -> Option<Finding> {
+    let pods = ready_pods(facts, service, wanted);
+    let faults = super::node::network_faults(facts, &pods);
+    if !faults.is_empty() {
+        return Cause::Dependency
+            .at(service, "has pods on a node with a network fault")
+            .caused_by(faults);
+    }
     if service["spec"]["internalTrafficPolicy"] == "Local" && service["spec"]["type"] == "ClusterIP"
     {
         return None;
     }
     Cause::Dependency
         .at(service, "cannot be reached from every node")
-        .caused_by(path::of_pods(facts, &ready_pods(facts, service, wanted)))
+        .caused_by(path::of_pods(facts, &pods))
 }
 
 /// The policy that closes all ports. Closing only some, such as that of metrics, is common.
