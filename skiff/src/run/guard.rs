@@ -56,8 +56,9 @@ impl Network for Guarded {
     }
 
     fn policy_error(&self) -> Option<String> {
-        // Only the built-in network has ranges. Other plugins may not use a bridge.
-        let is_bypassed = !has_br_netfilter() && !self.cni.ranges().is_empty();
+        // Other plugins may not use a bridge. The built-in one has no ranges if it is chained or delegated to.
+        let has_bridge = || nix::net::if_::if_nametoindex(skiff_cni::names::POD_BRIDGE).is_ok();
+        let is_bypassed = !has_br_netfilter() && (!self.cni.ranges().is_empty() || has_bridge());
         self.gate.as_ref()?.error().or_else(|| is_bypassed.then(|| NO_BR_NETFILTER.into()))
     }
 
