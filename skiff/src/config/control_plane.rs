@@ -183,5 +183,10 @@ fn shared_settings(
     let dns: Vec<String> = common.cluster_dns.iter().map(IpAddr::to_string).collect();
     let dns = (!dns.is_empty()).then(|| ("cluster-dns", dns.join(",")));
     let mtu = args.pods.pod_mtu.map(|mtu| ("pod-mtu", mtu.to_string()));
-    settings.into_iter().chain(dns).chain(mtu).map(|(name, value)| (name.to_owned(), value)).collect()
+    settings
+        .into_iter()
+        .chain(dns)
+        .chain(mtu)
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
 }
