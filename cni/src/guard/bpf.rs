@@ -32,7 +32,7 @@ pub enum Rule {
     Drop(Vec<Match>),
 }
 
-/// Loads a value, and goes on to the next rule unless the comparison holds.
+/// Loads a value, and skips to the next rule unless the comparison holds.
 struct Test {
     load: (u32, u32),
     compare: (u32, u32),

@@ -21,7 +21,7 @@ use crate::node_warning::NodeWarning;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// `sysctl --system` writes many settings in a row. This also limits the cost of a program that keeps resetting one.
 const SETTLE: Duration = Duration::from_millis(500);
-/// The repairs go on while the API server is unreachable.
+/// The repairs continue while the API server is unreachable.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF.
 const NETCONF_GROUPS: [u32; 2] = [24, 25];
