@@ -56,6 +56,10 @@ fn input(conf: &Conf, plugin: &Plugin, attachment: &Attachment, previous: Option
     let mut input = plugin.conf.clone();
     input["name"] = json!(conf.name);
     input["cniVersion"] = json!(conf.version);
+    // The assignments below would panic on any other value.
+    if let Some(stored) = input.get_mut("runtimeConfig").filter(|stored| !stored.is_object()) {
+        *stored = json!({});
+    }
     // Capabilities are between us and the configuration; a plugin gets their values.
     let declared = input.as_object_mut().and_then(|fields| fields.remove("capabilities"));
     let declares = |name: &str| declared.as_ref().is_some_and(|all| all[name] == json!(true));
