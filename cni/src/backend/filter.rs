@@ -20,6 +20,7 @@ use crate::error::CniError;
 use crate::names::POD_BRIDGE;
 
 pub const TABLE: &str = "skiff-tunnel";
+const POD_LINKS: [&str; 3] = [POD_BRIDGE, VXLAN_LINK, WIREGUARD_LINK];
 /// NFT_MSG_GETTABLE, NFPROTO_INET and NFTA_TABLE_NAME.
 const GET_TABLE: u16 = 0x0a01;
 const INET: u8 = 1;
@@ -32,6 +33,8 @@ struct Table {
     input: Vec<String>,
     forward: Vec<String>,
     postrouting: Vec<String>,
+    /// After routing, for the first packet of a connection only. The kernel masquerades no connection that skips these.
+    masquerading: Vec<String>,
 }
 
 /// The script that replaces the table, or `None` if the node needs none. Pure.
@@ -55,11 +58,16 @@ pub fn render(node: &Node, peers: &[Peer]) -> Option<String> {
         return None;
     }
     // Before NetworkPolicies and IPVS, and before masquerading.
-    let hooks =
-        [("input", table.input), ("forward", table.forward), ("postrouting", table.postrouting)];
-    for (hook, mut rules) in hooks {
-        rules.insert(0, format!("type filter hook {hook} priority -20; policy accept;"));
-        table.items.push(chain(hook, &rules));
+    let chains = [
+        ("input", "filter hook input", table.input),
+        ("forward", "filter hook forward", table.forward),
+        ("postrouting", "filter hook postrouting", table.postrouting),
+        ("masquerading", "nat hook postrouting", table.masquerading),
+    ];
+    // Even an empty chain costs time for each packet.
+    for (name, hook, mut rules) in chains.into_iter().filter(|(.., rules)| !rules.is_empty()) {
+        rules.insert(0, format!("type {hook} priority -20; policy accept;"));
+        table.items.push(chain(name, &rules));
     }
     let body = table.items.concat();
     Some(format!(
@@ -79,12 +87,12 @@ fn guard_vxlan(table: &mut Table, node: &Node, peers: &[Peer]) {
 
     if node.backend.uses_vxlan() {
         let rules = [
-            format!("iifname {links} drop"),
             "ct status dnat drop".to_owned(),
             format!("{ip} saddr @nodes {ip} daddr {own} accept"),
             format!("{ip} saddr @nodes drop"),
         ];
-        table.items.push(chain("vxlan-in", &[&rules[..], &drop_ours].concat()));
+        let from_pods = POD_LINKS.map(|link| format!(r#"iifname "{link}" drop"#));
+        table.items.push(chain("vxlan-in", &[&from_pods[..], &rules, &drop_ours].concat()));
         table.input.push(format!("{to_port} jump vxlan-in"));
     }
 
@@ -106,7 +114,7 @@ fn guard_vxlan(table: &mut Table, node: &Node, peers: &[Peer]) {
         ),
     ];
     table.items.push(chain("vxlan-to-nodes", &rules));
-    table.postrouting.push(format!("{to_port} {ip} daddr @nodes jump vxlan-to-nodes"));
+    table.masquerading.push(format!("{to_port} {ip} daddr @nodes jump vxlan-to-nodes"));
 }
 
 fn check_sources(table: &mut Table, node: &Node, peers: &[Peer]) {
@@ -124,15 +132,16 @@ fn check_sources(table: &mut Table, node: &Node, peers: &[Peer]) {
         rules.push(format!("{ip} saddr {range} {ip} saddr != @{name} drop"));
     }
     table.items.push(chain("pod-sources", &rules));
-    let links = pod_links();
+    // Every packet passes these, and three comparisons take less time than a lookup in a set.
+    let not_from_pods = POD_LINKS.map(|link| format!(r#"iifname != "{link}""#)).join(" ");
     // A pod's reply to a node's own address does not take the tunnel.
     table.input.push("ct direction reply accept".to_owned());
-    table.input.push(format!(r#"iif != "lo" iifname != {links} jump pod-sources"#));
-    table.forward.push(format!("iifname != {links} oifname {links} jump pod-sources"));
+    table.input.push(format!(r#"iif != "lo" {not_from_pods} jump pod-sources"#));
+    table.forward.push(format!("{not_from_pods} oifname {} jump pod-sources", pod_links()));
 }
 
 fn pod_links() -> String {
-    format!(r#"{{ "{POD_BRIDGE}", "{VXLAN_LINK}", "{WIREGUARD_LINK}" }}"#)
+    format!("{{ {} }}", POD_LINKS.map(|link| format!(r#""{link}""#)).join(", "))
 }
 
 fn family(is_ipv4: bool) -> &'static str {
