@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use skiff_handover::Handover;
+use tokio::sync::watch;
+
 use crate::error::ProxyError;
 use crate::model::builtins::Builtins;
 use crate::model::counters::Counters;
@@ -35,6 +38,10 @@ pub struct Config {
     pub builtins: Builtins,
     /// Where somebody asks how many connections there were.
     pub counters: Counters,
+    /// Provides the listening sockets, and reports when this process retires.
+    pub handover: Handover,
+    /// Why the Service rules cannot be written or a load balancer address cannot be announced.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 impl Config {
@@ -52,6 +59,8 @@ impl Config {
             listening: Vec::new(),
             builtins: Builtins::default(),
             counters: Counters::default(),
+            handover: Handover::default(),
+            problem: watch::Sender::default(),
         }
     }
 
