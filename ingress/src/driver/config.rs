@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use skiff_handover::Handover;
 use tokio::sync::watch;
 
 use crate::dataplane::Limits;
@@ -45,6 +46,10 @@ pub struct Config {
     pub reserved_ports: Vec<u16>,
     /// Returns the allocator's free memory to the system.
     pub give_back_memory: fn(),
+    /// Supplies the listening sockets, and says how to end.
+    pub handover: Handover,
+    /// The cause and the remedy, while the ingress cannot serve.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 /// An API that rejects writes while this process is not the leader.
@@ -86,6 +91,8 @@ impl Default for Config {
             limits: Limits::default(),
             reserved_ports: Vec::new(),
             give_back_memory: || (),
+            handover: Handover::default(),
+            problem: watch::Sender::default(),
         }
     }
 }
