@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use skiff_handover::Handover;
 use skiff_kit::cidr::{self, IpNet};
+use tokio::sync::watch;
 
 use crate::error::DnsError;
 use crate::wire::Name;
@@ -28,6 +30,10 @@ pub struct Config {
     pub threads: usize,
     /// Of answers that others gave.
     pub cache_bytes: usize,
+    /// Provides the listening sockets, and says how to stop.
+    pub handover: Handover,
+    /// The cause and the remedy while the server cannot do its job.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 impl Config {
@@ -44,6 +50,8 @@ impl Config {
             // A core answers more than a node's pods ask; the second is for when it is busy.
             threads: cores.min(2),
             cache_bytes: 4 << 20,
+            handover: Handover::default(),
+            problem: watch::Sender::new(None),
         }
     }
 
