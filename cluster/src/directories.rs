@@ -32,7 +32,8 @@ const DATA_SIGNS: [&str; 9] = [
 /// The directories that a node or a server writes to from its start.
 pub const STATE_DIRS: [&str; 8] =
     ["store", "tls", "encryption", "agent", "containerd", "kubelet", "runtime", "cni"];
-const RUN_DIRS: [&str; 6] = ["containerd", "containers", "runc", "exec", "staging", "netns"];
+const RUN_DIRS: [&str; 7] =
+    ["containerd", "containers", "runc", "exec", "staging", "netns", "handover"];
 const RUN_FILES: [&str; 5] =
     [LOCK_FILE, "cri.sock", "protected-images", "protected-images.lock", "registry-flags.json"];
 const LOST_AND_FOUND: &str = "lost+found";

@@ -3,6 +3,7 @@
 mod command;
 mod config;
 mod help;
+mod parent;
 #[cfg(test)]
 mod released;
 mod run;
@@ -43,10 +44,7 @@ pub fn main() -> ExitCode {
     };
     match run(cli) {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
-        Err(error) => {
-            eprintln!("{}", skiff_cli::error_line(&error));
-            ExitCode::from(systemd::report_failure(&error))
-        }
+        Err(error) => ExitCode::from(systemd::report_failure(&error)),
     }
 }
 
@@ -65,6 +63,9 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
         Command::Server(_) | Command::Agent(_) | Command::Store(_) | Command::Role(_) => {
             allow_many_files();
             systemd::adopt();
+            if keeps_serving(command) {
+                parent::fork()?;
+            }
             skiff_kit::memory::server_runtime()
         }
         Command::Asset(_) => {
@@ -73,6 +74,19 @@ fn runtime(command: &Command) -> std::io::Result<tokio::runtime::Runtime> {
         }
         _ => tokio::runtime::Builder::new_current_thread().enable_all().build(),
     }
+}
+
+/// The command reports a configuration file that cannot be read.
+fn keeps_serving(command: &Command) -> bool {
+    let flag = match command {
+        Command::Server(args) => {
+            let with_node = args.clone().load().ok().filter(|args| !args.disable_agent);
+            with_node.map(|args| args.restart.keep_serving)
+        }
+        Command::Agent(args) => args.clone().load().ok().map(|args| args.restart.keep_serving),
+        _ => None,
+    };
+    flag.is_some_and(|flag| flag.unwrap_or_else(systemd::is_present))
 }
 
 async fn dispatch(cli: Cli) -> anyhow::Result<i32> {

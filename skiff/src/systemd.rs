@@ -31,6 +31,7 @@ struct Manager {
 const VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 static MANAGER: OnceLock<Manager> = OnceLock::new();
+static RELAY: OnceLock<UnixDatagram> = OnceLock::new();
 
 /// To be called before the first thread. What the process starts itself, such as containerd, must not talk to the
 /// manager in its place: the environment is emptied of it.
@@ -59,11 +60,23 @@ pub fn environment() -> Vec<(&'static str, String)> {
     MANAGER.get().map(|manager| manager.environment.clone()).unwrap_or_default()
 }
 
+pub fn is_present() -> bool {
+    MANAGER.get().is_some()
+}
+
+/// Sends notifications to the parent process, because the manager accepts them only from the process that it started.
+pub fn relay_through(parent: UnixDatagram) {
+    let _ = RELAY.set(parent);
+}
+
 /// `READY=1`, `STOPPING=1`, `STATUS=...`
 pub fn tell(state: &str) {
     let Some(manager) = MANAGER.get() else { return };
-    let sent = UnixDatagram::unbound()
-        .and_then(|socket| socket.send_to_addr(state.as_bytes(), &manager.socket));
+    let sent = match RELAY.get() {
+        Some(parent) => parent.send(state.as_bytes()),
+        None => UnixDatagram::unbound()
+            .and_then(|socket| socket.send_to_addr(state.as_bytes(), &manager.socket)),
+    };
     if let Err(error) = sent {
         tracing::debug!(%error, state, "cannot notify the service manager");
     }
@@ -73,8 +86,9 @@ pub fn started() {
     tell("READY=1");
 }
 
-/// Shows the error in `systemctl status`, and returns the exit code. Without a service manager, that is always 1.
+/// Prints the error, shows it in `systemctl status`, and returns the exit code. Without a service manager, that is always 1.
 pub fn report_failure(error: &anyhow::Error) -> u8 {
+    eprintln!("{}", skiff_cli::error_line(error));
     tell(&skiff_kit::redact::urls(&format!("STATUS={error:#}").replace('\n', " ")));
     if MANAGER.get().is_some() && needs_administrator(error) { DO_NOT_RESTART } else { 1 }
 }

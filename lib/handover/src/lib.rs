@@ -13,7 +13,7 @@ use std::time::Duration;
 use nix::libc::{BPF_ABS, BPF_B, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_RET};
 use socket2::{SockFilter, SockRef};
 
-pub use peers::{DIRECTORY, Order, Predecessors, offer, stop_all};
+pub use peers::{Order, Predecessors, offer, stop_all};
 pub use ports::{Ending, Handover, Listening, Protocol, Registration};
 pub use wait_rules::WaitRules;
 

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::ports::{Ending, Handover, Port};
 
 /// In the run directory. It has one socket for each retired process.
-pub const DIRECTORY: &str = "handover";
+const DIRECTORY: &str = "handover";
 /// The kernel allows 253.
 const SOCKETS_PER_MESSAGE: usize = 200;
 const MESSAGE_MAX_BYTES: usize = 4096;

@@ -135,13 +135,10 @@ impl Handover {
         self.0.state.lock().inherited.clear();
     }
 
-    /// Whether the predecessor has this TCP port at another address, which may keep `address` from being bound.
-    pub fn is_moving(&self, address: SocketAddr) -> bool {
-        let (state, protocol) = (self.0.state.lock(), Protocol::Tcp);
-        let is_same_port =
-            |port: &Port| port.protocol == protocol && port.address.port() == address.port();
-        !state.inherited.contains_key(&Port { protocol, address })
-            && state.inherited.keys().any(is_same_port)
+    pub fn inherited_tcp(&self) -> Vec<SocketAddr> {
+        let state = self.0.state.lock();
+        let tcp = state.inherited.keys().filter(|port| port.protocol == Protocol::Tcp);
+        tcp.map(|port| port.address).collect()
     }
 
     pub(crate) fn sockets(&self) -> io::Result<BTreeMap<Port, Vec<Socket>>> {

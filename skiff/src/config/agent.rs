@@ -8,6 +8,7 @@ use skiff_cluster::join::towards;
 use skiff_proto::model::Taint;
 
 use super::groups::{EdgeArgs, FolderArgs, JoinArgs, ListenArgs, MachineArgs, PodArgs, RuleArgs};
+use super::restart::RestartArgs;
 use super::{NodeConfig, Over, ServerArgs, file, kubelet, over};
 
 #[derive(Debug, Clone, Default, Args)]
@@ -37,8 +38,10 @@ pub struct AgentArgs {
     /// Comma-separated components not to run: `kubelet`, `proxy`, `network-policy`, `ingress`
     #[arg(long, value_name = "COMPONENT", value_delimiter = ',', help_heading = "Components")]
     pub disable: Vec<String>,
+    #[command(flatten)]
+    pub restart: RestartArgs,
 }
-over!(AgentArgs: config server join machine folders listen pods rules edge disable);
+over!(AgentArgs: config server join machine folders listen pods rules edge disable restart);
 
 impl AgentArgs {
     /// Fills in the flags that are not set from the configuration file.
@@ -79,6 +82,7 @@ impl AgentArgs {
             pods: own.pods.over(cluster.pods),
             rules: own.rules,
             edge: own.edge,
+            restart: own.restart,
             ..cluster
         };
         NodeConfig::without_control_plane(&args)

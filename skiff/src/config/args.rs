@@ -16,6 +16,7 @@ use super::groups::{
     ListenArgs, MachineArgs, PodArgs, PodRangeArgs, RuleArgs, ServiceArgs, ShareArgs,
 };
 use super::oidc::OidcArgs;
+use super::restart::RestartArgs;
 use super::service_accounts::ServiceAccountArgs;
 use super::snapshots::SnapshotArgs;
 use super::{Over, S3Args, file, joined, over};
@@ -115,10 +116,12 @@ pub struct ServerArgs {
     /// Run only the control plane, without a node
     #[arg(long, help_heading = "Components")]
     pub disable_agent: bool,
+    #[command(flatten)]
+    pub restart: RestartArgs,
 }
 over!(ServerArgs: config server join agent_token force_new_cluster regenerate_missing_keys machine folders towards listen api api_virtual_ip service_accounts oidc audit admission encryption
     store_listen_port store_peer_port store_engine snapshots s3 datastore pod_range shares backend services
-    load_balancer_pool pods rules edge acme groups disable disable_agent);
+    load_balancer_pool pods rules edge acme groups disable disable_agent restart);
 
 impl ServerArgs {
     /// Fills in the flags that are not set from the file that `--config` names.

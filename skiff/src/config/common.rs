@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use skiff_cluster::directories::{DATA_DIR, Dirs, RUN_DIR};
 use skiff_cluster::join::place;
@@ -12,7 +13,7 @@ use skiff_controllers::Pool;
 use super::addresses::{self, Addresses};
 use super::groups::MachineArgs;
 use super::ports::Ports;
-use super::{Faults, ServerArgs, is_subdomain, joined};
+use super::{Faults, ServerArgs, is_subdomain, joined, restart};
 
 /// The values of `--disable`.
 const COMPONENTS: [&str; 8] = [
@@ -43,6 +44,7 @@ pub struct Common {
     /// The hosts of `--server`, as `HOST:PORT`.
     pub servers: Vec<String>,
     pub proxy_mode: skiff_proxy::Mode,
+    pub restart_drain_time: Duration,
 }
 
 /// What runs on this host. A standalone component assumes that the node's other components run beside it.
@@ -130,6 +132,7 @@ impl Common {
                 args.rules.proxy_mode.clone(),
                 Default::default(),
             ),
+            restart_drain_time: restart::drain_time(&args.restart, faults),
             dirs,
             addresses,
             enabled,

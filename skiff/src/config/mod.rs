@@ -29,6 +29,7 @@ pub mod kubelet;
 mod network;
 mod oidc;
 mod ports;
+mod restart;
 pub mod roles;
 mod runtime;
 mod service_accounts;

@@ -5,8 +5,6 @@
 //! running. If it cannot follow, it reports that the address is lost.
 
 use std::net::IpAddr;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +12,13 @@ use skiff_cluster::join::towards;
 use skiff_cni::backend::Changes;
 use skiff_kit::address::is_special;
 use skiff_kit::graph::Output;
-use skiff_proxy::pod_network::conf::in_place;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::storage::Storage;
 use crate::config::{Choice, Common, host_addresses};
-use crate::systemd;
+use crate::{parent, systemd};
 
 /// An address and its routes are added one after the other.
 const SETTLE: Duration = Duration::from_millis(200);
@@ -191,11 +188,7 @@ pub fn restart_if_moved(error: anyhow::Error) -> anyhow::Error {
         return error;
     }
     tracing::info!("{error}: restarting; containers keep running");
-    let failed = std::env::current_exe().map(|program| {
-        let mut command = Command::new(in_place(&program));
-        command.args(std::env::args_os().skip(1)).envs(systemd::environment()).exec()
-    });
-    let (Ok(why) | Err(why)) = failed;
+    let Err(why) = parent::restart() else { std::process::exit(0) };
     anyhow::anyhow!("{error}, and skiff failed to restart itself ({why}): start it manually")
 }
 

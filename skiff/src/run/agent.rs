@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use skiff_client::GrpcApi;
 use skiff_client::dial::Dialer;
 use skiff_client::grpc::Channel;
+use skiff_client::{Api, GrpcApi};
 use skiff_cluster::claims::Claims;
 use skiff_cluster::node::credentials::Credentials;
 use skiff_cluster::node::guard::Guard;
@@ -29,8 +29,10 @@ use tokio::sync::mpsc;
 
 use super::access::Access;
 use super::address::Tracker;
+use super::data_plane::RemoteApi;
 use super::node::{Identity, Links};
 use super::process::{Process, init_logging, remove_leftovers};
+use super::retired::Lifecycle;
 use crate::config::{AgentArgs, Common, NodeConfig};
 
 /// How long containers have to exit when this node must stop them: the default of a pod.
@@ -41,6 +43,12 @@ const WAITING_CALLS: usize = 16;
 /// Runs until a signal, or until a part fails.
 pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
     init_logging("info,h2=warn,hyper=warn,tower=warn");
+    let mut lifecycle = Lifecycle::new();
+    let outcome = run_claimed(args, &mut lifecycle).await;
+    lifecycle.finish(outcome).await
+}
+
+async fn run_claimed(args: AgentArgs, lifecycle: &mut Lifecycle) -> anyhow::Result<()> {
     let args = args.load()?;
     // What all nodes must agree on is known once this one has joined; its folders are its own.
     let config = args.config(&Default::default())?;
@@ -62,7 +70,7 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
         false => error,
     });
     let outcome = match member {
-        Ok((member, guard)) => run_as(member, guard, &args, &claims).await,
+        Ok((member, guard)) => run_as(member, guard, &args, &claims, lifecycle).await,
         Err(error) => Err(error),
     };
     if let Some(error) =
@@ -115,12 +123,14 @@ async fn run_as(
     guard: Arc<Guard>,
     args: &AgentArgs,
     claims: &Claims,
+    lifecycle: &mut Lifecycle,
 ) -> anyhow::Result<()> {
     let config = args.config(&member.settings)?;
     let data_dir = config.common.dirs.data_dir.clone();
     node_name::save(&data_dir, &config.common.node_name);
     config.check_routes()?;
     let NodeConfig { common, components } = config;
+    lifecycle.data_plane.inherit(&common);
     remove_leftovers(&common, claims);
 
     let client = Live::new(&member.client())?;
@@ -151,6 +161,8 @@ async fn run_as(
         Holder::new(api.clone(), &data_dir, &common.node_name, common.addresses.node_ip)?;
     holder.acquire().await?;
     let kept = OfflineCache::with_connections(api.clone(), &data_dir, guard.connections());
+    // Without the offline cache, which the next process writes.
+    let direct: Arc<dyn Api> = api.clone();
     let mut graph = Graph::default();
     let api = graph.add("connection", (), move |(), part| async move {
         // The other components start from the offline cache, and wait for a server by themselves.
@@ -180,8 +192,12 @@ async fn run_as(
     tracing::info!(node = common.node_name, address = %common.addresses.node_ip, address_source = common.addresses.choice.to_string(), server = args.servers(), "starting");
     let links = Links { calls: Some(calls), ..Links::default() };
     let (servers, lost) = (args.server.clone(), links.address_lost.clone());
+    let remote: RemoteApi = Box::new(|| Ok(direct));
+    let node = Some((common.clone(), remote));
     let address = Some(Tracker { common, servers, embedded_store: None, lost });
-    Process { graph, api, components, identity, links, address, health: None }.run().await
+    Process { graph, api, components, identity, links, address, health: None, node }
+        .run(lifecycle)
+        .await
 }
 
 /// Has the servers sign the certificates of this node's ingress.

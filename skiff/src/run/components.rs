@@ -8,6 +8,7 @@
 //!
 //! A component starts when its inputs are ready. Components stop in the opposite order of their start.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skiff_apiserver::storage::fence::ServerTerm;
@@ -20,7 +21,8 @@ use skiff_kit::graph::{Context, Graph, Output};
 use tokio::sync::{Notify, watch};
 
 use super::access::{Access, Leadership};
-use super::node::{self, Identity, Links};
+use super::data_plane::DataPlane;
+use super::node::{self, Identity, Links, Problems};
 use super::storage::{self, Storage};
 use super::{apiserver, guard, leaders, membership, virtual_ip};
 use crate::config::control_plane::{ControlPlane, Store};
@@ -47,6 +49,8 @@ pub struct Server {
     pub embedded_store: Option<Output<Storage>>,
     /// Whether there have been several servers.
     pub several: watch::Receiver<bool>,
+    /// The addresses of the cluster's API servers.
+    pub servers: watch::Receiver<Vec<SocketAddr>>,
 }
 
 /// The components that only a server and a standalone API server run. `renew` has the server's
@@ -112,7 +116,7 @@ pub fn add_control_plane(
     );
     let both = || (store.clone(), api.clone());
     if let Some(embedded) = embedded.clone() {
-        graph.add("members", both(), membership::removal(servers));
+        graph.add("members", both(), membership::removal(servers.clone()));
         graph.add("snapshots", both(), storage::snapshots(embedded));
     }
     graph.add("record", both(), membership::record(settings.clone(), trust, startup, tokens));
@@ -125,17 +129,19 @@ pub fn add_control_plane(
     );
     graph.add("virtual-ip", both(), holder);
     graph.add("manifests", api.clone(), membership::manifests(settings));
-    Server { api, embedded_store: embedded.map(|_| store), several }
+    Server { api, embedded_store: embedded.map(|_| store), several, servers }
 }
 
-/// The components that need only the API, whether it is in this process or in another.
+/// The components that need only the API, whether it is in this process or in another. Returns the problems that
+/// can keep one from becoming ready.
 pub fn add_components(
     graph: &mut Graph,
     config: Components,
     api: &Output<Access>,
     identity: Identity,
     mut links: Links,
-) {
+    data_plane: &Arc<DataPlane>,
+) -> Problems {
     let network = config.kubelet.as_ref().map(|kubelet| &kubelet.setup.network);
     let (gate, arrivals) = config.network_policy.as_ref().map(|_| guard::gate(network)).unzip();
     links.gate = gate;
@@ -146,7 +152,7 @@ pub fn add_components(
         graph.add("scheduler", api.clone(), leaders::scheduler(config));
     }
     if let Some(config) = config.proxy {
-        graph.add("proxy", api.clone(), node::proxy(config, &links));
+        graph.add("proxy", api.clone(), node::proxy(config, &mut links, data_plane.clone()));
     }
     if let Some((config, arrivals)) = config.network_policy.zip(arrivals) {
         graph.add("network-policy", api.clone(), |api: Access, part: Context| async move {
@@ -156,19 +162,16 @@ pub fn add_components(
         });
     }
     if let Some(config) = config.ingress {
-        graph.add("ingress", api.clone(), node::ingress(config, &identity, &links));
+        graph.add(
+            "ingress",
+            api.clone(),
+            node::ingress(config, &identity, &mut links, data_plane.clone()),
+        );
     }
     if let Some(config) = config.dns {
-        graph.add("dns", api.clone(), |api: Access, part: Context| async move {
-            Ok(skiff_dns::run(
-                api.as_user("system:dns", &[]),
-                config,
-                part.shutdown.clone(),
-                part.ready(),
-            )
-            .await?)
-        });
+        graph.add("dns", api.clone(), node::dns(config, &mut links, data_plane.clone()));
     }
+    let problems = links.problems.clone();
     if let Some(kubelet) = config.kubelet {
         let setup = kubelet.setup.clone();
         let containerd = graph.add("containerd", (), |(), part: Context| async move {
@@ -191,4 +194,5 @@ pub fn add_components(
         graph.add("cluster-autoscaler", api.clone(), leaders::autoscaler(config, command));
     }
     graph.stop_last(&DATA_PLANE);
+    problems
 }

@@ -1,5 +1,6 @@
 //! The components of a node.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use skiff_client::tunnel::Link;
 use skiff_cluster::directories::RUN_DIR;
 use skiff_cluster::leadership::Ready;
 use skiff_cluster::port;
+use skiff_handover::WaitRules;
 use skiff_ingress::{Inspector, LeaderApi};
 use skiff_kit::graph::Context;
 use skiff_kit::tls::{ClientAuth, Live, Trust, live_server_config};
@@ -23,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{Access, Component, component};
+use super::data_plane::DataPlane;
 use super::{guard, trace};
 use crate::config::ingress::Ingress;
 use crate::config::kubelet::Kubelet;
@@ -38,6 +41,9 @@ pub struct Identity {
     /// On an agent, the hash of the key that keeps other machines from taking its name.
     pub key: Option<String>,
 }
+
+/// By component. Each has a message while its component cannot do its job.
+pub type Problems = BTreeMap<&'static str, watch::Receiver<Option<String>>>;
 
 /// What the components of one process exchange without the API.
 #[derive(Default)]
@@ -56,55 +62,93 @@ pub struct Links {
     pub calls: Option<mpsc::Receiver<Link>>,
     /// On a server, whether there have been several.
     pub several: Option<watch::Receiver<bool>>,
+    pub problems: Problems,
+    /// `None` if this process has no table that makes clients wait.
+    pub wait_rules: Option<WaitRules>,
 }
 
-pub fn proxy(config: skiff_proxy::Config, links: &Links) -> Component<Access> {
-    let config = skiff_proxy::Config { counters: links.counters.clone(), ..config };
+pub fn proxy(
+    config: skiff_proxy::Config,
+    links: &mut Links,
+    data_plane: Arc<DataPlane>,
+) -> Component<Access> {
+    let (counters, handover) = (links.counters.clone(), data_plane.handover.clone());
+    let config = skiff_proxy::Config { counters, handover, ..config };
+    links.problems.insert("proxy", config.problem.subscribe());
     let policies = links.gate.clone();
-    component(|api: Access, part: Context| async move {
-        let mut sysctls = JoinSet::new();
-        sysctls.spawn(skiff_proxy::keep_sysctls(api.as_node(&config.node_name), &config));
-        let api = api.as_user("system:kube-proxy", &["system:node-proxier"]);
-        let mut announcer = JoinSet::new();
-        announcer.spawn(skiff_proxy::announcer::run(api.clone(), &config, part.shutdown.clone()));
-        Ok(skiff_proxy::run(api, config, policies, part.shutdown.clone(), part.ready()).await?)
+    component(|access: Access, part: Context| {
+        let node = data_plane.api(access.as_node(&config.node_name));
+        let api = data_plane.api(access.as_user("system:kube-proxy", &["system:node-proxier"]));
+        data_plane.run("proxy", part, |shutdown, ready| async move {
+            let mut sysctls = JoinSet::new();
+            sysctls.spawn(skiff_proxy::keep_sysctls(node.clone(), &config));
+            let mut announcer = JoinSet::new();
+            announcer.spawn(skiff_proxy::announcer::run(node, &config, shutdown.clone()));
+            skiff_proxy::run(api, config, policies, shutdown, ready).await?;
+            announcer.join_next().await;
+            Ok(())
+        })
     })
 }
 
 pub fn ingress(
     Ingress { mut config, tls_listen }: Ingress,
     identity: &Identity,
-    links: &Links,
+    links: &mut Links,
+    data_plane: Arc<DataPlane>,
 ) -> Component<Access> {
     const USER: &str = "system:ingress";
     let (own, secrets) = (identity.ingress.clone(), identity.reads_secrets);
     config.tls = Some(skiff_ingress::Tls { listen: tls_listen, own, secrets });
     config.inspector = links.inspector.clone();
-    component(|api: Access, part: Context| async move {
-        match &api {
+    config.handover = data_plane.handover.clone();
+    links.problems.insert("ingress", config.problem.subscribe());
+    component(|access: Access, part: Context| {
+        match &access {
             Access::Local(core, leadership) => {
                 config.leading = leadership.leading.clone();
-                config.leader_api =
-                    Some(LeaderApi(core.as_leader(User::new(USER, &[]), leadership.terms.clone())));
+                let api = core.as_leader(User::new(USER, &[]), leadership.terms.clone());
+                config.leader_api = Some(LeaderApi(data_plane.api(api)));
             }
             Access::Remote(_, election) => {
                 config.leading = watch::channel(true).1;
                 config.election = election.as_ref().map(|(lease, _)| (**lease).clone());
             }
         }
-        Ok(skiff_ingress::run(api.as_user(USER, &[]), config, part.shutdown.clone(), part.ready())
-            .await?)
+        let api = data_plane.api(access.as_user(USER, &[]));
+        data_plane.run("ingress", part, |shutdown, ready| async move {
+            Ok(skiff_ingress::run(api, config, shutdown, ready).await?)
+        })
+    })
+}
+
+pub fn dns(
+    mut config: skiff_dns::Config,
+    links: &mut Links,
+    data_plane: Arc<DataPlane>,
+) -> Component<Access> {
+    config.handover = data_plane.handover.clone();
+    links.problems.insert("dns", config.problem.subscribe());
+    component(|access: Access, part: Context| {
+        let api = data_plane.api(access.as_user("system:dns", &[]));
+        data_plane.run("dns", part, |shutdown, ready| async move {
+            Ok(skiff_dns::run(api, config, shutdown, ready).await?)
+        })
     })
 }
 
 pub fn pod_network(config: pod_network::Config, links: &mut Links) -> Component<(Access, ())> {
     let (checker, requests) = path_check::channel();
     links.paths = Some(checker);
-    // `nft flush ruleset` also removes the table of the cluster's DNS.
+    // `nft flush ruleset` also removes the tables of the cluster's DNS and for restarts.
+    let wait_rules = links.wait_rules.clone();
     let dns = config.firewall.dns.clone();
-    let on_flush = move || match dns.is_empty() {
-        true => Ok(()),
-        false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
+    let on_flush = move || {
+        wait_rules.iter().for_each(WaitRules::restore);
+        match dns.is_empty() {
+            true => Ok(()),
+            false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
+        }
     };
     component(|(api, ()): (Access, ()), part: Context| async move {
         let api = api.as_node(&config.node_name);
@@ -139,6 +183,7 @@ async fn run_kubelet(
         rules_error,
         mut calls,
         mut several,
+        ..
     } = links;
     let Kubelet { setup, dirs, .. } = &config;
     let runtime = Arc::new(setup.connect().await?);

@@ -1,9 +1,12 @@
 //! Runs the components of a process until a signal, a failure or a change of the host's address.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_client::Target;
 use skiff_cluster::claims::Claims;
+use skiff_handover::WaitRules;
 use skiff_kit::graph::{Graph, Output};
 use skiff_proto::resource;
 use tokio::net::TcpListener;
@@ -14,8 +17,11 @@ use tokio_util::sync::CancellationToken;
 use super::access::Access;
 use super::address::{self, Tracker};
 use super::components::add_components;
+use super::data_plane::RemoteApi;
+use super::disposable::Disposable;
 use super::node::{Identity, Links};
-use super::{health, signals};
+use super::retired::{Lifecycle, Retired};
+use super::{health, readiness, signals};
 use crate::config::{Common, Components};
 use crate::systemd::{self, Alive};
 
@@ -30,45 +36,76 @@ pub struct Process {
     pub address: Option<Tracker>,
     /// Where probes connect.
     pub health: Option<TcpListener>,
+    /// `None` for a standalone component, whose ports close with it.
+    pub node: Option<(Arc<Common>, RemoteApi)>,
 }
 
 impl Process {
     /// If the host's address changes, it stops the components and fails with [`address::Moved`].
-    pub async fn run(self) -> anyhow::Result<()> {
-        let Self { mut graph, api, components, .. } = self;
+    pub async fn run(self, lifecycle: &mut Lifecycle) -> anyhow::Result<()> {
+        let Self { mut graph, api, components, mut links, .. } = self;
+        let data_plane = lifecycle.data_plane.clone();
         components.pod_network.iter().try_for_each(skiff_proxy::pod_network::fail_closed)?;
         let kubelet = components.kubelet.as_ref().map(|kubelet| &kubelet.setup.kubelet);
         let pods = kubelet.map(|config| (config.shutdown_grace.whole(), config.shutdown.clone()));
-        add_components(&mut graph, components, &api, self.identity, self.links);
+        let has_ports =
+            components.ingress.is_some() || components.dns.is_some() || components.proxy.is_some();
+        let node = self.node.as_ref().filter(|_| has_ports);
+        let mut wait_rules = node.map(|(common, _)| WaitRules::new(&common.dirs.run_dir));
+        links.wait_rules = wait_rules.clone();
+        let mut problems =
+            add_components(&mut graph, components, &api, self.identity, links, &data_plane);
         let signalled = CancellationToken::new();
         let shutdown = signalled.child_token();
-        skiff_kit::spawn(signals::stop_node_on_signal(signalled.clone(), pods));
-        let (left, waited_for) = watch::channel(graph.parts());
-        let mut beside = JoinSet::new();
+        let (total, (ready, mut now_ready)) = (graph.parts(), watch::channel(BTreeSet::new()));
+        let (mut beside, mut rules) = (JoinSet::new(), JoinSet::new());
+        beside.spawn(signals::stop_node_on_signal(signalled.clone(), pods, data_plane.clone()));
         beside.spawn(systemd::keep_telling(answers(api)));
         if let Some(listener) = self.health {
-            let respond =
-                move |method: &_, path: &_| health::respond(method, path, *waited_for.borrow());
+            let ready = now_ready.clone();
+            let respond = move |method: &_, path: &_| {
+                health::respond(method, path, total - ready.borrow().len())
+            };
             beside.spawn(async {
                 match skiff_kit::health::serve("health", listener, respond).await {}
             });
         }
-        let report = |part: &'static str, after: Duration| {
+        let report = move |part: &'static str, after: Duration| {
             tracing::info!(component = part, after_ms = after.as_millis() as u64, "ready");
-            left.send_modify(|left| *left = left.saturating_sub(1));
-            if *left.borrow() == 0 {
-                systemd::started();
+            ready.send_modify(|ready| _ = ready.insert(part));
+        };
+        // Until the takeover, the rules of the previous process cover the ports that are not open yet.
+        let keep_rules = || {
+            if let Some(table) = wait_rules.take() {
+                rules.spawn(table.keep(data_plane.handover.clone(), data_plane.stopping.clone()));
             }
         };
-        let mut running = std::pin::pin!(graph.run(shutdown.clone(), report));
-        let moved = tokio::select! {
-            outcome = &mut running => return outcome,
-            moved = address::track(self.address.as_ref()) => moved,
+        let started =
+            readiness::follow(total, &mut now_ready, &mut problems, &data_plane, keep_rules);
+        let runtime = Disposable::new(data_plane.keeps_serving())?;
+        let mut running = runtime.spawn(graph.run(shutdown.clone(), report));
+        let interrupted = async {
+            tokio::select! {
+                biased;
+                Some(Err(blocked)) = shutdown.run_until_cancelled(started) => anyhow::Error::from(blocked),
+                moved = address::track(self.address.as_ref()) => moved.into(),
+            }
         };
-        shutdown.cancel();
-        running.await?;
-        // A signal that arrived in the meantime must end the process.
-        if signalled.is_cancelled() { Ok(()) } else { Err(moved.into()) }
+        let outcome = tokio::select! {
+            outcome = &mut running => outcome?,
+            error = interrupted => {
+                shutdown.cancel();
+                // A signal that arrived in the meantime must end the process.
+                running.await?.and_then(|()| if signalled.is_cancelled() { Ok(()) } else { Err(error) })
+            }
+        };
+        data_plane.stopping.cancel();
+        rules.join_all().await;
+        if let Some((common, remote)) = self.node.filter(|_| data_plane.keeps_serving()) {
+            let stopped = runtime.shut_down().await;
+            lifecycle.retired = Retired::begin(&data_plane, &common, remote, stopped);
+        }
+        outcome
     }
 }
 

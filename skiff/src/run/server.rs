@@ -1,29 +1,42 @@
 //! `skiff server` and `skiff apiserver`: the checks before a start, joining, and the certificates.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use skiff_client::GrpcApi;
+use skiff_client::dial::Dialer;
 use skiff_cluster::certificates::{Identities, LiveCertificates};
 use skiff_cluster::claims::Claims;
 use skiff_cluster::join::towards;
+use skiff_cluster::node::renew::NodeCertificates;
 use skiff_cluster::startup::Startup;
 use skiff_cluster::startup::plan::Flags;
 use skiff_cluster::token::{AGENT_GROUP, SERVER_GROUP, Token};
 use skiff_cluster::{kubeconfig, node_name, port};
 use skiff_ingress::{Authority, Own, Reserved};
 use skiff_kit::graph::Graph;
+use skiff_kit::tls::{Live, Trust};
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::address::Tracker;
 use super::components::{Start, add_control_plane};
+use super::data_plane::RemoteApi;
 use super::node::{Identity, Links};
 use super::process::{Process, init_logging, remove_leftovers};
+use super::retired::Lifecycle;
 use crate::config::{Common, NodeConfig, ServerArgs, ServerConfig};
 
 /// Runs until a signal, or until a part fails.
 pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     init_logging("info,openraft=error,h2=warn,hyper=warn,tower=warn");
+    let mut lifecycle = Lifecycle::new();
+    let outcome = run_claimed(args, &mut lifecycle).await;
+    lifecycle.finish(outcome).await
+}
+
+async fn run_claimed(args: ServerArgs, lifecycle: &mut Lifecycle) -> anyhow::Result<()> {
     let mut args = args.load()?;
     args.towards = towards(&args.server);
     let config = ServerConfig::from_args(args.clone())?;
@@ -32,6 +45,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     // Before anything is touched that may be another server's; held until the last part has ended.
     let claims = Claims::take(&config.usage())?;
     config.node.check_node_ip()?;
+    lifecycle.data_plane.inherit(&config.node.common);
     let token = args.join.token();
     let flags = Flags {
         server: !args.server.is_empty(),
@@ -83,7 +97,7 @@ pub async fn run(args: ServerArgs) -> anyhow::Result<()> {
     }
     config.node.check_routes()?;
     remove_leftovers(&config.node.common, &claims);
-    run_with(config, claims, startup, tokens, args.server, None).await
+    run_with(config, claims, startup, tokens, args.server, None, lifecycle).await
 }
 
 /// Fails if one of the ports that each server chooses for itself is in use.
@@ -108,7 +122,7 @@ pub async fn run_apiserver(
     config.control_plane.apiserver.check_files()?;
     let claims = Claims::standalone(&config.usage())?;
     let startup = Startup::check(&config.control_plane.settings, Flags::default()).await?;
-    run_with(config, claims, startup, Vec::new(), Vec::new(), health).await
+    run_with(config, claims, startup, Vec::new(), Vec::new(), health, &mut Lifecycle::new()).await
 }
 
 /// `servers` is the value of `--server`.
@@ -119,6 +133,7 @@ async fn run_with(
     tokens: Vec<(Token, &'static str)>,
     servers: Vec<String>,
     health: Option<TcpListener>,
+    lifecycle: &mut Lifecycle,
 ) -> anyhow::Result<()> {
     let settings = control_plane.settings.clone();
     let identities = Identities::load_or_create(&settings)?;
@@ -145,16 +160,18 @@ async fn run_with(
         add_control_plane(&mut graph, control_plane, &common, start, &renew, lost.subscribe());
     links.several = Some(server.several);
     tracing::info!(node = common.node_name, address = %settings.node_ip, address_source = common.addresses.choice.to_string(), data = %settings.data_dir.display(), "starting");
+    let admin = Live::new(&identities.admin)?;
+    let remote = remote_api(local_api, server.servers, certificates.cluster.clone(), admin.clone());
+    let node = Some((common.clone(), remote));
     let address = Some(Tracker { common, servers, embedded_store: server.embedded_store, lost });
-    let renewed = move |identities: &Identities| match kubeconfig::write(
-        &path,
-        local_api,
-        identities,
-        &mut claims,
-    ) {
-        Ok(()) => tracing::info!("renewed this server's certificates"),
-        Err(error) => {
-            tracing::warn!("cannot write the renewed certificate to the kubeconfig: {error:#}")
+    let renewed = move |identities: &Identities| {
+        // The old certificate stays in use if the new one cannot be loaded.
+        let _ = admin.replace(&identities.admin);
+        match kubeconfig::write(&path, local_api, identities, &mut claims) {
+            Ok(()) => tracing::info!("renewed this server's certificates"),
+            Err(error) => {
+                tracing::warn!("cannot write the renewed certificate to the kubeconfig: {error:#}")
+            }
         }
     };
     let count_failure = || skiff_kubelet::metrics::SERVING_CERTIFICATE.renewal_errors.increment();
@@ -168,11 +185,28 @@ async fn run_with(
         stopped.clone(),
     );
     let fresh = skiff_kit::spawn(fresh);
-    let outcome = Process { graph, api: server.api, components, identity, links, address, health }
-        .run()
-        .await;
+    let outcome =
+        Process { graph, api: server.api, components, identity, links, address, health, node }
+            .run(lifecycle)
+            .await;
     // With it go the claims.
     stopped.cancel();
     let _ = fresh.await;
     outcome
+}
+
+/// The API of this server's successor, or of another server.
+fn remote_api(
+    local: SocketAddr,
+    servers: watch::Receiver<Vec<SocketAddr>>,
+    trust: Arc<Trust>,
+    admin: Arc<Live>,
+) -> RemoteApi {
+    Box::new(move || {
+        let tls = NodeCertificates::client(&trust, &admin)?;
+        let dialer =
+            Dialer::new(&format!("https://{local}"), tls, "").map_err(anyhow::Error::msg)?;
+        dialer.learn(&servers.borrow());
+        Ok(GrpcApi::dialled(dialer))
+    })
 }

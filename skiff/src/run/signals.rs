@@ -8,24 +8,37 @@ use skiff_kubelet::config::shutdown::NodeShutdown;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use super::data_plane::DataPlane;
 use crate::systemd;
 
 /// Beyond the pods' own time: for their last words, and for all other parts to stop.
 const AFTERWARDS: Duration = Duration::from_secs(30);
 
-/// SIGTERM or SIGINT.
-async fn signalled() {
-    let (Ok(mut term), Ok(mut int)) =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
-    else {
-        tracing::warn!("cannot install signal handlers; graceful shutdown is unavailable");
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = term.recv() => {}
-        _ = int.recv() => {}
+#[derive(Debug, PartialEq, Eq)]
+pub enum Received {
+    Terminate,
+    Interrupt,
+}
+
+/// Waits for the first SIGTERM or SIGINT after this call.
+pub fn listen() -> impl Future<Output = Received> {
+    let handlers = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
+    async {
+        let (Ok(mut term), Ok(mut int)) = handlers else {
+            tracing::warn!("cannot install signal handlers; graceful shutdown is unavailable");
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            _ = term.recv() => Received::Terminate,
+            _ = int.recv() => Received::Interrupt,
+        }
     }
+}
+
+async fn signalled() -> Received {
+    let received = listen().await;
     systemd::tell("STOPPING=1");
+    received
 }
 
 pub async fn stop_on_signal(shutdown: CancellationToken, last_words: &'static str) {
@@ -38,9 +51,16 @@ pub async fn stop_on_signal(shutdown: CancellationToken, last_words: &'static st
 pub async fn stop_node_on_signal(
     shutdown: CancellationToken,
     pods: Option<(Duration, Arc<NodeShutdown>)>,
+    data_plane: Arc<DataPlane>,
 ) {
-    signalled().await;
-    if end_pods(pods).await {
+    let (received, pods) = (signalled().await, pods.filter(|(grace, _)| !grace.is_zero()));
+    let host_goes_down =
+        (pods.is_some() || data_plane.keeps_serving()) && systemd::host_goes_down().await;
+    if host_goes_down || received == Received::Interrupt {
+        data_plane.stop_with_graph();
+    }
+    if let Some((grace, kubelet)) = pods.filter(|_| host_goes_down) {
+        end_pods(grace, &kubelet).await;
         tracing::info!("stopping because the host is shutting down");
     } else {
         tracing::info!("stopping; containers keep running and are adopted at the next start");
@@ -48,12 +68,7 @@ pub async fn stop_node_on_signal(
     shutdown.cancel();
 }
 
-/// False: the host goes on, or its pods have no time of their own.
-async fn end_pods(pods: Option<(Duration, Arc<NodeShutdown>)>) -> bool {
-    let Some((grace, kubelet)) = pods else { return false };
-    if grace.is_zero() || !systemd::host_goes_down().await {
-        return false;
-    }
+async fn end_pods(grace: Duration, kubelet: &NodeShutdown) {
     let limit = grace + AFTERWARDS;
     // Else it would be killed after the time that its unit has.
     systemd::tell(&format!("EXTEND_TIMEOUT_USEC={}", limit.as_micros()));
@@ -62,5 +77,4 @@ async fn end_pods(pods: Option<(Duration, Arc<NodeShutdown>)>) -> bool {
             "timed out waiting for the kubelet to stop pods; the host shutdown will kill them"
         );
     }
-    true
 }

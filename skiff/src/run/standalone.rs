@@ -24,6 +24,7 @@ use super::access::Access;
 use super::address::Tracker;
 use super::node::{self, Links};
 use super::process::{Process, init_logging, remove_leftovers};
+use super::retired::Lifecycle;
 use crate::config::ServerConfig;
 use crate::config::roles::{Client, Role};
 use crate::config::standalone::Standalone;
@@ -109,7 +110,10 @@ async fn over_the_api(global: &Global, role: Standalone) -> anyhow::Result<()> {
     let address =
         address.map(|common| Tracker { common, servers: Vec::new(), embedded_store: None, lost });
     tracing::info!(component = name, "starting");
-    Process { graph, api, components, identity, links, address, health: Some(health) }.run().await
+    let (health, node) = (Some(health), None);
+    Process { graph, api, components, identity, links, address, health, node }
+        .run(&mut Lifecycle::new())
+        .await
 }
 
 fn kubeconfig(global: &Global) -> anyhow::Result<Server> {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use skiff_cluster::claims::{self, Claims, WrongDataDir};
 use skiff_cluster::directories::{self, Dirs, Usage};
+use skiff_handover::WaitRules;
 use skiff_kubelet::setup::{self, Setup, host_paths};
 use skiff_proxy::announcer::virtual_ip;
 use skiff_proxy::pod_network::conf;
@@ -39,6 +40,15 @@ pub async fn run(node: Node, with_data: bool) -> anyhow::Result<i32> {
     let (mut cleaning, pod_uids) = (Cleaning::default(), files::pod_uids(data_dir));
     if let Some(kubelet) = &node.kubelet {
         setup::check_data_dir(kubelet).await?;
+    }
+    cleaning.step("listening ports", || {
+        skiff_handover::stop_all(run_dir)?;
+        // Only root can have made the table.
+        let has_table = nix::unistd::geteuid().is_root();
+        has_table.then(|| WaitRules::new(run_dir).remove()).transpose()?;
+        Ok(())
+    });
+    if let Some(kubelet) = &node.kubelet {
         let removed = setup::remove_pods(kubelet, Duration::ZERO).await;
         cleaning.step("containers, pod networks, temporary volumes, cgroups", || Ok(removed?));
         cleaning.after_all("kubelet link and mounts", || Ok(host_paths::remove(kubelet)?));

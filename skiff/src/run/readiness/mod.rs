@@ -1,0 +1,76 @@
+//! Follows a start, reports it to the service manager, and takes over from the previous process.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::plan::{Start, plan};
+use super::data_plane::DataPlane;
+use super::node::Problems;
+use crate::systemd;
+
+/// A component may report a problem that its next attempt solves.
+const PROBLEM_GRACE: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the ingress cannot start, so the previous process keeps serving: {0}")]
+pub struct IngressBlocked(String);
+
+/// Returns when this process serves in place of its predecessor. The graph has `total` components.
+pub async fn follow(
+    total: usize,
+    ready: &mut watch::Receiver<BTreeSet<&'static str>>,
+    problems: &mut Problems,
+    data_plane: &DataPlane,
+    mut on_take_over: impl FnMut(),
+) -> Result<(), IngressBlocked> {
+    let (mut reported, mut has_lasted, mut has_taken_over) = (None, false, false);
+    loop {
+        let ready_now = ready.borrow_and_update().clone();
+        let current = problems
+            .iter_mut()
+            .filter_map(|(name, problem)| Some((*name, problem.borrow_and_update().clone()?)));
+        let blocked: BTreeMap<_, _> =
+            current.filter(|(name, _)| !ready_now.contains(name)).collect();
+        has_lasted &= !blocked.is_empty();
+        let lasting = if has_lasted { &blocked } else { &BTreeMap::new() };
+        match plan(total - ready_now.len(), lasting, &data_plane.served_by_predecessor()) {
+            Start::InProgress => {}
+            Start::Failed(problem) => return Err(IngressBlocked(problem)),
+            Start::Complete { problems, takes_over } => {
+                if takes_over && !std::mem::replace(&mut has_taken_over, true) {
+                    data_plane.take_over();
+                    on_take_over();
+                }
+                if reported.is_some() || !problems.is_empty() {
+                    systemd::tell(&format!("STATUS={}", problems.replace('\n', " ")));
+                }
+                if reported.replace(()).is_none() {
+                    systemd::started();
+                }
+                if problems.is_empty() {
+                    return Ok(());
+                }
+            }
+        }
+        let changes = problems.values_mut().map(|problem| Box::pin(changed(problem)));
+        let changes: Vec<_> = changes.collect();
+        tokio::select! {
+            () = changed(ready) => {}
+            _ = async { select_all(changes).await }, if !changes.is_empty() => {}
+            () = sleep(PROBLEM_GRACE), if !has_lasted && !blocked.is_empty() => has_lasted = true,
+        }
+    }
+}
+
+/// Never returns if the sender is gone.
+async fn changed<T>(receiver: &mut watch::Receiver<T>) {
+    if receiver.changed().await.is_err() {
+        std::future::pending().await
+    }
+}
