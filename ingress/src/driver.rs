@@ -51,6 +51,8 @@ const RETRY: Duration = Duration::from_secs(5);
 const CLOCK_LOOK: Duration = Duration::from_secs(6 * 3600);
 /// For the watches that may never sync, because a node is not allowed to read an object.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same while the previous process still serves the ports, so that waiting costs clients nothing.
+const INHERITED_SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Free memory is returned to the system after this many changes to routes.
 const CHANGES_PER_COLLECTION: usize = 1000;
@@ -72,10 +74,16 @@ pub fn run(
         config.validate().map_err(IngressError::Config)?;
         let mut retry = PORT_RETRY;
         let server = loop {
+            if config.handover.retired().is_cancelled() {
+                // The ports are the successor's to take.
+                shutdown.cancelled().await;
+                return Ok(());
+            }
             match Server::bind(&config) {
                 Err(error) if error.is_port_taken() => {
                     let report = IngressReport { error: error.to_string(), ..Default::default() };
                     config.inspector.set_report(report);
+                    config.set_problem(Some(error.to_string()));
                     let pause = retry.next();
                     tracing::warn!(%error, retry_s = pause.as_secs(), "ingress cannot start, retrying");
                     let waited = shutdown.run_until_cancelled(tokio::time::sleep(pause)).await;
@@ -87,6 +95,7 @@ pub fn run(
             }
         };
         config.inspector.set_report(IngressReport::default());
+        config.set_problem(None);
         run_on(server, api, config, shutdown, ready).await
     })
 }
@@ -101,9 +110,16 @@ pub fn run_on(
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, Result<(), IngressError>> {
     Box::pin(async move {
-        let mut objects = Objects::start(&api, &shutdown, &config);
+        // The watches outlive `shutdown`, because connections that drain need current routes.
+        let stop = CancellationToken::new();
+        let _stop_on_return = stop.clone().drop_guard();
+        // Ends all writes to the API, which are the successor's once this process has retired.
+        let resigned = config.handover.retired();
+        let _resign_on_return = resigned.clone().drop_guard();
+        let inherited_timeout = server.is_inherited().then_some(INHERITED_SYNC_TIMEOUT);
+        let mut objects = Objects::start(&api, &stop, &config, inherited_timeout);
         let nodes = match config.tls.as_ref().map(|tls| &tls.own) {
-            Some(Own::Issued(by)) => Some(by.reserved.follow_nodes(api.clone(), &shutdown)),
+            Some(Own::Issued(by)) => Some(by.reserved.follow_nodes(api.clone(), &stop)),
             _ => None,
         };
         let synced = async {
@@ -117,18 +133,17 @@ pub fn run_on(
                 objects.gateway.start_if_used();
                 objects.gateway.synced().await;
             };
-            let _ = tokio::time::timeout(SYNC_TIMEOUT, gateways).await;
+            let limit = if server.is_inherited() { Duration::MAX } else { SYNC_TIMEOUT };
+            let _ = tokio::time::timeout(limit, gateways).await;
             objects.news.note(|changed| changed.gateway.all = true);
         };
         if shutdown.run_until_cancelled(synced).await.is_none() {
             return Ok(());
         }
-        // The server's end ends the rest, whether it was asked to or failed.
-        let stop = shutdown.child_token();
         let candidate = config.election.take().map(|lease| {
             let leads = tokio::sync::watch::Sender::new(false);
             config.leading = leads.subscribe();
-            skiff_kit::spawn(election::stand(api.clone(), lease, leads, stop.clone()))
+            skiff_kit::spawn(election::stand(api.clone(), lease, leads, resigned.clone()))
         });
         let metrics = Arc::<Metrics>::default();
         let statuses = Queue::new();
@@ -139,12 +154,14 @@ pub fn run_on(
             reserved: config.reserved_ports.clone(),
             addresses: config.node_addresses.clone(),
         };
-        let leader_api = config.leader_api.as_ref().map_or(&api, |leader| &leader.0).clone();
+        let leader_api = config.leader_api.take().map_or_else(|| api.clone(), |leader| leader.0);
         let mut follower = Follower {
             router,
             sockets: server.gateway_sockets(),
             unbound: BTreeSet::new(),
             held_until: None,
+            sync_timeout: inherited_timeout.unwrap_or(SYNC_TIMEOUT),
+            resigned: resigned.clone(),
             uncollected: 0,
             gateway_statuses: StatusWriter::new(),
             keyring: Keyring::default(),
@@ -161,31 +178,60 @@ pub fn run_on(
         };
         let routes = follower.routes.clone();
         while follower.turn() && follower.held_until.is_some() {
-            tokio::time::sleep(SETTLE).await;
+            if shutdown.run_until_cancelled(tokio::time::sleep(SETTLE)).await.is_none() {
+                return Ok(());
+            }
         }
+        follower.sync_timeout = SYNC_TIMEOUT;
         follower.config.inspector.attach(&server, &routes, &metrics);
         tracing::info!(addrs = ?server.local_addrs(), tls = ?server.tls_addrs(), "ingress started");
-        if let Some(addr) = follower.config.health {
-            let serving = health::serve(addr, metrics);
-            skiff_kit::spawn(stop.clone().run_until_cancelled_owned(serving));
-        }
+        let health = follower.config.health.and_then(|addr| {
+            match health::listen(
+                addr,
+                &follower.config.handover,
+                server.closing(&shutdown),
+                metrics,
+            ) {
+                Ok(serving) => {
+                    Some(skiff_kit::spawn(stop.clone().run_until_cancelled_owned(serving)))
+                }
+                // Without this port, clients are still served.
+                Err(error) => {
+                    tracing::warn!(%addr, %error, "the ingress cannot serve /healthz and /metrics");
+                    None
+                }
+            }
+        });
         let (ingresses, addresses) =
             (follower.objects.ingresses.clone(), follower.config.node_addresses.clone());
         let (news, leading) = (follower.objects.news.clone(), follower.config.leading.clone());
         // Routes must not wait for an API that refuses to take what is written.
         let writing =
             status::write(leader_api.clone(), ingresses, news, statuses, addresses, leading);
-        skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
+        skiff_kit::spawn(resigned.clone().run_until_cancelled_owned(writing));
         let writing =
             follower.gateway_statuses.clone().run(leader_api, follower.config.leading.clone());
-        skiff_kit::spawn(stop.clone().run_until_cancelled_owned(writing));
+        skiff_kit::spawn(resigned.clone().run_until_cancelled_owned(writing));
         for (resource, class) in missing_classes(&follower.objects) {
             let creating = create_class(api.clone(), resource, class);
-            skiff_kit::spawn(stop.clone().run_until_cancelled_owned(creating));
+            skiff_kit::spawn(resigned.clone().run_until_cancelled_owned(creating));
         }
         let follower = skiff_kit::spawn(stop.clone().run_until_cancelled_owned(follower.follow()));
         ready();
-        let outcome = server.serve(routes, shutdown).await;
+        let resign = async {
+            shutdown.cancelled().await;
+            resigned.cancel();
+            std::future::pending().await
+        };
+        let outcome = tokio::select! {
+            biased;
+            never = resign => never,
+            outcome = server.serve(routes, shutdown.clone()) => outcome,
+        };
+        if let Some(health) = health.filter(|_| outcome.is_ok()) {
+            let _ = health.await;
+        }
+        resigned.cancel();
         stop.cancel();
         // Cancelled between two steps, which changes no outcome.
         let _ = follower.await;
@@ -212,6 +258,9 @@ struct Follower {
     unbound: BTreeSet<Socket>,
     /// The old table stays in use while new watches by name sync, at most until then.
     held_until: Option<Instant>,
+    sync_timeout: Duration,
+    /// Once it is cancelled, the follower only updates its own routes and certificates.
+    resigned: CancellationToken,
     /// The changes to routes since free memory was last returned to the system.
     uncollected: usize,
     teller: Option<Teller>,
@@ -229,11 +278,13 @@ impl Follower {
             let next = next.map(|next| next.duration_since(SystemTime::now()).unwrap_or_default());
             let rebind = (!self.unbound.is_empty()).then_some(RETRY);
             let held = self.held_until.map(|_| SETTLE);
-            if let Some(wait) = next.into_iter().chain(rebind).chain(held).min() {
-                // Either way it is time to look.
-                let _ = tokio::time::timeout(wait.min(CLOCK_LOOK), news.came.notified()).await;
-            } else {
-                news.came.notified().await;
+            let wait = next.into_iter().chain(rebind).chain(held).min();
+            tokio::select! {
+                biased;
+                // This also releases the leader's API.
+                () = self.resigned.cancelled(), if self.teller.is_some() => self.teller = None,
+                () = news.came.notified() => {}
+                () = tokio::time::sleep(wait.unwrap_or_default().min(CLOCK_LOOK)), if wait.is_some() => {}
             }
             let pause = if self.turn() { SETTLE } else { RETRY };
             tokio::time::sleep(pause).await;
@@ -332,7 +383,8 @@ impl Follower {
         let config_maps = self.router.gateways.config_maps().iter().collect();
         let has_started =
             self.objects.gateway.config_maps.follow(config_maps) | self.follow_secrets();
-        let until = self.held_until.take().or(has_started.then(|| Instant::now() + SYNC_TIMEOUT));
+        let until =
+            self.held_until.take().or(has_started.then(|| Instant::now() + self.sync_timeout));
         self.held_until =
             until.filter(|until| (has_started || !is_synced) && Instant::now() < *until);
         if self.held_until.is_some() {
@@ -352,16 +404,24 @@ impl Follower {
         let table = self.router.table();
         let wanted = table.ports.keys().copied().collect();
         self.routes.replace(table);
-        let failures = self.sockets.reconcile(wanted);
+        let failures = self.sockets.reconcile(wanted, !self.resigned.is_cancelled());
         for (socket, error) in failures.iter().filter(|(socket, _)| !self.unbound.contains(socket))
         {
             tracing::warn!(%error, "cannot listen on {socket} for a Gateway, retrying");
         }
         self.unbound = failures.keys().copied().collect();
+        self.config.set_problem(failures.first_key_value().map(|(socket, error)| {
+            format!(
+                "ingress cannot listen on {socket} for a Gateway: {error}; stop the program that \
+                 uses the port, or change the Gateway's listener"
+            )
+        }));
         let (gateways, objects) = (&mut self.router.gateways, &self.objects.gateway);
         gateways.set_bind_failures(failures);
         // As for Ingresses, an ingress without addresses leaves the statuses to another one.
-        let writes = *self.config.leading.borrow() && !self.config.node_addresses.is_empty();
+        let writes = *self.config.leading.borrow()
+            && !self.resigned.is_cancelled()
+            && !self.config.node_addresses.is_empty();
         for (id, status) in gateways.take_statuses().into_iter().filter(|_| writes) {
             if let Some(object) = objects.object(&id.0, &id.1) {
                 self.gateway_statuses.add(id, status, object);
@@ -394,7 +454,7 @@ impl Follower {
         };
         let problems = Some(told.iter().map(problem).collect());
         self.config.inspector.set_report(IngressReport { problems, ..Default::default() });
-        if !*self.config.leading.borrow() {
+        if !*self.config.leading.borrow() || self.resigned.is_cancelled() {
             return;
         }
         let (objects, settings) = (&self.objects, &self.objects.settings);

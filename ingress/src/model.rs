@@ -17,6 +17,7 @@ pub(crate) mod path;
 pub mod pattern;
 pub mod range;
 pub(crate) mod redirect;
+pub(crate) mod retry;
 pub(crate) mod rewrite;
 pub mod route;
 pub mod routes;

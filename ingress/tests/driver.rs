@@ -130,14 +130,17 @@ async fn a_port_of_another_program_is_waited_for() {
     let other = std::net::TcpListener::bind(private_loopback()).expect("a free port");
     let addr = other.local_addr().expect("it listens");
     let config = Config { listen: vec![addr], workers: 1, ..Config::default() };
+    let mut problem = config.problem.subscribe();
     let shutdown = CancellationToken::new();
     let (sender, mut ready) = tokio::sync::oneshot::channel();
     let on_ready = Box::new(move || sender.send(()).expect("the test waits"));
     let ingress = tokio::spawn(run(FakeApi::new(), config, shutdown.clone(), on_ready));
-    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    problem.changed().await.expect("the ingress runs");
+    assert!(problem.borrow().as_ref().is_some_and(|why| why.contains("another program is using")));
     assert!(!ingress.is_finished() && ready.try_recv().is_err());
     drop(other);
     tokio::time::timeout(PATIENCE, ready).await.expect("in time").expect("the port is taken");
+    assert_eq!(*problem.borrow(), None);
     shutdown.cancel();
     ingress.await.expect("no panic").expect("a clean end");
 }

@@ -457,16 +457,18 @@ async fn shutdown_lets_the_request_under_way_end() {
     let asked = tokio::spawn(async move { ask(addr, request).await });
     began.notified().await;
     ingress.shutdown.cancel();
-    // The idle client is let go at once, the busy one is waited for.
-    idle.closed().await;
-    // Each worker closes its own socket, so this takes until the last one has.
-    let refused = async { while TcpStream::connect(addr).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, refused).await.expect("new clients are refused");
+    // New clients are served meanwhile, each on a connection that then closes.
+    let other = "GET / HTTP/1.1\r\nHost: other.example\r\n\r\n";
+    for _ in 0..8 {
+        assert_eq!(ask(addr, other).await.status, 404);
+    }
     release.notify_one();
     let answer = asked.await.expect("answers");
     assert_eq!(said(&answer), (200, "done"));
     assert!(answer.head.contains("connection: close"), "{answer:?}");
     ingress.stop().await;
+    idle.closed().await;
+    assert!(TcpStream::connect(addr).await.is_err());
 }
 
 #[tokio::test]

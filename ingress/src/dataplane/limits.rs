@@ -28,7 +28,7 @@ pub struct Limits {
     pub tunnel_timeout: Duration,
     /// Unused connections to a pod.
     pub max_idle_per_endpoint: usize,
-    /// At shutdown, requests under way get this long.
+    /// How long a stop without a successor waits for the requests in progress.
     pub drain_timeout: Duration,
 }
 

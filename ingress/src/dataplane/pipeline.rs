@@ -12,6 +12,7 @@ mod forwarded;
 mod hops;
 mod log;
 mod normalize;
+mod replay;
 mod rewrite;
 mod route;
 mod stream;
@@ -194,7 +195,7 @@ impl Proxy {
         let variables = Variables { route, client, head: head_of(request, &host) };
         let hash = route.policy.hash_by.as_ref().map(|key| affinity::id(key.expand(&variables)));
         let context = Context { proxy: self, table, downstream, route, hash };
-        let filters = ResponseFilters::new(&variables, &table.settings);
+        let filters = ResponseFilters::new(&variables, request.version, &table.settings);
 
         let (mut allowed, body_bytes) = (Allowed::default(), request.body.length().unwrap_or(0));
         let authorized = authorize::authorize(

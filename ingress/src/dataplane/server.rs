@@ -3,6 +3,7 @@
 //! requests but the route table and the endpoints' counters.
 
 mod accept;
+mod drain;
 mod handshake;
 mod http1;
 mod http2;
@@ -16,18 +17,23 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use skiff_handover::Handover;
 use skiff_kit::panics;
 use tokio::net::TcpListener;
 use tokio::runtime::LocalRuntime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use self::accept::Acceptor;
+use self::drain::Drain;
+pub(crate) use self::drain::{Closing, LAST_REQUESTS_TIMEOUT};
 use self::handshake::IngressTls;
 pub(crate) use self::sockets::GatewaySockets;
-use self::sockets::Listening;
+use self::sockets::{Listening, Role};
 use crate::dataplane::Limits;
 use crate::dataplane::descriptors;
 use crate::dataplane::error::IngressError;
@@ -44,6 +50,9 @@ pub struct Server {
     tls_addrs: Vec<SocketAddr>,
     tls: Option<IngressTls>,
     limits: Limits,
+    handover: Handover,
+    closing: Closing,
+    is_inherited: bool,
 }
 
 impl Server {
@@ -53,19 +62,19 @@ impl Server {
         https: Option<(&[SocketAddr], &Own)>,
         workers: usize,
         limits: &Limits,
+        handover: &Handover,
     ) -> Result<Self, IngressError> {
         let (senders, sockets): (Vec<_>, Vec<_>) =
             (0..workers).map(|_| unbounded_channel()).unzip();
-        let (mut addrs, mut tls_addrs) = (Vec::new(), Vec::new());
+        let (mut addrs, mut tls_addrs, mut is_inherited) = (Vec::new(), Vec::new(), false);
         let plain = http.iter().map(|addr| (*addr, false));
         let tls = https.iter().flat_map(|(addrs, _)| *addrs).map(|addr| (*addr, true));
         for (addr, is_tls) in plain.chain(tls) {
             let failed = |source| IngressError::Listen { addr, source };
-            let (addr, bound) = sockets::listen(addr, workers).map_err(failed)?;
-            for (worker, socket) in senders.iter().zip(bound) {
-                // The receivers are in `sockets`.
-                let _ = worker.send(Listening::Ingress { socket, is_tls });
-            }
+            let port = sockets::listen(handover, addr, workers).map_err(failed)?;
+            let addr = port.addr;
+            is_inherited |= port.is_inherited;
+            port.send(0, &senders, Role::Ingress { is_tls }, &CancellationToken::new());
             let known = if is_tls { &mut tls_addrs } else { &mut addrs };
             known.push(addr);
         }
@@ -75,7 +84,29 @@ impl Server {
             }
             None => None,
         };
-        Ok(Self { senders, sockets, addrs, tls_addrs, tls, limits: limits.clone() })
+        let (limits, handover) = (limits.clone(), handover.clone());
+        let closing = Closing::new(handover.clone());
+        Ok(Self {
+            senders,
+            sockets,
+            addrs,
+            tls_addrs,
+            tls,
+            limits,
+            handover,
+            closing,
+            is_inherited,
+        })
+    }
+
+    /// True if the previous process still serves one of the ports.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.is_inherited
+    }
+
+    /// Tells another listener when to close, so that it ends together with the server's.
+    pub(crate) fn closing(&self, shutdown: &CancellationToken) -> Closing {
+        self.closing.on(shutdown)
     }
 
     /// Opens more ports on the same addresses.
@@ -86,6 +117,7 @@ impl Server {
             permanent: own.map(|addr| Socket::tcp(addr.port())).collect(),
             workers: self.senders.clone(),
             open: Default::default(),
+            handover: self.handover.clone(),
         }
     }
 
@@ -104,7 +136,7 @@ impl Server {
         self.tls.as_ref().map(|tls| tls.certificates.clone())
     }
 
-    /// Serves until `shutdown`, then ends the requests under way within the drain time.
+    /// Serves until `shutdown`, and then drains or stops, as the handover says.
     pub async fn serve(
         self,
         routes: Arc<Routes>,
@@ -119,7 +151,7 @@ impl Server {
         let connections = Arc::new(Semaphore::new(most));
         let https_port = self.tls_addrs.first().map(SocketAddr::port);
         let common = Arc::<Common>::default();
-        let mut workers = Vec::new();
+        let mut workers = FuturesUnordered::new();
         for (n, sockets) in self.sockets.into_iter().enumerate() {
             let worker = Worker {
                 sockets,
@@ -129,15 +161,16 @@ impl Server {
                 limits: self.limits.clone(),
                 connections: connections.clone(),
                 common: common.clone(),
-                // Each request looks at it: one that all workers share would slow each of them down.
-                shutdown: shutdown.child_token(),
+                closing: self.closing.on(&shutdown),
+                busy: self.closing.busy_worker(),
             };
-            workers.push(worker.start(n)?);
+            let ended = worker.start(n)?;
+            workers.push(async move { (n, ended.await) });
         }
         let mut outcome = Ok(());
-        for (n, ended) in workers.into_iter().enumerate() {
+        while let Some((n, ended)) = workers.next().await {
             // A worker that panics drops its sender.
-            if !matches!(ended.await, Ok(Ok(()))) {
+            if !matches!(ended, Ok(Ok(()))) {
                 outcome = Err(IngressError::Worker(n));
                 shutdown.cancel();
             }
@@ -154,7 +187,8 @@ struct Worker {
     limits: Limits,
     connections: Arc<Semaphore>,
     common: Arc<Common>,
-    shutdown: CancellationToken,
+    closing: Closing,
+    busy: TaskTrackerToken,
 }
 
 impl Worker {
@@ -178,33 +212,31 @@ impl Worker {
     }
 
     async fn work(mut self) -> io::Result<()> {
-        let tracker = TaskTracker::new();
+        let drain = Drain::new(self.closing);
         let proxy = Proxy::new(self.routes, self.limits.clone(), self.https_port, self.common);
         let acceptor = Rc::new(Acceptor {
             proxy,
             tls: self.tls,
             connections: self.connections,
-            shutdown: self.shutdown.clone(),
-            tracker: tracker.clone(),
+            drain: drain.clone(),
         });
-        while let Some(Some(listening)) =
-            self.shutdown.run_until_cancelled(self.sockets.recv()).await
-        {
-            let served =
-                self.shutdown.clone().run_until_cancelled_owned(serve(acceptor.clone(), listening));
-            tracker.spawn_local(async move {
-                if let Some(Err(error)) = served.await {
+        loop {
+            let listening = tokio::select! {
+                biased;
+                Some(listening) = self.sockets.recv() => listening,
+                () = drain.started() => break,
+            };
+            let served = serve(acceptor.clone(), listening);
+            drain.listeners.spawn_local(async move {
+                if let Err(error) = served.await {
                     tracing::error!(%error, "the ingress cannot serve a socket");
                 }
             });
         }
-        self.shutdown.cancelled().await;
-        tracker.close();
-        if tokio::time::timeout(self.limits.drain_timeout, tracker.wait()).await.is_err() {
-            tracing::warn!(
-                left = tracker.len(),
-                "closed the remaining connections after the drain timeout"
-            );
+        drop(self.sockets);
+        let left = drain.finish(self.busy, self.limits.drain_timeout).await;
+        if left > 0 {
+            tracing::warn!(left, "closed the remaining connections after the drain timeout");
         }
         Ok(())
     }
@@ -212,18 +244,20 @@ impl Worker {
 
 /// Serves a socket until it is to be closed.
 async fn serve(acceptor: Rc<Acceptor>, listening: Listening) -> io::Result<()> {
-    let (socket, is_tls, close) = match listening {
-        Listening::Ingress { socket, is_tls } => (socket, Some(is_tls), CancellationToken::new()),
-        Listening::Tcp(socket, close) => (socket, None, close),
-        Listening::Udp(socket, close) => {
-            let served = close.run_until_cancelled(udp::serve(socket, acceptor.proxy.clone()));
-            return served.await.unwrap_or(Ok(()));
+    let Listening { socket, role, removed, registration: _registration } = listening;
+    let is_tls = match role {
+        Role::Ingress { is_tls } => Some(is_tls),
+        Role::GatewayTcp => None,
+        Role::GatewayUdp => {
+            let served = udp::serve(socket.into(), acceptor.proxy.clone(), acceptor.drain.clone());
+            return removed.run_until_cancelled(served).await.unwrap_or(Ok(()));
         }
     };
-    let (port, listener) = (socket.local_addr()?.port(), TcpListener::from_std(socket)?);
+    let listener = TcpListener::from_std(socket.into())?;
+    let port = listener.local_addr()?.port();
     // A listener that is not accepted from would keep its clients waiting for ever.
     while let Err(panicked) = panics::caught_in_place(pin!(
-        close.run_until_cancelled(acceptor.accept(&listener, port, is_tls))
+        removed.run_until_cancelled(acceptor.accept(&listener, port, is_tls))
     ))
     .await
     {

@@ -129,6 +129,12 @@ impl Config {
         if faults.is_empty() { Ok(()) } else { Err(faults) }
     }
 
+    pub(crate) fn set_problem(&self, problem: Option<String>) {
+        if *self.problem.borrow() != problem {
+            self.problem.send_replace(problem);
+        }
+    }
+
     pub fn worker_count(&self) -> usize {
         match self.workers {
             0 => std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKERS),
@@ -141,7 +147,7 @@ impl Server {
     /// Listens on the configured addresses.
     pub fn bind(config: &Config) -> Result<Self, IngressError> {
         let https = config.tls.as_ref().map(|tls| (&*tls.listen, &tls.own));
-        Self::listen(&config.listen, https, config.worker_count(), &config.limits)
+        Self::listen(&config.listen, https, config.worker_count(), &config.limits, &config.handover)
     }
 }
 

@@ -98,6 +98,7 @@ impl GatewayObjects {
         news: &Arc<News>,
         shutdown: &CancellationToken,
         config: &Config,
+        sync_timeout: Option<Duration>,
     ) -> Self {
         let (own_api, own_news) = (api.clone(), news.clone());
         let config_maps = move || {
@@ -119,7 +120,7 @@ impl GatewayObjects {
         });
         let objects = Self {
             crd,
-            deadline: Instant::now() + OPTIONAL_SYNC_TIMEOUT,
+            deadline: Instant::now() + sync_timeout.unwrap_or(OPTIONAL_SYNC_TIMEOUT),
             api: api.clone(),
             news: news.clone(),
             shutdown: shutdown.clone(),
@@ -203,7 +204,7 @@ impl GatewayObjects {
                 own_news.note(|changed| changed.gateway.namespace_labels = true);
             }
         };
-        self.deadline = Instant::now() + OPTIONAL_SYNC_TIMEOUT;
+        self.deadline = self.deadline.max(Instant::now() + OPTIONAL_SYNC_TIMEOUT);
         self.in_use = Some(InUse {
             sets: watch_specs(api, news, resource::LISTENER_SETS, stop),
             grants: watch_specs(api, news, resource::REFERENCE_GRANTS, stop),

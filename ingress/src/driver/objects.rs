@@ -106,7 +106,13 @@ impl News {
 }
 
 impl Objects {
-    pub fn start(api: &Arc<dyn Api>, shutdown: &CancellationToken, config: &Config) -> Self {
+    /// `sync_timeout` replaces the default time to wait for optional watches.
+    pub fn start(
+        api: &Arc<dyn Api>,
+        shutdown: &CancellationToken,
+        config: &Config,
+        sync_timeout: Option<std::time::Duration>,
+    ) -> Self {
         let news = Arc::<News>::default();
         macro_rules! start {
             ($cache:expr, $set:ident) => {{
@@ -160,7 +166,7 @@ impl Objects {
             secrets: Secrets::start(api.clone(), news.clone(), shutdown.clone(), all_secrets),
             settings: start!(settings.namespace(settings::NAMESPACE).fields(named)),
             challenges: start!(challenges.namespace(CHALLENGES_NAMESPACE)),
-            gateway: GatewayObjects::start(api, &news, shutdown, config),
+            gateway: GatewayObjects::start(api, &news, shutdown, config, sync_timeout),
             node: (!config.node_name.is_empty()).then(node),
             news,
             special_endpoints: config.special_endpoints,

@@ -117,7 +117,12 @@ impl Balancer {
     /// The endpoint to try next, other than those `tried`; `None` once all were.
     pub fn pick(&self, tried: &[SocketAddr], now: Moment) -> Option<Arc<Endpoint>> {
         let count = self.endpoints.len();
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        // A retry takes no turn, or the next request would meet the failing endpoint again. It
+        // starts at another endpoint in each round.
+        let turn = match tried {
+            [] => self.turn.fetch_add(1, Ordering::Relaxed),
+            _ => self.turn() / count,
+        };
         let in_turn = || (0..count).map(|n| &self.endpoints[turn.wrapping_add(n) % count]);
         let untried = |e: &&Arc<Endpoint>| !tried.contains(&e.addr);
         let mut healthy = in_turn().filter(untried).filter(|e| !e.is_left_out(now));
@@ -168,6 +173,18 @@ mod tests {
         balancer.endpoints()[0].refused(Moment::ZERO);
         balancer.endpoints()[0].accepted();
         assert_eq!(ports(&balancer, 2, Moment::ZERO), [1, 0]);
+    }
+
+    #[test]
+    fn retries_are_spread_and_do_not_change_the_turns() {
+        let (balancer, mut retries) = (balancer(4), Vec::new());
+        for _ in 0..4 {
+            assert_eq!(ports(&balancer, 1, Moment::ZERO), [0]);
+            let retry = balancer.pick(&[balancer.endpoints()[0].addr], Moment::ZERO);
+            retries.push(retry.expect("another endpoint").addr.port());
+            assert_eq!(ports(&balancer, 3, Moment::ZERO), [1, 2, 3]);
+        }
+        assert_eq!(retries, [1, 1, 2, 3]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Headers that have a meaning to the ingress.
 
-use http::header::{CONTENT_LENGTH, HeaderName};
+use http::header::{CONTENT_LENGTH, HeaderName, TRAILER};
 
 /// Counts the ingresses that a request has passed.
 pub const HOPS: HeaderName = HeaderName::from_static("x-skiff-hops");
@@ -17,13 +17,12 @@ pub fn is_hop_by_hop(name: &str) -> bool {
             | "proxy-authorization"
             | "proxy-connection"
             | "te"
-            | "trailer"
             | "transfer-encoding"
             | "upgrade"
     )
 }
 
-/// True for a header that describes a message's connection, length or hop count. No filter may change it.
+/// True for a header that describes a message's connection, length, trailers or hop count. No filter may change it.
 pub fn is_framing(name: &HeaderName) -> bool {
-    name == HOPS || name == CONTENT_LENGTH || is_hop_by_hop(name.as_str())
+    name == HOPS || name == CONTENT_LENGTH || name == TRAILER || is_hop_by_hop(name.as_str())
 }

@@ -28,6 +28,8 @@ struct Families {
     duration: &'static str,
     sent_bytes: &'static str,
     upstream_errors: &'static str,
+    retries: &'static str,
+    denied_retries: &'static str,
 }
 
 const INGRESS: Families = Families {
@@ -35,12 +37,16 @@ const INGRESS: Families = Families {
     duration: "nginx_ingress_controller_request_duration_seconds",
     sent_bytes: "skiff_ingress_sent_bytes_total",
     upstream_errors: "skiff_ingress_upstream_errors_total",
+    retries: "skiff_ingress_retries_total",
+    denied_retries: "skiff_ingress_retries_denied_total",
 };
 const GATEWAY: Families = Families {
     requests: "skiff_gateway_requests_total",
     duration: "skiff_gateway_request_duration_seconds",
     sent_bytes: "skiff_gateway_sent_bytes_total",
     upstream_errors: "skiff_gateway_upstream_errors_total",
+    retries: "skiff_gateway_retries_total",
+    denied_retries: "skiff_gateway_retries_denied_total",
 };
 
 /// Of one Ingress or route.
@@ -53,6 +59,8 @@ pub struct Counts {
     micros: AtomicU64,
     sent_bytes: AtomicU64,
     upstream_errors: AtomicU64,
+    retries: AtomicU64,
+    denied_retries: AtomicU64,
     /// One bit for each of the last responses, set for a server error. The latest is the lowest.
     recent: AtomicU16,
     last_error: AtomicU16,
@@ -80,6 +88,15 @@ impl Counts {
     /// An endpoint that could not be reached, or gave no answer that can be passed on.
     pub fn upstream_failed(&self) {
         self.upstream_errors.fetch_add(1, Relaxed);
+    }
+
+    pub fn retried(&self) {
+        self.retries.fetch_add(1, Relaxed);
+    }
+
+    /// A request that was not retried, because the budget was used up.
+    pub fn retry_denied(&self) {
+        self.denied_retries.fetch_add(1, Relaxed);
     }
 
     pub fn upstream_errors(&self) -> u64 {
@@ -126,6 +143,10 @@ impl Counts {
         page.counter(names.sent_bytes, help, labels, self.sent_bytes.load(Relaxed));
         let help = "Endpoints that could not be reached or sent an invalid response.";
         page.counter(names.upstream_errors, help, labels, self.upstream_errors());
+        let help = "Retries after a failed attempt.";
+        page.counter(names.retries, help, labels, self.retries.load(Relaxed));
+        let help = "Retries that were skipped, because the retry budget was used up.";
+        page.counter(names.denied_retries, help, labels, self.denied_retries.load(Relaxed));
     }
 }
 

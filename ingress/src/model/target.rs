@@ -18,6 +18,7 @@ use skiff_proto::model::{
 use crate::model::balancer::{Balancer, Endpoint};
 use crate::model::intern::Interner;
 use crate::model::outside::Outside;
+use crate::model::retry::RetryBudget;
 use crate::model::route::listener::Transport;
 use crate::model::route::policy::Protocol;
 use crate::model::secret_data::SecretData;
@@ -52,6 +53,7 @@ pub struct Target {
     port: ServiceBackendPort,
     transport: Transport,
     backing: RwLock<Arc<Backing>>,
+    pub retry_budget: RetryBudget,
 }
 
 /// Who is behind a port now.
@@ -72,7 +74,8 @@ impl Target {
         transport: Transport,
         backing: Backing,
     ) -> Arc<Self> {
-        Arc::new(Self { service, port, transport, backing: RwLock::new(Arc::new(backing)) })
+        let (backing, retry_budget) = (RwLock::new(Arc::new(backing)), RetryBudget::default());
+        Arc::new(Self { service, port, transport, backing, retry_budget })
     }
 
     /// A target that is no Service and never has endpoints.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue, StatusCode};
 
 use super::auth;
-use super::settings::error_status;
+use super::settings::{error_status, number};
 use crate::model::affinity::Affinity;
 use crate::model::flag;
 use crate::model::header_names::is_framing;
@@ -129,6 +129,9 @@ impl Policy {
             "proxy-read-timeout" => self.read_timeout = Some(seconds(value)?),
             "proxy-send-timeout" => self.send_timeout = Some(seconds(value)?),
             "proxy-connect-timeout" => self.connect_timeout = Some(seconds(value)?),
+            "proxy-next-upstream" => self.next_upstream.set_conditions(value)?,
+            "proxy-next-upstream-timeout" => self.next_upstream.timeout_seconds = number(value)?,
+            "proxy-next-upstream-tries" => self.next_upstream.tries = number(value)?,
             "whitelist-source-range" | "allowlist-source-range" => {
                 self.allowed = Some(self.ranges(value)?);
             }
@@ -472,6 +475,8 @@ mod tests {
             ("server-alias", "~^www\\d", "contains an invalid host name", false),
             ("upstream-vhost", "a b", "is not a valid host name", false),
             ("cors-allow-origin", "example", "has no effect without enable-cors", false),
+            ("proxy-next-upstream", "error,timeout", "must be off, or a list of", false),
+            ("proxy-next-upstream-tries", "-1", "is not a whole number", false),
             ("proxy-send-timeout", "0", "is not a positive number of seconds", false),
             ("auth-proxy-set-headers", "return 200;", "is not supported and may restrict", true),
             ("configuration-snippet", "return 200;", "is not supported and may restrict", true),

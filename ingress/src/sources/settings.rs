@@ -13,12 +13,15 @@ use crate::model::range::Range;
 use crate::model::settings::{Form, Settings};
 
 /// Keys that mean what the annotation of that name does.
-const DEFAULTS: [&str; 9] = [
+const DEFAULTS: [&str; 12] = [
     "allowlist-source-range",
     "denylist-source-range",
     "force-ssl-redirect",
     "proxy-body-size",
     "proxy-connect-timeout",
+    "proxy-next-upstream",
+    "proxy-next-upstream-timeout",
+    "proxy-next-upstream-tries",
     "proxy-read-timeout",
     "proxy-send-timeout",
     "ssl-redirect",
@@ -81,6 +84,9 @@ impl Settings {
             "upstream-keepalive-timeout" => {
                 self.upstream_keep_alive = Some(Duration::from_secs(number(value)?.into()))
             }
+            "retry-non-idempotent" => {
+                self.defaults.next_upstream.always_non_idempotent = flag(value)?
+            }
             "use-gzip" => self.compression.gzip = flag(value)?,
             "use-zstd" => self.compression.zstd = flag(value)?,
             "gzip-level" => {
@@ -105,7 +111,7 @@ impl Settings {
     }
 }
 
-fn number(value: &str) -> Result<u32, &'static str> {
+pub(super) fn number(value: &str) -> Result<u32, &'static str> {
     value.parse().map_err(|_| "is not a whole number")
 }
 

@@ -65,6 +65,22 @@ async fn an_invalid_rule_affects_only_itself() {
 }
 
 #[tokio::test]
+async fn a_route_without_retry_still_tries_a_second_endpoint() {
+    let (edge, pods) = start().await;
+    let closes = crate::fixture::raw_upstream(|mut stream| async move {
+        crate::fixture::read_head(&mut stream).await;
+    });
+    edge.service("blue", "", &[closes.await, pods[0].addr]);
+    gateway(&edge.api, "web", 2020, json!([listener("http", "HTTP", 80, "")]));
+    route(&edge.api, "blue", "web", &[], "blue");
+    becomes(edge.http, "any.test", "blue").await;
+    for _ in 0..10 {
+        assert_eq!(get(edge.http, "any.test", "/").await, "blue");
+    }
+    edge.stop().await;
+}
+
+#[tokio::test]
 async fn the_oldest_route_wins_and_then_the_first_by_name() {
     let (edge, _pods) = start_with_route().await;
     let routes = [("z", 2001, "green"), ("a", 2002, "blue"), ("b", 2002, "green")];

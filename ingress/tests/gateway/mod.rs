@@ -7,6 +7,7 @@ mod changes;
 mod incremental;
 mod listener_sets;
 mod ports;
+mod restarts;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

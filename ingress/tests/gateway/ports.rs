@@ -123,9 +123,12 @@ async fn an_unavailable_port_is_reported_and_used_once_it_is_free() {
     assert!(condition(api, &GATEWAYS, "web", "", "Accepted").starts_with("True ListenersNotValid"));
     becomes(edge.http, "any.test", "blue").await;
 
+    assert!(edge.problem.borrow().as_ref().is_some_and(|why| why.contains("port 21002")));
+
     drop(held);
     listener_has(api, "web", 1, "Programmed", "True").await;
     listener_has(api, "web", 2, "Programmed", "True").await;
     assert_eq!(get(port, "any.test", "/").await, "blue");
+    assert_eq!(*edge.problem.borrow(), None);
     edge.stop().await;
 }

@@ -3,7 +3,9 @@
 mod connections;
 mod protocols;
 mod responses;
+mod restarts;
 mod restrictions;
+mod retries;
 
 use std::net::SocketAddr;
 

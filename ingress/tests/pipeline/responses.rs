@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use super::*;
-use crate::fixture::refusing;
+use crate::fixture::{ask, refusing};
 
 #[tokio::test]
 async fn each_request_has_an_id() {
@@ -120,6 +120,70 @@ async fn only_suitable_responses_are_compressed() {
         assert!(decompress(coding, response.body()) == text(path), "{path} {accepted}");
         assert_eq!(header("etag") == "W/\"1\"", ["gzip", "zstd"].contains(&coding));
         assert_eq!(header("vary") == "Accept-Encoding", path == "/");
+    }
+}
+
+#[tokio::test]
+async fn head_gets_the_headers_of_get_and_http_1_0_no_compression() {
+    let pod = scripted(|head| {
+        let length = if head.contains("/small") { 9 } else { 999 };
+        let body = "a".repeat(if head.starts_with("HEAD") { 0 } else { length });
+        let headers = "Content-Type: text/html\r\nETag: \"1\"\r\nAccept-Ranges: bytes";
+        format!("HTTP/1.1 200 OK\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}")
+    });
+    let edge = edge_with(json!({"use-gzip": "true", "use-zstd": "true"})).await;
+    expose(&edge, "web", "/", pod.await, &[]).await;
+    for (target, accepted, is_compressed) in [
+        ("/ HTTP/1.1", "gzip", true),
+        ("/ HTTP/1.1", "zstd", true),
+        ("/ HTTP/1.1", "identity", false),
+        ("/small HTTP/1.1", "gzip", false),
+        ("/ HTTP/1.0", "gzip, zstd", false),
+    ] {
+        let headers = async |method: &str| {
+            let fields =
+                format!("Host: {HOST}\r\nAccept-Encoding: {accepted}\r\nConnection: close");
+            let response = ask(edge.http, &format!("{method} {target}\r\n{fields}\r\n\r\n")).await;
+            assert_eq!(response.body.is_empty(), method == "HEAD");
+            let lines = response.head.lines().map(str::to_owned);
+            let lines =
+                lines.filter(|line| !line.starts_with("date") && !line.starts_with("transfer-"));
+            lines.collect::<std::collections::BTreeSet<_>>()
+        };
+        let get = headers("GET").await;
+        assert_eq!(headers("HEAD").await, get, "{target} {accepted}");
+        assert_eq!(
+            get.iter().any(|line| line.starts_with("content-encoding")),
+            is_compressed,
+            "{target}"
+        );
+        assert_eq!(get.contains("vary: accept-encoding"), !target.contains("small"));
+    }
+}
+
+#[tokio::test]
+async fn announced_trailers_reach_the_client() {
+    let edge = Edge::start().await;
+    let http1 = scripted(|_| {
+        let head = "HTTP/1.1 200 OK\r\nTrailer: x-sum\r\nTransfer-Encoding: chunked";
+        format!("{head}\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
+    });
+    let http2 = http2_pod(10, |_, mut responder| async move {
+        let head = Response::builder().header("trailer", "x-sum").header("content-length", 2);
+        let mut body =
+            responder.send_response(head.body(()).expect("a head"), false).expect("responds");
+        body.send_data("ok".into(), false).expect("sends");
+        let sum = (http::HeaderName::from_static("x-sum"), http::HeaderValue::from(1));
+        body.send_trailers([sum].into_iter().collect()).expect("sends");
+    });
+    expose(&edge, "one", "/one", http1.await, &[]).await;
+    expose(&edge, "two", "/two", http2.await, &[("backend-protocol", "GRPC")]).await;
+    let client = http2_client(&edge, HOST).await;
+    for path in ["/one", "/two"] {
+        let response = edge.get(false, HOST, path, "").await;
+        assert!(response.head.contains("trailer: x-sum"), "{response:?}");
+        assert_eq!(response.body, "2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n");
+        assert_eq!(fetch(&client, request("GET", path, &[])).await.headers()["trailer"], "x-sum");
     }
 }
 

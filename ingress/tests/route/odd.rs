@@ -17,7 +17,7 @@ const SEEDS_PER_TEST: u64 = 1000;
 /// The CPU time that one table may take in an unoptimized build, in hundredths of a second.
 const MAX_CPU_TICKS: u64 = 2000;
 
-const ANNOTATIONS: [&str; 34] = [
+const ANNOTATIONS: [&str; 37] = [
     "affinity",
     "allowlist-source-range",
     "app-root",
@@ -39,6 +39,9 @@ const ANNOTATIONS: [&str; 34] = [
     "permanent-redirect-code",
     "proxy-body-size",
     "proxy-connect-timeout",
+    "proxy-next-upstream",
+    "proxy-next-upstream-timeout",
+    "proxy-next-upstream-tries",
     "proxy-read-timeout",
     "proxy-send-timeout",
     "rewrite-target",

@@ -11,6 +11,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
+use skiff_handover::{Ending, Handover};
 use skiff_ingress::{Authority, Config, IngressError, Limits, Own, Reserved, Server, Tls, run_on};
 use skiff_kit::pki::{Ca, Identity, Request};
 use skiff_proto::resource;
@@ -34,6 +35,8 @@ pub struct Edge {
     /// Signs what Secrets hold; the ingress has another of its own.
     pub public: Ca,
     pub cluster_ca_pem: String,
+    pub handover: Handover,
+    pub problem: watch::Receiver<Option<String>>,
     shutdown: CancellationToken,
     task: JoinHandle<Result<(), IngressError>>,
 }
@@ -49,6 +52,14 @@ impl Edge {
 
     /// Listens on free ports of `address`.
     pub async fn on(api: Arc<FakeApi>, address: SocketAddr, limits: Limits) -> Self {
+        Self::configured(api, address, |config| config.limits = limits).await
+    }
+
+    pub async fn configured(
+        api: Arc<FakeApi>,
+        address: SocketAddr,
+        change: impl FnOnce(&mut Config),
+    ) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let public = Ca::load_or_create(dir.path(), "public").expect("an authority");
         let cluster = Ca::load_or_create(dir.path(), "cluster").expect("an authority");
@@ -63,16 +74,18 @@ impl Edge {
         let free =
             std::net::TcpListener::bind(private_loopback()).and_then(|port| port.local_addr());
         let health = free.expect("a free port");
-        let config = Config {
+        let mut config = Config {
             listen: any(),
             health: Some(health),
             node_addresses: vec![[192, 0, 2, 1].into()],
             tls: Some(Tls { listen: any(), own, secrets: true }),
             workers: 2,
             special_endpoints: true,
-            limits,
             ..Config::default()
         };
+        change(&mut config);
+        let (handover, problem) = (config.handover.clone(), config.problem.subscribe());
+        let health = config.health.unwrap_or(health);
         let shutdown = CancellationToken::new();
         let server = Server::bind(&config).expect("free ports");
         let (http, https) = (server.local_addrs()[0], server.tls_addrs()[0]);
@@ -80,7 +93,19 @@ impl Edge {
         let on_ready = Box::new(move || sender.send(()).expect("the test waits"));
         let task = tokio::spawn(run_on(server, api.clone(), config, shutdown.clone(), on_ready));
         ready.await.expect("becomes ready");
-        Self { api, http, https, health, dir, public, cluster_ca_pem, shutdown, task }
+        Self {
+            api,
+            http,
+            https,
+            health,
+            dir,
+            public,
+            cluster_ca_pem,
+            handover,
+            problem,
+            shutdown,
+            task,
+        }
     }
 
     /// Service `name` with one endpoint.
@@ -176,6 +201,11 @@ impl Edge {
         let mut told: Vec<String> = self.api.all(&resource::EVENTS).iter().map(told).collect();
         told.sort();
         told
+    }
+
+    pub fn begin(&self, ending: Ending) {
+        self.handover.set_ending(ending);
+        self.shutdown.cancel();
     }
 
     pub async fn stop(self) {

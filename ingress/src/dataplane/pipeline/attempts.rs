@@ -8,6 +8,7 @@ use http::header::UPGRADE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::replay::MAX_REPLAY_BYTES;
 use super::{Context, Downstream, answer, backend};
 use crate::dataplane::pool::Leases;
 use crate::dataplane::transport::body::{Body, BodyError};
@@ -15,8 +16,6 @@ use crate::dataplane::transport::message::{Request, Response};
 use crate::model::route::Route;
 use crate::model::route::filters::Filters;
 
-/// A request with a larger body, or one of unknown length, is not retried.
-const MAX_RETRIED_BODY_BYTES: u64 = 64 << 10;
 /// Mirrored requests in progress on one worker. More are not mirrored.
 pub const MAX_MIRRORED: usize = 128;
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -101,7 +100,7 @@ async fn attempts(context: &Context<'_>, filters: &Filters, request: &mut Reques
         within(filters.backend_timeout, context.route, Box::pin(backend::send(context, request)))
             .await
     };
-    let can_repeat = request.body.length().is_some_and(|length| length <= MAX_RETRIED_BODY_BYTES);
+    let can_repeat = request.body.length().is_some_and(|length| length <= MAX_REPLAY_BYTES);
     let Some(retry) = filters.retry.as_ref().filter(|_| can_repeat) else {
         return attempt(request).await;
     };
@@ -121,6 +120,7 @@ async fn attempts(context: &Context<'_>, filters: &Filters, request: &mut Reques
             return response;
         }
         drop(response);
+        context.route.counts.retried();
         tokio::time::sleep(retry.backoff).await;
     }
     let mut response = attempt(&mut copy()).await;

@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use flate2::write::GzEncoder;
-use http::Method;
+use http::Version;
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE,
     ETAG, HeaderValue, VARY,
@@ -14,7 +14,7 @@ use http::header::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::dataplane::transport::body::{Body, Frame};
-use crate::dataplane::transport::message::{Response, elements};
+use crate::dataplane::transport::message::{Response, decimal, elements};
 use crate::model::route::conditions::RequestHead;
 use crate::model::settings::Compression;
 
@@ -49,8 +49,13 @@ pub enum Coding {
 }
 
 /// The enabled coding that the client prefers. zstd wins a tie.
-pub fn negotiate(request: &RequestHead<'_>, settings: &Compression) -> Option<Coding> {
-    if !(settings.gzip || settings.zstd) || request.method == Method::HEAD {
+pub fn negotiate(
+    request: &RequestHead<'_>,
+    version: Version,
+    settings: &Compression,
+) -> Option<Coding> {
+    // An HTTP/1.0 client could not tell a complete response from a broken one, and its proxies may ignore `Vary`.
+    if !(settings.gzip || settings.zstd) || version == Version::HTTP_10 {
         return None;
     }
     let offers = elements(request.headers, &ACCEPT_ENCODING).filter_map(|element| {
@@ -66,13 +71,17 @@ pub fn negotiate(request: &RequestHead<'_>, settings: &Compression) -> Option<Co
     offers.max().map(|(_, coding)| coding)
 }
 
-fn is_compressible(response: &Response, settings: &Compression) -> bool {
+fn is_compressible(response: &Response, is_head: bool, settings: &Compression) -> bool {
     let headers = &response.headers;
+    let length = match is_head {
+        true => headers.get(CONTENT_LENGTH).and_then(|length| decimal(length.as_bytes())),
+        false => response.body.length(),
+    };
     let media_type =
         headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
     let media_type = media_type.unwrap_or_default().trim().to_ascii_lowercase();
     matches!(response.status.as_u16(), 200 | 403 | 404)
-        && response.body.length().is_none_or(|length| length >= settings.min_bytes.max(1))
+        && length.is_none_or(|length| length >= settings.min_bytes.max(1))
         && !headers.contains_key(CONTENT_ENCODING)
         && !elements(headers, &CACHE_CONTROL)
             .any(|element| element.eq_ignore_ascii_case(b"no-transform"))
@@ -80,23 +89,28 @@ fn is_compressible(response: &Response, settings: &Compression) -> bool {
         && settings.covers(&media_type)
 }
 
+/// A response to HEAD gets the headers that the response to GET would have.
 pub fn compress(
     response: &mut Response,
     coding: Option<Coding>,
+    is_head: bool,
     settings: &Compression,
     compressors: &Arc<Semaphore>,
 ) {
-    if !(settings.gzip || settings.zstd) || !is_compressible(response, settings) {
+    if !(settings.gzip || settings.zstd) || !is_compressible(response, is_head, settings) {
         return;
     }
     let headers = &mut response.headers;
     if !elements(headers, &VARY).any(|name| name.eq_ignore_ascii_case(b"accept-encoding")) {
         headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    let (Some(coding), Ok(permit)) = (coding, compressors.clone().try_acquire_owned()) else {
-        return;
-    };
-    let Ok(encoder) = Encoder::new(coding, settings.gzip_level) else { return };
+    let Some(coding) = coding else { return };
+    if !is_head {
+        let Ok(permit) = compressors.clone().try_acquire_owned() else { return };
+        let Ok(encoder) = Encoder::new(coding, settings.gzip_level) else { return };
+        response.body = encoded(std::mem::take(&mut response.body), encoder, permit);
+    }
+    let headers = &mut response.headers;
     let name = if coding == Coding::Gzip { "gzip" } else { "zstd" };
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(name));
     headers.remove(CONTENT_LENGTH);
@@ -107,7 +121,6 @@ pub fn compress(
     {
         *tag = weak;
     }
-    response.body = encoded(std::mem::take(&mut response.body), encoder, permit);
 }
 
 /// Flushes whenever the backend pauses, so that a streamed response is not held back.

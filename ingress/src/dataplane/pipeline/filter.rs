@@ -5,9 +5,9 @@ use std::time::SystemTime;
 
 use http::header::{
     ACCEPT, CONTENT_LENGTH, DATE, HeaderMap, HeaderValue, LOCATION, ORIGIN, REFRESH, RETRY_AFTER,
-    SET_COOKIE, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
+    SET_COOKIE, STRICT_TRANSPORT_SECURITY, TRAILER, WWW_AUTHENTICATE,
 };
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Version};
 
 use super::compress::{self, Coding};
 use super::{Context, backend, hops, rewrite};
@@ -30,10 +30,11 @@ pub struct ResponseFilters {
     redirects: Option<(String, String)>,
     error_page_request: Option<Box<Request>>,
     coding: Option<Coding>,
+    is_head: bool,
 }
 
 impl ResponseFilters {
-    pub fn new(variables: &Variables<'_>, settings: &Settings) -> Self {
+    pub fn new(variables: &Variables<'_>, version: Version, settings: &Settings) -> Self {
         let (policy, head) = (&variables.route.policy, &variables.head);
         let allowed_origin =
             policy.cors.as_ref().and_then(|cors| cors.allowed(head.headers.get(ORIGIN)));
@@ -48,7 +49,8 @@ impl ResponseFilters {
             redirects: redirects.map(|(from, to)| (from.expand(variables), to.expand(variables))),
             error_page_request: (!policy.custom_errors.is_empty())
                 .then(|| error_page_request(variables)),
-            coding: compress::negotiate(head, &settings.compression),
+            coding: compress::negotiate(head, version, &settings.compression),
+            is_head: head.method == Method::HEAD,
         }
     }
 
@@ -81,6 +83,7 @@ impl ResponseFilters {
         compress::compress(
             &mut response,
             self.coding,
+            self.is_head,
             &settings.compression,
             &context.proxy.compressors,
         );
@@ -95,7 +98,9 @@ pub fn finish(response: &mut Response, method: &Method, client: &Client, setting
     } else if let Body::Stream { .. } = response.body {
         response.body.filter(|mut frame| {
             if let Frame::Trailers(trailers) = &mut frame {
-                rewrite::strip_hop_by_hop(trailers, |name| name == CONTENT_LENGTH);
+                rewrite::strip_hop_by_hop(trailers, |name| {
+                    name == CONTENT_LENGTH || name == TRAILER
+                });
             }
             Ok(frame)
         });

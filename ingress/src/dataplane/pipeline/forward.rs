@@ -6,7 +6,9 @@ use std::task::{self, Poll, ready};
 use std::time::{Duration, Instant};
 
 use h2::client::ResponseFuture;
-use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TE, UPGRADE};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TE, TRAILER, UPGRADE,
+};
 use http::{StatusCode, Uri, Version};
 
 use super::Context;
@@ -28,6 +30,8 @@ const MAX_HINTS: usize = 4;
 /// Each message follows the endpoint's address.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
+    #[error("cannot be reached: {0}")]
+    Unreachable(io::Error),
     #[error("broke the connection: {0}")]
     Closed(#[from] io::Error),
     #[error("broke the connection: {0}")]
@@ -47,11 +51,13 @@ enum Pending {
     Http2(ResponseFuture, Rc<Lease>),
 }
 
+/// With `may_repeat`, the request keeps its headers.
 pub async fn exchange(
     context: &Context<'_>,
     key: Key,
     channel: Channel,
     request: &mut Request,
+    may_repeat: bool,
 ) -> Result<Response, Failure> {
     let (policy, limits) = (&*context.route.policy, &context.proxy.limits);
     // A gRPC client may be quiet for as long as its backend.
@@ -60,7 +66,7 @@ pub async fn exchange(
     let client_timeout =
         policy.body_timeout.or(stream_timeout).unwrap_or_default().max(limits.idle_timeout);
     let keep_for = context.table.settings.upstream_keep_alive.unwrap_or(DEFAULT_KEEP_ALIVE);
-    let (mut upload, mut pending) = start(key, channel, request)?;
+    let (mut upload, mut pending) = start(key, channel, request, may_repeat)?;
     let (mut timer, mut hints) = (Timer::default(), 0..MAX_HINTS);
     let mut response = std::future::poll_fn(|cx| {
         if upload.advance(cx)? {
@@ -108,14 +114,20 @@ pub async fn exchange(
     Ok(response)
 }
 
-fn start(key: Key, channel: Channel, request: &mut Request) -> io::Result<(Upload, Pending)> {
+fn start(
+    key: Key,
+    channel: Channel,
+    request: &mut Request,
+    may_repeat: bool,
+) -> io::Result<(Upload, Pending)> {
     match channel {
         Channel::Http1(connection) => {
             let writer = connection.start_request(request);
             Ok((Upload::new(std::mem::take(&mut request.body), writer), Pending::Http1(connection)))
         }
         Channel::Http2(lease) => {
-            let (head, mut body) = (http2_head(key, request)?, std::mem::take(&mut request.body));
+            let (head, mut body) =
+                (http2_head(key, request, may_repeat)?, std::mem::take(&mut request.body));
             let sent = lease.connection.sender.clone().send_request(head, body.is_empty());
             let (response, stream) = sent.map_err(io::Error::other)?;
             let upload = (!body.is_empty()).then(|| {
@@ -132,9 +144,8 @@ fn start(key: Key, channel: Channel, request: &mut Request) -> io::Result<(Uploa
     }
 }
 
-fn http2_head(key: Key, request: &mut Request) -> io::Result<http::Request<()>> {
-    // Only a request without a body may be sent again.
-    let mut headers = match request.body.is_empty() {
+fn http2_head(key: Key, request: &mut Request, may_repeat: bool) -> io::Result<http::Request<()>> {
+    let mut headers = match may_repeat {
         true => request.headers.clone(),
         false => std::mem::take(&mut request.headers),
     };
@@ -222,7 +233,11 @@ fn poll_http2(
         None => {
             let response =
                 ready!(std::pin::Pin::new(response).poll(cx)).map_err(io::Error::other)?;
-            let (head, stream) = response.into_parts();
+            let (mut head, stream) = response.into_parts();
+            // HTTP/1.1 has trailers only after a body without a length.
+            if !stream.is_end_stream() && head.headers.contains_key(TRAILER) {
+                head.headers.remove(CONTENT_LENGTH);
+            }
             lease.keep_for.set(keep_for);
             let body = http2::body(stream, &head.headers, lease.clone());
             (head, body)

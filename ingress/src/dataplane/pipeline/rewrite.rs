@@ -109,6 +109,8 @@ fn is_reserved(name: &str, is_trusted_proxy: bool) -> bool {
     match name {
         // CGI programs would take `Proxy` for the variable HTTP_PROXY.
         "expect" | "forwarded" | "http2-settings" | "proxy" => true,
+        // A request's trailers are not forwarded.
+        "trailer" => true,
         "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-port" | "x-forwarded-proto"
         | "x-real-ip" => true,
         "x-forwarded-protocol"

@@ -5,13 +5,16 @@ use std::io;
 use tokio::io::AsyncWriteExt;
 
 use super::Proxy;
-use super::backend::{MAX_ENDPOINTS_TRIED, connect};
+use super::backend::connect;
 use crate::dataplane::transport::Io;
 use crate::dataplane::transport::tunnel::relay;
 use crate::dataplane::{descriptors, pool};
 use crate::model::balancer::InFlight;
 use crate::model::client::Client;
 use crate::model::route::Route;
+
+/// Endpoints that are tried before the connection is closed.
+const MAX_ENDPOINTS_TRIED: usize = 3;
 
 impl Proxy {
     /// Joins a client's connection to a backend of the route. `early` was already read from the client.

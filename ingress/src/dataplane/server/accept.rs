@@ -1,20 +1,24 @@
 //! Accepts the clients of one worker, and serves each connection by its port's protocol.
 
 use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use skiff_handover::Ending;
 use skiff_kit::panics;
+use socket2::SockRef;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::drain::{Drain, Grace};
 use super::handshake::{Connection, IngressTls, handshake};
 use super::proxy_protocol::{self, Addresses, Header};
+use super::sockets::BACKLOG;
 use super::{http1, http2};
 use crate::dataplane::descriptors;
 use crate::dataplane::pipeline::Proxy;
@@ -31,17 +35,22 @@ pub struct Acceptor {
     pub proxy: Rc<Proxy>,
     pub tls: Option<IngressTls>,
     pub connections: Arc<Semaphore>,
-    pub shutdown: CancellationToken,
-    pub tracker: TaskTracker,
+    pub drain: Rc<Drain>,
 }
 
 impl Acceptor {
     /// `is_tls` is `None` on a port of Gateways, whose listeners decide the protocol.
     pub async fn accept(self: &Rc<Self>, listener: &TcpListener, port: u16, is_tls: Option<bool>) {
-        while let Some(accepted) = self.shutdown.run_until_cancelled(listener.accept()).await {
+        let mut closed = pin!(self.drain.closing.wait(Some(listener.as_fd())));
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = &mut closed => break,
+                accepted = listener.accept() => accepted,
+            };
             let accepted =
                 accepted.and_then(|(stream, peer)| Ok((descriptors::within_share(stream)?, peer)));
-            let (stream, peer) = match accepted {
+            let accepted = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "accepting a client failed");
@@ -51,81 +60,108 @@ impl Acceptor {
             };
             // Accepted first: a socket that waited with a permit in hand would keep it from
             // the other workers.
-            let permit = self.connections.clone().acquire_owned();
-            let Some(Ok(permit)) = self.shutdown.run_until_cancelled(permit).await else { return };
-            // Without it small responses wait for the client's acknowledgement.
-            if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%error, "client disconnected immediately");
-                continue;
+            tokio::select! {
+                biased;
+                permit = self.connections.clone().acquire_owned() => {
+                    self.start(accepted, permit.ok(), port, is_tls);
+                }
+                () = &mut closed => {
+                    self.start(accepted, None, port, is_tls);
+                    break;
+                }
             }
-            let (client, is_stream) = match is_tls {
-                Some(is_tls) => (Client::new(peer.ip(), port, is_tls), false),
-                None => {
-                    let table = self.proxy.table();
-                    let Some(of) = table.ports.get(&Socket::tcp(port)) else { continue };
-                    let client = Client::new(peer.ip(), of.number, of.protocol.is_tls());
-                    let bound = Bound { port, serves_ingresses: false };
-                    (Client { bound, ..client }, of.protocol == ListenerProtocol::Tcp)
-                }
-            };
-            let acceptor = self.clone();
-            self.tracker.spawn_local(async move {
-                let _permit = permit;
-                let served = pin!(acceptor.client(stream, client, is_stream));
-                if let Err(panicked) = panics::caught_in_place(served).await {
-                    panicked.tell("ingress", format_args!("the connection of {peer}"));
-                }
-            });
+        }
+        // Closing the last copy of a listener resets the clients in its queue.
+        if self.drain.closing.ending() == Ending::Stop {
+            let queued = std::iter::from_fn(|| accept_queued(listener).ok());
+            queued
+                .take(BACKLOG as usize)
+                .for_each(|accepted| self.start(accepted, None, port, is_tls));
         }
     }
 
-    /// Serves one client, who chooses the protocol in the handshake.
-    async fn client(&self, mut stream: TcpStream, client: Client, is_stream: bool) {
+    /// Serves a connection in a task of its own. The last clients of a listener have no `permit`.
+    fn start(
+        self: &Rc<Self>,
+        (stream, peer): (TcpStream, SocketAddr),
+        permit: Option<OwnedSemaphorePermit>,
+        port: u16,
+        is_tls: Option<bool>,
+    ) {
+        // Without it small responses wait for the client's acknowledgement.
+        if let Err(error) = stream.set_nodelay(true) {
+            return tracing::debug!(%error, "client disconnected immediately");
+        }
+        let (client, is_stream) = match is_tls {
+            Some(is_tls) => (Client::new(peer.ip(), port, is_tls), false),
+            None => {
+                let table = self.proxy.table();
+                let Some(of) = table.ports.get(&Socket::tcp(port)) else { return };
+                let client = Client::new(peer.ip(), of.number, of.protocol.is_tls());
+                let bound = Bound { port, serves_ingresses: false };
+                (Client { bound, ..client }, of.protocol == ListenerProtocol::Tcp)
+            }
+        };
+        let (acceptor, opening) = (self.clone(), self.drain.grace());
+        self.drain.connections.spawn_local(async move {
+            let _permit = permit;
+            let served = pin!(acceptor.client(stream, client, is_stream, opening));
+            if let Err(panicked) = panics::caught_in_place(served).await {
+                panicked.tell("ingress", format_args!("the connection of {peer}"));
+            }
+        });
+    }
+
+    /// Serves one client, who chooses the protocol in the handshake. `opening` lasts until its first request.
+    async fn client(&self, mut stream: TcpStream, client: Client, is_stream: bool, opening: Grace) {
         let Some(mut client) = self.behind(&mut stream, client).await else { return };
+        // A stop does not wait for tunnels, but one that begins during it gets time for a short exchange.
+        let for_tunnel = |opening: Grace| self.drain.is_started().then_some(opening);
         if is_stream {
+            let _opening = for_tunnel(opening);
             let listener = self.proxy.table().listener(&client, "").cloned();
             let Some(route) = listener.and_then(|to| to.find_stream("").cloned()) else { return };
             return Box::pin(self.proxy.forward_stream(&client, &route, &mut stream, Vec::new()))
                 .await;
         }
         if !client.is_secure() {
-            return self.http1(Box::new(stream), client).await;
+            return self.http1(Box::new(stream), client, opening).await;
         }
         let table = self.proxy.table();
         // Boxed, so that an idle connection does not keep the handshake's memory.
         let handshake = Box::pin(handshake(stream, &client, &table, self.tls.as_ref()));
-        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake);
-        let connection = match self.shutdown.run_until_cancelled(handshake).await {
-            Some(Ok(Ok(connection))) => connection,
-            Some(Ok(Err(error))) => {
+        let connection = match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+            Ok(Ok(connection)) => connection,
+            Ok(Err(error)) => {
                 return tracing::debug!(%error, "TLS handshake with a client failed");
             }
-            Some(Err(_)) | None => return,
+            Err(_) => return,
         };
         drop(table);
         let (mut io, early, route): (Box<dyn Io>, _, _) = match connection {
             Connection::Http(stream, session) => {
                 client.tls = Some(Arc::new(session));
                 return match stream.get_ref().1.alpn_protocol() == Some(b"h2") {
-                    true => self.http2(stream, client).await,
-                    false => self.http1(stream, client).await,
+                    true => self.http2(stream, client, opening).await,
+                    false => self.http1(stream, client, opening).await,
                 };
             }
             Connection::Terminated(stream, route) => (stream, Vec::new(), route),
             Connection::Passthrough(stream, early, route) => (Box::new(stream), early, route),
             Connection::Finished => return,
         };
+        let _opening = for_tunnel(opening);
         Box::pin(self.proxy.forward_stream(&client, &route, &mut *io, early)).await;
     }
 
-    async fn http1(&self, io: Box<dyn Io>, client: Client) {
-        if let Some(io) = http1::serve(io, &self.proxy, &client, &self.shutdown).await {
-            self.http2(io, client).await;
+    async fn http1(&self, io: Box<dyn Io>, client: Client, opening: Grace) {
+        if let Some(io) = http1::serve(io, &self.proxy, &client, &self.drain, opening).await {
+            self.http2(io, client, self.drain.grace()).await;
         }
     }
 
-    async fn http2(&self, io: Box<dyn Io>, client: Client) {
-        Box::pin(http2::serve(io, self.proxy.clone(), client, &self.shutdown)).await;
+    async fn http2(&self, io: Box<dyn Io>, client: Client, opening: Grace) {
+        Box::pin(http2::serve(io, self.proxy.clone(), client, &self.drain, opening)).await;
     }
 
     /// Whom a load balancer connects for; nobody if it does not say so as it should.
@@ -134,8 +170,7 @@ impl Acceptor {
         if !settings.proxy_protocol || !peer.bound.serves_ingresses || !settings.trusts(peer.ip) {
             return Some(peer);
         }
-        let told = tokio::time::timeout(HANDSHAKE_TIMEOUT, proxy_header(stream));
-        match self.shutdown.run_until_cancelled(told).await? {
+        match tokio::time::timeout(HANDSHAKE_TIMEOUT, proxy_header(stream)).await {
             Ok(Ok(Some(Addresses { client, server }))) => Some(peer.behind(client, server)),
             Ok(Ok(None)) => Some(peer),
             Ok(Err(error)) => {
@@ -145,6 +180,14 @@ impl Acceptor {
             Err(_) => None,
         }
     }
+}
+
+/// Asks the kernel directly, because the runtime may not have seen yet that a client is waiting.
+fn accept_queued(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (socket, peer) = SockRef::from(listener).accept()?;
+    socket.set_nonblocking(true)?;
+    let stream = TcpStream::from_std(descriptors::within_share(socket)?.into())?;
+    Ok((stream, peer.as_socket().ok_or(io::ErrorKind::InvalidData)?))
 }
 
 /// Takes the PROXY header from a connection, and not a byte of what is behind it.

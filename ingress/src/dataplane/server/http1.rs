@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::rc::Rc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -9,8 +10,9 @@ use bytes::Bytes;
 use http::header::EXPECT;
 use http::{Method, StatusCode, Version};
 use tokio::io::AsyncWriteExt;
-use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
+use tokio_util::sync::WaitForCancellationFuture;
 
+use super::drain::{self, Active, Drain, Grace};
 use crate::dataplane::Limits;
 use crate::dataplane::pipeline::{Downstream, Proxy};
 use crate::dataplane::pool::Leases;
@@ -36,17 +38,21 @@ pub async fn serve(
     io: Box<dyn Io>,
     proxy: &Proxy,
     client: &Client,
-    shutdown: &CancellationToken,
+    drain: &Rc<Drain>,
+    opening: Grace,
 ) -> Option<Box<dyn Io>> {
     let (connection, leases, mut timer) =
         (Connection::new(io), Leases::default(), Timer::default());
     // Many HTTP/1.1 clients would take 103 Early Hints for the final response.
     let downstream = Downstream { client, leases: &leases, send_hints: None };
-    let (mut cancelled, mut lingers) = (pin!(shutdown.cancelled()), false);
+    let (mut draining, mut opening, mut lingers) = (pin!(drain.started()), Some(opening), false);
     let has_gateway = || proxy.table().ports.contains_key(&Socket::tcp(client.bound.port));
-    while let Some(head) =
-        next_head(&connection, &proxy.limits, &mut timer, cancelled.as_mut()).await
-    {
+    loop {
+        // A client that has only just connected would not repeat its request on another connection.
+        let draining = opening.is_none().then_some(draining.as_mut());
+        let next = next_head(&connection, &proxy.limits, &mut timer, drain, draining);
+        let Some((head, active)) = next.await else { break };
+        opening = None;
         if head.as_deref() == Ok(HTTP2_PREFACE) && !client.is_secure() && has_gateway() {
             return Some(connection.take_io(HTTP2_PREFACE));
         }
@@ -59,8 +65,7 @@ pub async fn serve(
             let exchange = pin!(async {
                 let (mut response, mut record) =
                     proxy.serve(downstream, request.as_mut().map_err(|why| &*why)).await;
-                response.closes |=
-                    !keeps_alive || connection.is_reading() || shutdown.is_cancelled();
+                response.closes |= !keeps_alive || connection.is_reading() || drain.is_started();
                 let mut writer = connection.start_response(&mut response, &method, version);
                 response.send_body(&mut writer, &mut record.sent_bytes).await.ok()?;
                 response.finish_upload().await;
@@ -70,7 +75,7 @@ pub async fn serve(
             until_client_leaves(&connection, exchange).await??
         };
         if let Some(mut backend) = response.upgraded.take() {
-            drop(request);
+            drop((request, active));
             Box::pin(relay(&mut *connection.take_io(&[]), &mut *backend, response.backend_timeout))
                 .await;
             return None;
@@ -82,7 +87,7 @@ pub async fn serve(
             break;
         }
     }
-    let mut io = connection.take_io(&[]);
+    let (mut io, _closing) = (connection.take_io(&[]), drain.request());
     let close = async {
         if io.shutdown().await.is_ok() && lingers {
             let _ = tokio::io::copy(&mut io, &mut tokio::io::sink()).await;
@@ -92,16 +97,18 @@ pub async fn serve(
     None
 }
 
-/// `None` if the connection ends without another request.
+/// `None` if the connection ends without another request. `draining` shortens its idle timeout.
 async fn next_head(
     connection: &Connection,
     limits: &Limits,
     idle_timer: &mut Timer,
-    mut shutdown: Pin<&mut WaitForCancellationFuture<'_>>,
-) -> Option<Result<Bytes, Rejection>> {
+    drain: &Rc<Drain>,
+    mut draining: Option<Pin<&mut WaitForCancellationFuture<'_>>>,
+) -> Option<(Result<Bytes, Rejection>, Active)> {
     let (max_bytes, mut head_timer) = (limits.max_header_bytes, Timer::default());
+    let (mut active, mut drain_timer) = (None, Timer::default());
     idle_timer.stop();
-    poll_fn(|cx| {
+    let head = poll_fn(|cx| {
         let (status, message) = match connection.poll_head(cx, max_bytes) {
             Poll::Ready(Ok(head)) => return Poll::Ready(Some(Ok(head))),
             Poll::Ready(Err(HeadError::Closed | HeadError::Io(_))) => return Poll::Ready(None),
@@ -113,11 +120,16 @@ async fn next_head(
                 StatusCode::URI_TOO_LONG,
                 format!("the request line is longer than {max_bytes} bytes"),
             ),
-            Poll::Pending if shutdown.as_mut().poll(cx).is_ready() => return Poll::Ready(None),
             Poll::Pending if connection.input_is(<[u8]>::is_empty) => {
+                if draining.as_mut().is_some_and(|draining| draining.as_mut().poll(cx).is_ready())
+                    && drain_timer.poll(cx, drain::IDLE_TIMEOUT).is_ready()
+                {
+                    return Poll::Ready(None);
+                }
                 return idle_timer.poll(cx, limits.keep_alive_timeout).map(|()| None);
             }
             Poll::Pending => {
+                active.get_or_insert_with(|| drain.request());
                 let timeout = limits.header_timeout;
                 ready!(head_timer.poll(cx, timeout));
                 (
@@ -128,7 +140,8 @@ async fn next_head(
         };
         Poll::Ready(Some(Err(Rejection::new(status, message))))
     })
-    .await
+    .await?;
+    Some((head, active.unwrap_or_else(|| drain.request())))
 }
 
 fn read_request(connection: &Connection, head: Bytes) -> Result<Request, Rejection> {

@@ -11,9 +11,11 @@ use bytes::Bytes;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Reason, RecvStream};
 use http::{HeaderMap, StatusCode};
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::io::AsyncReadExt;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::drain::{self, Drain, Grace};
 use super::http1::LINGER_TIMEOUT;
 use crate::dataplane::pipeline::{Downstream, Proxy};
 use crate::dataplane::pool::Leases;
@@ -38,13 +40,20 @@ struct Session {
     leases: Leases,
     last_active: Cell<Instant>,
     last_read: Rc<Cell<std::time::Instant>>,
+    drain: Rc<Drain>,
+    /// Held until the first request.
+    opening: Cell<Option<Grace>>,
+    first_request: Notify,
+    /// Held after a response during a drain, because its end may still be in the connection's buffers.
+    flushing: Cell<Option<Grace>>,
 }
 
 pub async fn serve(
-    io: Box<dyn Io>,
+    mut io: Box<dyn Io>,
     proxy: Rc<Proxy>,
     client: Client,
-    shutdown: &CancellationToken,
+    drain: &Rc<Drain>,
+    opening: Grace,
 ) {
     let idle_timeout = proxy.limits.keep_alive_timeout;
     let handshake = Builder::new()
@@ -53,31 +62,47 @@ pub async fn serve(
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        .handshake(io);
-    let handshake = shutdown.run_until_cancelled(timeout(idle_timeout, handshake));
-    let Some(Ok(Ok(mut connection))) = handshake.await else { return };
+        .handshake(&mut io);
+    let Ok(Ok(mut connection)) = timeout(idle_timeout, handshake).await else { return };
     let session = Rc::new(Session {
         proxy,
         client,
         leases: Leases::default(),
         last_active: Cell::new(Instant::now()),
         last_read: Rc::new(Cell::new(std::time::Instant::now())),
+        drain: drain.clone(),
+        opening: Cell::new(Some(opening)),
+        first_request: Notify::new(),
+        flushing: Cell::new(None),
     });
+    let first_request_by = Instant::now() + drain::IDLE_TIMEOUT;
+    let draining = async {
+        drain.started().await;
+        // Some clients fail if a new connection begins with GOAWAY.
+        let _ = timeout_at(first_request_by, session.first_request.notified()).await;
+    };
     let idle_timeout = tokio::select! {
         () = session.accept(&mut connection) => return,
-        () = shutdown.cancelled() => idle_timeout,
+        () = draining => idle_timeout,
         () = session.idle(idle_timeout) => GOAWAY_TIMEOUT,
     };
     connection.graceful_shutdown();
     tokio::select! {
         () = session.accept(&mut connection) => {}
-        () = session.idle(idle_timeout) => {}
+        () = session.idle(idle_timeout) => return,
     }
+    drop(connection);
+    // A client that still reads the last response sends window updates. A closed socket would
+    // answer them with a reset, and discard what it has not sent.
+    let mut buffer = vec![0; 512];
+    let discard =
+        async { while let Ok(Ok(1..)) = timeout(GOAWAY_TIMEOUT, io.read(&mut buffer)).await {} };
+    let _ = timeout(idle_timeout, discard).await;
 }
 
 impl Session {
     /// Drives the connection until it ends.
-    async fn accept(self: &Rc<Self>, connection: &mut Connection<Box<dyn Io>, Bytes>) {
+    async fn accept(self: &Rc<Self>, connection: &mut Connection<&mut Box<dyn Io>, Bytes>) {
         while let Some(accepted) = connection.accept().await {
             match accepted {
                 Err(error) => return tracing::debug!(%error, "client connection ended"),
@@ -85,11 +110,18 @@ impl Session {
                     connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM)
                 }
                 Ok((request, responder)) => {
-                    let session = self.clone();
+                    let (session, active) = (self.clone(), self.drain.request());
+                    if self.opening.take().is_some() {
+                        self.first_request.notify_one();
+                    }
                     // Boxed, because spawning moves the future several times.
                     tokio::task::spawn_local(Box::pin(async move {
                         session.serve_stream(request, responder).await;
                         session.last_active.set(Instant::now());
+                        if session.drain.is_started() {
+                            session.flushing.set(Some(session.drain.grace()));
+                        }
+                        drop(active);
                     }));
                 }
             }

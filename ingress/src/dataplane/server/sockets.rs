@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use skiff_handover::{Handover, Protocol, Registration};
 use socket2::{Domain, Type};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -12,18 +14,60 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::model::route::listener::{Socket, Transport};
 
 /// Clients that wait to be accepted, per socket; what the kernel allows by default.
-const BACKLOG: i32 = 4096;
+pub const BACKLOG: i32 = 4096;
 
 /// A socket for a worker to serve.
-pub enum Listening {
+pub struct Listening {
+    pub socket: socket2::Socket,
+    pub role: Role,
+    /// Cancelled when no Gateway has the port any more.
+    pub removed: CancellationToken,
+    /// Shared by all sockets of the address.
+    pub registration: Arc<Registration>,
+}
+
+#[derive(Clone, Copy)]
+pub enum Role {
     /// One of the ingress's own ports.
     Ingress {
-        socket: TcpListener,
         is_tls: bool,
     },
-    /// A Gateway's, until the token is cancelled.
-    Tcp(TcpListener, CancellationToken),
-    Udp(UdpSocket, CancellationToken),
+    GatewayTcp,
+    GatewayUdp,
+}
+
+/// The sockets of one address.
+pub struct Port {
+    pub addr: SocketAddr,
+    pub is_inherited: bool,
+    sockets: Vec<socket2::Socket>,
+    registration: Registration,
+}
+
+impl Port {
+    fn new(listening: skiff_handover::Listening) -> io::Result<Self> {
+        let skiff_handover::Listening { sockets, is_inherited, registration } = listening;
+        let first = sockets.first().ok_or(io::ErrorKind::NotFound)?;
+        let addr = first.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Self { addr, is_inherited, sockets, registration })
+    }
+
+    /// Gives the sockets to the workers in turn, beginning with the worker `first`.
+    pub fn send(
+        self,
+        first: usize,
+        workers: &[UnboundedSender<Listening>],
+        role: Role,
+        removed: &CancellationToken,
+    ) {
+        let registration = Arc::new(self.registration);
+        for (n, socket) in (first..).zip(self.sockets) {
+            let (removed, registration) = (removed.child_token(), registration.clone());
+            // This only fails during shutdown.
+            let _ =
+                workers[n % workers.len()].send(Listening { socket, role, removed, registration });
+        }
+    }
 }
 
 fn new_socket(addr: SocketAddr, kind: Type) -> io::Result<socket2::Socket> {
@@ -35,33 +79,41 @@ fn new_socket(addr: SocketAddr, kind: Type) -> io::Result<socket2::Socket> {
     Ok(socket)
 }
 
+/// At least one socket for each worker. Workers share sockets if the previous process had fewer.
+pub fn listen(handover: &Handover, addr: SocketAddr, workers: usize) -> io::Result<Port> {
+    let mut port = Port::new(handover.listen(Protocol::Tcp, addr, || bind_tcp(addr, workers))?)?;
+    for n in 0..workers.saturating_sub(port.sockets.len()) {
+        port.sockets.push(port.sockets[n].try_clone()?);
+    }
+    Ok(port)
+}
+
 /// One socket for each worker. The first shares the address only once it has it: SO_REUSEPORT from
 /// the start would join the socket of another ingress of the same user.
-pub fn listen(mut addr: SocketAddr, workers: usize) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
-    let mut sockets: Vec<TcpListener> = Vec::new();
+fn bind_tcp(addr: SocketAddr, workers: usize) -> io::Result<Vec<socket2::Socket>> {
+    let (mut sockets, mut local) = (Vec::new(), addr.into());
     for _ in 0..workers {
         let socket = new_socket(addr, Type::STREAM)?;
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(!sockets.is_empty())?;
-        socket.bind(&addr.into())?;
+        socket.bind(&local)?;
         socket.set_reuse_port(true)?;
         socket.listen(BACKLOG)?;
-        let socket = TcpListener::from(socket);
         // The first takes a free port, the others join it.
-        addr = socket.local_addr()?;
+        local = socket.local_addr()?;
         sockets.push(socket);
     }
-    Ok((addr, sockets))
+    Ok(sockets)
 }
 
-fn bind_udp(addr: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = UdpSocket::from(new_socket(addr, Type::DGRAM)?);
+fn bind_udp(addr: SocketAddr) -> io::Result<Vec<socket2::Socket>> {
+    let socket = new_socket(addr, Type::DGRAM)?;
     match addr {
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }
-    socket2::SockRef::from(&socket).bind(&addr.into())?;
-    Ok(socket)
+    socket.bind(&addr.into())?;
+    Ok(vec![socket])
 }
 
 /// Opens and closes the sockets of Gateway listeners.
@@ -71,15 +123,21 @@ pub struct GatewaySockets {
     pub(super) permanent: BTreeSet<Socket>,
     pub(super) workers: Vec<UnboundedSender<Listening>>,
     pub(super) open: BTreeMap<Socket, DropGuard>,
+    pub(super) handover: Handover,
 }
 
 impl GatewaySockets {
     /// Leaves exactly the `wanted` sockets open, and returns why some of them cannot be opened.
-    pub fn reconcile(&mut self, wanted: BTreeSet<Socket>) -> BTreeMap<Socket, String> {
+    /// Without `may_open`, it only closes sockets.
+    pub fn reconcile(
+        &mut self,
+        wanted: BTreeSet<Socket>,
+        may_open: bool,
+    ) -> BTreeMap<Socket, String> {
         self.open.retain(|socket, _| wanted.contains(socket));
         let mut failures = BTreeMap::new();
         for socket in wanted.difference(&self.permanent) {
-            if self.open.contains_key(socket) {
+            if !may_open || self.open.contains_key(socket) {
                 continue;
             }
             match self.bind(*socket) {
@@ -92,23 +150,21 @@ impl GatewaySockets {
 
     /// Binds the port on all addresses, or on none.
     fn bind(&self, socket: Socket) -> io::Result<DropGuard> {
-        let (close, mut bound) = (CancellationToken::new(), Vec::new());
+        let (removed, mut bound) = (CancellationToken::new(), Vec::new());
         for addr in self.addresses.iter().map(|ip| SocketAddr::new(*ip, socket.port)) {
-            match socket.transport {
+            bound.push(match socket.transport {
                 Transport::Tcp => {
-                    let sockets = listen(addr, self.workers.len())?.1.into_iter();
-                    bound.extend(sockets.map(|tcp| Listening::Tcp(tcp, close.clone())).enumerate());
+                    (listen(&self.handover, addr, self.workers.len())?, Role::GatewayTcp)
                 }
                 Transport::Udp => {
-                    let worker = usize::from(socket.port) % self.workers.len();
-                    bound.push((worker, Listening::Udp(bind_udp(addr)?, close.clone())));
+                    let listening = self.handover.listen(Protocol::Udp, addr, || bind_udp(addr))?;
+                    (Port::new(listening)?, Role::GatewayUdp)
                 }
-            }
+            });
         }
-        for (worker, listening) in bound {
-            // This only fails during shutdown.
-            let _ = self.workers[worker].send(listening);
+        for (port, role) in bound {
+            port.send(socket.port.into(), &self.workers, role, &removed);
         }
-        Ok(close.drop_guard())
+        Ok(removed.drop_guard())
     }
 }

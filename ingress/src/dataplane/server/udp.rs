@@ -17,8 +17,9 @@ use socket2::{Domain, SockRef, Type};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
+use super::drain::Drain;
 use crate::dataplane::descriptors::within_share;
 use crate::dataplane::pipeline::Proxy;
 use crate::dataplane::pool::mark_as_ingress;
@@ -57,20 +58,38 @@ struct Forwarder {
     proxy: Rc<Proxy>,
     sessions: RefCell<HashMap<Flow, Session>>,
     buffer: RefCell<Vec<u8>>,
+    /// One task for each session.
+    replies: TaskTracker,
 }
 
-pub async fn serve(socket: std::net::UdpSocket, proxy: Rc<Proxy>) -> io::Result<()> {
+pub async fn serve(
+    socket: std::net::UdpSocket,
+    proxy: Rc<Proxy>,
+    drain: Rc<Drain>,
+) -> io::Result<()> {
     let forwarder = Rc::new(Forwarder {
         port: socket.local_addr()?.port(),
         socket: UdpSocket::from_std(socket)?,
         proxy,
         sessions: RefCell::default(),
         buffer: RefCell::new(vec![0; MAX_DATAGRAM_BYTES]),
+        replies: TaskTracker::new(),
     });
-    loop {
-        // An error concerns one datagram, which UDP may lose.
-        let _ = forwarder.socket.async_io(Interest::READABLE, || forwarder.forward_one()).await;
+    let forward = async {
+        loop {
+            // An error concerns one datagram, which UDP may lose.
+            let _ = forwarder.socket.async_io(Interest::READABLE, || forwarder.forward_one()).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = drain.closing.wait(None) => {}
+        () = forward => {}
     }
+    // The socket stays open for the replies, until the last session is idle.
+    forwarder.replies.close();
+    drain.connections.spawn_local(async move { forwarder.replies.wait().await });
+    Ok(())
 }
 
 impl Forwarder {
@@ -120,7 +139,7 @@ impl Forwarder {
         let last_used = Rc::new(Cell::new(Instant::now()));
         let replies =
             forward_replies(Rc::downgrade(self), flow, backend.clone(), last_used.clone());
-        let _replies = AbortOnDropHandle::new(tokio::task::spawn_local(replies));
+        let _replies = AbortOnDropHandle::new(self.replies.spawn_local(replies));
         let (target, endpoint) = (target.clone(), endpoint.enter());
         Ok(Session { backend, target, backing, endpoint, last_used, _replies })
     }

@@ -19,6 +19,7 @@ use crate::model::cors::Cors;
 use crate::model::limits::RateLimits;
 use crate::model::range::Range;
 use crate::model::redirect::Redirect;
+use crate::model::retry::NextUpstream;
 use crate::model::rewrite::Rewrite;
 use crate::model::template::Template;
 use crate::tls::backend::BackendTls;
@@ -70,6 +71,7 @@ pub struct Policy {
     /// Between two pieces of a request that the pod takes.
     pub send_timeout: Option<Duration>,
     pub connect_timeout: Option<Duration>,
+    pub next_upstream: NextUpstream,
     /// Clients that are served; all, unless it is set.
     pub allowed: Option<Vec<Range>>,
     /// Of them, those that are not.
