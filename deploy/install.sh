@@ -175,12 +175,14 @@ proxy_variables() {
 }
 
 start() { # ROLE SECONDS
-    local verb=start
+    local verb=start problem
     [ "$changed" = no ] || verb=restart
     if [ "$2" -eq 0 ]; then
         systemctl --no-block "$verb" skiff.service
         echo "skiff $1 is starting. See: systemctl status skiff, journalctl -u skiff"
     elif timeout --foreground "$2" systemctl "$verb" skiff.service; then
+        problem=$(systemctl show --property StatusText --value skiff.service)
+        [ -z "$problem" ] || fail "skiff $1 has started, but has a problem: $problem"
         echo "skiff $1 is running. See: systemctl status skiff, journalctl -u skiff"
     else
         journalctl --unit skiff.service --lines 20 --no-pager --output cat >&2 || true

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import backup, compare, console, envtest, local, machines, memory, node, peers, publish, python_clients, routes, why
+from . import backup, compare, console, envtest, local, machines, memory, node, peers, publish, python_clients, restarts, routes, why
 from .host import Figures, require
 from .programs import program
 from .report import show
@@ -20,13 +20,13 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
     "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
     "machines": machines.measure, "console": console.measure, "routes": routes.measure, "etcdctl": peers.etcdctl,
-    "cluster": local.measure, "python": python_clients.measure, "why": why.measure}
+    "cluster": local.measure, "python": python_clients.measure, "why": why.measure, "restarts": restarts.measure}
 
 
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
-    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull", "backup", "memory"))
+    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull", "backup", "memory", "restarts"))
     require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
     try:
         inspect.signature(COMMANDS.get(verb) or MEASUREMENTS.get(verb, node.pods)).bind(*arguments)

@@ -60,8 +60,9 @@ pub fn environment() -> Vec<(&'static str, String)> {
     MANAGER.get().map(|manager| manager.environment.clone()).unwrap_or_default()
 }
 
+/// Other supervisors, such as that of a local cluster, only imitate its notification socket.
 pub fn is_present() -> bool {
-    MANAGER.get().is_some()
+    MANAGER.get().is_some() && std::env::var_os("INVOCATION_ID").is_some()
 }
 
 /// Sends notifications to the parent process, because the manager accepts them only from the process that it started.

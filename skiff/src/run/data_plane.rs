@@ -84,8 +84,12 @@ impl DataPlane {
 
     /// Tells the retired process to drain.
     pub fn take_over(&self) {
+        let is_restart = !self.served_by_predecessor().is_empty();
         self.handover.forget_inherited();
         self.predecessors.lock().release();
+        if is_restart {
+            tracing::info!("took over from the previous process");
+        }
     }
 
     pub fn keeps_serving(&self) -> bool {

@@ -14,6 +14,7 @@ pub mod programs;
 pub mod reboot;
 pub mod reservation;
 pub mod store;
+pub mod traffic;
 pub mod watch;
 
 use std::time::{Duration, Instant};

@@ -49,6 +49,7 @@ mod redaction;
 mod registries;
 mod released;
 mod resize;
+mod restart;
 mod simulate;
 mod snapshot;
 mod storage;

@@ -1,5 +1,6 @@
 //! The Debian package and the node image, on hosts with systemd.
 
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use skiff_e2e::booted::Booted;
 use skiff_e2e::cluster::{binary, folder, root};
 use skiff_e2e::eventually;
 use skiff_e2e::store::lan::Lan;
+use skiff_e2e::traffic::{Target, Traffic};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const MAINTAINER: &str = "skiff tests <tests@skiff.test>";
@@ -177,8 +179,25 @@ fn the_package_installs_upgrades_and_purges() {
 
     server.sh("skiff demo");
     let (before, first) = (containers(server), pid(server));
+    let target = Target { netns: lab.lan.hosts[0].clone(), address: lab.lan.address(0) };
+    server.sh(&format!("skiff apply -f - <<'END'\n{}END", target.start_backend()));
+    let (mut traffic, mut websocket) = (Traffic::start(&target), target.websocket());
     apt(server, "install /opt/skiff_1.1_*.deb");
     assert_ne!(pid(server), first);
+    traffic.assert_served();
+    websocket.echo().expect("the WebSocket is open");
+
+    // The agent's ingress and DNS server are handed over too, and a start that cannot serve fails.
+    let on_agent = Target { netns: lab.lan.hosts[1].clone(), address: lab.lan.address(1) };
+    let mut agent_traffic = Traffic::start(&on_agent);
+    let _taken = on_agent.run(|_| TcpListener::bind("0.0.0.0:8443")).expect("binds");
+    let log = agent.sh(
+        "echo 'ingress-https-port: 8443' >>/etc/skiff/config.yaml && ! systemctl restart skiff && \
+         sed -i '$d' /etc/skiff/config.yaml && systemctl restart skiff && journalctl -u skiff",
+    );
+    assert!(log.contains("the previous process keeps serving"), "{log}");
+    agent_traffic.assert_served();
+    drop((traffic, agent_traffic, websocket));
     server.sh("skiff demo && grep -q from=file /etc/skiff/config.yaml");
     assert_eq!(containers(server), before);
 

@@ -29,7 +29,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// From SIGTERM to SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Variables that name things which a node does not have.
-const HOST_VARIABLES: [&str; 6] = [
+const HOST_VARIABLES: [&str; 7] = [
+    "INVOCATION_ID",
     "KUBECONFIG",
     "XDG_RUNTIME_DIR",
     "DBUS_SESSION_BUS_ADDRESS",

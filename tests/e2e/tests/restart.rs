@@ -1,0 +1,132 @@
+//! A node's clients while skiff restarts.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use skiff_e2e::cluster::Cluster;
+use skiff_e2e::traffic::{Target, Traffic, look_up};
+use skiff_e2e::{TIMEOUT, eventually};
+
+fn start(purpose: &str, flags: &[&str]) -> (Cluster, Target) {
+    let cluster = Cluster::start_with(purpose, flags);
+    let target = Target { netns: cluster.host.name.clone(), address: cluster.host.address.clone() };
+    cluster.apply(&target.start_backend());
+    eventually("the route and the name", TIMEOUT, || target.check());
+    (cluster, target)
+}
+
+fn wait_processes(cluster: &Cluster, wanted: usize) {
+    let pattern = format!("^[^ ]+ server .*--data-dir {} ", cluster.path("data").display());
+    eventually(&format!("{wanted} processes"), TIMEOUT, || {
+        let found = cluster.host.run("pgrep", &["-af", &pattern]).stdout;
+        let found = String::from_utf8_lossy(&found);
+        if found.lines().count() == wanted { Ok(()) } else { Err(found.into()) }
+    });
+}
+
+fn wait_log(cluster: &Cluster, text: &str, count: usize) {
+    eventually(text, TIMEOUT, || match cluster.log().matches(text).count() {
+        found if found >= count => Ok(()),
+        found => Err(format!("{found} times")),
+    });
+}
+
+/// The table is written once a start is complete.
+fn wait_rules(cluster: &Cluster) {
+    eventually("the wait rules", TIMEOUT, || {
+        let state = cluster.host.network_state();
+        if state.contains("skiff-restart") { Ok(()) } else { Err(state) }
+    });
+}
+
+#[test]
+fn restarts_and_failed_starts_lose_no_request() {
+    let (mut cluster, target) = start("handover", &["--keep-serving"]);
+    let (mut traffic, mut websocket) = (Traffic::start(&target), target.websocket());
+    for restarts in 1..=2 {
+        cluster.stop_server();
+        traffic.assert_served();
+        cluster.start_server();
+        wait_log(&cluster, "another process serves new clients", restarts);
+        traffic.assert_served();
+    }
+    // The first process stays for its WebSocket, beside the current one and its parent.
+    wait_processes(&cluster, 3);
+    websocket.echo().expect("the WebSocket is open");
+    drop(websocket);
+    wait_processes(&cluster, 2);
+    assert!(!cluster.log().contains("cannot keep serving"), "{}", cluster.log());
+
+    cluster.stop_server();
+    let _taken = target.run(|_| TcpListener::bind("0.0.0.0:8443")).expect("binds");
+    for (flag, error) in [
+        ("--cluster-cidr=nonsense", "nonsense"),
+        ("--https-listen-port=8443", "port 8443"),
+        ("--ingress-https-port=8443", "the previous process keeps serving"),
+    ] {
+        cluster.extra.push(flag.into());
+        cluster.start_server();
+        let log = cluster.wait_failure();
+        assert!(log.contains(error), "{flag}: {log}");
+        cluster.extra.pop();
+        wait_processes(&cluster, 1);
+        traffic.assert_served();
+    }
+
+    cluster.start_server();
+    cluster.wait_ready();
+    wait_processes(&cluster, 2);
+    traffic.assert_served();
+    drop(traffic);
+    let cleanup = cluster.clean_up();
+    assert!(cleanup.status.success(), "{cleanup:?}");
+    wait_processes(&cluster, 0);
+    assert!(!cluster.host.network_state().contains("skiff"), "{}", cluster.host.network_state());
+}
+
+#[test]
+fn a_websocket_ends_after_the_drain_time() {
+    let (mut cluster, target) = start("drain", &["--keep-serving", "--restart-drain-time=1s"]);
+    let mut websocket = target.websocket();
+    cluster.stop_server();
+    websocket.echo().expect("open until a successor is ready");
+    cluster.start_server();
+    eventually("the end of the WebSocket", TIMEOUT, || match websocket.echo() {
+        Ok(()) => Err("still open".into()),
+        Err(_) => Ok(()),
+    });
+    target.check().expect("served");
+
+    // The new address cannot be bound while the previous process has the port.
+    cluster.stop_server();
+    cluster.extra.push(format!("--bind-address={}", target.address));
+    cluster.start_server();
+    wait_log(&cluster, "another process serves new clients", 2);
+    cluster.wait_ready();
+    eventually("the route and the name", TIMEOUT, || target.check());
+
+    cluster.kill_server();
+    wait_processes(&cluster, 0);
+}
+
+#[test]
+fn clients_wait_while_no_process_runs() {
+    let (mut cluster, target) = start("wait", &[]);
+    wait_processes(&cluster, 1);
+    for stop in [Cluster::kill_server, Cluster::stop_server] {
+        wait_rules(&cluster);
+        stop(&mut cluster);
+        wait_processes(&cluster, 0);
+        let errors = target.run(|target| {
+            let brief = Duration::from_millis(200);
+            [target.connect(brief).map(drop), look_up(brief)]
+                .map(|result| result.map_err(|e| e.kind()))
+        });
+        assert_eq!(errors, [Err(ErrorKind::TimedOut), Err(ErrorKind::WouldBlock)]);
+        let waiting = target.spawn(|target| target.connect(TIMEOUT)?.get());
+        cluster.start_server();
+        waiting.join().expect("no panic").expect("a response");
+        cluster.wait_ready();
+    }
+}
