@@ -104,7 +104,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let _entered = runtime.enter();
     let mut config = Config::new("10.42.0.0/16", "192.0.2.1".parse()?, "n1");
     config.mode = mode;
-    let mut backend = backend::open(mode, config.ipvs_scheduler, config.settings()?, None)?;
+    let mut backend =
+        backend::open(mode, config.ipvs_scheduler, config.settings()?, None, Default::default())?;
     let mut table = Table::new("n1");
     let node_addresses = BTreeSet::from([config.node_ip]);
     let mut write = |changes| -> Result<Duration, Box<dyn Error>> {

@@ -11,6 +11,7 @@ use crate::model::counters::Counters;
 use crate::model::mode::{Mode, Scheduler};
 use crate::model::reserved::Reserved;
 use crate::model::settings::{Family, Settings};
+use crate::model::status::{Source, Status};
 
 /// The proxy's configuration.
 #[derive(Clone, Debug)]
@@ -42,6 +43,8 @@ pub struct Config {
     pub handover: Handover,
     /// Why the Service rules cannot be written or a load balancer address cannot be announced.
     pub problem: watch::Sender<Option<String>>,
+    /// Connects the proxy and the announcer. Pass clones of one `Config` to both.
+    pub status: Status,
 }
 
 impl Config {
@@ -61,7 +64,12 @@ impl Config {
             counters: Counters::default(),
             handover: Handover::default(),
             problem: watch::Sender::default(),
+            status: Status::default(),
         }
+    }
+
+    pub(crate) fn report(&self, source: Source, problem: Option<&str>) {
+        self.status.report(&self.problem, source, problem);
     }
 
     pub fn node_ips(&self) -> impl Iterator<Item = IpAddr> + use<> {

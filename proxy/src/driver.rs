@@ -25,12 +25,14 @@ use crate::backend::{self, RelayPolicy};
 use crate::config::Config;
 use crate::error::ProxyError;
 use crate::kernel::sysctl;
+use crate::listeners::Listeners;
 use crate::model::counters::Counters;
 use crate::model::tracker::Tracker;
 use crate::model::{NodeInfo, ServiceInfo, SliceInfo};
 use crate::pace::{Job, Pace, SETTLE, Watchdog};
 use crate::policy::Gate;
 use crate::service::health_check::HealthCheckServer;
+use crate::service::problem::Reporter;
 use crate::service::writer::{Teller, Writer};
 
 /// Who the proxy is in Events; upstream's name, which people look for.
@@ -39,7 +41,8 @@ const COMPONENT: &str = "kube-proxy";
 const SERVICE_CIDRS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the proxy until `shutdown`, calling `ready` once the first transaction is in. The rules stay when it ends:
-/// traffic goes on while the process restarts.
+/// traffic goes on while the process restarts. Once the process retires, only the relay and the health checks keep
+/// running, with the endpoints that they last had.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(
     api: Arc<dyn Api>,
@@ -49,90 +52,119 @@ pub fn run(
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, Result<(), ProxyError>> {
     Box::pin(async move {
-        let settings = config.settings()?;
-        tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "starting the service proxy");
-        let sysctls = sysctl::wanted(&settings, config.mode, config.conntrack_max_per_core);
-        let families: Vec<_> = settings.iter().map(|of_family| of_family.family).collect();
-        // A mode may ask programs what they know; meanwhile the caches fill.
-        let (mode, scheduler) = (config.mode, config.ipvs_scheduler);
-        let relay_policy = policies.clone().map(|gate| Arc::new(gate) as Arc<dyn RelayPolicy>);
-        let bridged = families.clone();
-        let opening = spawn_blocking(move || {
-            sysctl::show_bridged(&bridged);
-            backend::open(mode, scheduler, settings, relay_policy)
-        });
-        let changes = Arc::new(Pending::default());
-        let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
-        let service_cidrs = follow_service_cidrs(api.clone(), changes.clone(), &shutdown);
-        let services = match follow(api, &config, policies, &changes, &shutdown).await {
-            Some(services) => services,
-            None => return Ok(()),
-        };
-        let backend = opening.await??;
-        sysctl::try_all(&sysctls);
-        let _ = timeout(SERVICE_CIDRS_TIMEOUT, service_cidrs.synced()).await;
-        let mut watchdog = Watchdog::open(backend.concerns())?;
-        let mut health_checks = HealthCheckServer::new(recorder.clone(), services.clone());
-        let teller = Teller::new(recorder, services);
-        let mut writer = Some(Writer::new(&config, backend, families, teller, service_cidrs));
-        let mut pace = Pace::default();
-        let mut ready = Some(ready);
-        pace.due = Some(Instant::now());
-        loop {
-            let job = tokio::select! {
-                biased;
-                () = shutdown.cancelled() => return Ok(()),
-                () = watchdog.disturbed() => {
-                    sleep(SETTLE).await;
-                    watchdog.catch_up();
-                    Job::Verify
-                }
-                () = sleep_until_or_forever(pace.look_again) => Job::Verify,
-                () = sleep_until_or_forever(pace.due) => Job::Write,
-                () = changes.wake.notified(), if pace.due.is_none() => {
-                    pace.change();
-                    continue;
-                }
-                () = config.counters.asked() => {
-                    let Some(at_work) = writer.take() else { return Ok(()) };
-                    writer = Some(count(at_work, &config.counters).await?);
-                    continue;
-                }
-            };
-            let Some(mut at_work) = writer.take() else { return Ok(()) };
-            let changes = changes.clone();
-            let began = Instant::now();
-            let (done, back) = spawn_blocking(move || {
-                let done = panics::catch(|| match job {
-                    Job::Verify => at_work.verify(),
-                    Job::Write => at_work.write(changes.tracker.lock().take()),
-                });
-                let done = done.unwrap_or_else(|panicked| {
-                    panicked.tell("proxy", "the rules");
-                    at_work.start_over();
-                    Err(ProxyError::Panicked(panicked))
-                });
-                (done, at_work)
-            })
-            .await?;
-            pace.verify_within(job, back.look_again());
-            if job == Job::Write {
-                health_checks.follow(back.health_checks(), done.is_ok());
+        let retired = config.handover.retired();
+        let listeners =
+            Listeners { handover: config.handover.clone(), shutdown, ..Listeners::default() };
+        tokio::select! {
+            biased;
+            () = listeners.shutdown.cancelled() => {}
+            () = retired.cancelled() => {}
+            ended = keep_rules(api, &config, policies, &listeners, ready) => return ended,
+        }
+        listeners.drain().await;
+        Ok(())
+    })
+}
+
+/// Runs until it is dropped. A write that has begun is completed.
+async fn keep_rules(
+    api: Arc<dyn Api>,
+    config: &Config,
+    policies: Option<Gate>,
+    listeners: &Listeners,
+    ready: Box<dyn FnOnce() + Send>,
+) -> Result<(), ProxyError> {
+    let caches = CancellationToken::new();
+    let _stop_caches = caches.clone().drop_guard();
+    let settings = config.settings()?;
+    tracing::info!(node = config.node_name, address = %config.node_ip, mode = %config.mode, "starting the service proxy");
+    let sysctls = sysctl::wanted(&settings, config.mode, config.conntrack_max_per_core);
+    let families: Vec<_> = settings.iter().map(|of_family| of_family.family).collect();
+    // A mode may ask programs what they know; meanwhile the caches fill.
+    let (mode, scheduler) = (config.mode, config.ipvs_scheduler);
+    let relay_policy = policies.clone().map(|gate| Arc::new(gate) as Arc<dyn RelayPolicy>);
+    let (bridged, relay_listeners) = (families.clone(), listeners.clone());
+    let opening = spawn_blocking(move || {
+        sysctl::show_bridged(&bridged);
+        backend::open(mode, scheduler, settings, relay_policy, relay_listeners)
+    });
+    let changes = Arc::new(Pending::default());
+    let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
+    let service_cidrs = follow_service_cidrs(api.clone(), changes.clone(), &caches);
+    let services = match follow(api, config, policies, &changes, &caches).await {
+        Some(services) => services,
+        None => return Ok(()),
+    };
+    let mut reporter = Reporter::new(config);
+    let backend = reporter.wait_for(opening).await??;
+    sysctl::try_all(&sysctls);
+    let _ = timeout(SERVICE_CIDRS_TIMEOUT, service_cidrs.synced()).await;
+    let mut watchdog = Watchdog::open(backend.concerns())?;
+    let mut health_checks =
+        HealthCheckServer::new(listeners.clone(), recorder.clone(), services.clone());
+    let teller = Teller::new(recorder, services);
+    let mut writer = Some(Writer::new(config, backend, families, teller, service_cidrs));
+    let mut pace = Pace::default();
+    let mut ready = Some(ready);
+    pace.due = Some(Instant::now());
+    loop {
+        let job = tokio::select! {
+            biased;
+            () = watchdog.disturbed() => {
+                sleep(SETTLE).await;
+                watchdog.catch_up();
+                Job::Verify
             }
-            writer = Some(back);
-            pace.after(job, &done, began.elapsed());
-            if job == Job::Write
-                && done.is_ok()
-                && let Some(ready) = ready.take()
-            {
-                // The first rules have loaded the conntrack module.
-                sysctl::try_all(&sysctls);
-                ready();
-                // All objects were listed, and all rules written.
-                memory::give_back();
+            () = sleep_until_or_forever(pace.look_again) => Job::Verify,
+            () = sleep_until_or_forever(pace.due) => Job::Write,
+            () = changes.wake.notified(), if pace.due.is_none() => {
+                pace.change();
+                continue;
+            }
+            () = config.counters.asked() => {
+                let Some(at_work) = writer.take() else { return Ok(()) };
+                writer = Some(reporter.wait_for(count(at_work, &config.counters)).await?);
+                reporter.publish();
+                continue;
+            }
+        };
+        let Some(mut at_work) = writer.take() else { return Ok(()) };
+        let changes = changes.clone();
+        let began = Instant::now();
+        let working = listeners.tasks.spawn_blocking(move || {
+            let done = panics::catch(|| match job {
+                Job::Verify => at_work.verify(),
+                Job::Write => at_work.write(changes.tracker.lock().take()),
+            });
+            let done = done.unwrap_or_else(|panicked| {
+                panicked.tell("proxy", "the rules");
+                at_work.start_over();
+                Err(ProxyError::Panicked(panicked))
+            });
+            (done, at_work)
+        });
+        let (done, back) = reporter.wait_for(working).await?;
+        reporter.record(job, &done);
+        pace.verify_within(job, back.look_again());
+        if job == Job::Write {
+            health_checks.follow(back.health_checks(), done.is_ok());
+            if done.is_ok() {
+                config.status.served.send_replace(back.served_addresses());
             }
         }
-    })
+        writer = Some(back);
+        pace.after(job, &done, began.elapsed());
+        if job == Job::Write
+            && done.is_ok()
+            && let Some(ready) = ready.take()
+        {
+            // The first rules have loaded the conntrack module.
+            sysctl::try_all(&sysctls);
+            ready();
+            // All objects were listed, and all rules written.
+            memory::give_back();
+        }
+    }
 }
 
 /// Answers those who ask for the counters.

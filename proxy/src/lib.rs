@@ -22,6 +22,7 @@ pub mod diagnose;
 pub mod driver;
 pub mod error;
 pub mod kernel;
+pub mod listeners;
 pub mod model;
 mod node_warning;
 mod pace;

@@ -6,7 +6,7 @@ use serde_json::json;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Patch, Target, WriteOptions};
 use skiff_proto::model::Node;
-use skiff_proto::{Status, resource};
+use skiff_proto::{Object, Status, resource};
 
 /// A kind of fault.
 pub struct NodeWarning {
@@ -22,20 +22,30 @@ impl NodeWarning {
         name: &str,
         warning: Option<&String>,
     ) -> Result<(), Status> {
-        let target = Target::one(&resource::NODES, "", name);
-        let object = api.get(&target).await?;
-        let node: Node = object.parse().map_err(Status::internal)?;
-        if node.metadata.annotations.get(self.annotation) == warning {
-            return Ok(());
-        }
-        let patch = json!({"metadata": {"annotations": {self.annotation: warning}}});
-        api.patch(&target, Patch::Merge(patch.to_string().into()), &WriteOptions::default())
-            .await?;
-        if let Some(warning) = warning {
+        let changed = annotate(api, name, self.annotation, warning).await?;
+        if let Some((object, warning)) = changed.zip(warning) {
             // The recorder's task writes the Event after the recorder is dropped, and then ends.
             let recorder = Recorder::new(api.clone(), "kubelet", name);
             recorder.warning(&reference(&object), self.event_reason, warning);
         }
         Ok(())
     }
+}
+
+/// Sets an annotation of a Node, or removes it for `None`. Returns the Node if the annotation differed.
+pub async fn annotate(
+    api: &Arc<dyn Api>,
+    name: &str,
+    annotation: &str,
+    value: Option<&String>,
+) -> Result<Option<Arc<Object>>, Status> {
+    let target = Target::one(&resource::NODES, "", name);
+    let object = api.get(&target).await?;
+    let node: Node = object.parse().map_err(Status::internal)?;
+    if node.metadata.annotations.get(annotation) == value {
+        return Ok(None);
+    }
+    let patch = json!({"metadata": {"annotations": {annotation: value}}});
+    api.patch(&target, Patch::Merge(patch.to_string().into()), &WriteOptions::default()).await?;
+    Ok(Some(object))
 }

@@ -34,7 +34,13 @@ fn refusal(mode: Mode) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let _entered = runtime.enter();
     let config = Config::new("10.42.0.0/16", "192.0.2.1".parse().unwrap(), "n1");
-    let opened = backend::open(mode, config.ipvs_scheduler, config.settings().unwrap(), None);
+    let opened = backend::open(
+        mode,
+        config.ipvs_scheduler,
+        config.settings().unwrap(),
+        None,
+        Default::default(),
+    );
     let mut backend = match opened {
         Ok(backend) => backend,
         Err(why) => return Some(why.to_string()),

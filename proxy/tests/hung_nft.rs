@@ -28,7 +28,7 @@ fi
 exec nft "$@"
 "#;
 const TIMEOUT: Duration = Duration::from_millis(500);
-const HEALTH_PORT: u16 = 30999;
+pub const HEALTH_PORT: u16 = 30999;
 
 /// Runs the current test again with the fake `nft`. Returns true in that process.
 fn with_fake_nft() -> bool {
@@ -73,7 +73,7 @@ fn sticky_service(name: &str, cluster_ip: &str, seconds: u32) -> [Value; 2] {
     [slice(name, TARGET, &["10.42.0.5@n1"]), service(name, spec)]
 }
 
-fn has_health_status(lab: &Lab, status: &str) -> bool {
+pub fn has_health_status(lab: &Lab, status: &str) -> bool {
     let response = lab.node.within(|| {
         let mut stream = TcpStream::connect(("127.0.0.1", HEALTH_PORT))?;
         stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\nConnection: close\r\n\r\n")?;
@@ -98,8 +98,11 @@ fn the_proxy_reports_a_hung_nft_and_recovers() {
     let fault = Fault::start("hang");
     put(&api, &sticky_service("first", "10.43.0.11", 100));
     eventually("the health check fails", || has_health_status(&lab, "503"));
+    let problem = lab.problem.borrow().clone();
+    assert!(problem.is_some_and(|problem| problem.contains("nft did not finish")));
     drop(fault);
     eventually("the node is healthy again", || has_health_status(&lab, "200"));
+    eventually("the problem is cleared", || lab.problem.borrow().is_none());
     eventually("the Service responds", || is_open(&lab.two, "10.43.0.11:80"));
 
     let fault = Fault::start("apply-and-hang-once");

@@ -24,6 +24,7 @@ mod policy;
 mod probe;
 #[path = "../../lib/kit/tests/support/rerun.rs"]
 mod rerun;
+mod restart;
 mod rules;
 mod sequence;
 mod sysctls;

@@ -12,7 +12,7 @@ use skiff_proto::resource::NODES;
 use skiff_proxy::diagnose::live::look;
 use skiff_proxy::{Config, keep_sysctls};
 
-use crate::lab::{Lab, Space, eventually};
+use crate::lab::{Lab, RESPONSE_TIMEOUT, Space, eventually};
 
 /// Runs `test` beside the repair task. If `is_read_only`, the task cannot write `/proc/sys`.
 fn with_repairs(
@@ -116,4 +116,19 @@ fn a_trace_names_forwarding_that_is_off() {
     };
     assert_eq!(forwarding_off("192.0.2.2"), "net.ipv4.ip_forward");
     assert_eq!(forwarding_off("10.42.0.6"), "", "only the bridge is between two pods");
+}
+
+#[test]
+fn a_retired_process_sets_no_sysctl() {
+    let node = Space::new("retired");
+    node.run("sysctl -q -w net.ipv4.ip_forward=0");
+    let config = Config::new("10.42.0.0/16", "192.0.2.1".parse().unwrap(), "n1");
+    config.handover.retire();
+    let keep = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let keeping = keep_sysctls(FakeApi::new(), &config);
+        Ok(runtime.block_on(async { tokio::time::timeout(RESPONSE_TIMEOUT, keeping).await })?)
+    };
+    node.within(keep).unwrap();
+    assert_eq!(node.run("sysctl -n net.ipv4.ip_forward").trim(), "0");
 }

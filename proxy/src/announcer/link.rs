@@ -1,5 +1,6 @@
 //! The node's links, and sockets below IP on them. Sources: packet(7), if_packet.h.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
 use std::os::fd::AsRawFd;
@@ -10,6 +11,8 @@ use std::time::Duration;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrLike, SockaddrStorage, bind, recvfrom, sendto};
+use skiff_kit::address::is_special;
+use skiff_kit::cidr::Cidr;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::mpsc;
@@ -33,6 +36,8 @@ pub struct Link {
     pub name: String,
     pub index: u32,
     pub mac: Mac,
+    /// Up, and with a carrier.
+    pub is_running: bool,
 }
 
 impl Link {
@@ -55,15 +60,16 @@ impl Link {
             );
             io::Error::new(io::ErrorKind::NotFound, words)
         };
-        let name =
-            &has(address, false).or_else(|| has(node, true)).ok_or_else(missing)?.interface_name;
+        let found = has(address, false).or_else(|| has(node, true)).ok_or_else(missing)?;
+        let (name, is_running) =
+            (&found.interface_name, found.flags.contains(InterfaceFlags::IFF_RUNNING));
         let hardware = |entry: &&nix::ifaddrs::InterfaceAddress| &entry.interface_name == name;
         let mut hardware = all
             .iter()
             .filter(hardware)
             .filter_map(|entry| entry.address.as_ref()?.as_link_addr()?.addr());
         let mac = hardware.next().ok_or_else(missing)?;
-        Ok(Link { name: name.clone(), index: if_nametoindex(name.as_str())?, mac })
+        Ok(Link { name: name.clone(), index: if_nametoindex(name.as_str())?, mac, is_running })
     }
 
     /// The connected link whose network has `address` as a host address, and this host's own address there.
@@ -92,6 +98,22 @@ impl Link {
             }
         }
     }
+}
+
+/// The networks in which this host can answer its neighbors, each with the index of its interface.
+pub fn networks() -> io::Result<BTreeSet<(Cidr, u32)>> {
+    let network = |entry: nix::ifaddrs::InterfaceAddress| {
+        let (own, mask) = ip(entry.address.as_ref()).zip(ip(entry.netmask.as_ref()))?;
+        let cidr = Cidr::containing(own, bits(mask, mask)?.count_ones() as u8)?;
+        let has_neighbors = entry.flags.contains(InterfaceFlags::IFF_RUNNING)
+            && !entry.flags.intersects(NO_NEIGHBOURS)
+            && (1..cidr.width()).contains(&cidr.prefix());
+        if !has_neighbors || is_special(own) {
+            return None;
+        }
+        Some((cidr, if_nametoindex(entry.interface_name.as_str()).ok()?))
+    };
+    Ok(getifaddrs()?.filter_map(network).collect())
 }
 
 fn ip(address: Option<&SockaddrStorage>) -> Option<IpAddr> {

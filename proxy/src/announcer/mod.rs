@@ -7,17 +7,20 @@
 //! ```
 //!
 //! `frame`, `filter` and `table` are pure; `link` has the sockets. The process answers, not the kernel: a node whose
-//! skiff has ended is silent, and another one takes over.
+//! skiff has ended is silent, and another one takes over. A retired process keeps answering, but changes neither sysctls
+//! nor API objects.
 
 mod filter;
 pub mod frame;
 #[cfg(test)]
 mod fuzz;
 mod link;
+mod networks;
 pub mod table;
 pub mod virtual_ip;
+mod waiting;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,15 +32,17 @@ use skiff_kit::clock::sleep_until_or_forever;
 use skiff_kit::panics;
 use skiff_proto::model::{ConfigMap, Service};
 use skiff_proto::{FieldSelector, resource};
-use tokio::sync::{Notify, mpsc};
-use tokio::time::Instant;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::frame::{Mac, claims};
 use self::link::{Ear, Link, Said};
 use self::table::{Reaction, Table};
+use self::waiting::Waiting;
 use crate::config::Config;
 use crate::model::mode::Mode;
+use crate::model::status::Source;
 
 /// Namespace and name of the ConfigMap in which the controller says who answers for what.
 const ANNOUNCERS: (&str, &str) = ("kube-system", "skiff-load-balancer");
@@ -51,10 +56,12 @@ const ANSWER_ALL: Duration = Duration::from_secs(120);
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 /// Before a link that could not be listened on is tried again.
 const LINK_RETRY: Duration = Duration::from_secs(5);
+/// No frame is answered during a request to the API server.
+const API_TIMEOUT: Duration = Duration::from_secs(2);
 /// Frames that wait for the table; more are lost, as on a busy link.
 const MAX_WAITING: usize = 256;
 
-/// Runs until `shutdown`, and then answers no more.
+/// Runs until `shutdown`, and then answers no more. `api` needs the permission to patch this node's Node.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(
     api: Arc<dyn Api>,
@@ -63,19 +70,27 @@ pub fn run(
 ) -> BoxFuture<'static, ()> {
     let (node, address) = (config.node_name.clone(), config.node_ip);
     let is_strict = matches!(config.mode, Mode::Ipvs | Mode::Userspace);
+    let config = config.clone();
     Box::pin(async move {
         let changed = Arc::new(Notify::new());
-        let wake = changed.clone();
+        let in_use = CancellationToken::new();
+        let (wake, used) = (changed.clone(), in_use.clone());
         let named = FieldSelector::equal("metadata.name", ANNOUNCERS.1);
         let announcers = Cache::typed(api.clone(), &resource::CONFIG_MAPS)
             .namespace(ANNOUNCERS.0)
             .fields(named)
-            .on_change(move |_| wake.notify_one())
+            .on_change(move |_| {
+                used.cancel();
+                wake.notify_one();
+            })
             .start(&shutdown);
         let (said, heard) = mpsc::channel(MAX_WAITING);
         let recorder = Recorder::new(api.clone(), "skiff-announcer", &node);
         let mut announcer = Announcer {
-            api,
+            api: api.clone(),
+            config: config.clone(),
+            served: config.status.served.subscribe(),
+            waiting: Waiting::default(),
             node,
             address,
             is_strict,
@@ -90,12 +105,26 @@ pub fn run(
             asked_at: None,
             link_retry: None,
         };
-        shutdown.run_until_cancelled(announcer.follow(&changed, heard)).await;
+        let links_changed = Notify::new();
+        let networks = async {
+            // A cluster without a pool has no ConfigMap.
+            in_use.cancelled().await;
+            networks::keep(&api, &config, &links_changed).await;
+        };
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = announcer.follow(&changed, &links_changed, heard) => {}
+            () = networks => {}
+        }
     })
 }
 
 struct Announcer {
     api: Arc<dyn Api>,
+    config: Config,
+    /// The addresses that have rules.
+    served: watch::Receiver<BTreeSet<IpAddr>>,
+    waiting: Waiting,
     node: String,
     address: IpAddr,
     /// Whether the kernel has the addresses, too, on a link of its own.
@@ -117,20 +146,23 @@ struct Announcer {
 }
 
 impl Announcer {
-    async fn follow(&mut self, changed: &Notify, mut heard: mpsc::Receiver<Said>) {
+    async fn follow(&mut self, changed: &Notify, links: &Notify, mut heard: mpsc::Receiver<Said>) {
         loop {
-            let turn = panics::caught(self.turn(changed, &mut heard)).await;
+            let turn = panics::caught(self.turn(changed, links, &mut heard)).await;
             if let Err(panicked) = turn {
                 panicked.tell("announcer", "load balancer addresses");
             }
         }
     }
 
-    async fn turn(&mut self, changed: &Notify, heard: &mut mpsc::Receiver<Said>) {
+    async fn turn(&mut self, changed: &Notify, links: &Notify, heard: &mut mpsc::Receiver<Said>) {
         let due = self.again.iter().map(|(at, _)| *at).min();
         let due = [due, self.ask_at, self.link_retry].into_iter().flatten().min();
         tokio::select! {
             () = changed.notified() => self.give(),
+            Ok(()) = self.served.changed(), if self.waiting.next.is_some() => self.give(),
+            () = sleep_until_or_forever(self.waiting.next) => self.give(),
+            () = links.notified() => self.link_retry = Some(Instant::now()),
             Some(said) = heard.recv() => self.hear(&said),
             () = sleep_until_or_forever(due) => self.work_due().await,
         }
@@ -145,7 +177,7 @@ impl Announcer {
     fn give(&mut self) {
         let known = self.announcers.get(ANNOUNCERS.0, ANNOUNCERS.1);
         let known = known.as_ref().map(|entry| &*entry.value);
-        if self.is_strict {
+        if self.is_strict && !self.is_retired() {
             // Also where others answer: this node must not speak for them.
             let others = known.into_iter().flat_map(|known| known.data.keys());
             others.flat_map(|node| Self::given(known, node)).for_each(|address| {
@@ -154,7 +186,9 @@ impl Announcer {
                 }
             });
         }
-        let new = self.table.give(&Self::given(known, &self.node));
+        let (assigned, now) = (Self::given(known, &self.node), Instant::now());
+        let due = self.waiting.update(&assigned, &self.served.borrow_and_update(), now);
+        let new = self.table.give(&due);
         if !new.is_empty() {
             tracing::info!(addresses = ?new, "this node announces load balancer addresses");
         }
@@ -165,17 +199,24 @@ impl Announcer {
         new.into_iter().for_each(|address| self.announce(address));
     }
 
+    fn is_retired(&self) -> bool {
+        self.config.handover.retired().is_cancelled()
+    }
+
     /// Opens and closes ears, and tells each of what to hear.
     fn listen(&mut self) {
         let mut wanted: HashMap<(u32, bool), (Link, Vec<IpAddr>)> = HashMap::new();
-        self.link_retry = None;
+        let mut failure = None;
         for address in self.table.addresses() {
             match Link::of(address, self.address) {
                 Ok(link) => {
+                    if !link.is_running {
+                        failure = Some((address, format!("the interface {} is down", link.name)));
+                    }
                     let of_link = wanted.entry((link.index, address.is_ipv4()));
                     of_link.or_insert_with(|| (link, Vec::new())).1.push(address);
                 }
-                Err(error) => self.fail(&error),
+                Err(error) => failure = Some((address, error.to_string())),
             }
         }
         self.ears.retain(|key, ear| wanted.get(key).is_some_and(|(link, _)| ear.link == *link));
@@ -187,14 +228,17 @@ impl Announcer {
             let listening = ear.and_then(|mut ear| ear.listen(&addresses).map(|()| ear));
             match listening {
                 Ok(ear) => drop(self.ears.insert(key, ear)),
-                Err(error) => self.fail(&error),
+                Err(error) => failure = Some((addresses[0], error.to_string())),
             }
         }
-    }
-
-    fn fail(&mut self, error: &std::io::Error) {
-        tracing::warn!(%error, "this node cannot announce a load balancer address yet");
-        self.link_retry = Some(Instant::now() + LINK_RETRY);
+        self.link_retry = failure.is_some().then(|| Instant::now() + LINK_RETRY);
+        let problem = failure.map(|(address, error)| {
+            tracing::warn!(%address, %error, "this node cannot announce a load balancer address yet");
+            format!(
+                "cannot announce the load balancer address {address}: {error}; skiff needs CAP_NET_RAW and a connected Ethernet interface"
+            )
+        });
+        self.config.report(Source::Announcer, problem.as_deref());
     }
 
     fn ear(&self, address: IpAddr) -> Option<&Ear> {
@@ -238,7 +282,9 @@ impl Announcer {
         let now = Instant::now();
         if self.link_retry.is_some_and(|at| at <= now) {
             self.listen();
-            self.table.addresses().into_iter().for_each(|address| self.announce(address));
+            let mut held = self.table.addresses();
+            held.retain(|address| self.table.holds(*address));
+            held.into_iter().for_each(|address| self.announce(address));
         }
         let again = std::mem::take(&mut self.again).into_iter();
         let (due, later): (Vec<_>, Vec<_>) = again.partition(|(at, _)| *at <= now);
@@ -254,7 +300,10 @@ impl Announcer {
     /// Asks the API itself, not what was last heard of it, whose the contested addresses are.
     async fn settle(&mut self) {
         let target = Target::one(&resource::CONFIG_MAPS, ANNOUNCERS.0, ANNOUNCERS.1);
-        let told = self.api.get(&target).await;
+        let Ok(told) = timeout(API_TIMEOUT, self.api.get(&target)).await else {
+            self.ask_at = Some(Instant::now() + ASK_PAUSE);
+            return;
+        };
         let given = match told.as_ref().map(|object| object.parse::<ConfigMap>()) {
             Ok(Ok(config_map)) => Self::given(Some(&config_map), &self.node),
             Err(status) if status.is_not_found() => Vec::new(),
@@ -269,7 +318,9 @@ impl Announcer {
                 && let Some(other) = self.table.take_back(address)
             {
                 self.say(address);
-                self.tell(address, other).await;
+                if !self.is_retired() {
+                    let _ = timeout(API_TIMEOUT, self.tell(address, other)).await;
+                }
             }
         }
     }

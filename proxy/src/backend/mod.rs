@@ -15,11 +15,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use skiff_kit::panics::Panicked;
 use skiff_proto::ObjectKey;
 
 use crate::error::ProxyError;
 use crate::kernel::monitor::Announcement;
+use crate::listeners::Listeners;
 use crate::model::Protocol;
 use crate::model::counters::Traffic;
 use crate::model::mode::{Mode, Scheduler};
@@ -66,6 +68,9 @@ pub trait Backend: Send {
 
 /// NetworkPolicies, for a mode that relays connections. The kernel's rules see the node as the client of those.
 pub trait RelayPolicy: Send + Sync {
+    /// Returns once all policies are loaded. Before that, `allows_relay` allows nothing.
+    fn loaded(&self) -> BoxFuture<'_, ()>;
+
     fn allows_relay(&self, client: IpAddr, endpoint: SocketAddr, protocol: Protocol) -> bool;
 
     /// Reports where the relay listens, so that the rules do not mistake it for the ingress.
@@ -109,6 +114,7 @@ pub fn open(
     scheduler: Scheduler,
     settings: Vec<Settings>,
     policies: Option<Arc<dyn RelayPolicy>>,
+    listeners: Listeners,
 ) -> Result<Box<dyn Backend>, ProxyError> {
     let mode = match mode {
         Mode::Auto => match nftables::suits(&settings) {
@@ -125,7 +131,7 @@ pub fn open(
     Ok(match mode {
         Mode::Iptables => Box::new(Iptables::new(settings)?),
         Mode::Ipvs => Box::new(Ipvs::new(settings, scheduler)?),
-        Mode::Userspace => Box::new(Userspace::new(settings, policies)),
+        Mode::Userspace => Box::new(Userspace::new(settings, policies, listeners)),
         Mode::Auto | Mode::Nftables => Box::new(Nftables::new(settings, Balancing::Rules)?),
     })
 }

@@ -11,6 +11,7 @@ pub(crate) mod range;
 pub mod reserved;
 pub mod service_cidrs;
 pub mod settings;
+pub mod status;
 pub mod table;
 pub mod tracer;
 pub mod tracker;

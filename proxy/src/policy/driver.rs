@@ -137,6 +137,7 @@ impl Enforcer {
                 (state.is_known, state.policies_changed) = (true, false);
             }
         }
+        self.shared.known.notify_waiters();
         match spawn_blocking(exec::remove).await {
             Ok(Ok(true)) => tracing::info!("no network policies remain, removed their rules"),
             Ok(Ok(false)) | Err(_) => {}
@@ -166,6 +167,7 @@ impl Enforcer {
             return Ok(());
         }
         self.shared.state().is_known = true;
+        self.shared.known.notify_waiters();
         let mut watchdog = Watchdog::open(Some(exec::concerns))?;
         let mut kernel = Some(Kernel::new(&self.node, &self.families));
         let mut pace = Pace::default();

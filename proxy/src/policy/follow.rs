@@ -41,6 +41,8 @@ pub struct Shared {
     state: Mutex<State>,
     pub wake: Notify,
     pub guards_changed: Notify,
+    /// Wakes all waiters after `is_known` was set.
+    pub known: Notify,
 }
 
 impl Shared {

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use skiff_proto::ObjectKey;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -121,6 +122,18 @@ impl Gate {
 }
 
 impl RelayPolicy for Gate {
+    fn loaded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            loop {
+                let known = self.shared.known.notified();
+                if self.shared.state().is_known {
+                    return;
+                }
+                known.await;
+            }
+        })
+    }
+
     fn allows_relay(&self, source: IpAddr, endpoint: SocketAddr, protocol: Protocol) -> bool {
         let (destination, port) = (endpoint.ip(), endpoint.port());
         self.allows(&Connection { source, destination, protocol, port, from_ingress: false })

@@ -2,40 +2,56 @@
 //! Service's `healthCheckNodePort`. Status, headers and body are kube-proxy's.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
+use std::future::{pending, ready};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Response, StatusCode};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use skiff_client::Cache;
 use skiff_client::event::Recorder;
+use skiff_handover::Protocol;
 use skiff_kit::backoff::Backoff;
 use skiff_kit::health;
 use skiff_proto::ObjectKey;
-use tokio::net::TcpListener;
+use socket2::{Domain, Socket, Type};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use crate::listeners::{Listeners, Port};
 use crate::model::ServiceInfo;
 use crate::model::table::HealthChecks;
 
 /// Before a port that somebody else has is tried again.
 const LISTEN_AGAIN_FIRST: Duration = Duration::from_millis(100);
 const LISTEN_AGAIN_LAST: Duration = Duration::from_secs(30);
+const BACKLOG: i32 = 1024;
+/// For each socket.
+const MAX_CONNECTIONS: usize = 32;
+const MAX_HEADER_BYTES: usize = 16 << 10;
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct HealthCheckServer {
+    listeners: Listeners,
     recorder: Recorder,
     services: Arc<Cache<ServiceInfo>>,
     /// Whether the rules are as they should be.
-    healthy: Arc<AtomicBool>,
+    healthy: watch::Sender<bool>,
     open: HashMap<u16, Open>,
 }
 
 struct Open {
     check: Arc<Check>,
+    /// Owns the ports.
     task: JoinHandle<()>,
 }
 
@@ -46,14 +62,18 @@ impl Drop for Open {
 }
 
 impl HealthCheckServer {
-    pub fn new(recorder: Recorder, services: Arc<Cache<ServiceInfo>>) -> HealthCheckServer {
-        let healthy = Arc::new(AtomicBool::new(true));
-        HealthCheckServer { recorder, services, healthy, open: HashMap::new() }
+    pub fn new(
+        listeners: Listeners,
+        recorder: Recorder,
+        services: Arc<Cache<ServiceInfo>>,
+    ) -> HealthCheckServer {
+        let healthy = watch::Sender::default();
+        HealthCheckServer { listeners, recorder, services, healthy, open: HashMap::new() }
     }
 
     /// Tells this from now on. Must be called within a tokio runtime.
     pub fn follow(&mut self, wanted: HealthChecks, healthy: bool) {
-        self.healthy.store(healthy, Ordering::Relaxed);
+        self.healthy.send_replace(healthy);
         let is_wanted = |port: &u16, open: &mut Open| {
             wanted.get(port).is_some_and(|(service, _)| *service == open.check.service)
         };
@@ -63,9 +83,12 @@ impl HealthCheckServer {
                 open.check.endpoints.store(endpoints, Ordering::Relaxed);
                 continue;
             }
-            let (endpoints, healthy) = (AtomicUsize::new(endpoints), self.healthy.clone());
+            let (endpoints, healthy) = (AtomicUsize::new(endpoints), self.healthy.subscribe());
             let check = Arc::new(Check { service, endpoints, healthy });
-            let task = skiff_kit::spawn(serve(port, check.clone(), self.teller(&check.service)));
+            let (listeners, served) = (self.listeners.clone(), check.clone());
+            let open = move || listen(&listeners, port, &served);
+            // The first attempt must not wait: the predecessor's sockets are closed once the proxy is ready.
+            let task = skiff_kit::spawn(keep(port, open(), open, self.teller(&check.service)));
             self.open.insert(port, Open { check, task });
         }
     }
@@ -86,13 +109,12 @@ impl HealthCheckServer {
 struct Check {
     service: ObjectKey,
     endpoints: AtomicUsize,
-    healthy: Arc<AtomicBool>,
+    healthy: watch::Receiver<bool>,
 }
 
 impl Check {
     fn answer(&self) -> Response<String> {
-        let (endpoints, healthy) =
-            (self.endpoints.load(Ordering::Relaxed), self.healthy.load(Ordering::Relaxed));
+        let (endpoints, healthy) = (self.endpoints.load(Ordering::Relaxed), *self.healthy.borrow());
         let ObjectKey { namespace, name } = &self.service;
         let body = format!(
             "{{\n\t\"service\": {{\n\t\t\"namespace\": \"{namespace}\",\n\t\t\"name\": \"{name}\"\n\t}},\n\
@@ -111,33 +133,76 @@ impl Check {
     }
 }
 
-/// Answers until its task is aborted.
-async fn serve(port: u16, check: Arc<Check>, tell: impl Fn(String)) {
+/// Retries until the ports are open, and holds them until its task is aborted.
+async fn keep(
+    port: u16,
+    mut opened: io::Result<Vec<Port>>,
+    open: impl Fn() -> io::Result<Vec<Port>>,
+    tell: impl Fn(String),
+) {
     let (mut backoff, mut failures) = (Backoff::new(LISTEN_AGAIN_FIRST, LISTEN_AGAIN_LAST), 0);
-    let listener = loop {
-        match listen(port).await {
-            Ok(listener) => break listener,
-            Err(error) => {
-                failures += 1;
-                // At first it may be the Service before this one, which is letting go.
-                if failures == 2 {
-                    tell(format!("cannot listen on healthCheckNodePort {port}: {error}"));
-                }
-            }
+    while let Err(error) = &opened {
+        failures += 1;
+        // At first it may be the Service before this one, which is letting go.
+        if failures == 2 {
+            tell(format!("cannot listen on healthCheckNodePort {port}: {error}"));
         }
         sleep(backoff.next()).await;
-    };
-    health::serve("healthCheckNodePort", listener, move |_, _| check.answer()).await;
+        opened = open();
+    }
+    pending().await
 }
 
 /// At every address of the node, of both families where the kernel has both.
-async fn listen(port: u16) -> io::Result<TcpListener> {
-    match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
-        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-            TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await
-        }
-        bound => bound,
+fn listen(listeners: &Listeners, port: u16, check: &Arc<Check>) -> io::Result<Vec<Port>> {
+    let open = |any: IpAddr| {
+        let address = SocketAddr::new(any, port);
+        let start = |socket: Socket, is_inherited| {
+            let listener = TcpListener::from_std(socket.into())?;
+            Ok(serve(listeners.clone(), listener, is_inherited, check.clone()))
+        };
+        listeners.open(Protocol::Tcp, address, || bind(address), start)
+    };
+    let ipv4 = open(Ipv4Addr::UNSPECIFIED.into())?;
+    match open(Ipv6Addr::UNSPECIFIED.into()) {
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => Ok(vec![ipv4]),
+        ipv6 => Ok(vec![ipv4, ipv6?]),
     }
+}
+
+fn bind(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket)
+}
+
+async fn serve(listeners: Listeners, listener: TcpListener, is_inherited: bool, check: Arc<Check>) {
+    let mut healthy = check.healthy.clone();
+    // The predecessor's answer stays true until this process has written its rules.
+    let start = async move {
+        if is_inherited && healthy.wait_for(|healthy| *healthy).await.is_err() {
+            pending().await
+        }
+    };
+    let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    listeners.accept(listener, start, limit, |stream, _| respond(stream, check.clone())).await;
+}
+
+async fn respond(stream: TcpStream, check: Arc<Check>) {
+    let service = service_fn(move |_| ready(Ok::<_, Infallible>(check.answer())));
+    let connection = http1::Builder::new()
+        .max_buf_size(MAX_HEADER_BYTES)
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service);
+    // An error means that the client was too slow or has gone.
+    let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
 #[cfg(test)]
@@ -149,7 +214,7 @@ mod tests {
         let check = |endpoints, healthy| Check {
             service: ObjectKey::new("shop", "web"),
             endpoints: AtomicUsize::new(endpoints),
-            healthy: Arc::new(AtomicBool::new(healthy)),
+            healthy: watch::channel(healthy).1,
         };
         for (endpoints, healthy, status) in [(2, true, "200"), (0, true, "503"), (2, false, "503")]
         {

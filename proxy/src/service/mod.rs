@@ -1,5 +1,6 @@
 //! Serves the Services, in any proxy mode.
 
 pub mod health_check;
+pub mod problem;
 pub mod sysctls;
 pub mod writer;

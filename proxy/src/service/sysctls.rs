@@ -32,13 +32,13 @@ const ALL_INTERFACES: i32 = -1;
 const WARNING: NodeWarning =
     NodeWarning { annotation: SYSCTL_WARNING, event_reason: "SysctlNotSet" };
 
-/// Runs until it is dropped. `api` needs the permission to patch this node's Node.
+/// Runs until it is dropped or the process retires. `api` needs the permission to patch this node's Node.
 pub fn keep_sysctls(api: Arc<dyn Api>, config: &Config) -> BoxFuture<'static, ()> {
     // The proxy reports an invalid configuration.
     let settings = config.settings().unwrap_or_default();
     let wanted = sysctl::wanted(&settings, config.mode, config.conntrack_max_per_core);
     let node_name = config.node_name.clone();
-    Box::pin(async move {
+    let keep = async move {
         let mut monitor = subscribe(protocols::NETLINK_ROUTE, NETCONF_GROUPS)
             .and_then(|socket| Monitor::of(socket, concerns_all_interfaces))
             .inspect_err(|error| tracing::warn!(%error, "cannot watch IP forwarding, checking periodically instead"))
@@ -65,7 +65,9 @@ pub fn keep_sysctls(api: Arc<dyn Api>, config: &Config) -> BoxFuture<'static, ()
                 monitor.iter_mut().for_each(Monitor::catch_up);
             }
         }
-    })
+    };
+    let retired = config.handover.retired();
+    Box::pin(async move { retired.run_until_cancelled(keep).await.unwrap_or_default() })
 }
 
 /// Each new pod's interface is announced too.

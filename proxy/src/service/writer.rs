@@ -120,6 +120,13 @@ impl Writer {
         self.table.health_checks()
     }
 
+    /// The load balancer addresses that lead to an endpoint.
+    pub fn served_addresses(&self) -> BTreeSet<IpAddr> {
+        let has_endpoint = |key| self.table.ports_of(key).any(|port| !port.cluster.is_empty());
+        let served = self.balanced.iter().filter(|(key, _)| has_endpoint(*key));
+        served.flat_map(|(_, info)| info.load_balancer_ips.iter().copied()).collect()
+    }
+
     pub fn look_again(&self) -> Option<Duration> {
         self.backend.look_again()
     }

@@ -17,8 +17,8 @@ use nix::sched::{CloneFlags, setns};
 use serde_json::{Value, json};
 use skiff_client::testing::FakeApi;
 use skiff_proto::Status;
-use skiff_proto::resource::{CONFIG_MAPS, EVENTS, SERVICES};
-use skiff_proxy::{Config, announcer};
+use skiff_proto::resource::{CONFIG_MAPS, EVENTS, NODES, SERVICES};
+use skiff_proxy::{Config, Mode, announcer};
 use tokio_util::sync::CancellationToken;
 
 use crate::lab::{Space, eventually};
@@ -58,24 +58,30 @@ fn mac(host: &Space) -> String {
 }
 
 struct Node {
+    config: Config,
     shutdown: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Node {
     fn start(space: &Space, name: &'static str, api: &Arc<FakeApi>) -> Node {
+        Node::start_in(Mode::Nftables, space, name, api)
+    }
+
+    fn start_in(mode: Mode, space: &Space, name: &'static str, api: &Arc<FakeApi>) -> Node {
         let (api, shutdown) = (api.clone(), CancellationToken::new());
         let (stop, space) =
             (shutdown.clone(), File::open(format!("/var/run/netns/{}", space.name)).unwrap());
+        let node_ip = if name == "n1" { "192.0.2.1" } else { "192.0.2.2" };
+        let config = Config { mode, ..Config::new("10.42.0.0/16", node_ip.parse().unwrap(), name) };
+        let shared = config.clone();
         let thread = std::thread::spawn(move || {
             setns(space.as_fd(), CloneFlags::CLONE_NEWNET).unwrap();
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            let node_ip = if name == "n1" { "192.0.2.1" } else { "192.0.2.2" };
-            let config = Config::new("10.42.0.0/16", node_ip.parse().unwrap(), name);
-            runtime.block_on(announcer::run(api, &config, stop));
+            runtime.block_on(announcer::run(api, &shared, stop));
         });
-        Node { shutdown, thread: Some(thread) }
+        Node { config, shutdown, thread: Some(thread) }
     }
 }
 
@@ -195,4 +201,50 @@ fn another_host_with_the_address_is_told_of() {
         ask(&link.client, address);
         neighbour(&link.client, address) == mac(&link.n1)
     });
+}
+
+/// Waits until a new request of the client is answered, or is not.
+fn wait_for_answers(link: &Link, is_answered: bool) {
+    eventually(&format!("answered: {is_answered}"), || {
+        link.client.run(&format!("ip neigh flush to {} dev eth0", ADDRESSES[0]));
+        ask(&link.client, ADDRESSES[0]);
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        neighbour(&link.client, ADDRESSES[0]).is_empty() != is_answered
+    });
+}
+
+#[test]
+fn a_retired_node_answers_until_the_address_moves() {
+    let (link, api) = (Link::new(), FakeApi::new());
+    choose(&api, json!({"n1": ADDRESSES[0]}));
+    let n1 = Node::start_in(Mode::Userspace, &link.n1, "n1", &api);
+    wait_for_answers(&link, true);
+    n1.config.handover.retire();
+    link.n1.run("sysctl -q -w net.ipv4.conf.eth0.arp_ignore=0");
+    wait_for_answers(&link, true);
+    choose(&api, json!({"n2": ADDRESSES[0]}));
+    wait_for_answers(&link, false);
+    assert_eq!(link.n1.run("sysctl -n net.ipv4.conf.eth0.arp_ignore").trim(), "0");
+}
+
+#[test]
+fn a_node_reports_its_networks_and_an_interface_that_is_down() {
+    let (link, api) = (Link::new(), FakeApi::new());
+    api.put(&NODES, json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}}));
+    link.n1.run("ip addr add 10.42.0.1/24 dev eth0");
+    link.n1.run("ip addr add 203.0.113.1/32 dev eth0");
+    choose(&api, json!({"n1": ADDRESSES[0]}));
+    let n1 = Node::start(&link.n1, "n1", &api);
+    let reports = |networks: &str, has_problem: bool| {
+        eventually(&format!("{networks:?}, problem: {has_problem}"), || {
+            api.all(&NODES)[0]["metadata"]["annotations"]["skiff.dev/networks"] == networks
+                && n1.config.problem.borrow().is_some() == has_problem
+        });
+    };
+    reports("192.0.2.0/24 fd00:2::/64", false);
+    link.n1.run("ip link set eth0 down");
+    reports("", true);
+    link.n1.run("ip link set eth0 up");
+    reports("192.0.2.0/24", false);
+    wait_for_answers(&link, true);
 }

@@ -26,12 +26,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use nix::sched::{CloneFlags, setns};
 use skiff_client::testing::FakeApi;
+use skiff_handover::Handover;
 use skiff_proxy::model::counters::Counts;
 use skiff_proxy::policy::builtin::Builtins;
 use skiff_proxy::policy::model::Interface;
 use skiff_proxy::policy::{self, Gate};
 use skiff_proxy::{Config, Counters, Mode, ProxyError};
 use socket2::{Domain, Socket, Type};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// How long to wait for a response that must come, even on a busy host.
@@ -185,6 +187,8 @@ pub struct Lab {
     pub listening: Vec<SocketAddr>,
     pub builtins: Builtins,
     pub counters: Counters,
+    pub handover: Handover,
+    pub problem: watch::Sender<Option<String>>,
     pub node: Space,
     pub one: Space,
     pub two: Space,
@@ -198,6 +202,8 @@ impl Lab {
             listening: Vec::new(),
             builtins: Builtins::default(),
             counters: Counters::default(),
+            handover: Handover::default(),
+            problem: watch::Sender::default(),
             node: Space::new("node"),
             one: Space::new("one"),
             two: Space::new("two"),
@@ -326,8 +332,9 @@ impl Lab {
         policies: Option<Gate>,
     ) -> (Running, std::sync::mpsc::Receiver<()>) {
         let (api, counters) = (api.clone(), self.counters.clone());
+        let (handover, problem) = (self.handover.clone(), self.problem.clone());
         self.run(move |config, stop, ready| {
-            let config = Config { mode, counters, ..config };
+            let config = Config { mode, counters, handover, problem, ..config };
             skiff_proxy::run(api, config, policies, stop, ready)
         })
     }

@@ -16,16 +16,16 @@ mod relay;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nix::sys::socket::{
     self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, setsockopt, sockopt,
 };
+use socket2::Socket;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 use crate::backend::nftables::exec;
 use crate::backend::nftables::service_cidrs::{self, ServiceCidrs};
@@ -33,13 +33,14 @@ use crate::backend::{Backend, RelayPolicy, Wanted, Written};
 use crate::error::ProxyError;
 use crate::kernel::addresses::ServiceAddresses;
 use crate::kernel::monitor::Announcement;
+use crate::listeners::{Listeners, Port};
 use crate::model::Protocol;
 use crate::model::counters::{Owners, Traffic};
 use crate::model::mode::Mode;
 use crate::model::settings::{Family, Settings};
 use crate::model::table::Table;
 use plan::{Plan, Route, differences};
-use relay::{Limits, Served};
+use relay::{Limits, Relay, Served};
 
 /// The link that has the services' addresses.
 const LINK: &str = "lo";
@@ -53,6 +54,7 @@ pub struct Userspace {
     settings: Vec<Settings>,
     listeners: BTreeMap<At, Listener>,
     limits: Arc<Limits>,
+    sockets: Listeners,
     runtime: Handle,
     /// `None` on a host without nftables, which the relay itself does not need.
     service_cidrs: Option<ServiceCidrs>,
@@ -62,44 +64,44 @@ pub struct Userspace {
 struct Listener {
     route: watch::Sender<Route>,
     served: Arc<Served>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for Listener {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _port: Port,
 }
 
 impl Userspace {
     /// Needs a tokio runtime.
-    pub fn new(settings: Vec<Settings>, policies: Option<Arc<dyn RelayPolicy>>) -> Userspace {
+    pub fn new(
+        settings: Vec<Settings>,
+        policies: Option<Arc<dyn RelayPolicy>>,
+        sockets: Listeners,
+    ) -> Userspace {
         let nftables = exec::has(Family::Ipv4, service_cidrs::TABLE).inspect_err(warn_of_leaks);
         Userspace {
             service_cidrs: nftables.ok().map(|_| ServiceCidrs::default()),
             settings,
             listeners: BTreeMap::new(),
             limits: Arc::new(Limits::new(policies)),
+            sockets,
             runtime: Handle::current(),
         }
     }
 
     fn listen(&self, (protocol, at): At, route: Route) -> io::Result<Listener> {
-        let socket = bind(protocol, at)?;
         let (sender, route) = watch::channel(route);
         let (limits, served) = (self.limits.clone(), Arc::new(Served::default()));
+        let relay = Relay { at, route, limits, served: served.clone() };
+        let (sockets, bind) = (&self.sockets, || bind(protocol, at));
         let _guard = self.runtime.enter();
-        let task = match protocol {
-            Protocol::Udp => {
+        let port = match protocol {
+            Protocol::Udp => sockets.open(skiff_handover::Protocol::Udp, at, bind, |socket, _| {
                 let socket = tokio::net::UdpSocket::from_std(socket.into())?;
-                self.runtime.spawn(relay::udp(socket, at, route, limits, served.clone()))
-            }
-            _ => {
+                Ok(relay::udp(socket, relay.clone(), sockets.shutdown.clone()))
+            }),
+            _ => sockets.open(skiff_handover::Protocol::Tcp, at, bind, |socket, _| {
                 let listener = tokio::net::TcpListener::from_std(socket.into())?;
-                self.runtime.spawn(relay::tcp(listener, at, route, limits, served.clone()))
-            }
-        };
-        Ok(Listener { route: sender, served, task })
+                Ok(relay::tcp(listener, relay.clone(), sockets.clone()))
+            }),
+        }?;
+        Ok(Listener { route: sender, served, _port: port })
     }
 }
 
@@ -198,7 +200,7 @@ fn warn_of_leaks(error: &ProxyError) {
 
 /// The ingress may listen on all addresses of the node at the same port: the more exact address wins where both ask for
 /// the port to be shared.
-fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<OwnedFd> {
+fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<Socket> {
     let family = if at.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let kind = if protocol == Protocol::Udp { SockType::Datagram } else { SockType::Stream };
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -213,7 +215,7 @@ fn bind(protocol: Protocol, at: SocketAddr) -> io::Result<OwnedFd> {
     if protocol != Protocol::Udp {
         socket::listen(&socket, Backlog::new(BACKLOG)?)?;
     }
-    Ok(socket)
+    Ok(socket.into())
 }
 
 /// The services' addresses that the node has in this mode; none in any other.

@@ -7,19 +7,23 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use skiff_proto::fnv;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::io::{InspectReader, InspectWriter};
+use tokio_util::sync::CancellationToken;
 
 use crate::backend::RelayPolicy;
 use crate::backend::userspace::plan::Route;
+use crate::listeners::{LAST_REQUEST_TIME, Listeners};
 use crate::model::Protocol;
 
 /// Connections at a time, over all services: two descriptors and some 20 KiB each. More wait in the kernel's queues.
@@ -83,45 +87,50 @@ impl Served {
     }
 }
 
-/// Who asks, as a route sees it.
-fn candidates(
-    route: &watch::Receiver<Route>,
-    limits: &Limits,
-    (protocol, listens): (Protocol, IpAddr),
-    client: SocketAddr,
-) -> Vec<SocketAddr> {
-    // Who has the address that it asks for is the node itself, as is who comes from loopback.
-    let is_node = client.ip().is_loopback() || client.ip() == listens;
-    let turn = limits.turn.fetch_add(1, Ordering::Relaxed);
-    let mut targets = route.borrow().candidates(client.ip(), is_node, turn);
-    if let Some(policies) = limits.policies.as_ref().filter(|_| !is_node) {
-        targets.retain(|target| policies.allows_relay(client.ip(), *target, protocol));
-    }
-    targets
+/// The relay of one address.
+#[derive(Clone)]
+pub struct Relay {
+    pub at: SocketAddr,
+    pub route: watch::Receiver<Route>,
+    pub limits: Arc<Limits>,
+    pub served: Arc<Served>,
 }
 
-/// Accepts until it is dropped.
-pub async fn tcp(
-    listener: TcpListener,
-    at: SocketAddr,
-    route: watch::Receiver<Route>,
-    limits: Arc<Limits>,
-    served: Arc<Served>,
-) {
-    loop {
-        let Ok(permit) = limits.connections.clone().acquire_owned().await else { return };
-        let (stream, client) = skiff_kit::accept::next("proxy", &listener).await;
-        let targets = candidates(&route, &limits, (Protocol::Tcp, at.ip()), client);
-        skiff_kit::spawn(connection(stream, targets, served.clone(), permit));
+impl Relay {
+    /// The endpoints for a client, in the order to try.
+    fn candidates(&self, protocol: Protocol, client: SocketAddr) -> Vec<SocketAddr> {
+        // Who has the address that it asks for is the node itself, as is who comes from loopback.
+        let is_node = client.ip().is_loopback() || client.ip() == self.at.ip();
+        let turn = match protocol {
+            // The next process must choose the same endpoint for this flow.
+            Protocol::Udp => fnv::hash64(format!("{} {}", client.port(), client.ip())) >> 32,
+            _ => self.limits.turn.fetch_add(1, Ordering::Relaxed),
+        };
+        let mut targets = self.route.borrow().candidates(client.ip(), is_node, turn);
+        if let Some(policies) = self.limits.policies.as_ref().filter(|_| !is_node) {
+            targets.retain(|target| policies.allows_relay(client.ip(), *target, protocol));
+        }
+        targets
+    }
+
+    /// Until then, clients wait in the kernel's queue, or the predecessor serves them.
+    async fn policies_loaded(&self) {
+        if let Some(policies) = &self.limits.policies {
+            policies.loaded().await;
+        }
     }
 }
 
-async fn connection(
-    mut client: TcpStream,
-    targets: Vec<SocketAddr>,
-    served: Arc<Served>,
-    _permit: OwnedSemaphorePermit,
-) {
+/// Accepts until it is dropped, or until the shutdown.
+pub async fn tcp(listener: TcpListener, relay: Relay, sockets: Listeners) {
+    let handle = |stream, client| {
+        connection(stream, relay.candidates(Protocol::Tcp, client), relay.served.clone())
+    };
+    let limit = relay.limits.connections.clone();
+    sockets.accept(listener, relay.policies_loaded(), limit, handle).await;
+}
+
+async fn connection(mut client: TcpStream, targets: Vec<SocketAddr>, served: Arc<Served>) {
     for target in targets.into_iter().take(ATTEMPTS) {
         if let Ok(Ok(endpoint)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
             let tally = served.begin(target);
@@ -141,21 +150,23 @@ struct Flow {
     tally: Arc<Tally>,
 }
 
-/// Receives until it is dropped; its flows end with it.
-pub async fn udp(
-    socket: UdpSocket,
-    at: SocketAddr,
-    route: watch::Receiver<Route>,
-    limits: Arc<Limits>,
-    served: Arc<Served>,
-) {
+/// Receives until it is dropped, or until the shutdown. Its flows end with it.
+pub async fn udp(socket: UdpSocket, relay: Relay, shutdown: CancellationToken) {
+    if shutdown.run_until_cancelled(relay.policies_loaded()).await.is_none() {
+        return;
+    }
+    let Relay { route, limits, served, .. } = &relay;
     let socket = Arc::new(socket);
     let mut flows: HashMap<SocketAddr, Flow> = HashMap::new();
     let (idle, mut ended) = mpsc::channel(64);
     let mut tasks = tokio::task::JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES];
+    let mut answers_due = Instant::now();
+    let mut is_shut_down = pin!(shutdown.cancelled());
     loop {
         let (length, client) = tokio::select! {
+            biased;
+            () = &mut is_shut_down => break,
             Some((client, target)) = ended.recv() => {
                 if flows.get(&client).is_some_and(|flow| flow.target == target) {
                     flows.remove(&client);
@@ -174,7 +185,7 @@ pub async fn udp(
         }
         if let Entry::Vacant(flow) = flows.entry(client) {
             let Ok(permit) = limits.flows.clone().try_acquire_owned() else { continue };
-            let targets = candidates(&route, &limits, (Protocol::Udp, at.ip()), client);
+            let targets = relay.candidates(Protocol::Udp, client);
             let Some(target) = targets.first().copied() else { continue };
             let Ok(to) = connect(target).await else { continue };
             let to = Arc::new(to);
@@ -191,9 +202,12 @@ pub async fn udp(
             // An endpoint that refuses is one that does not answer.
             if flow.socket.send(&buffer[..length]).await.is_ok() {
                 flow.tally.add(length);
+                answers_due = Instant::now() + LAST_REQUEST_TIME;
             }
         }
     }
+    // The flows still return the answers to the last datagrams.
+    sleep_until(answers_due).await;
 }
 
 async fn connect(target: SocketAddr) -> io::Result<UdpSocket> {
