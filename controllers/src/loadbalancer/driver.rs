@@ -67,7 +67,7 @@ impl LoadBalancerController {
     fn observe(&self) -> Observed {
         let (services, has_pool) = (self.caches.services.list(), self.has_pool);
         let is_ours = |service: &Entry<Service>| plan::is_ours(service, has_pool);
-        let endpoints = self.publisher.endpoints(&services, is_ours);
+        let endpoints = self.publisher.endpoints(&services, is_ours, true);
         Observed { nodes: self.caches.nodes.list(), endpoints, services, has_pool }
     }
 }

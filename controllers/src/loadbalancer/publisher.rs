@@ -47,27 +47,28 @@ impl Publisher {
         services.any(|service| is_ours(&service) && is_local(&service))
     }
 
-    /// Of such Services the nodes that have an endpoint which takes traffic.
+    /// Of such Services the nodes that have a ready endpoint, or with `draining` also a terminating one that still serves.
     pub fn endpoints(
         &self,
         services: &[Entry<Service>],
         is_ours: impl Fn(&Entry<Service>) -> bool,
+        draining: bool,
     ) -> BTreeMap<ObjectKey, BTreeSet<String>> {
         let local = services.iter().filter(|service| is_ours(service) && is_local(service));
         local
             .map(|service| service.object.key())
-            .map(|key| (key.clone(), self.nodes_of(&key)))
+            .map(|key| (key.clone(), self.nodes_of(&key, draining)))
             .collect()
     }
 
-    fn nodes_of(&self, service: &ObjectKey) -> BTreeSet<String> {
+    fn nodes_of(&self, service: &ObjectKey, draining: bool) -> BTreeSet<String> {
         let slices =
             self.caches.endpoint_slices.by(&term::service(&service.namespace, &service.name));
         let slices = slices.iter().filter_map(read::<EndpointSlice, _>);
         let mut nodes = BTreeSet::new();
         for endpoint in slices.flat_map(|slice| slice.value.endpoints.clone()) {
             let readiness = Readiness::of(&endpoint.conditions);
-            if readiness.ready || readiness.draining {
+            if readiness.ready || draining && readiness.draining {
                 nodes.extend(endpoint.node_name);
             }
         }

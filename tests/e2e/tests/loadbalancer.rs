@@ -58,6 +58,10 @@ fn an_address_of_the_pool_moves_when_its_node_is_lost() {
 
     // The controller has just begun to follow the node: what counts is what it notices later.
     std::thread::sleep(Duration::from_secs(2));
+    machines.agents[at - 1].kill();
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(chosen(cluster).as_ref(), Some(&first), "a restart moved the address");
+    machines.agents[at - 1].start();
     machines.lan.plug(at, false);
     let second = another(cluster, &client, &first);
     let ready = "jsonpath={.status.conditions[?(@.type==\"Ready\")].status}";

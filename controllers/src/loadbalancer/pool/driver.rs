@@ -10,8 +10,8 @@ use skiff_client::cache::{Change, Entry};
 use skiff_proto::model::{ConfigMap, Node, Service};
 use skiff_proto::{ObjectKey, resource};
 
-use super::plan::{Announcers, Observed, Plan, is_ours, plan};
-use super::reach::Reach;
+use super::plan::{Announcers, Observed, Plan, is_ours, networks, plan};
+use super::reach::{Followed, Reach};
 use crate::caches::{ANNOUNCERS, Caches};
 use crate::config::Pool;
 use crate::context::Context;
@@ -75,19 +75,22 @@ impl PoolController {
     }
 
     fn node_changed(&self, change: &Change<'_, Node>) {
-        if matters(change.old, change.new) {
+        let has_moved = change.old.and_then(networks) != change.new.and_then(networks);
+        if has_moved || matters(change.old, change.new) {
             self.queue.add(ALL);
         }
     }
 
     fn observe(&self, announcers: Announcers) -> Observed {
         let (services, nodes) = (self.caches.services.list(), self.caches.nodes.list());
-        let endpoints = self.publisher.endpoints(&services, is_ours);
+        let (silent, restarting) = self.reach.silent_and_restarting();
         Observed {
+            endpoints: self.publisher.endpoints(&services, is_ours, true),
+            ready_endpoints: self.publisher.endpoints(&services, is_ours, false),
             services,
             nodes,
-            endpoints,
-            silent: self.reach.silent(),
+            silent,
+            restarting,
             announcers,
             own_node: self.own_node.clone(),
         }
@@ -106,7 +109,9 @@ impl PoolController {
                 && wanted.contains(name)
                 && let Some(address) = node_ips(node, "InternalIP").first()
             {
-                followed.insert(name.to_owned(), SocketAddr::new(*address, port));
+                let is_announcing = observed.announcers.values().any(|node| node == name);
+                let kubelet = SocketAddr::new(*address, port);
+                followed.insert(name.to_owned(), Followed { kubelet, is_announcing });
             }
         }
         self.reach.follow(followed);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use skiff_client::cache::Entry;
+use skiff_kit::cidr::Cidr;
 use skiff_proto::ObjectKey;
 use skiff_proto::model::{LoadBalancerIngress, Node, Service};
 
@@ -19,6 +20,8 @@ pub const CLASS: &str = "skiff.dev/pool";
 const PREFIXES: [&str; 2] = ["metallb.io/", "metallb.universe.tf/"];
 const WANTED: &str = "loadBalancerIPs";
 const SHARED: &str = "allow-shared-ip";
+/// The annotation in which a node's announcer lists the CIDRs of its networks.
+pub const NETWORKS: &str = "skiff.dev/networks";
 
 /// What there is.
 #[derive(Default)]
@@ -27,6 +30,10 @@ pub struct Observed {
     pub nodes: Vec<Entry<Node>>,
     /// Of Services that are served only where they have endpoints: the names of those nodes.
     pub endpoints: BTreeMap<ObjectKey, BTreeSet<String>>,
+    /// The same without terminating endpoints.
+    pub ready_endpoints: BTreeMap<ObjectKey, BTreeSet<String>>,
+    /// Nodes whose host is up while skiff restarts. They keep their addresses.
+    pub restarting: BTreeSet<String>,
     /// Nodes that do not answer, whatever their condition still says.
     pub silent: BTreeSet<String>,
     pub announcers: Announcers,
@@ -78,7 +85,18 @@ pub fn plan(observed: &Observed, pool: &Pool) -> Plan {
     }
     let (mut announcers, mut moved) = (Announcers::new(), Vec::new());
     for (address, of) in &given.holders {
-        let Some(node) = announcer(*address, of, observed) else { continue };
+        let mut candidates = able(of, observed);
+        // If no node is on the address's network, a router may still send it to the nodes' own link.
+        if observed.nodes.iter().any(|node| is_on_network(node, *address) == Some(true))
+            && !candidates.is_empty()
+        {
+            candidates.retain(|node| is_on_network(node, *address) != Some(false));
+            if candidates.is_empty() {
+                let why = off_network(*address);
+                actions.extend(of.iter().map(|s| Action::Refuse(s.object.key(), why.clone())));
+            }
+        }
+        let Some(node) = announcer(*address, of, &candidates, observed) else { continue };
         if observed.announcers.get(address) != Some(&node) {
             moved.extend(of.iter().map(|service| (service.object.key(), node.clone())));
         }
@@ -214,28 +232,64 @@ fn kept_apart(one: &Entry<Service>, other: &Entry<Service>) -> Option<&'static s
     )
 }
 
-/// The node that answers for an address: the one that does so now, if it still can.
-fn announcer(address: IpAddr, of: &[&Entry<Service>], observed: &Observed) -> Option<String> {
-    let current = observed.announcers.get(&address);
-    let has_endpoint = |node: &&Entry<Node>| {
-        let of = of.iter().filter(|service| is_local(service));
-        of.map(|service| observed.endpoints.get(&service.object.key()))
-            .all(|nodes| nodes.is_some_and(|nodes| nodes.contains(node.object.name())))
-    };
-    let able = observed.nodes.iter().filter(|node| takes_traffic(node)).filter(has_endpoint);
-    let able: Vec<&str> = able.map(|node| node.object.name()).collect();
-    let answering = able.iter().copied().filter(|name| !observed.silent.contains(*name));
-    if let Some(current) = current
-        && answering.clone().any(|name| name == current)
-    {
-        return Some(current.clone());
-    }
-    // Spread over the nodes, but away from this controller's: nobody would notice that loss in time.
-    let chosen =
-        answering.max_by_key(|name| (*name != observed.own_node, digest(address, name), *name));
+/// `None` for a node of an earlier release, and for one that has not listed its networks yet.
+pub fn networks(node: &Entry<Node>) -> Option<&String> {
+    node.value.metadata.annotations.get(NETWORKS)
+}
+
+fn is_on_network(node: &Entry<Node>, address: IpAddr) -> Option<bool> {
+    let mut cidrs = networks(node)?.split(' ').filter_map(|cidr| cidr.parse::<Cidr>().ok());
+    Some(cidrs.any(|cidr| cidr.contains(address)))
+}
+
+fn off_network(address: IpAddr) -> String {
+    format!(
+        "no node on the network of {address} can announce it: the node must be Ready and not excluded from load balancers, \
+         and with externalTrafficPolicy Local it must run one of the Service's pods"
+    )
+}
+
+/// True if `endpoints` has the node for each of the Services that have the policy Local.
+fn has_endpoints(
+    node: &str,
+    of: &[&Entry<Service>],
+    endpoints: &BTreeMap<ObjectKey, BTreeSet<String>>,
+) -> bool {
+    let mut local = of.iter().filter(|service| is_local(service));
+    local.all(|service| endpoints.get(&service.object.key()).is_some_and(|at| at.contains(node)))
+}
+
+/// The nodes that can serve these Services.
+fn able<'o>(of: &[&Entry<Service>], observed: &'o Observed) -> Vec<&'o Entry<Node>> {
+    let nodes = observed.nodes.iter().filter(|node| takes_traffic(node));
+    nodes.filter(|node| has_endpoints(node.object.name(), of, &observed.endpoints)).collect()
+}
+
+/// The node that answers for an address. A move breaks connections, so the current one is replaced only if it must be.
+fn announcer(
+    address: IpAddr,
+    of: &[&Entry<Service>],
+    candidates: &[&Entry<Node>],
+    observed: &Observed,
+) -> Option<String> {
+    let current = observed.announcers.get(&address).map(String::as_str);
+    let is_current = |node: &&&Entry<Node>| current == Some(node.object.name());
+    let answering = candidates.iter().filter(|node| !observed.silent.contains(node.object.name()));
+    let chosen = answering.max_by_key(|node| {
+        let name = node.object.name();
+        (
+            is_current(node) || !observed.restarting.contains(name),
+            has_endpoints(name, of, &observed.ready_endpoints),
+            is_current(node),
+            is_on_network(node, address) == Some(true),
+            // Spread over the nodes, but away from this controller's: nobody would notice that loss in time.
+            name != observed.own_node,
+            digest(address, name),
+        )
+    });
     // If nobody answers, it is this controller that is cut off: all stays as it is.
-    let stays = || current.filter(|current| able.contains(&current.as_str())).cloned();
-    chosen.map(str::to_owned).or_else(stays)
+    let chosen = chosen.or_else(|| candidates.iter().find(is_current));
+    chosen.map(|node| node.object.name().to_owned())
 }
 
 /// FNV-1a, which no release of a library changes, with its last bits spread.

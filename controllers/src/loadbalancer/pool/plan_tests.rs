@@ -1,5 +1,7 @@
 //! Cases of the pool's plan: who gets which address, and which node answers for it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Value, json};
 
 use super::plan::*;
@@ -204,4 +206,82 @@ fn the_controllers_own_node_is_the_last_choice() {
         let planned = plan(&observed, &"192.0.2.240".parse().expect("a pool"));
         assert_eq!(planned.announcers.into_values().collect::<Vec<_>>(), [other]);
     }
+}
+
+const FIRST: [u8; 4] = [192, 0, 2, 240];
+
+fn on_nodes(names: &[&str]) -> BTreeMap<ObjectKey, BTreeSet<String>> {
+    [(ObjectKey::new("shop", "web"), names.iter().map(|name| (*name).to_owned()).collect())].into()
+}
+
+fn local_web() -> Observed {
+    of(vec![service("web", 1, 80, json!({"externalTrafficPolicy": "Local"}), json!({}))])
+}
+
+/// The ready nodes `a` and `b`, with these annotations.
+fn with_networks(networks: [Option<&str>; 2]) -> Vec<Entry<Node>> {
+    let annotated = |(node, networks): (Entry<Node>, Option<&str>)| {
+        let Some(networks) = networks else { return node };
+        let mut value: Value = node.object.parse().expect("JSON");
+        value["metadata"]["annotations"] = json!({NETWORKS: networks});
+        entry(value)
+    };
+    nodes().into_iter().zip(networks).map(annotated).collect()
+}
+
+#[test]
+fn a_restarting_node_keeps_its_addresses_and_gets_no_new_one() {
+    for (restarting, other) in [("a", "b"), ("b", "a")] {
+        let mut observed = of(vec![plain("web", 1)]);
+        observed.restarting = [restarting.to_owned()].into();
+        assert_eq!(announcer(&observed).as_deref(), Some(other));
+        observed.announcers = [(FIRST.into(), restarting.to_owned())].into();
+        assert_eq!(announcer(&observed).as_deref(), Some(restarting));
+    }
+}
+
+#[test]
+fn an_address_leaves_terminating_endpoints_once_another_node_has_a_ready_one() {
+    let mut observed = local_web();
+    observed.announcers = [(FIRST.into(), "a".to_owned())].into();
+    observed.endpoints = on_nodes(&["a", "b"]);
+    for (ready, expected) in [(&["a", "b"][..], "a"), (&[], "a"), (&["b"], "b")] {
+        observed.ready_endpoints = on_nodes(ready);
+        assert_eq!(announcer(&observed).as_deref(), Some(expected), "ready on {ready:?}");
+    }
+    observed.silent = ["b".to_owned()].into();
+    assert_eq!(announcer(&observed).as_deref(), Some("a"));
+}
+
+#[test]
+fn an_address_is_announced_on_its_network() {
+    let (on, off) = (Some("10.0.0.0/8 192.0.2.0/24"), Some("10.0.0.0/8 fd00::/64"));
+    for (networks, current, expected) in [
+        ([on, off], None, "a"),
+        ([on, off], Some("b"), "a"),
+        ([on, None], None, "a"),
+        // A node of an earlier release keeps what it has.
+        ([on, None], Some("b"), "b"),
+        // The pool is routed to the nodes' link.
+        ([off, off], Some("a"), "a"),
+        ([off, off], None, "b"),
+    ] {
+        let observed = Observed {
+            nodes: with_networks(networks),
+            announcers: current.iter().map(|node: &&str| (FIRST.into(), (*node).into())).collect(),
+            own_node: "a".into(),
+            ..of(vec![plain("web", 1)])
+        };
+        assert_eq!(announcer(&observed).as_deref(), Some(expected), "{networks:?} {current:?}");
+    }
+}
+
+#[test]
+fn a_service_is_warned_if_its_pods_are_not_on_the_network() {
+    let nodes = with_networks([Some("192.0.2.0/24"), Some("")]);
+    let mut observed = Observed { nodes, ..local_web() };
+    assert_eq!(told(&observed), ["web 192.0.2.240"]);
+    observed.endpoints = on_nodes(&["b"]);
+    assert_eq!(announcer(&observed), None);
+    assert!(told(&observed)[1].starts_with("web: no node on the network of 192.0.2.240"));
 }

@@ -4,6 +4,9 @@
 //! asking for a sign of life: a process that ends closes them at once, a machine without power does
 //! not answer. Only nodes that announce addresses are followed. (A kubelet closes a connection that
 //! says nothing after ten seconds; then there is a new one.)
+//!
+//! A host that refuses the connection is up, and its kernel still forwards the Services' traffic. It
+//! gets [`RESTART_GRACE`] to start skiff again.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -30,13 +33,46 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// While a node is silent.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long a node keeps its addresses while its kubelet is not listening.
+const RESTART_GRACE: Duration = Duration::from_secs(15);
 
 /// A connection to a node: its name, and which of them it is.
 type Line = (String, u32);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Followed {
+    pub kubelet: SocketAddr,
+    /// False if it has only just been chosen. It then has no connections to lose, and gets no time to restart.
+    pub is_announcing: bool,
+}
+
+/// From the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    Up,
+    Restarting { since: Instant },
+    Silent,
+}
+
+impl State {
+    fn after_failure(self, error: io::ErrorKind, now: Instant) -> Self {
+        use io::ErrorKind::{ConnectionRefused, ConnectionReset};
+        match (self, error) {
+            (Self::Up, ConnectionRefused | ConnectionReset) => Self::Restarting { since: now },
+            (Self::Restarting { since }, ConnectionRefused | ConnectionReset)
+                if now < since + RESTART_GRACE =>
+            {
+                self
+            }
+            _ => Self::Silent,
+        }
+    }
+}
+
 pub struct Reach {
-    followed: watch::Sender<BTreeMap<String, SocketAddr>>,
-    lost: Mutex<BTreeSet<Line>>,
+    followed: watch::Sender<BTreeMap<String, Followed>>,
+    /// The lines that are not up.
+    lost: Mutex<BTreeMap<Line, State>>,
     changed: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -47,36 +83,49 @@ impl Reach {
     }
 
     /// From now on these nodes, and where they listen.
-    pub fn follow(&self, nodes: BTreeMap<String, SocketAddr>) {
+    pub fn follow(&self, mut nodes: BTreeMap<String, Followed>) {
         self.followed.send_if_modified(|followed| {
+            // `is_announcing` counts only when the following begins.
+            for (name, node) in &mut nodes {
+                node.is_announcing = followed.get(name).unwrap_or(node).is_announcing;
+            }
             let changed = *followed != nodes;
             *followed = nodes;
             changed
         });
     }
 
-    pub fn silent(&self) -> BTreeSet<String> {
+    pub fn silent_and_restarting(&self) -> (BTreeSet<String>, BTreeSet<String>) {
         let lost = self.lost.lock();
-        lost.iter().map(|(node, _)| node.clone()).collect()
+        let nodes = |is_silent: bool| {
+            let lines = lost.iter().filter(|(_, state)| (**state == State::Silent) == is_silent);
+            lines.map(|((node, _), _)| node.clone()).collect()
+        };
+        (nodes(true), nodes(false))
     }
 
-    fn tell(&self, line: &Line, is_lost: bool) {
+    fn tell(&self, line: &Line, state: State) {
         let mut lost = self.lost.lock();
-        let is_silent = |lost: &BTreeSet<Line>| lost.iter().any(|(node, _)| *node == line.0);
-        let before = is_silent(&lost);
-        if is_lost {
-            lost.insert(line.clone());
-        } else {
-            lost.remove(line);
-        }
-        let silent = is_silent(&lost);
+        let worst = |lost: &BTreeMap<Line, State>| {
+            let lines = lost.iter().filter(|((node, _), _)| *node == line.0);
+            lines.map(|(_, state)| *state).max()
+        };
+        let before = worst(&lost);
+        match state {
+            State::Up => lost.remove(line),
+            _ => lost.insert(line.clone(), state),
+        };
+        let after = worst(&lost);
         drop(lost);
-        if silent != before {
+        let silent = after == Some(State::Silent);
+        if silent != (before == Some(State::Silent)) {
             tracing::info!(
                 node = line.0,
                 silent,
                 "reachability of a node that announces load balancer addresses changed"
             );
+        }
+        if after != before {
             (self.changed)();
         }
     }
@@ -88,19 +137,19 @@ impl Reach {
         loop {
             let nodes = followed.borrow_and_update().clone();
             lines.retain(|((node, n), at), task| {
-                let stays = nodes.get(node) == Some(at);
+                let stays = nodes.get(node).is_some_and(|followed| followed.kubelet == *at);
                 if !stays {
                     task.abort();
-                    self.tell(&(node.clone(), *n), false);
+                    self.tell(&(node.clone(), *n), State::Up);
                 }
                 stays
             });
-            for (node, at) in nodes {
+            for (node, target) in nodes {
                 for n in 0..CONNECTIONS {
                     let line = (node.clone(), n);
-                    lines.entry((line.clone(), at)).or_insert_with(|| {
+                    lines.entry((line.clone(), target.kubelet)).or_insert_with(|| {
                         let this = self.clone();
-                        tasks.spawn(async move { this.hold(&line, at).await })
+                        tasks.spawn(async move { this.hold(&line, target).await })
                     });
                 }
             }
@@ -112,20 +161,23 @@ impl Reach {
         }
     }
 
-    async fn hold(&self, line: &Line, at: SocketAddr) {
+    async fn hold(&self, line: &Line, Followed { kubelet: at, is_announcing }: Followed) {
+        let mut state = if is_announcing { State::Up } else { State::Silent };
         tokio::time::sleep(SIGN_OF_LIFE / CONNECTIONS * line.1).await;
         loop {
             match connect(at).await {
                 Ok(stream) => {
                     let began = Instant::now();
-                    self.tell(line, false);
+                    state = State::Up;
+                    self.tell(line, state);
                     last(stream).await;
                     // Whoever takes connections only to close them is not asked without a pause.
                     tokio::time::sleep_until(began + RETRY).await;
                 }
                 Err(error) => {
                     tracing::debug!(node = line.0, address = %at, %error, "the node is not responding");
-                    self.tell(line, true);
+                    state = state.after_failure(error.kind(), Instant::now());
+                    self.tell(line, state);
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -160,31 +212,50 @@ async fn last(mut stream: TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::TcpListener;
+    use tokio::net::TcpSocket;
+
+    #[test]
+    fn only_a_host_that_refuses_gets_time_to_restart() {
+        use io::ErrorKind::{ConnectionRefused, HostUnreachable, TimedOut};
+        let since = Instant::now();
+        let (restarting, soon) = (State::Restarting { since }, since + RETRY);
+        for (state, error, now, expected) in [
+            (State::Up, ConnectionRefused, since, restarting),
+            (restarting, ConnectionRefused, soon, restarting),
+            (restarting, ConnectionRefused, since + RESTART_GRACE, State::Silent),
+            (restarting, TimedOut, soon, State::Silent),
+            (State::Up, TimedOut, since, State::Silent),
+            (State::Up, HostUnreachable, since, State::Silent),
+            (State::Silent, ConnectionRefused, soon, State::Silent),
+        ] {
+            assert_eq!(state.after_failure(error, now), expected, "{state:?} after {error}");
+        }
+    }
 
     #[tokio::test]
-    async fn who_closes_is_silent_until_it_listens_again() {
+    async fn a_closed_port_is_a_restart_only_for_a_node_that_already_announces() {
         let (sender, mut changes) = tokio::sync::mpsc::unbounded_channel();
         let reach = Reach::new(move || {
             let _ = sender.send(());
         });
         let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
         reach.clone().start(&mut tasks, 1, &shutdown);
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let at = listener.local_addr().expect("bound");
-        reach.follow([("a".to_owned(), at)].into());
-        let mut held = Vec::new();
-        for _ in 0..CONNECTIONS {
-            held.push(listener.accept().await.expect("a connection"));
-        }
-        assert!(reach.silent().is_empty());
-        drop((listener, held));
-        changes.recv().await.expect("a change");
-        assert_eq!(reach.silent(), ["a".to_owned()].into());
-        let _listener = TcpListener::bind(at).await.expect("the same port");
-        while !reach.silent().is_empty() {
-            changes.recv().await.expect("a change");
-        }
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let kubelet = socket.local_addr().expect("bound");
+        let node = |name: &str, is_announcing| (name.into(), Followed { kubelet, is_announcing });
+        reach.follow([node("old", true), node("new", false)].into());
+        reach.follow([node("old", true), node("new", true)].into());
+        let mut wait_for = async |expected: (BTreeSet<String>, BTreeSet<String>)| {
+            while reach.silent_and_restarting() != expected {
+                changes.recv().await.expect("a change");
+            }
+        };
+        wait_for((["new".into()].into(), ["old".into()].into())).await;
+        let listener = socket.listen(64).expect("listens");
+        wait_for(Default::default()).await;
+        drop(listener);
+        wait_for((BTreeSet::new(), ["new".into(), "old".into()].into())).await;
         reach.follow(BTreeMap::new());
         shutdown.cancel();
         while let Some(ended) = tasks.join_next().await {
