@@ -135,12 +135,13 @@ impl LiveCertificates {
     }
 
     /// Renews what is past two thirds of its life, for as long as the server runs; `renewed` hears of it.
+    /// `on_attempt` gets the error of each attempt, or `None`.
     pub async fn keep_fresh(
         self,
         config: Arc<ServerSettings>,
         mut identities: Identities,
         mut renewed: impl FnMut(&Identities) + Send,
-        count_failure: fn(),
+        on_attempt: impl Fn(Option<&anyhow::Error>) + Send + Sync,
         exchanged: Arc<Notify>,
         shutdown: CancellationToken,
     ) {
@@ -159,6 +160,7 @@ impl LiveCertificates {
                     self.replace(&fresh)?;
                     Ok(fresh)
                 });
+                on_attempt(shown.as_ref().err());
                 match shown {
                     Ok(fresh) => {
                         renewed(&fresh);
@@ -168,7 +170,6 @@ impl LiveCertificates {
                     Err(error) => {
                         let wait = backoff.next();
                         tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
-                        count_failure();
                         clock::sleep_or_step(wait).await;
                         due = true;
                     }

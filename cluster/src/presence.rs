@@ -31,6 +31,7 @@ const LASTS: Duration = Duration::from_secs(10);
 /// Nobody waits for a server that is alone.
 const LASTS_ALONE: Duration = Duration::from_secs(60);
 const LEADER_KEY: &str = "/skiff/leader";
+const NAME_IN_USE: &str = "another process has registered with this server's name: stop one of them, or give it another --node-name";
 /// A longer pause of the process ends its term even if no other server could take over. Otherwise its controllers
 /// would count the pause against the nodes, which have 40 seconds and send a heartbeat every 10.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
@@ -47,6 +48,8 @@ pub struct Told {
     pub servers: watch::Sender<Vec<SocketAddr>>,
     /// Whether there have been others. From then on they may be there again at any time.
     pub several: watch::Sender<bool>,
+    /// Has a message while another process has this server's name.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 /// The server's whose key this is.
@@ -302,11 +305,9 @@ impl Presence {
             // Registering again would take the name back, and the two processes would never settle.
             let is_replaced = found.kvs.iter().any(|kv| kv.key == self.key() && kv.lease != lease);
             if is_replaced {
-                tracing::error!(
-                    server = self.name,
-                    "another process has registered with this server's name: stop one of them, or give it another --node-name"
-                );
+                tracing::error!(server = self.name, "{NAME_IN_USE}");
             }
+            self.told.problem.send_replace(is_replaced.then(|| NAME_IN_USE.into()));
             let leads = view.oldest && !is_replaced;
             let deadline = |renewed: Instant| renewed + MAX_PAUSE.min(lasts * 3 / 5);
             if !leads {
@@ -406,6 +407,7 @@ mod tests {
     struct Server {
         running: futures_util::future::BoxFuture<'static, ()>,
         terms: watch::Receiver<Arc<ServerTerm>>,
+        problem: watch::Receiver<Option<String>>,
     }
 
     impl Server {
@@ -420,8 +422,9 @@ mod tests {
                 terms: watch::Sender::new(ServerTerm::none()),
                 servers: watch::Sender::default(),
                 several: watch::Sender::new(false),
+                problem: watch::Sender::default(),
             };
-            let terms = told.terms.subscribe();
+            let (terms, problem) = (told.terms.subscribe(), told.problem.subscribe());
             let presence = Presence {
                 kv: kv.clone(),
                 name: name.into(),
@@ -433,6 +436,7 @@ mod tests {
             Self {
                 running: Box::pin(async move { presence.keep(CancellationToken::new()).await }),
                 terms,
+                problem,
             }
         }
 
@@ -492,6 +496,17 @@ mod tests {
             a.run_until(old.term.over()).await;
             assert!(holds(&kv, &new).await, "{name}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_server_reports_that_another_has_its_name() {
+        let (_dir, kv) = store().await;
+        let mut first = Server::new(&kv, "a", &[], None);
+        first.next_term().await;
+        Server::new(&kv, "a", &[], None).next_term().await;
+        let mut problem = first.problem.clone();
+        let reported = problem.wait_for(|problem| problem.as_deref() == Some(NAME_IN_USE));
+        assert!(first.run_until(reported).await.is_ok());
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 pub mod eviction;
 pub mod image_gc;
+pub mod problems;
 pub mod shutdown;
 
 use std::collections::BTreeMap;
@@ -12,7 +13,9 @@ use std::time::Duration;
 
 use skiff_host::disk::Disks;
 use skiff_proto::model::Taint;
+use tokio::sync::watch;
 
+use self::problems::Problems;
 use self::shutdown::{Grace, NodeShutdown};
 use crate::host::bounded;
 use crate::host::cni_dirs::CniDirs;
@@ -62,6 +65,7 @@ pub struct Config {
     pub taints: Vec<Taint>,
     /// Where the ingress of this node listens, which the Node tells others.
     pub ingress_ports: Vec<u16>,
+    pub problems: watch::Receiver<Problems>,
     /// Eviction thresholds and reserved resources.
     pub eviction: eviction::Settings,
     /// What pods are given before their host goes down, and who tells of that.
@@ -115,6 +119,7 @@ impl Config {
             labels: BTreeMap::new(),
             taints: Vec::new(),
             ingress_ports: Vec::new(),
+            problems: watch::channel(Problems::new()).1,
             eviction: eviction::Settings::default(),
             shutdown_grace: Grace::default(),
             shutdown: Arc::default(),

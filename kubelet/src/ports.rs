@@ -446,7 +446,7 @@ pub trait Network: Send + Sync + 'static {
     fn ranges(&self) -> Vec<skiff_kit::cidr::Cidr> {
         Vec::new()
     }
-    /// Returns when `not_ready` or `ranges` may answer otherwise than before.
+    /// Returns when `not_ready`, `policy_error` or `ranges` may answer otherwise than before.
     async fn changed(&self) {
         std::future::pending().await
     }

@@ -26,6 +26,8 @@ pub struct NodeInfo {
     pub labels: Labels,
     pub taints: Vec<Taint>,
     pub unschedulable: bool,
+    /// It has the condition `DNSUnavailable`.
+    pub lacks_dns: bool,
     pub allocatable: Resources,
     pub allowed_pods: i64,
     /// Bytes that its disk has for volumes that are folders; `None`: nobody knows.
@@ -42,11 +44,13 @@ impl NodeInfo {
 
     pub fn from_node(node: &Node, server: Option<&Server>) -> Self {
         let allocatable = &node.status.allocatable;
+        let mut conditions = node.status.conditions.iter();
         Self {
             name: node.metadata.name.as_str().into(),
             labels: node.metadata.labels.clone(),
             taints: node.spec.taints.clone(),
             unschedulable: node.spec.unschedulable,
+            lacks_dns: conditions.any(|c| c.type_ == "DNSUnavailable" && c.status == "True"),
             allocatable: Resources::from_list(allocatable),
             allowed_pods: allocatable.get("pods").map_or(0, |q| q.value()),
             volumes_free: volumes_free(&node.metadata.annotations),

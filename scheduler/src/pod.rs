@@ -57,6 +57,8 @@ pub struct Template {
     pub host_ports: Vec<HostPort>,
     /// It listens by itself, and no rule leads a port to it.
     pub host_network: bool,
+    /// False for all `hostNetwork` pods, which may be needed to repair cluster DNS.
+    pub needs_dns: bool,
     pub rules: Rules,
 }
 
@@ -126,6 +128,7 @@ impl PodInfo {
             requests_for_scoring: pod_requests_for_scoring(&held),
             host_ports: host_ports(spec),
             host_network: spec.host_network,
+            needs_dns: !spec.host_network && skiff_proto::resolv_conf::uses_cluster_dns(spec),
             rules: Rules::compile(spec, &meta.namespace, &meta.labels),
         };
         Self {

@@ -322,3 +322,16 @@ fn an_assumed_pod_that_terminates_unbound_frees_its_node() {
     s.set_pod(pod("a", json!({"metadata": {"deletionTimestamp": "2024-01-01T00:00:00Z"}})), at(0));
     assert_eq!((s.nodes().pod_count(), next(&mut s, at(100))), (0, "nothing".into()));
 }
+
+#[test]
+fn only_pods_that_need_cluster_dns_wait_for_it() {
+    let broken = json!({"status": {"conditions": [{"type": "DNSUnavailable", "status": "True"}]}});
+    let mut s = scheduler([node("n", broken)]);
+    let message = place(&mut s, pod("a", json!({})));
+    assert!(message.contains("1 node(s) had no working cluster DNS."), "{message}");
+    let host = json!({"spec": {"hostNetwork": true, "dnsPolicy": "ClusterFirstWithHostNet"}});
+    assert_eq!(place(&mut s, pod("b", host)), "n");
+    assert_eq!(place(&mut s, pod("c", json!({"spec": {"dnsPolicy": "Default"}}))), "n");
+    s.set_node(node("n", json!({})), at(1));
+    assert_eq!(next(&mut s, at(20)), "n");
+}

@@ -30,7 +30,7 @@ use skiff_store::kv::{
     Compare, DeleteRequest, KeyRange, Kv, KvError, Op, RangeRequest, Revision, TxnRequest,
     WatchMessage, WatchRequest,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::members::{Members, TAKEN_UP, put};
@@ -44,6 +44,8 @@ const RECORD: &str = "/skiff/authorities";
 /// Their files in `<data-dir>/tls`, and whom they sign for.
 const NAMES: [&str; 2] = [CLUSTER, "store-ca"];
 const CLUSTER: &str = "cluster-ca";
+const MISSED_ROTATION: &str = "this server missed a CA rotation or has another cluster's CA: if other servers are running, \
+                               move store and tls out of the data directory and start it with --server and a token";
 
 /// How this server takes up new authorities.
 pub struct Follower {
@@ -53,6 +55,8 @@ pub struct Follower {
     pub trust: Arc<Trust>,
     /// This start has replaced a lost key, so the last rotation may describe a CA that is gone.
     pub regenerated: bool,
+    /// Has a message while this server cannot apply a rotation.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 impl Follower {
@@ -62,6 +66,10 @@ impl Follower {
         loop {
             if let Err(error) = self.follow(config, kv, &mut backoff).await {
                 tracing::debug!("cannot watch for CA rotations, retrying: {error:#}");
+                if !error.is::<KvError>() {
+                    let message = format!("cannot apply the CA rotation: {error:#}");
+                    self.problem.send_replace(Some(message));
+                }
             }
             tokio::time::sleep(backoff.next()).await;
         }
@@ -78,8 +86,9 @@ impl Follower {
         let watch = WatchRequest { range, start_revision: 0, prev_kv: false };
         let mut changes = kv.watch(watch).await?;
         loop {
-            if let (Some(exchange), _) = read(kv).await? {
-                self.take_up(config, kv, &exchange).await?;
+            match read(kv).await? {
+                (Some(exchange), _) => self.take_up(config, kv, &exchange).await?,
+                (None, _) => drop(self.problem.send_replace(None)),
             }
             backoff.reset();
             loop {
@@ -121,15 +130,13 @@ impl Follower {
                     return Ok(());
                 }
                 Step::Missed => {
-                    tracing::error!(
-                        ca = name,
-                        "this server missed a CA rotation or has another cluster's CA: if other servers are running, \
-                         move store and tls out of the data directory and start it with --server and a token"
-                    );
+                    tracing::error!(ca = name, "{MISSED_ROTATION}");
+                    self.problem.send_replace(Some(MISSED_ROTATION.into()));
                     return Ok(());
                 }
             }
         }
+        self.problem.send_replace(None);
         // Also when the files were right: the process that wrote them may have ended before it was renewed.
         let ca = Ca::load_or_create(&dir, CLUSTER)?;
         if self.trust.pem() != ca.cert_pem {

@@ -9,6 +9,7 @@ use skiff_apiserver::storage::encryption::{Key, Keyring, Keys};
 use skiff_kit::backoff::Backoff;
 use skiff_store::Store;
 use skiff_store::kv::{Kv, KvError, Revision};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::files::KeyDirectory;
@@ -38,6 +39,8 @@ pub struct Settings {
     /// A secret that all servers share, and that is not in the store.
     pub shared_secret: String,
     pub flags: Flags,
+    /// Has a message while a step keeps failing.
+    pub problem: watch::Sender<Option<String>>,
 }
 
 /// The server's flags of the same names.
@@ -89,6 +92,8 @@ pub async fn run(settings: Settings, ready: Box<dyn FnOnce() + Send>) -> anyhow:
             tracing::debug!("cannot follow the Secrets encryption state, retrying: {error:#}");
         } else {
             tracing::warn!("Secrets encryption failed, retrying: {error:#}");
+            let message = format!("Secrets encryption failed: {error:#}");
+            controller.settings.problem.send_replace(Some(message));
         }
         sleep(backoff.next()).await;
     }
@@ -108,7 +113,9 @@ impl Controller {
             if has_keys && !matches!(result, Ok(true)) {
                 self.report_ready();
             }
-            if result? {
+            let has_more_steps = result?;
+            self.settings.problem.send_replace(None);
+            if has_more_steps {
                 continue;
             }
             // A transfer that keeps failing must slow down.

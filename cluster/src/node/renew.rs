@@ -49,11 +49,12 @@ pub struct Server {
     pub api: Arc<dyn Api>,
 }
 
+/// `on_attempt` gets the error of each attempt, or `None`.
 pub async fn forever(
     mut member: Credentials,
     shown: NodeCertificates,
     server: Server,
-    count_failure: fn(),
+    on_attempt: impl Fn(Option<&anyhow::Error>),
     shutdown: CancellationToken,
 ) {
     let work = async {
@@ -68,7 +69,9 @@ pub async fn forever(
                 _ = others_trusted(&server.channel, &member.ca_pem), if !due => {}
                 else => {}
             }
-            match renew(&member, &shown, &server).await {
+            let outcome = renew(&member, &shown, &server).await;
+            on_attempt(outcome.as_ref().err());
+            match outcome {
                 Ok(renewed) => {
                     tracing::info!("renewed this node's certificates");
                     (member, due) = (renewed, false);
@@ -77,7 +80,6 @@ pub async fn forever(
                 Err(error) => {
                     let wait = backoff.next();
                     tracing::warn!(?wait, "cannot renew certificates, retrying: {error:#}");
-                    count_failure();
                     clock::sleep_or_step(wait).await;
                     due = true;
                 }

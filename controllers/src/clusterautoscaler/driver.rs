@@ -20,7 +20,7 @@ use skiff_proto::resource::{
     STORAGE_CLASSES,
 };
 use skiff_proto::{FieldSelector, Object};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::grow::{Choice, Growth, Plan, grow, without_room};
@@ -41,25 +41,30 @@ const DRAIN_SCAN: Duration = Duration::from_secs(1);
 const PROVISION: Duration = Duration::from_secs(900);
 /// After a group could not grow it is left alone for so long.
 const BACKOFF: Duration = Duration::from_secs(300);
+/// How long a failure of a group is reported. It outlasts the pause before the next attempt.
+const REPORT_FAILURE: Duration = Duration::from_secs(330);
 /// A node that is not empty by then stays.
 const DRAIN: Duration = Duration::from_secs(600);
 /// Of more the others wait for the next look.
 const PODS_AT_ONCE: usize = 500;
 
 /// Runs until shutdown. Of several control planes only one may run this at a time.
+/// `problem` has a message while it cannot add or remove nodes.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(
     api: Arc<dyn Api>,
     settings: Settings,
     provider: Arc<dyn Provider>,
     simulator: Simulator,
+    problem: watch::Sender<Option<String>>,
     shutdown: CancellationToken,
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, ()> {
     let work = move |accounts: Accounts, stop, ready| {
         let api = accounts.api("skiff-cluster-autoscaler");
         let (provider, simulator) = (provider.clone(), simulator.clone());
-        run_as(api, settings.clone(), provider, simulator, stop, ready).map(Ok::<_, Infallible>)
+        run_as(api, settings.clone(), provider, simulator, problem.clone(), stop, ready)
+            .map(Ok::<_, Infallible>)
     };
     accounts::run(api, shutdown, ready, work).map(drop).boxed()
 }
@@ -69,6 +74,7 @@ fn run_as(
     settings: Settings,
     provider: Arc<dyn Provider>,
     simulator: Simulator,
+    problem: watch::Sender<Option<String>>,
     shutdown: CancellationToken,
     ready: accounts::Ready,
 ) -> BoxFuture<'static, ()> {
@@ -93,7 +99,8 @@ fn run_as(
         let memory = Memory::default();
         let writer = Writer::new(api);
         let mut autoscaler = Autoscaler { writer, settings, provider, simulator, recorder, memory };
-        shutdown.run_until_cancelled(autoscaler.follow(&news)).await;
+        shutdown.run_until_cancelled(autoscaler.follow(&news, &problem)).await;
+        problem.send_replace(None);
     })
 }
 
@@ -113,11 +120,27 @@ struct Memory {
     expected: HashMap<String, (usize, SystemTime)>,
     /// Groups that could not grow, and when they are tried again.
     backoff: HashMap<String, SystemTime>,
+    /// The last error of each group, and until when it is reported.
+    failures: BTreeMap<String, (String, SystemTime)>,
     grown: Option<SystemTime>,
     /// Since when a node has not been needed.
     unneeded: HashMap<String, SystemTime>,
     /// What was said last of a pod or a node, by its uid: it is said once.
     told: HashMap<String, String>,
+}
+
+impl Memory {
+    fn note_failure(&mut self, group: &str, operation: &str, why: &str) {
+        let message = format!(
+            "cannot {operation} the node group {group}: {why}. Check the program of --node-group-command"
+        );
+        self.failures.insert(group.to_owned(), (message, clock::steady() + REPORT_FAILURE));
+    }
+
+    fn current_failure(&mut self) -> Option<String> {
+        self.failures.retain(|_, (_, until)| *until > clock::steady());
+        self.failures.values().next().map(|(message, _)| message.clone())
+    }
 }
 
 /// What the API has, at one look.
@@ -162,13 +185,15 @@ fn is_unschedulable(object: &Object) -> bool {
 }
 
 impl Autoscaler {
-    async fn follow(&mut self, news: &Notify) {
+    async fn follow(&mut self, news: &Notify, problem: &watch::Sender<Option<String>>) {
         loop {
             let look = panics::caught(self.look()).await;
             let again = look.unwrap_or_else(|panicked| {
                 panicked.tell("cluster-autoscaler", "the cluster");
                 Ok(Some(SCAN))
             });
+            let error = again.as_ref().err().map(|failure| Chain(failure).to_string());
+            problem.send_replace(error.or_else(|| self.memory.current_failure()));
             let again = again.unwrap_or_else(|failure| {
                 tracing::warn!("the cluster autoscaler will retry: {}", Chain(&failure));
                 Some(SCAN)
@@ -197,7 +222,7 @@ impl Autoscaler {
         let groups = &self.settings.groups;
         let larger = groups.iter().any(|group| seen.of_group(&group.name).count() > group.least);
         let waits = !self.memory.expected.is_empty() || !self.memory.backoff.is_empty();
-        Ok((larger || waits).then_some(SCAN))
+        Ok((larger || waits || !self.memory.failures.is_empty()).then_some(SCAN))
     }
 
     async fn see(&self) -> Result<Seen> {
@@ -247,7 +272,9 @@ impl Autoscaler {
         for group in &groups {
             let template = match self.memory.backoff.contains_key(&group.name) {
                 true => Err("in backoff after failed scale-up".to_owned()),
-                false => self.template(seen, &group.name).await,
+                false => self.template(seen, &group.name).await.inspect_err(|why| {
+                    self.memory.note_failure(&group.name, "get a template for", why);
+                }),
             };
             choices.push(Choice { group, size: self.size(group, &counts), template });
         }
@@ -273,14 +300,19 @@ impl Autoscaler {
     /// Nodes that came, and those that will not.
     fn forget_expected(&mut self, counts: &BTreeMap<&str, usize>, now: SystemTime) {
         let Memory { expected, backoff, .. } = &mut self.memory;
+        let mut late = Vec::new();
         expected.retain(|group, (size, until)| {
             let there = counts.get(group.as_str()).copied().unwrap_or(0);
             if there < *size && *until <= now {
                 tracing::warn!(group, joined = there, wanted = *size, "nodes did not join in time");
                 backoff.insert(group.clone(), now + BACKOFF);
+                late.push(group.clone());
             }
             there < *size && *until > now
         });
+        for group in late {
+            self.memory.note_failure(&group, "scale up", "its nodes did not join in time");
+        }
     }
 
     async fn carry_out(&mut self, plan: Plan, now: SystemTime) -> bool {
@@ -296,6 +328,7 @@ impl Autoscaler {
                 for pod in &plan.helped {
                     self.tell_once(pod, "TriggeredScaleUp", text.clone());
                 }
+                self.memory.failures.remove(&group);
                 self.memory.expected.insert(group, (to, now + PROVISION));
                 self.memory.grown = Some(now);
                 true
@@ -306,6 +339,7 @@ impl Autoscaler {
                 for pod in &plan.helped {
                     self.recorder.warning(&reference(pod), "FailedToScaleUpGroup", &*text);
                 }
+                self.memory.note_failure(&group, "scale up", &why);
                 self.memory.backoff.insert(group, now + BACKOFF);
                 false
             }
@@ -407,6 +441,7 @@ impl Autoscaler {
                 continue;
             }
             if let Err(why) = self.provider.remove(group, &node.metadata.name).await {
+                self.memory.note_failure(group, "remove a node of", &why);
                 let text = format!("failed to delete empty node: {why}");
                 self.recorder.warning(&about, "ScaleDownFailed", text);
                 self.stay(object).await?;

@@ -28,6 +28,7 @@ pub fn of_node<'a>(node: &Node, daemons: impl Iterator<Item = &'a Pod>) -> Node 
     let mut template = node.clone();
     template.metadata.labels.remove(HOST_LABEL);
     template.spec.unschedulable = false;
+    template.status.conditions.retain(|condition| condition.type_ != "DNSUnavailable");
     // The cluster's own taints tell how the node is now.
     template
         .spec

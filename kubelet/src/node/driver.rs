@@ -17,11 +17,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::object_watch::ObjectWatch;
-use super::status::{Input, LIMITS_UNAVAILABLE, POLICY_UNAVAILABLE, beat, node_status};
+use super::status::{Input, LIMITS_UNAVAILABLE, POLICY_UNAVAILABLE, beat, failures, node_status};
 use super::volumes::Told;
 use crate::admission::pressure::NodePressure;
 use crate::config::Config;
 use crate::config::eviction::Pressure;
+use crate::config::problems::{COMPONENT_FAILING, DNS_UNAVAILABLE};
 use crate::device::Devices;
 use crate::host::capacity::{Machine, architecture};
 use crate::host::edge;
@@ -232,6 +233,7 @@ impl Driver {
             }
         };
         let known = &self.written.node_info.container_runtime_version;
+        let problems = self.deps.config.problems.borrow().clone();
         node_status(&Input {
             config: &self.deps.config,
             machine: &self.machine,
@@ -242,6 +244,7 @@ impl Driver {
             not_ready,
             policy_error: self.deps.network.policy_error(),
             limits_error: crate::host::rootless::limits_error(),
+            problems,
             previous: &self.written,
             now: SystemTime::now(),
         })
@@ -298,6 +301,7 @@ impl Driver {
         }
         self.tell_change(&status);
         self.tell_pressure(&status);
+        self.record_failures(&status);
         self.written = status;
         self.written_at = Instant::now();
         Ok(())
@@ -313,6 +317,7 @@ impl Driver {
             others.retain(|c| {
                 c["type"] != POLICY_UNAVAILABLE
                     && c["type"] != LIMITS_UNAVAILABLE
+                    && c["reason"] != COMPONENT_FAILING
                     && own.iter().all(|own| own["type"] != c["type"])
             });
             own.splice(..0, others);
@@ -343,6 +348,19 @@ impl Driver {
         }
     }
 
+    /// Records an Event for each component that has begun to fail, or has recovered.
+    fn record_failures(&self, new: &NodeStatus) {
+        let has = |status, type_: &str| failures(status).any(|known| known.type_ == type_);
+        let (recorder, node) = (&self.deps.recorder, about_node(&self.deps.config));
+        for begun in failures(new).filter(|failure| !has(&self.written, &failure.type_)) {
+            recorder.warning(&node, &begun.type_, &*begun.message);
+        }
+        for ended in failures(&self.written).filter(|failure| !has(new, &failure.type_)) {
+            let text = format!("The condition {} has cleared", ended.type_);
+            recorder.normal(&node, "ComponentRecovered", text);
+        }
+    }
+
     fn tell_change(&self, new: &NodeStatus) {
         let ready = |status: &NodeStatus| {
             status.conditions.iter().find(|c| c.type_ == "Ready").map(|c| c.status.clone())
@@ -365,6 +383,8 @@ impl Driver {
         let own =
             ObjectWatch::follow(api.clone(), &resource::NODES, "", &config.node_name, shutdown);
         let (mut not_ready_since, mut retry) = (None, None);
+        let mut problems = config.problems.clone();
+        let mut lacks_dns = problems.borrow().contains_key(DNS_UNAVAILABLE);
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
             let ready = |c: &skiff_proto::Condition| c.type_ == "Ready" && c.status == "True";
@@ -381,6 +401,13 @@ impl Driver {
                 () = network.changed() => {
                     let before = std::mem::replace(&mut self.ranges, network.ranges());
                     if before != self.ranges {
+                        pods.wake_all();
+                    }
+                }
+                Ok(()) = problems.changed() => {
+                    let lacked_dns = lacks_dns;
+                    lacks_dns = problems.borrow().contains_key(DNS_UNAVAILABLE);
+                    if lacked_dns && !lacks_dns {
                         pods.wake_all();
                     }
                 }

@@ -10,6 +10,7 @@ use skiff_proto::{Condition, Quantity, Timestamp};
 
 use crate::config::Config;
 use crate::config::eviction::Pressure;
+use crate::config::problems::{COMPONENT_FAILING, Problems};
 use crate::host::capacity::{Machine, architecture};
 use crate::ports::Image;
 
@@ -33,6 +34,7 @@ pub struct Input<'a> {
     pub not_ready: Option<String>,
     pub policy_error: Option<String>,
     pub limits_error: Option<String>,
+    pub problems: Problems,
     pub previous: &'a NodeStatus,
     pub now: SystemTime,
 }
@@ -135,11 +137,22 @@ fn conditions(input: &Input<'_>) -> Vec<Condition> {
     if let Some(error) = &input.limits_error {
         all.push(condition(input, LIMITS_UNAVAILABLE, true, "CgroupNotDelegated", error));
     }
+    for (type_, message) in &input.problems {
+        if all.iter().all(|known| known.type_ != *type_) {
+            all.push(condition(input, type_, true, COMPONENT_FAILING, message));
+        }
+    }
     all.push(match &input.not_ready {
         None => condition(input, "Ready", true, "KubeletReady", "kubelet is posting ready status"),
         Some(why) => condition(input, "Ready", false, "KubeletNotReady", why),
     });
     all
+}
+
+/// The conditions that report a failing component.
+pub fn failures(status: &NodeStatus) -> impl Iterator<Item = &Condition> {
+    let all = status.conditions.iter();
+    all.filter(|known| known.reason == COMPONENT_FAILING || known.type_ == POLICY_UNAVAILABLE)
 }
 
 fn condition(input: &Input<'_>, type_: &str, on: bool, reason: &str, message: &str) -> Condition {
@@ -184,6 +197,7 @@ mod tests {
             not_ready: None,
             policy_error: None,
             limits_error: None,
+            problems: Problems::new(),
             previous,
             now: SystemTime::UNIX_EPOCH,
         }

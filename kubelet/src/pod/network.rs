@@ -2,7 +2,9 @@
 
 use skiff_proto::Quantity;
 use skiff_proto::model::{ContainerPort, Pod};
+use skiff_proto::resolv_conf::uses_cluster_dns;
 
+use super::source::is_static;
 use crate::ports::{Bandwidth, CapabilityArgs, PodRef, PortMapping};
 
 /// A pod's bandwidth, as upstream bounds it.
@@ -12,6 +14,13 @@ const RATE_MAX_BITS: u64 = 1_000_000_000_000_000;
 /// What the network knows a sandbox by: it needs its namespace before the runtime has an id for it.
 pub fn network_key(pod: &PodRef, attempt: u32) -> String {
     format!("{}-{attempt}", pod.uid)
+}
+
+/// True if this sandbox must not start while the node has no cluster DNS. Pods that have run before
+/// do start, and so do static and `hostNetwork` pods, which may be needed for the repair.
+pub fn waits_for_dns(pod: &Pod, attempt: u32) -> bool {
+    let is_new = attempt == 0 && pod.status.phase != "Running";
+    is_new && !pod.spec.host_network && !is_static(pod) && uses_cluster_dns(&pod.spec)
 }
 
 /// Of an annotation; for the one who wrote it, in upstream's words.

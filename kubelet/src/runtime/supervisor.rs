@@ -90,6 +90,7 @@ pub struct Supervisor {
     config: Arc<Config>,
     ready: watch::Receiver<bool>,
     pid: watch::Receiver<u32>,
+    error: watch::Receiver<Option<String>>,
     watcher: JoinHandle<()>,
 }
 
@@ -111,9 +112,10 @@ impl Supervisor {
             let (set_ready, ready) = watch::channel(true);
             let (set_pid, pid) = watch::channel(running.pid());
             let config = Arc::new(config);
-            let watching = keep_running(config.clone(), running, set_ready, set_pid);
+            let (set_error, error) = watch::channel(None);
+            let watching = keep_running(config.clone(), running, set_ready, set_pid, set_error);
             let watcher = skiff_kit::spawn(watching);
-            Ok(Supervisor { config, ready, pid, watcher })
+            Ok(Supervisor { config, ready, pid, error, watcher })
         })
     }
 
@@ -128,6 +130,11 @@ impl Supervisor {
     /// Whether it answers now; changes with every end and restart.
     pub fn ready(&self) -> watch::Receiver<bool> {
         self.ready.clone()
+    }
+
+    /// Has a message while containerd cannot be restarted.
+    pub fn error(&self) -> watch::Receiver<Option<String>> {
+        self.error.clone()
     }
 
     /// Ends containerd. Containers go on in their shims.
@@ -246,6 +253,7 @@ async fn keep_running(
     mut running: Running,
     ready: watch::Sender<bool>,
     pid: watch::Sender<u32>,
+    error: watch::Sender<Option<String>>,
 ) {
     let mut backoff = BACKOFF_FIRST;
     let mut programs = program::Watch::new(vec![config.binary.clone(), SHIM.into()]);
@@ -274,10 +282,14 @@ async fn keep_running(
             backoff = (backoff * 2).min(BACKOFF_LAST);
             match launch(&config).await {
                 Ok(running) => break running,
-                Err(why) => tracing::error!(error = %why, "failed to restart containerd; retrying"),
+                Err(why) => {
+                    tracing::error!(error = %why, "failed to restart containerd; retrying");
+                    error.send_replace(Some(format!("cannot restart containerd: {why}")));
+                }
             }
         };
         pid.send_replace(running.pid());
+        error.send_replace(None);
         ready.send_replace(true);
     }
 }

@@ -16,32 +16,34 @@ const MAX_ARCHIVES: usize = 1000;
 /// An archive as it was when it was read: its name, size and time of change.
 type Known = BTreeSet<String>;
 
-/// What cannot be read is told and left out: it must not keep the node from starting.
-pub(super) async fn take_in(setup: &Setup) {
+/// Skips what cannot be read, so that the node still starts. Returns the first error, with its remedy.
+pub(super) async fn take_in(setup: &Setup) -> Result<(), String> {
+    let failed = |message: String| {
+        tracing::warn!("{message}");
+        Err(format!("{message}. Fix the cause, and restart skiff"))
+    };
     let dir = setup.data_dir().join("images");
     if let Err(error) = skiff_host::disk::Disks::of(setup.data_dir()).require(&dir) {
-        return tracing::warn!("cannot import image archives: {error}");
+        return failed(format!("cannot import image archives: {error}"));
     }
     let archives = archives(&dir);
     if archives.is_empty() {
-        return;
+        return Ok(());
     }
     let note = imported_file(setup);
     let before: Known =
         std::fs::read_to_string(&note).unwrap_or_default().lines().map(str::to_owned).collect();
     if archives.iter().all(|(_, mark)| before.contains(mark)) {
-        return;
+        return Ok(());
     }
     let runtime = match Containerd::connect(setup.runtime.clone()).await {
         Ok(runtime) => runtime,
         Err(error) => {
-            return tracing::warn!(
-                "cannot import the image archives in {}: {error:#}",
-                dir.display()
-            );
+            let dir = dir.display();
+            return failed(format!("cannot import the image archives in {dir}: {error:#}"));
         }
     };
-    let mut known = Known::new();
+    let (mut known, mut outcome) = (Known::new(), Ok(()));
     for (path, mark) in archives {
         if !before.contains(&mark) {
             match runtime.import(&path).await {
@@ -51,6 +53,9 @@ pub(super) async fn take_in(setup: &Setup) {
                 }
                 Err(error) => {
                     tracing::warn!("{error}; will retry at the next start");
+                    outcome = outcome.and(Err(format!(
+                        "{error}. Replace or delete the archive, and restart skiff"
+                    )));
                     continue;
                 }
             }
@@ -62,6 +67,7 @@ pub(super) async fn take_in(setup: &Setup) {
     if let Err(error) = written.and_then(|()| std::fs::write(&note, text)) {
         tracing::warn!(%error, "cannot record which archives were imported; they will be imported again at the next start");
     }
+    outcome
 }
 
 /// Makes the next `take_in` import every archive, for a containerd that has no images.

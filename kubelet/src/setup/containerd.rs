@@ -4,21 +4,31 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Setup, SetupError, archives};
 use crate::eviction::protect_from_oom_killer;
 use crate::runtime::supervisor::{Config, Supervisor, has_records, reset};
 
+/// Each has a message while the problem lasts.
+pub struct ContainerdProblems {
+    /// containerd cannot start.
+    pub runtime: watch::Sender<Option<String>>,
+    /// An image archive could not be imported at the start.
+    pub import: watch::Sender<Option<String>>,
+}
+
 /// Runs until `shutdown`. containerd keeps running afterwards, and the next start adopts it.
 pub fn run_containerd(
     setup: Setup,
+    problems: ContainerdProblems,
     shutdown: CancellationToken,
     ready: Box<dyn FnOnce() + Send>,
 ) -> BoxFuture<'static, Result<(), SetupError>> {
     Box::pin(async move {
         protect_from_oom_killer(std::process::id());
-        let mut _supervisor = None;
+        let mut supervisor = None;
         if let Some(own) = &setup.containerd {
             let own = Config { layer_decoder: std::env::current_exe().ok(), ..own.clone() };
             if !has_records(&own.root)? {
@@ -26,13 +36,20 @@ pub fn run_containerd(
                 archives::forget_imports(&setup);
             }
             let start = || Supervisor::start(own.clone());
-            let started = when_there_is_space(setup.data_dir(), "containerd", start);
+            let started =
+                when_there_is_space(setup.data_dir(), "containerd", &problems.runtime, start);
             let Some(started) = shutdown.run_until_cancelled(started).await else { return Ok(()) };
             // One that was adopted has not inherited the protection.
-            protect_from_oom_killer(_supervisor.insert(started?).pid());
+            protect_from_oom_killer(supervisor.insert(started?).pid());
+            problems.runtime.send_replace(None);
         }
-        archives::take_in(&setup).await;
+        problems.import.send_replace(archives::take_in(&setup).await.err());
         ready();
+        if let Some(mut error) = supervisor.as_ref().map(Supervisor::error) {
+            while let Some(Ok(())) = shutdown.run_until_cancelled(error.changed()).await {
+                problems.runtime.send_replace(error.borrow().clone());
+            }
+        }
         shutdown.cancelled().await;
         Ok(())
     })
@@ -48,6 +65,7 @@ const SPACE_RETRY: Duration = Duration::from_secs(5);
 async fn when_there_is_space<T, E, F>(
     dir: &Path,
     part: &'static str,
+    problem: &watch::Sender<Option<String>>,
     mut start: impl FnMut() -> F,
 ) -> Result<T, E>
 where
@@ -57,11 +75,9 @@ where
     loop {
         match start().await {
             Err(error) if is_full(dir) => {
-                tracing::warn!(
-                    component = part,
-                    "waiting for free disk space in {}: {error}",
-                    dir.display()
-                );
+                let message = format!("waiting for free disk space in {}: {error}", dir.display());
+                tracing::warn!(component = part, "{message}");
+                problem.send_replace(Some(message));
                 tokio::time::sleep(SPACE_RETRY).await;
             }
             outcome => return outcome,
@@ -80,12 +96,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_failed_start_is_an_error_while_there_is_space() {
-        let mut tries = 0;
-        let failed: Result<(), &str> = when_there_is_space(Path::new("/"), "test", || {
-            tries += 1;
-            async { Err("no program") }
-        })
-        .await;
+        let (mut tries, problem) = (0, watch::Sender::default());
+        let failed: Result<(), &str> =
+            when_there_is_space(Path::new("/"), "test", &problem, || {
+                tries += 1;
+                async { Err("no program") }
+            })
+            .await;
         assert_eq!((failed, tries), (Err("no program"), 1));
     }
 }

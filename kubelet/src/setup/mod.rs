@@ -14,7 +14,7 @@ use crate::run::KubeletError;
 use crate::runtime::supervisor::{self, Damaged, SupervisorError};
 use crate::runtime::{self, Containerd};
 
-pub use containerd::run_containerd;
+pub use containerd::{ContainerdProblems, run_containerd};
 pub use removal::{check_data_dir, remove_pods};
 
 /// The configuration of a kubelet and of the programs that it drives.

@@ -15,6 +15,7 @@ use super::mounts::SANDBOX_FILES;
 use super::pod_dir::{NETWORK_FILE, POD_FILE, network_key_of};
 use super::{Observed, pod_dir};
 use crate::config::Config;
+use crate::config::problems::DNS_UNAVAILABLE;
 use crate::host::capacity::NodeSize;
 use crate::host::cgroup::Cgroups;
 use crate::host::edge;
@@ -22,7 +23,7 @@ use crate::host::start_limit::{Priority, StartLimit};
 use crate::host::user_namespace::{self, IdRange};
 use crate::pod::downward::Facts;
 use crate::pod::fields::Unsupported;
-use crate::pod::network::{BandwidthError, capability_args, network_key};
+use crate::pod::network::{BandwidthError, capability_args, network_key, waits_for_dns};
 use crate::pod::reference::{about_pod, pod_cgroup, pod_ref};
 use crate::pod::{etc, fields, resources};
 use crate::ports::{
@@ -129,7 +130,9 @@ impl Sandbox {
         }
         self.try_create(pod, attempt).await.inspect_err(|why| {
             let reason = match why {
-                SyncError::Network(NetworkError::NotReady(_)) => "NetworkNotReady",
+                SyncError::Network(NetworkError::NotReady(_)) | SyncError::NoClusterDns(_) => {
+                    "NetworkNotReady"
+                }
                 _ => "FailedCreatePodSandBox",
             };
             self.deps.recorder.warning(&about_pod(pod), reason, why.to_string());
@@ -140,6 +143,10 @@ impl Sandbox {
         fields::of_sandbox(pod).map_err(SyncError::Unsupported)?;
         let handler = self.handler(pod).await?;
         let config = &self.deps.config;
+        let dns_problem = config.problems.borrow().get(DNS_UNAVAILABLE).cloned();
+        if let Some(problem) = dns_problem.filter(|_| waits_for_dns(pod, attempt)) {
+            return Err(SyncError::NoClusterDns(problem));
+        }
         let names = etc::names(pod, &config.node_name, &config.cluster_domain);
         let hostname = etc::kernel_name(pod, &names).map_err(SyncError::Hostname)?;
         // Containers go before sandboxes, so that the first pods of a burst run early.

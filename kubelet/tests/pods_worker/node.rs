@@ -273,3 +273,50 @@ async fn a_failed_correction_of_the_node_status_is_retried() {
     });
     crate::fakes::eventually(is_ready).await;
 }
+
+#[tokio::test]
+async fn a_failing_component_is_a_condition_and_only_new_pods_wait_for_dns() {
+    let mut node = Node::start().await;
+    node.bind("old", one(json!(["run"])));
+    node.until_ready("old").await;
+    let problems = tokio::sync::watch::Sender::default();
+    node.stop_kubelet().await;
+    node.config.problems = problems.subscribe();
+    node.start_kubelet().await;
+    let api = node.api.clone();
+    let status = |type_| condition(&api.value(&NODES, "", "node-1"), type_).to_owned();
+
+    let both =
+        [("DNSUnavailable", "no rules".to_owned()), ("IngressUnavailable", "no port".to_owned())];
+    problems.send_replace(both.into());
+    node.until_event("DNSUnavailable no rules").await;
+    node.until_event("IngressUnavailable no port").await;
+    assert_eq!(["DNSUnavailable", "IngressUnavailable", "Ready"].map(status), ["True"; 3]);
+    for name in ["new", "deleted"] {
+        node.bind(name, one(json!(["run"])));
+    }
+    node.until_event("NetworkNotReady the pod waits for cluster DNS").await;
+    for (name, field, value) in
+        [("host", "hostNetwork", json!(true)), ("own-dns", "dnsPolicy", json!("Default"))]
+    {
+        let mut spec = one(json!(["run"]));
+        spec[field] = value;
+        node.bind(name, spec);
+        node.until_ready(name).await;
+    }
+    node.delete("deleted", 1).await;
+    node.until_gone("deleted").await;
+    let is_ready = |name| condition(&node.pod(name).expect("the pod"), "Ready") == "True";
+    assert_eq!(["old", "new"].map(is_ready), [true, false]);
+
+    problems.send_replace([("IngressUnavailable", "no port".to_owned())].into());
+    node.until_ready("new").await;
+    node.until_event("ComponentRecovered The condition DNSUnavailable has cleared").await;
+    assert_eq!(["DNSUnavailable", "IngressUnavailable"].map(status), ["", "True"]);
+
+    // The next process runs without the ingress.
+    node.stop_kubelet().await;
+    node.config.problems = tokio::sync::watch::Sender::default().subscribe();
+    node.start_kubelet().await;
+    assert_eq!(status("IngressUnavailable"), "");
+}

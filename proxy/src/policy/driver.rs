@@ -120,10 +120,10 @@ impl Enforcer {
     /// Tests the host until it accepts the rules, to report a fault before the first policy. Never returns.
     async fn check_support(&self) {
         while let Ok(Err(error)) = spawn_blocking(exec::check).await {
-            self.shared.state().error = Some(error.to_string());
+            self.shared.set_error(|state| &mut state.error, Some(error.to_string()));
             sleep(RECHECK_INTERVAL).await;
         }
-        self.shared.state().error = None;
+        self.shared.set_error(|state| &mut state.error, None);
         std::future::pending().await
     }
 
@@ -199,7 +199,8 @@ impl Enforcer {
             kernel = Some(back);
             pace.after(job, &done, took);
             if job == Job::Write {
-                self.shared.state().error = done.as_ref().err().map(ToString::to_string);
+                let error = done.as_ref().err().map(ToString::to_string);
+                self.shared.set_error(|state| &mut state.error, error);
             }
             if job == Job::Write && done.is_ok() {
                 self.admit(&mut waiting);

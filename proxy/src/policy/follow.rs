@@ -41,6 +41,7 @@ pub struct Shared {
     state: Mutex<State>,
     pub wake: Notify,
     pub guards_changed: Notify,
+    pub errors_changed: Notify,
     /// Wakes all waiters after `is_known` was set.
     pub known: Notify,
 }
@@ -48,6 +49,13 @@ pub struct Shared {
 impl Shared {
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Sets `State::error` or `State::guard_error`.
+    pub fn set_error(&self, field: fn(&mut State) -> &mut Option<String>, error: Option<String>) {
+        if std::mem::replace(field(&mut self.state()), error.clone()) != error {
+            self.errors_changed.notify_one();
+        }
     }
 }
 

@@ -69,6 +69,11 @@ impl Gate {
         state.error.clone().or_else(|| state.guard_error.clone())
     }
 
+    /// Returns when `error` may have changed. Only one task can wait.
+    pub async fn error_changed(&self) {
+        self.shared.errors_changed.notified().await;
+    }
+
     /// Reports the ports on which the ingresses listen for a Gateway's Service.
     pub fn set_gateway_ports(&self, service: &ObjectKey, ports: &[(Protocol, u16)]) {
         let mut state = self.shared.state();

@@ -56,7 +56,7 @@ pub(super) async fn keep(
         guards.update().await?;
         let error = guards.written.values().find_map(|written| written.link.as_ref().err());
         let has_failed = error.is_some();
-        shared.state().guard_error = error.map(ToString::to_string);
+        shared.set_error(|state| &mut state.guard_error, error.map(ToString::to_string));
         tokio::select! {
             Some(request) = requests.recv() => {
                 let admitted = guards.admit(&request.interface).await?;

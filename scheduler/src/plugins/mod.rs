@@ -1,5 +1,6 @@
 //! The plugins, one file each, with upstream's names, reasons and weights.
 
+mod cluster_dns;
 mod inter_pod_affinity;
 mod node_affinity;
 mod node_name;
@@ -13,6 +14,7 @@ mod volume_binding;
 mod volume_restrictions;
 mod volume_zone;
 
+pub use cluster_dns::ClusterDns;
 pub use inter_pod_affinity::InterPodAffinity;
 pub use node_affinity::NodeAffinity;
 pub use node_name::NodeName;
@@ -37,6 +39,7 @@ pub fn default_profile() -> Framework {
             Box::new(NodeName),
             Box::new(TaintToleration),
             Box::new(NodeAffinity),
+            Box::new(ClusterDns),
             Box::new(NodePorts),
             Box::new(NodeResourcesFit),
             Box::new(VolumeRestrictions),

@@ -29,6 +29,7 @@ use tokio::sync::mpsc;
 
 use super::access::Access;
 use super::address::Tracker;
+use super::conditions::Conditions;
 use super::data_plane::RemoteApi;
 use super::node::{Identity, Links};
 use super::process::{Process, init_logging, remove_leftovers};
@@ -163,20 +164,20 @@ async fn run_as(
     let kept = OfflineCache::with_connections(api.clone(), &data_dir, guard.connections());
     // Without the offline cache, which the next process writes.
     let direct: Arc<dyn Api> = api.clone();
-    let mut graph = Graph::default();
+    let (mut graph, conditions) = (Graph::default(), Conditions::default());
+    let on_renewal = conditions.on_renewal(|| {
+        CLIENT_CERTIFICATE.renewal_errors.increment();
+        SERVING_CERTIFICATE.renewal_errors.increment();
+    });
     let api = graph.add("connection", (), move |(), part| async move {
         // The other components start from the offline cache, and wait for a server by themselves.
         part.ready_with(Access::Remote(kept.clone(), None))();
         let shown = renew::NodeCertificates { client, serving, trust };
         let server = renew::Server { channel: channel.clone(), api: api.clone() };
         let told = api.clone();
-        let count_failure = || {
-            CLIENT_CERTIFICATE.renewal_errors.increment();
-            SERVING_CERTIFICATE.renewal_errors.increment();
-        };
         let works = async {
             tokio::join!(
-                renew::forever(member, shown, server, count_failure, part.shutdown.clone()),
+                renew::forever(member, shown, server, on_renewal, part.shutdown.clone()),
                 tunnels::keep(callers, links, part.shutdown.clone()),
                 servers::follow(api, dialer, Some(data_dir), part.shutdown.clone()),
                 kept.keep(part.shutdown.clone()),
@@ -190,7 +191,7 @@ async fn run_as(
         }
     });
     tracing::info!(node = common.node_name, address = %common.addresses.node_ip, address_source = common.addresses.choice.to_string(), server = args.servers(), "starting");
-    let links = Links { calls: Some(calls), ..Links::default() };
+    let links = Links { calls: Some(calls), conditions, ..Links::default() };
     let (servers, lost) = (args.server.clone(), links.address_lost.clone());
     let remote: RemoteApi = Box::new(|| Ok(direct));
     let node = Some((common.clone(), remote));

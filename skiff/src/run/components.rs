@@ -18,9 +18,11 @@ use skiff_cluster::presence::Told;
 use skiff_cluster::startup::Startup;
 use skiff_cluster::token::Token;
 use skiff_kit::graph::{Context, Graph, Output};
+use skiff_kubelet::setup::{ContainerdProblems, run_containerd};
 use tokio::sync::{Notify, watch};
 
 use super::access::{Access, Leadership};
+use super::conditions::{self, Conditions};
 use super::data_plane::DataPlane;
 use super::node::{self, Identity, Links, Problems};
 use super::storage::{self, Storage};
@@ -62,12 +64,17 @@ pub fn add_control_plane(
     start: Start,
     renew: &Arc<Notify>,
     address_lost: watch::Receiver<Option<String>>,
+    conditions: &Conditions,
 ) -> Server {
     let Start { startup, tokens, certificates, tokens_key_pem } = start;
     let settings = config.settings;
     let (leading, servers, several) = Default::default();
     let terms = watch::Sender::new(ServerTerm::none());
-    let told = Told { leading, terms, servers, several };
+    let problem = conditions.sender(conditions::SERVER_NAME);
+    let told = Told { leading, terms, servers, several, problem };
+    let leading = told.leading.subscribe();
+    let recorder =
+        membership::conditions(settings.clone(), config.lacks.clone(), leading, conditions.clone());
     let leadership =
         Leadership { leading: told.leading.subscribe(), terms: told.terms.subscribe() };
     let (servers, several) = (told.servers.subscribe(), told.several.subscribe());
@@ -95,10 +102,15 @@ pub fn add_control_plane(
         renew: renew.clone(),
         trust: trust.clone(),
         regenerated: startup.regenerates_keys(),
+        problem: conditions.sender(conditions::CA_ROTATION),
     };
     graph.add("authorities", store.clone(), membership::ca_rotation(settings.clone(), follower));
-    let encryption =
-        membership::encryption(settings.clone(), config.encryption, tokens_key_pem.clone());
+    let encryption = membership::encryption(
+        settings.clone(),
+        config.encryption,
+        tokens_key_pem.clone(),
+        conditions.sender(conditions::ENCRYPTION),
+    );
     let keyring = graph.add("encryption", store.clone(), encryption);
     let inputs = apiserver::Inputs {
         settings: settings.clone(),
@@ -117,7 +129,8 @@ pub fn add_control_plane(
     let both = || (store.clone(), api.clone());
     if let Some(embedded) = embedded.clone() {
         graph.add("members", both(), membership::removal(servers.clone()));
-        graph.add("snapshots", both(), storage::snapshots(embedded));
+        let problem = conditions.sender(conditions::SNAPSHOTS);
+        graph.add("snapshots", both(), storage::snapshots(embedded, problem));
     }
     graph.add("record", both(), membership::record(settings.clone(), trust, startup, tokens));
     let holder = virtual_ip::component(
@@ -126,9 +139,12 @@ pub fn add_control_plane(
         certificates.apiserver,
         renew.clone(),
         announced,
+        conditions.sender(conditions::VIRTUAL_IP),
     );
     graph.add("virtual-ip", both(), holder);
-    graph.add("manifests", api.clone(), membership::manifests(settings));
+    let problem = conditions.sender(conditions::MANIFESTS);
+    graph.add("manifests", api.clone(), membership::manifests(settings, problem));
+    graph.add("conditions", api.clone(), recorder);
     Server { api, embedded_store: embedded.map(|_| store), several, servers }
 }
 
@@ -145,19 +161,23 @@ pub fn add_components(
     let network = config.kubelet.as_ref().map(|kubelet| &kubelet.setup.network);
     let (gate, arrivals) = config.network_policy.as_ref().map(|_| guard::gate(network)).unzip();
     links.gate = gate;
+    let conditions = links.conditions.clone();
     if let Some(config) = config.controllers {
-        graph.add("controllers", api.clone(), leaders::controllers(config, identity.trust.clone()));
+        let component = leaders::controllers(config, identity.trust.clone(), conditions.clone());
+        graph.add("controllers", api.clone(), component);
     }
     if let Some(config) = config.scheduler {
-        graph.add("scheduler", api.clone(), leaders::scheduler(config));
+        graph.add("scheduler", api.clone(), leaders::scheduler(config, conditions.clone()));
     }
     if let Some(config) = config.proxy {
         graph.add("proxy", api.clone(), node::proxy(config, &mut links, data_plane.clone()));
     }
     if let Some((config, arrivals)) = config.network_policy.zip(arrivals) {
+        let conditions = conditions.clone();
         graph.add("network-policy", api.clone(), |api: Access, part: Context| async move {
             let api = api.as_user("system:network-policy", &[]);
-            Ok(skiff_proxy::policy::run(api, config, arrivals, part.shutdown.clone(), part.ready())
+            let ready = conditions.watch_start(conditions::NETWORK_POLICY, part.ready());
+            Ok(skiff_proxy::policy::run(api, config, arrivals, part.shutdown.clone(), ready)
                 .await?)
         });
     }
@@ -173,10 +193,14 @@ pub fn add_components(
     }
     let problems = links.problems.clone();
     if let Some(kubelet) = config.kubelet {
-        let setup = kubelet.setup.clone();
+        let (setup, conditions) = (kubelet.setup.clone(), conditions.clone());
         let containerd = graph.add("containerd", (), |(), part: Context| async move {
-            Ok(skiff_kubelet::setup::run_containerd(setup, part.shutdown.clone(), part.ready())
-                .await?)
+            let problems = ContainerdProblems {
+                runtime: conditions.sender(conditions::CONTAINERD),
+                import: conditions.sender(conditions::IMAGE_IMPORT),
+            };
+            let ready = conditions.watch_start(conditions::CONTAINERD, part.ready());
+            Ok(run_containerd(setup, problems, part.shutdown.clone(), ready).await?)
         });
         // It writes files, so it follows containerd, which waits for space on a full disk.
         let pod_network = config.pod_network.map(|config| {
@@ -191,7 +215,11 @@ pub fn add_components(
         );
     }
     if let Some((config, command)) = config.autoscaler {
-        graph.add("cluster-autoscaler", api.clone(), leaders::autoscaler(config, command));
+        graph.add(
+            "cluster-autoscaler",
+            api.clone(),
+            leaders::autoscaler(config, command, conditions),
+        );
     }
     graph.stop_last(&DATA_PLANE);
     problems

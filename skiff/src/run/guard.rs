@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures_util::future::OptionFuture;
 use skiff_kit::cidr::Cidr;
 use skiff_kubelet::network::{self, Attached, Cni};
 use skiff_kubelet::ports::{CapabilityArgs, Network, NetworkError, PodNetwork, PodRef};
@@ -94,6 +95,7 @@ impl Network for Guarded {
         tokio::select! {
             () = self.cni.changed() => {}
             Ok(()) = async { self.address_changes.lock().await.changed().await } => {}
+            Some(()) = OptionFuture::from(self.gate.as_ref().map(Gate::error_changed)) => {}
         }
     }
 }

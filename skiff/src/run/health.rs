@@ -3,13 +3,19 @@
 
 use http::{Method, Response, StatusCode};
 use skiff_kit::health::text;
+use skiff_kubelet::config::problems::Problems;
 
 /// `left` is how many components are not ready yet.
-pub fn respond(method: &Method, path: &str, left: usize) -> Response<String> {
+pub fn respond(method: &Method, path: &str, left: usize, failing: &Problems) -> Response<String> {
     if method != Method::GET {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
     }
     match (path, left) {
+        // Without the messages, because the endpoint needs no credentials.
+        ("/readyz", 0) if !failing.is_empty() => {
+            let kinds = Vec::from_iter(failing.keys().copied()).join(", ");
+            text(StatusCode::SERVICE_UNAVAILABLE, format!("failing: {kinds}"))
+        }
         ("/livez" | "/healthz", _) | ("/readyz", 0) => text(StatusCode::OK, "ok"),
         ("/readyz", left) => {
             text(StatusCode::SERVICE_UNAVAILABLE, format!("components not ready: {left}"))
@@ -31,12 +37,17 @@ mod tests {
 
     #[test]
     fn live_from_the_start_and_ready_when_all_is() {
-        let status = |method, path, left| respond(&method, path, left).status().as_u16();
+        let status =
+            |method, path, left| respond(&method, path, left, &Problems::new()).status().as_u16();
         assert_eq!(status(Method::GET, "/livez", 2), 200);
         assert_eq!(status(Method::GET, "/readyz", 2), 503);
         assert_eq!(status(Method::GET, "/readyz", 0), 200);
         assert_eq!(status(Method::GET, "/metrics", 2), 200);
         assert_eq!(status(Method::GET, "/pods", 0), 404);
         assert_eq!(status(Method::POST, "/readyz", 0), 405);
+        let failing = [("DNSUnavailable", "no port".to_owned())].into();
+        let statuses = ["/livez", "/readyz"]
+            .map(|path| respond(&Method::GET, path, 0, &failing).status().as_u16());
+        assert_eq!(statuses, [200, 503]);
     }
 }

@@ -14,10 +14,17 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::access::{Access, Component, component};
+use super::conditions::{self, Conditions};
 
+pub const CONTROLLERS_LEASE: &str = "kube-controller-manager";
+pub const SCHEDULER_LEASE: &str = "kube-scheduler";
 const CONTROLLER_MANAGER: &str = "system:kube-controller-manager";
 
-pub fn controllers(mut config: skiff_controllers::Config, trust: Arc<Trust>) -> Component<Access> {
+pub fn controllers(
+    mut config: skiff_controllers::Config,
+    trust: Arc<Trust>,
+    conditions: Conditions,
+) -> Component<Access> {
     component(|api: Access, part| async move {
         let root_ca = watch::Sender::new(trust.pem());
         config.root_ca_pem = Some(root_ca.subscribe());
@@ -29,31 +36,41 @@ pub fn controllers(mut config: skiff_controllers::Config, trust: Arc<Trust>) -> 
             }
         });
         let work: Work = Box::new(move |api, stop, ready| {
+            let ready = conditions.watch_start(conditions::CONTROLLERS, ready);
             let running = skiff_controllers::run(api, config.clone(), stop, ready);
             Box::pin(async move { Ok(running.await?) })
         });
-        api.while_leading("kube-controller-manager", CONTROLLER_MANAGER, part, work).await
+        api.while_leading(CONTROLLERS_LEASE, CONTROLLER_MANAGER, part, work).await
     })
 }
 
-pub fn scheduler(config: skiff_scheduler::Config) -> Component<Access> {
+pub fn scheduler(config: skiff_scheduler::Config, conditions: Conditions) -> Component<Access> {
     let work: Work = Box::new(move |api, stop, ready| {
+        let ready = conditions.watch_start(conditions::SCHEDULER, ready);
         let running = skiff_scheduler::run(api, config.clone(), stop, ready);
         Box::pin(async move { Ok(running.await?) })
     });
     component(|api: Access, part| {
-        api.while_leading("kube-scheduler", "system:kube-scheduler", part, work)
+        api.while_leading(SCHEDULER_LEASE, "system:kube-scheduler", part, work)
     })
 }
 
 /// It tries placements with the scheduler's own filters. `command` adds and removes machines.
-pub fn autoscaler(config: Autoscaling, command: PathBuf) -> Component<Access> {
+pub fn autoscaler(
+    config: Autoscaling,
+    command: PathBuf,
+    conditions: Conditions,
+) -> Component<Access> {
+    let problem = conditions.sender(conditions::AUTOSCALER);
     let provider: Arc<dyn Provider> = Arc::new(Exec::new(command));
     let simulator: Simulator = Arc::new(|objects| Box::new(Copy(Simulation::of(objects))));
     let work: Work = Box::new(move |api, stop, ready| {
         let (config, provider, simulator) = (config.clone(), provider.clone(), simulator.clone());
+        let (problem, ready) =
+            (problem.clone(), conditions.watch_start(conditions::AUTOSCALER, ready));
         Box::pin(
-            skiff_controllers::autoscale(api, config, provider, simulator, stop, ready).map(Ok),
+            skiff_controllers::autoscale(api, config, provider, simulator, problem, stop, ready)
+                .map(Ok),
         )
     });
     component(|api: Access, part| {

@@ -16,9 +16,12 @@ use skiff_cluster::token::{InitialToken, Token};
 use skiff_kit::graph::Context;
 use skiff_kit::tls::Trust;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::access::{Access, Component, component};
+use super::conditions::{self, Conditions};
 use super::storage::Storage;
+use super::{leaders, lease_check};
 
 pub fn presence(
     settings: Arc<ServerSettings>,
@@ -65,6 +68,7 @@ pub fn encryption(
     settings: Arc<ServerSettings>,
     flags: controller::Flags,
     shared_secret: String,
+    problem: watch::Sender<Option<String>>,
 ) -> Component<Storage, Keyring> {
     component(move |storage: Storage, part| async move {
         let keyring = Keyring::default();
@@ -77,6 +81,7 @@ pub fn encryption(
             keyring,
             shared_secret,
             flags,
+            problem,
         };
         part.shutdown
             .run_until_cancelled(controller::run(settings, ready))
@@ -112,12 +117,52 @@ pub fn record(
     })
 }
 
-pub fn manifests(settings: Arc<ServerSettings>) -> Component<Access> {
+pub fn manifests(
+    settings: Arc<ServerSettings>,
+    problem: watch::Sender<Option<String>>,
+) -> Component<Access> {
     component(|api: Access, part: Context| async move {
         let api = api.as_user("system:skiff:manifests", &["system:masters"]);
         part.ready()();
+        let running = skiff_admin::manifests::run(
+            api,
+            settings.data_dir.clone(),
+            settings.node_name.clone(),
+            problem,
+        );
+        part.shutdown.run_until_cancelled(running).await;
+        Ok(())
+    })
+}
+
+/// Records this server's conditions, and checks the standalone components that replace those that it `lacks`.
+pub fn conditions(
+    settings: Arc<ServerSettings>,
+    lacks: Vec<&'static str>,
+    leading: watch::Receiver<bool>,
+    conditions: Conditions,
+) -> Component<Access> {
+    component(|api: Access, part: Context| async move {
+        let (api, mut checks) = (api.as_admin(), JoinSet::new());
+        for (name, lease, kind) in [
+            ("controllers", leaders::CONTROLLERS_LEASE, conditions::CONTROLLERS),
+            ("scheduler", leaders::SCHEDULER_LEASE, conditions::SCHEDULER),
+        ] {
+            if lacks.contains(&name) {
+                let (problem, shutdown) = (conditions.sender(kind), part.shutdown.clone());
+                checks.spawn(lease_check::run(
+                    api.clone(),
+                    lease,
+                    leading.clone(),
+                    problem,
+                    shutdown,
+                ));
+            }
+        }
+        part.ready()();
+        let (name, address) = (settings.node_name.clone(), settings.api_address());
         let running =
-            skiff_admin::manifests::run(api, settings.data_dir.clone(), settings.node_name.clone());
+            skiff_admin::server_conditions::publish(api, name, address, conditions.subscribe());
         part.shutdown.run_until_cancelled(running).await;
         Ok(())
     })

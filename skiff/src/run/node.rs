@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{Access, Component, component};
+use super::conditions::{self, Conditions};
 use super::data_plane::DataPlane;
 use super::{guard, trace};
 use crate::config::ingress::Ingress;
@@ -63,8 +64,24 @@ pub struct Links {
     /// On a server, whether there have been several.
     pub several: Option<watch::Receiver<bool>>,
     pub problems: Problems,
+    pub conditions: Conditions,
     /// `None` if this process has no table that makes clients wait.
     pub wait_rules: Option<WaitRules>,
+}
+
+impl Links {
+    /// Follows the problem of a component that carries traffic. Call the result when the component starts.
+    fn follow(
+        &mut self,
+        name: &'static str,
+        kind: &'static str,
+        problem: &watch::Sender<Option<String>>,
+    ) -> impl FnOnce(Ready) -> Ready + use<> {
+        self.problems.insert(name, problem.subscribe());
+        self.conditions.follow(kind, problem.subscribe());
+        let conditions = self.conditions.clone();
+        move |ready| conditions.watch_start(kind, ready)
+    }
 }
 
 pub fn proxy(
@@ -74,7 +91,7 @@ pub fn proxy(
 ) -> Component<Access> {
     let (counters, handover) = (links.counters.clone(), data_plane.handover.clone());
     let config = skiff_proxy::Config { counters, handover, ..config };
-    links.problems.insert("proxy", config.problem.subscribe());
+    let watch_start = links.follow("proxy", conditions::PROXY, &config.problem);
     let policies = links.gate.clone();
     component(|access: Access, part: Context| {
         let node = data_plane.api(access.as_node(&config.node_name));
@@ -84,7 +101,7 @@ pub fn proxy(
             sysctls.spawn(skiff_proxy::keep_sysctls(node.clone(), &config));
             let mut announcer = JoinSet::new();
             announcer.spawn(skiff_proxy::announcer::run(node, &config, shutdown.clone()));
-            skiff_proxy::run(api, config, policies, shutdown, ready).await?;
+            skiff_proxy::run(api, config, policies, shutdown, watch_start(ready)).await?;
             announcer.join_next().await;
             Ok(())
         })
@@ -102,7 +119,7 @@ pub fn ingress(
     config.tls = Some(skiff_ingress::Tls { listen: tls_listen, own, secrets });
     config.inspector = links.inspector.clone();
     config.handover = data_plane.handover.clone();
-    links.problems.insert("ingress", config.problem.subscribe());
+    let watch_start = links.follow("ingress", conditions::INGRESS, &config.problem);
     component(|access: Access, part: Context| {
         match &access {
             Access::Local(core, leadership) => {
@@ -117,7 +134,7 @@ pub fn ingress(
         }
         let api = data_plane.api(access.as_user(USER, &[]));
         data_plane.run("ingress", part, |shutdown, ready| async move {
-            Ok(skiff_ingress::run(api, config, shutdown, ready).await?)
+            Ok(skiff_ingress::run(api, config, shutdown, watch_start(ready)).await?)
         })
     })
 }
@@ -128,11 +145,11 @@ pub fn dns(
     data_plane: Arc<DataPlane>,
 ) -> Component<Access> {
     config.handover = data_plane.handover.clone();
-    links.problems.insert("dns", config.problem.subscribe());
+    let watch_start = links.follow("dns", conditions::DNS, &config.problem);
     component(|access: Access, part: Context| {
         let api = data_plane.api(access.as_user("system:dns", &[]));
         data_plane.run("dns", part, |shutdown, ready| async move {
-            Ok(skiff_dns::run(api, config, shutdown, ready).await?)
+            Ok(skiff_dns::run(api, config, shutdown, watch_start(ready)).await?)
         })
     })
 }
@@ -150,11 +167,13 @@ pub fn pod_network(config: pod_network::Config, links: &mut Links) -> Component<
             false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
         }
     };
+    let conditions = links.conditions.clone();
     component(|(api, ()): (Access, ()), part: Context| async move {
+        let ready = conditions.watch_start(conditions::POD_NETWORK, part.ready());
         let api = api.as_node(&config.node_name);
         let mut paths = JoinSet::new();
         paths.spawn(path_check::run(api.clone(), config.clone(), requests, part.shutdown.clone()));
-        pod_network::run(api, config, Arc::new(on_flush), part.shutdown.clone(), part.ready()).await
+        pod_network::run(api, config, Arc::new(on_flush), part.shutdown.clone(), ready).await
     })
 }
 
@@ -183,8 +202,10 @@ async fn run_kubelet(
         rules_error,
         mut calls,
         mut several,
+        conditions,
         ..
     } = links;
+    let ready = conditions.watch_start(conditions::KUBELET, part.ready());
     let Kubelet { setup, dirs, .. } = &config;
     let runtime = Arc::new(setup.connect().await?);
     config.registries.publish(&dirs.run_dir);
@@ -212,8 +233,11 @@ async fn run_kubelet(
             services: config.has_proxy.then(|| trace::services(&counters)),
             ingress: Some(trace::ingress(&inspector)),
         };
-        let mut settings =
-            skiff_kubelet::Config { key: identity.key.clone(), ..setup.kubelet.clone() };
+        let mut settings = skiff_kubelet::Config {
+            key: identity.key.clone(),
+            problems: conditions.subscribe(),
+            ..setup.kubelet.clone()
+        };
         // A node whose control plane can outlive it renews its Lease as upstream does.
         if among_others {
             let usual = skiff_kubelet::Config::new(&settings.node_name, settings.node_ip);
@@ -225,7 +249,7 @@ async fn run_kubelet(
     };
     let among_others = several.as_mut().is_some_and(|known| *known.borrow_and_update());
     let stop = part.shutdown.child_token();
-    let mut running = run(among_others, stop.clone(), part.ready())?;
+    let mut running = run(among_others, stop.clone(), ready)?;
     tokio::select! {
         ran = &mut running => return Ok(ran?),
         () = others_come(&mut several, among_others) => stop.cancel(),

@@ -53,6 +53,7 @@ impl Process {
         let node = self.node.as_ref().filter(|_| has_ports);
         let mut wait_rules = node.map(|(common, _)| WaitRules::new(&common.dirs.run_dir));
         links.wait_rules = wait_rules.clone();
+        let failing = links.conditions.subscribe();
         let mut problems =
             add_components(&mut graph, components, &api, self.identity, links, &data_plane);
         let signalled = CancellationToken::new();
@@ -64,7 +65,7 @@ impl Process {
         if let Some(listener) = self.health {
             let ready = now_ready.clone();
             let respond = move |method: &_, path: &_| {
-                health::respond(method, path, total - ready.borrow().len())
+                health::respond(method, path, total - ready.borrow().len(), &failing.borrow())
             };
             beside.spawn(async {
                 match skiff_kit::health::serve("health", listener, respond).await {}

@@ -156,8 +156,15 @@ async fn run_with(
     let tokens_key_pem = identities.tokens_key_pem.clone();
     let start = Start { startup, tokens, certificates: certificates.clone(), tokens_key_pem };
     let lost = links.address_lost.clone();
-    let server =
-        add_control_plane(&mut graph, control_plane, &common, start, &renew, lost.subscribe());
+    let server = add_control_plane(
+        &mut graph,
+        control_plane,
+        &common,
+        start,
+        &renew,
+        lost.subscribe(),
+        &links.conditions,
+    );
     links.several = Some(server.several);
     tracing::info!(node = common.node_name, address = %settings.node_ip, address_source = common.addresses.choice.to_string(), data = %settings.data_dir.display(), "starting");
     let admin = Live::new(&identities.admin)?;
@@ -180,7 +187,7 @@ async fn run_with(
         settings,
         identities,
         renewed,
-        count_failure,
+        links.conditions.on_renewal(count_failure),
         renew,
         stopped.clone(),
     );

@@ -17,6 +17,7 @@ use skiff_kit::tls::{ClientAuth, live_server_config};
 use skiff_store::kv::Kv;
 use skiff_store::remote::Remote;
 use skiff_store::{PeerTls, Store};
+use tokio::sync::watch;
 
 use super::access::{Access, Component, component};
 use crate::config::Datastore;
@@ -160,7 +161,10 @@ pub fn external(
 }
 
 /// The snapshots that a server takes by itself.
-pub fn snapshots(config: Arc<Embedded>) -> Component<(Storage, Access)> {
+pub fn snapshots(
+    config: Arc<Embedded>,
+    problem: watch::Sender<Option<String>>,
+) -> Component<(Storage, Access)> {
     component(|(storage, api): (Storage, Access), part: Part| async move {
         let store = storage.embedded().context("snapshots need the embedded store")?;
         part.ready()();
@@ -169,6 +173,7 @@ pub fn snapshots(config: Arc<Embedded>) -> Component<(Storage, Access)> {
             config.settings.node_name.clone(),
             store,
             api.as_admin(),
+            problem,
         );
         part.shutdown.run_until_cancelled(running).await;
         Ok(())

@@ -33,6 +33,7 @@ pub fn component(
     certificate: Arc<Live>,
     renew: Arc<Notify>,
     announced: watch::Sender<skiff_apiserver::join::VirtualIp>,
+    problem: watch::Sender<Option<String>>,
 ) -> Component<(Storage, Access)> {
     access::component(move |(storage, api): (Storage, Access), part: Context| async move {
         let store = storage.embedded();
@@ -50,6 +51,7 @@ pub fn component(
             renew,
             announcer: None,
             obstacle: None,
+            problem,
             ready: Some(part.ready()),
         };
         let ended = part.shutdown.run_until_cancelled(holder.run()).await;
@@ -77,6 +79,7 @@ struct Holder {
     announcer: Option<VirtualIp>,
     /// Why it cannot, as last logged.
     obstacle: Option<String>,
+    problem: watch::Sender<Option<String>>,
     ready: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -92,6 +95,7 @@ impl Holder {
             self.ready.take().into_iter().for_each(|ready| ready());
             let Some(error) = failed else { break };
             tracing::warn!("cannot update the virtual IP, retrying: {error:#}");
+            self.problem.send_replace(Some(format!("cannot update the virtual IP: {error:#}")));
             sleep(backoff.next()).await;
         }
         let mut backoff = Backoff::new(RETRY, RENEW_INTERVAL);
@@ -159,6 +163,9 @@ impl Holder {
                 self.report(Err(error.into()));
             }
         }
+        let problem =
+            self.obstacle.as_ref().map(|why| format!("cannot hold the virtual IP: {why}"));
+        self.problem.send_replace(problem);
         let is_offered = self.announcer.is_some() && offered == view.address();
         match (view.address(), self.obstacle.is_some() || is_offered) {
             (None, false) if offered.is_none() => self.registry.changed(&view).await?,

@@ -5,6 +5,7 @@ mod backup;
 mod bad_input;
 mod client;
 mod cni_plugin;
+mod conditions;
 mod config_file;
 mod conformance;
 mod console;

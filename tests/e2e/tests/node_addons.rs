@@ -185,7 +185,8 @@ fn manifests_are_applied_in_order_and_pruned() {
     assert!(exists(&cluster, &["configmap", "one"]) && exists(&cluster, &["namespace", "shop"]));
     let wait_kept = |expected: &[&str]| {
         eventually("the kept objects", TIMEOUT, || {
-            let status = cluster.skiff(&["status"]);
+            let status =
+                String::from_utf8_lossy(&cluster.try_skiff(&["status"]).stdout).into_owned();
             let kept =
                 status.lines().filter_map(|line| line.trim().strip_suffix(" (was in data.yaml)"));
             if kept.eq(expected.iter().copied()) { Ok(()) } else { Err(status) }

@@ -134,8 +134,12 @@ impl Drop for Minio {
 #[track_caller]
 fn wait_for_status(cluster: &Cluster, wanted: &str, unwanted: &str) {
     eventually(wanted, Duration::from_secs(120), || {
-        let status = cluster.skiff(&["status"]);
-        (status.contains(wanted) && !status.contains(unwanted)).then_some(()).ok_or(status)
+        let done = cluster.try_skiff(&["status"]);
+        let status = String::from_utf8_lossy(&done.stdout).into_owned();
+        let is_right = status.contains(wanted) && !status.contains(unwanted);
+        (is_right && done.status.success() != wanted.contains("failing"))
+            .then_some(())
+            .ok_or(status)
     });
 }
 

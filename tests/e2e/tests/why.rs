@@ -169,6 +169,7 @@ fn start_while_port_80_is_busy() -> Cluster {
     let other = WebServer(other.expect("httpd starts"));
     let cluster = Cluster::start_on(host, dir, &[]);
     expect(&cluster, "status", 1, "another program is using port 80");
+    expect(&cluster, "wait node/node-1 --for=condition=IngressUnavailable", 0, "");
     drop(other);
     cluster.import_images();
     expect(&cluster, "why -A", 0, "No problems found in the cluster.");

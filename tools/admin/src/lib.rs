@@ -12,6 +12,7 @@ pub mod member;
 pub mod registries;
 pub mod s3;
 pub mod secrets_encrypt;
+pub mod server_conditions;
 pub mod snapshot;
 pub mod status;
 pub mod store_client;

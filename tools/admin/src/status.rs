@@ -5,9 +5,10 @@ use clap::Args;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
+use skiff_client::Api;
 use skiff_cluster::node::holder::rejected_address;
 use skiff_inspect::kept::Kept;
-use skiff_inspect::quorum::{data_differs, has_quorum, state, verdict};
+use skiff_inspect::quorum::{data_differs, has_quorum, is_healthy, state, verdict};
 use skiff_inspect::why::{self, Cause};
 use skiff_kubelet::node::status::POLICY_UNAVAILABLE;
 use skiff_proto::grpc::join::Server;
@@ -15,11 +16,13 @@ use skiff_proto::model::Node;
 use skiff_proto::resource::NODES;
 use skiff_proto::status::reason;
 
+use crate::server_conditions;
+
 #[derive(Debug, Args)]
 pub struct StatusArgs {}
 
-/// Returns 1 if nothing can be written, if the servers' data differs, or if a node cannot enforce
-/// NetworkPolicies, start its ingress or carry the traffic of pods.
+/// Returns 1 if nothing can be written, if a server or a node is down, or if a built-in component
+/// cannot do its job.
 pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     let servers = match machines::servers(global).await? {
         Ok(servers) => Some(servers),
@@ -27,7 +30,9 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Err(status) => return Err(explain(status)),
     };
     let has_quorum = servers.as_deref().is_none_or(has_quorum);
-    let data_differs = servers.as_deref().is_some_and(data_differs);
+    let mut has_failure = servers.as_deref().is_some_and(|servers| {
+        data_differs(servers) || servers.iter().any(|server| server.votes && !is_healthy(server))
+    });
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
         let header = ["SERVER", "PEER URL", "VERSION", "STATE"];
@@ -46,12 +51,13 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         return Ok(1);
     }
     let (api, _) = connect::api(global).await?;
-    match machines::nodes(&*api).await {
+    let nodes = machines::nodes(&*api).await;
+    match &nodes {
         Ok(nodes) => {
             // A user who may not read Leases sees the stored conditions.
             let silent = machines::silent_since_restore(global, &*api).await.unwrap_or_default();
-            print(format_args!("{}\n", of_nodes(&nodes, &silent)));
-            for node @ Node { metadata, .. } in &nodes {
+            print(format_args!("{}\n", of_nodes(nodes, &silent)));
+            for node @ Node { metadata, .. } in nodes {
                 for condition in problems(node) {
                     print(format_args!("Node {} has {condition}.\n", metadata.name));
                 }
@@ -71,15 +77,17 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         facts.noting(|facts| why::node_problems(facts, &nodes))
     })
     .await;
-    // The lines above name the nodes that are not ready.
-    for finding in findings.iter().filter(|finding| finding.cause != Cause::NodeDown) {
+    for finding in &findings {
         print(format_args!("{}", why::render(finding)));
+        has_failure |= finding.cause != Cause::NodePressure;
     }
+    has_failure |= print_server_conditions(&*api, nodes.as_deref().unwrap_or_default()).await;
     for what in notes.unchecked {
         print(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
     }
     match skiff_inspect::backups::read(&*api).await {
         Ok(summary) => {
+            has_failure |= !summary.failures.is_empty();
             print(format_args!("{}\n", [summary.backups, summary.failures].concat().join("\n")))
         }
         Err(status) => print(format_args!("Cannot read the record of backups: {status}\n")),
@@ -88,14 +96,33 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         Ok(records) => print(format_args!("{}", kept_objects(records.into_values().flatten()))),
         Err(status) => print(format_args!("Cannot read the record of kept objects: {status}\n")),
     }
-    let mut causes = findings.iter().map(|finding| finding.cause);
-    let has_outage = causes.any(|cause| {
-        matches!(
-            cause,
-            Cause::PolicyUnenforced | Cause::IngressDown | Cause::NodeNetwork | Cause::NodePath
-        )
+    Ok(i32::from(has_failure))
+}
+
+/// Prints the failing components of servers that their Nodes do not show. True if any server has one.
+async fn print_server_conditions(api: &dyn Api, nodes: &[Node]) -> bool {
+    let servers = server_conditions::read(api).await.unwrap_or_else(|status| {
+        print(format_args!("Cannot read the conditions of the servers: {status}\n"));
+        Default::default()
     });
-    Ok(i32::from(data_differs || has_outage))
+    for (server, entry) in &servers {
+        let node = nodes.iter().filter(|node| node.metadata.name == *server);
+        let known: Vec<_> = node.flat_map(|node| &node.status.conditions).collect();
+        let is_current = known.iter().any(|one| one.type_ == "Ready" && one.status != "Unknown");
+        for (kind, message) in &entry.conditions {
+            if !(is_current && known.iter().any(|one| one.type_ == *kind)) {
+                let lines = [
+                    format!("Server {server} has a failing component ({kind})"),
+                    format!("  {message}"),
+                    "  Fix: Resolve this error on the server, where skiff's log has the details."
+                        .into(),
+                ];
+                let lines = lines.map(|line| line.replace(char::is_control, " "));
+                print(format_args!("{}\n", lines.join("\n")));
+            }
+        }
+    }
+    !servers.is_empty()
 }
 
 fn kept_objects(kept: impl Iterator<Item = Kept>) -> String {

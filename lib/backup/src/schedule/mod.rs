@@ -22,6 +22,7 @@ use skiff_proto::status::with_causes;
 use skiff_proto::{Status, Timestamp};
 use skiff_store::kv::KvError;
 use skiff_store::{SnapshotStatus, Store, remote};
+use tokio::sync::watch;
 
 use self::changes::Digest;
 use self::plan::{Previous, START_DELAY_SECONDS};
@@ -85,7 +86,7 @@ pub fn save_before_upgrade(
             return;
         }
         let state = State { version: own.version.clone(), ..stored.unwrap_or(own) };
-        let saver = Saver { settings, store, state };
+        let saver = Saver { settings, store, state, problem: watch::Sender::default() };
         let saved = async {
             saver.save(Reason::Upgrade).await?;
             saver.rotate_directory().await
@@ -98,11 +99,13 @@ pub fn save_before_upgrade(
 }
 
 /// Follows the schedule, and never returns. Without `settings`, it only removes outdated status entries.
+/// `problem` has a message while snapshots fail.
 pub fn run(
     settings: Option<Settings>,
     node: String,
     store: Arc<Store>,
     api: Arc<dyn Api>,
+    problem: watch::Sender<Option<String>>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         // At once, so that a restored cluster does not claim the backups of the original.
@@ -117,7 +120,7 @@ pub fn run(
         }
         let Some(settings) = settings else { return std::future::pending().await };
         let state = State::load(&settings.data_dir).unwrap_or_else(State::starting_now);
-        Saver { settings, store, state }.follow_schedule(&*api).await
+        Saver { settings, store, state, problem }.follow_schedule(&*api).await
     })
 }
 
@@ -144,6 +147,7 @@ struct Saver {
     settings: Settings,
     store: Arc<Store>,
     state: State,
+    problem: watch::Sender<Option<String>>,
 }
 
 impl Saver {
@@ -191,6 +195,8 @@ impl Saver {
         if let Some(error) = &error {
             tracing::error!("scheduled snapshot failed, and will be retried: {error}");
         }
+        let problem = error.as_ref().map(|error| format!("a scheduled snapshot failed: {error}"));
+        self.problem.send_replace(problem);
         let (newest, uploaded) = (newest.ok().flatten(), uploaded.ok().flatten());
         let reported = self.report(api, newest, uploaded, error.as_deref()).await;
         if let Err(status) = &reported {

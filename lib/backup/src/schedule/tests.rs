@@ -42,6 +42,7 @@ impl Server {
             settings: settings(dir.path(), &endpoint),
             store,
             state: State::starting_now(),
+            problem: Default::default(),
         };
         Self { saver, api: FakeApi::new(), endpoint, dir, _stop: stop.drop_guard() }
     }

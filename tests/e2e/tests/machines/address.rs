@@ -69,7 +69,7 @@ fn a_single_server_follows_its_address() {
     assert_eq!(eventually(&url, SOON, || cluster.http(&url, None)), "db");
     assert_eq!(container_id(&cluster, "db"), container);
     eventually("the store's new peer URL", SOON, || {
-        let status = cluster.skiff(&["status"]);
+        let status = String::from_utf8_lossy(&cluster.try_skiff(&["status"]).stdout).into_owned();
         if status.contains(&format!("https://{address}:2380")) { Ok(()) } else { Err(status) }
     });
 }

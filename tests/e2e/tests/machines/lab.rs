@@ -77,12 +77,15 @@ impl Lab {
         done.unwrap_or_else(|why| panic!("netns.sh {}: {why}", args.join(" ")))
     }
 
-    /// From this machine, to whichever server answers.
-    pub fn client(&self, args: &[&str]) -> Result<String, String> {
+    fn run_client(&self, args: &[&str]) -> std::process::Output {
         let mut command = Command::new("timeout");
         command.arg("30").arg(binary()).arg("--kubeconfig");
-        let done = command.arg(self.kubeconfig()).args(args).output();
-        let done = done.expect("skiff starts");
+        command.arg(self.kubeconfig()).args(args).output().expect("skiff starts")
+    }
+
+    /// From this machine, to whichever server answers.
+    pub fn client(&self, args: &[&str]) -> Result<String, String> {
+        let done = self.run_client(args);
         match done.status.success() {
             true => Ok(String::from_utf8_lossy(&done.stdout).into_owned()),
             false => Err(String::from_utf8_lossy(&done.stderr).into_owned()),
@@ -92,7 +95,7 @@ impl Lab {
     /// The server whose store leads.
     pub fn leader(&self) -> &'static str {
         eventually("a server to lead", SOON, || {
-            let said = self.client(&["status"])?;
+            let said = String::from_utf8_lossy(&self.run_client(&["status"]).stdout).into_owned();
             let leads = |server: &&&str| {
                 said.lines()
                     .any(|line| line.starts_with(**server) && line.trim().ends_with("leader"))

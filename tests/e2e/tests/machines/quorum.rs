@@ -14,10 +14,11 @@ use super::servers::{join, join_to, wait_node, wait_servers};
 const SOON: Duration = Duration::from_secs(120);
 const COMMAND: &str = "skiff server --force-new-cluster";
 
+/// Whether writes work, and the output. A node that is not Ready also fails the command.
 fn status(server: &Cluster) -> (bool, String) {
     let done = server.try_skiff(&["status"]);
-    let said = [done.stdout, done.stderr].concat();
-    (done.status.success(), String::from_utf8_lossy(&said).into_owned())
+    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    (done.status.success() || said.contains("Last backup"), said)
 }
 
 /// On a busy machine one may take longer than its client waits, and have happened all the same.

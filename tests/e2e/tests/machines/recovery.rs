@@ -276,7 +276,7 @@ fn an_agent_keeps_its_pods_from_a_replaced_server_and_a_clone_but_not_after_its_
     );
     let mut original = std::mem::replace(&mut machines.server, restored);
     let server = &machines.server;
-    let status = server.skiff(&["status"]);
+    let status = String::from_utf8_lossy(&server.try_skiff(&["status"]).stdout).into_owned();
     assert!(status.contains("1 of 1 nodes are not Ready: node-2"), "{status}");
     agent.kill();
     fs::remove_file(agent.dir.path().join("data/agent/servers")).expect("removes");

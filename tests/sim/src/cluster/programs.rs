@@ -67,8 +67,9 @@ pub async fn server(
 
     let kv = Arc::new(FaultyKv { server: index, store: store.clone() });
     let address = SocketAddr::from(([192, 168, 1, index as u8 + 1], 6443));
-    let (leading, servers, several) = Default::default();
-    let told = Told { leading, servers, several, terms: watch::Sender::new(ServerTerm::none()) };
+    let (leading, servers, several, problem) = Default::default();
+    let told =
+        Told { leading, servers, several, problem, terms: watch::Sender::new(ServerTerm::none()) };
     let (terms, servers) = (told.terms.subscribe(), told.servers.subscribe());
     let members = Box::new(move || Some(plan.servers));
     let presence =

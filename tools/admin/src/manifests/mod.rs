@@ -25,6 +25,7 @@ use skiff_kubelet::host::edge;
 use skiff_kubelet::static_pod::manifest_dir::{self, Files, ManifestDir, Reporter};
 use skiff_proto::Object;
 use skiff_proto::model::PartialObjectMetadata;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use inventory::Inventory;
@@ -44,10 +45,15 @@ const CRD_WAIT: Duration = Duration::from_secs(5);
 const CRD_POLL: Duration = Duration::from_millis(50);
 const MAX_OBJECTS: usize = 10_000;
 
-/// Runs until it is dropped.
-pub fn run(api: Arc<dyn Api>, data_dir: PathBuf, node_name: String) -> BoxFuture<'static, ()> {
+/// Runs until it is dropped. `problem` has a message while a manifest fails.
+pub fn run(
+    api: Arc<dyn Api>,
+    data_dir: PathBuf,
+    node_name: String,
+    problem: watch::Sender<Option<String>>,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let run = || Applier::new(api.clone(), &data_dir, &node_name).run(&node_name);
+        let run = || Applier::new(api.clone(), &data_dir, &node_name).run(&node_name, &problem);
         edge::forever("manifests", "directory", run).await;
     })
 }
@@ -100,7 +106,7 @@ impl Applier {
         }
     }
 
-    async fn run(mut self, node_name: &str) {
+    async fn run(mut self, node_name: &str, problem: &watch::Sender<Option<String>>) {
         let recorder = Recorder::new(self.api.clone(), "manifests", node_name);
         let mut reporter = Reporter::new(recorder, node_name);
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
@@ -113,6 +119,10 @@ impl Applier {
             });
             let errors = std::mem::take(&mut self.errors);
             reporter.report(&errors);
+            problem.send_replace(errors.first().map(|(_, first)| match errors.len() - 1 {
+                0 => first.clone(),
+                more => format!("{first} (and {more} more: see the Node's Events)"),
+            }));
             if errors.is_empty() {
                 backoff.reset();
             }

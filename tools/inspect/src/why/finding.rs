@@ -22,6 +22,7 @@ pub enum Cause {
     AtLimit,
     BlocksEviction,
     Certificate,
+    ComponentDown,
     Condition,
     Conflict,
     Cordoned,

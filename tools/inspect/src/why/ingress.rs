@@ -6,7 +6,7 @@ use skiff_proto::model::{INGRESS_PORTS, Ingress, IngressClass, IngressProblem, S
 use skiff_proto::resource::{INGRESS_CLASSES, NODES, SECRETS, SERVICES};
 
 use super::references::missing;
-use super::{Cause, Facts, Finding, dependency, policy, service};
+use super::{Cause, Facts, Finding, component, dependency, policy, service};
 use crate::fields::{backends, is_ready, name, namespace, text};
 use crate::gateway::key;
 
@@ -23,6 +23,11 @@ fn nodes(facts: Facts<'_>) -> impl Iterator<Item = &Value> {
 }
 
 pub fn down_on(facts: Facts<'_>, node: &Value) -> Option<Finding> {
+    cannot_start(facts, node).or_else(|| component::failure(node, component::INGRESS))
+}
+
+/// Nodes of earlier versions have only this report, and no condition.
+fn cannot_start(facts: Facts<'_>, node: &Value) -> Option<Finding> {
     let report = has_ingress(node).then(|| facts.ingress(node))??;
     facts.checked("the ingress's listeners");
     (!report.error.is_empty()).then(|| {

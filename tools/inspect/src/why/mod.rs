@@ -6,6 +6,7 @@
 
 mod access;
 mod claim;
+mod component;
 mod conditions;
 mod container;
 mod deletion;

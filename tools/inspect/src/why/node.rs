@@ -6,8 +6,9 @@ use serde_json::Value;
 use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
 use skiff_proto::resource::NODES;
 
-use super::{Cause, Facts, Finding, ingress, path};
-use crate::fields::{condition, is_ready, text};
+use super::observe::Query;
+use super::{Cause, Facts, Finding, component, ingress, path};
+use crate::fields::{condition, is_ready, items, name, number, text};
 
 const PRESSURES: [(&str, &str, &str); 3] = [
     (
@@ -24,7 +25,11 @@ const PRESSURES: [(&str, &str, &str); 3] = [
 ];
 
 pub fn explain(facts: Facts<'_>, node: &Value) -> Option<Finding> {
-    problems(facts, node).into_iter().next().or_else(|| cordoned(node, Cause::Idle))
+    let mut all = problems(facts, node).into_iter();
+    let Some(first) = all.next() else { return cordoned(node, Cause::Idle) };
+    let others =
+        all.filter(|other| matches!(other.cause, Cause::ComponentDown | Cause::IngressDown));
+    Some(first.evidence(others.map(|other| other.aside())))
 }
 
 pub fn cordoned(node: &Value, cause: Cause) -> Option<Finding> {
@@ -34,14 +39,34 @@ pub fn cordoned(node: &Value, cause: Cause) -> Option<Finding> {
 
 /// The problems of these nodes. A broken path between two of them occurs once.
 pub fn all_problems(facts: Facts<'_>, nodes: &[&Value]) -> Vec<Finding> {
-    let (all, mut seen) = (nodes.iter().flat_map(|node| problems(facts, node)), BTreeSet::new());
+    let all = nodes
+        .iter()
+        .flat_map(|node| unreachable(facts, node).into_iter().chain(problems(facts, node)));
+    let mut seen = BTreeSet::new();
     all.filter(|found| found.cause != Cause::Dependency && seen.insert(found.key.clone())).collect()
+}
+
+/// A Ready node whose kubelet the API server cannot call.
+fn unreachable(facts: Facts<'_>, node: &Value) -> Option<Finding> {
+    let status = &node["status"];
+    // Simulated nodes have no IP address.
+    let has_kubelet = items(&status["addresses"]).iter().any(|one| one["type"] == "InternalIP")
+        && number(&status["daemonEndpoints"]["kubeletEndpoint"]["Port"]) > 0;
+    let query =
+        (has_kubelet && is_ready(node)).then(|| Query::Ingress { node: name(node).into() })?;
+    let error = facts.failure(query).filter(|error| (502..=504).contains(&error.code))?;
+    Some(
+        Cause::NodeDown
+            .at(node, "does not respond to the API server, so logs and exec fail")
+            .evidence([&error.message])
+            .fix("Check that skiff runs on the node, and that it can connect to every server."),
+    )
 }
 
 fn problems(facts: Facts<'_>, node: &Value) -> Vec<Finding> {
     facts.checked("conditions");
     let reported = [ingress::down_on(facts, node), path::of_node(facts, node)];
-    let reported = reported.into_iter().flatten();
+    let reported = reported.into_iter().flatten().chain(component::failures(node));
     rejects_pods(node).into_iter().chain(network_problems(node)).chain(reported).collect()
 }
 

@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
+use skiff_proto::Model;
+use skiff_proto::model::PodSpec;
+use skiff_proto::resolv_conf::uses_cluster_dns;
 use skiff_proto::resource::{NODES, PERSISTENT_VOLUME_CLAIMS};
 
 use super::observe::Filter;
 use super::references::{self, missing};
 use super::{
-    Cause, Facts, Finding, access, claim, container, deletion, dependency, node, path, policy,
-    scheduling,
+    Cause, Facts, Finding, access, claim, component, container, deletion, dependency, node, path,
+    policy, scheduling,
 };
 use crate::fields::{condition, is_ready, is_terminating, items, name, namespace, text};
 
@@ -54,6 +57,9 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
     let named = items(&pod["spec"]["containers"])
         .iter()
         .flat_map(|container| dependency::problems(facts, pod, container, false));
+    let mut dns = component::on_nodes_of(facts, pods, component::DNS);
+    dns.retain(|_| PodSpec::from_value(&pod["spec"]).is_ok_and(|spec| uses_cluster_dns(&spec)));
+    dns.extend(policy::blocks_dns(facts, pod));
     let groups = [
         (
             "refers to configuration that does not exist",
@@ -61,7 +67,8 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
         ),
         ("is on a node with a network fault", node::network_faults(facts, pods)),
         ("lacks permissions", Vec::from_iter(access::denied_to(facts, pods))),
-        ("cannot resolve names", Vec::from_iter(policy::blocks_dns(facts, pod))),
+        ("cannot resolve names", dns),
+        ("may not reach Services", component::on_nodes_of(facts, pods, component::PROXY)),
         (
             "cannot reach a Service that its environment or command names",
             named.map(|(_, finding)| finding).collect(),

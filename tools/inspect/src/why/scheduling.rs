@@ -8,7 +8,7 @@ use skiff_proto::quota::peak;
 use skiff_proto::resource::NODES;
 
 use super::references::is_similar;
-use super::{Cause, Facts, Finding, node, pod};
+use super::{Cause, Facts, Finding, component, node, pod};
 use crate::fields::{condition, items, name, pairs, quantity, text};
 
 /// The nodes that are named as evidence for one reason.
@@ -57,7 +57,8 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
         return match text(pod, &["spec", "schedulerName"]) {
             "" | "default-scheduler" => Cause::NoController
                 .at(pod, "waits for the scheduler")
-                .in_progress(facts.is_new(pod)),
+                .in_progress(facts.is_new(pod))
+                .because(component::on_any_node(facts, component::SCHEDULER)),
             other => Cause::NoController
                 .at(pod, format!("waits for the scheduler {other}"))
                 .fix("Start that scheduler, or remove spec.schedulerName."),
@@ -68,9 +69,12 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     let reasons = message.split(" preemption:").next().unwrap_or_default();
     let finding = placement(facts, pod, &pod["spec"], "cannot be scheduled").unwrap_or_else(|| {
         let fixes = FIXES.iter().filter(|(words, _)| reasons.contains(words));
+        let dns =
+            reasons.contains("cluster DNS").then(|| component::on_any_node(facts, component::DNS));
         Cause::Unschedulable
             .at(pod, "cannot be scheduled")
             .fix(fixes.map(|(_, fix)| *fix).collect::<Vec<_>>().join(" "))
+            .because(dns.unwrap_or_default())
     });
     finding.evidence([reasons]).in_progress(pod["status"]["nominatedNodeName"].is_string())
 }

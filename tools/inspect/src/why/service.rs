@@ -12,7 +12,7 @@ use skiff_proto::resource::{
 use super::facts::GRACE;
 use super::observe::Filter;
 use super::references::{join, missing};
-use super::{Cause, Facts, Finding, dependency, path, pod, policy};
+use super::{Cause, Facts, Finding, component, dependency, path, pod, policy};
 use crate::fields::{
     containers, controller, has_ended, is_ready, items, name, namespace, pairs, port_number,
     protocol, selects, text,
@@ -36,6 +36,7 @@ pub fn explain(facts: Facts<'_>, service: &Value) -> Option<Finding> {
             .at(service, "cannot be reached from other pods")
             .caused_by(isolation(facts, service))
             .or_else(|| cut_off(facts, service, &Value::Null))
+            .or_else(|| component::of_service(facts, service))
     });
     let spec = &service["spec"];
     if spec["type"] != "LoadBalancer" || has_address(service) {

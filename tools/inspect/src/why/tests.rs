@@ -374,3 +374,47 @@ fn a_ready_node_that_cannot_enforce_policies_is_not_healthy() {
     let node = object("Node", "n1", json!({"status": {"conditions": conditions}}));
     check(&node, &[], 5, "!n1 cannot enforce NetworkPolicies");
 }
+
+#[test]
+fn a_failing_component_is_the_cause_for_the_objects_that_need_it() {
+    let node = |kind: &str, ready: &str| {
+        let failing = json!({"type": kind, "status": "True", "reason": "ComponentFailing"});
+        let conditions = json!([failing, {"type": "Ready", "status": ready}]);
+        object("Node", "n1", json!({"status": {"conditions": conditions}}))
+    };
+    let later = "!n1 has a failing component (OfALaterVersion)";
+    check(&node("OfALaterVersion", "True"), &[], 5, later);
+    let ingress = "!n1 cannot serve Ingresses and Gateways (IngressUnavailable)";
+    check(&node("IngressUnavailable", "True"), &[], 5, ingress);
+
+    let check_with_node = |subject: &Value, node: Value, expected: &[&str]| {
+        let mut objects = Objects::default();
+        objects.replace(&NODES, []);
+        objects.put(&NODES, &Object::from_json(node.to_string().into()).expect("an object"));
+        let finding = explain(Facts::new(&objects, SystemTime::now()), subject);
+        let chain = finding.iter().flat_map(Finding::flatten);
+        assert_eq!(chain.map(|link| &*link.summary).collect::<Vec<_>>(), expected);
+    };
+    let (dns, no_dns) =
+        (node("DNSUnavailable", "True"), "cannot serve cluster DNS (DNSUnavailable)");
+    let proxy = node("ServiceProxyUnavailable", "True");
+    let no_proxy = "cannot update its Service rules (ServiceProxyUnavailable)";
+    let mut pod = unready_pod(json!({}), json!({"ready": true}));
+    pod["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+    check_with_node(&pod, dns.clone(), &["cannot resolve names", no_dns]);
+    check_with_node(&pod, proxy.clone(), &["may not reach Services", no_proxy]);
+    pod["spec"]["dnsPolicy"] = "Default".into();
+    check_with_node(&pod, dns.clone(), &[]);
+
+    let message = "0/1 nodes are available: 1 node(s) had no working cluster DNS.";
+    let unscheduled = json!({"type": "PodScheduled", "status": "False", "message": message});
+    let pending =
+        object("Pod", "new", json!({"spec": {}, "status": {"conditions": [unscheduled]}}));
+    check_with_node(&pending, dns.clone(), &["cannot be scheduled", no_dns]);
+
+    let spec = json!({"type": "ExternalName", "externalName": "db.example.com"});
+    let service = object("Service", "db", json!({"spec": spec}));
+    check_with_node(&service, dns, &["does not work on every node", no_dns]);
+    check_with_node(&service, proxy, &[]);
+    check_with_node(&service, node("DNSUnavailable", "Unknown"), &[]);
+}

@@ -1,0 +1,65 @@
+//! The built-in components that cannot do their job, as the nodes' conditions report them.
+
+use serde_json::Value;
+use skiff_proto::resource::NODES;
+
+use super::{Cause, Facts, Finding};
+use crate::fields::{condition, is_ready, items, text};
+
+/// The reason of every such condition, so that this also shows those of later versions.
+const REASON: &str = "ComponentFailing";
+pub const DNS: &str = "DNSUnavailable";
+pub const INGRESS: &str = "IngressUnavailable";
+pub const PROXY: &str = "ServiceProxyUnavailable";
+pub const SCHEDULER: &str = "SchedulerUnavailable";
+
+/// The conditions of a node that has stopped reporting are out of date.
+fn conditions(node: &Value) -> impl Iterator<Item = &Value> {
+    let is_current = is_ready(node) || condition(node, "Ready", "False").is_some();
+    let all = items(&node["status"]["conditions"]).iter();
+    all.filter(move |one| is_current && one["reason"] == REASON && one["status"] == "True")
+}
+
+fn finding(node: &Value, condition: &Value) -> Finding {
+    let kind = text(condition, &["type"]);
+    let (cause, summary) = match kind {
+        DNS => (Cause::ComponentDown, "cannot serve cluster DNS"),
+        INGRESS => (Cause::IngressDown, "cannot serve Ingresses and Gateways"),
+        PROXY => (Cause::ComponentDown, "cannot update its Service rules"),
+        _ => (Cause::ComponentDown, "has a failing component"),
+    };
+    cause
+        .at(node, format!("{summary} ({kind})"))
+        .evidence([text(condition, &["message"])])
+        .fix("Resolve this error on the node, where skiff's log has the details.")
+}
+
+/// Without the ingress and NetworkPolicies, which have their own checks.
+pub fn failures(node: &Value) -> impl Iterator<Item = Finding> {
+    conditions(node)
+        .filter(|one| one["type"] != INGRESS && one["type"] != "NetworkPolicyUnavailable")
+        .map(|one| finding(node, one))
+}
+
+pub fn failure(node: &Value, kind: &str) -> Option<Finding> {
+    conditions(node).find(|one| one["type"] == kind).map(|one| finding(node, one))
+}
+
+pub fn on_any_node(facts: Facts<'_>, kind: &str) -> Vec<Finding> {
+    facts.quiet().each(&NODES, "").filter_map(|node| failure(node, kind)).collect()
+}
+
+pub fn on_nodes_of(facts: Facts<'_>, pods: &[&Value], kind: &str) -> Vec<Finding> {
+    let names = super::path::by_node(pods.iter().copied()).into_keys();
+    names.filter_map(|name| failure(facts.quiet().find(&NODES, "", name)?, kind)).collect()
+}
+
+/// Every node serves every Service, and resolves its name.
+pub fn of_service(facts: Facts<'_>, service: &Value) -> Option<Finding> {
+    let spec = &service["spec"];
+    let has_rules = spec["clusterIP"] != "None" && spec["type"] != "ExternalName";
+    let proxies = on_any_node(facts, PROXY).into_iter().filter(|_| has_rules);
+    Cause::Dependency
+        .at(service, "does not work on every node")
+        .caused_by(proxies.chain(on_any_node(facts, DNS)))
+}
