@@ -27,7 +27,7 @@ use crate::device::Devices;
 use crate::host::capacity::{Machine, architecture};
 use crate::host::edge;
 use crate::pod::reference::about_node;
-use crate::ports::{Network, Runtime, RuntimeHealth};
+use crate::ports::{Network, Runtime, RuntimeError, RuntimeHealth};
 use crate::volume::csi::AttachedVolumes;
 use crate::volume::trash::Trash;
 use crate::worker::Workers;
@@ -41,6 +41,8 @@ const LOOK: Duration = Duration::from_secs(30);
 /// runtime or network. The longer this lasts, the longer the pauses.
 const LOOK_NOT_READY: Duration = Duration::from_millis(250);
 const LOOK_NOT_READY_MAX: Duration = Duration::from_secs(10);
+/// A runtime that hangs must not keep the node Ready, or hold up its other conditions.
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_CONFLICTS: usize = 5;
 /// The status code of a write while the store's disk is full.
 const INSUFFICIENT_STORAGE: u16 = 507;
@@ -80,6 +82,16 @@ fn is_shortage(error: &str) -> bool {
         "resource temporarily unavailable",
     ];
     errors.iter().any(|text| error.to_lowercase().contains(text))
+}
+
+async fn in_time<T>(call: impl Future<Output = Result<T, RuntimeError>>) -> Result<T, String> {
+    match tokio::time::timeout(RUNTIME_TIMEOUT, call).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!(
+            "containerd did not respond within {} s; restart skiff to replace it",
+            RUNTIME_TIMEOUT.as_secs()
+        )),
+    }
 }
 
 impl Driver {
@@ -215,7 +227,7 @@ impl Driver {
 
     async fn observe(&self, volumes_in_use: Vec<String>) -> NodeStatus {
         let runtime = &self.deps.runtime;
-        let (version, images) = tokio::join!(runtime.version(), runtime.images());
+        let (version, images) = tokio::join!(in_time(runtime.version()), in_time(runtime.images()));
         // Without this wait, every restart of skiff would briefly make the node not ready.
         let _ = tokio::time::timeout(LOOK, self.health.clone().wait_for(Option::is_some)).await;
         let health = self.health.borrow().clone();

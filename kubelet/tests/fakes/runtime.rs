@@ -39,6 +39,8 @@ pub struct FakeRuntime {
     pub stored: Mutex<Vec<(StoredImage, PathBuf)>>,
     /// A file that is deleted when a container's writable layer is next measured.
     pub freed_while_measuring: Mutex<Option<PathBuf>>,
+    /// While a test holds this, `version` does not return.
+    pub hang: tokio::sync::Mutex<()>,
 }
 
 fn not_found(kind: &'static str, id: &str) -> RuntimeError {
@@ -63,6 +65,7 @@ impl FakeRuntime {
             layer,
             stored: Mutex::default(),
             freed_while_measuring: Mutex::default(),
+            hang: Default::default(),
         })
     }
 
@@ -148,6 +151,7 @@ fn tell(state: &mut State, pod: PodRef) {
 #[async_trait]
 impl Runtime for FakeRuntime {
     async fn version(&self) -> Result<String, RuntimeError> {
+        drop(self.hang.lock().await);
         Ok("fake://1".into())
     }
 

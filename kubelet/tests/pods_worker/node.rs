@@ -320,3 +320,18 @@ async fn a_failing_component_is_a_condition_and_only_new_pods_wait_for_dns() {
     node.start_kubelet().await;
     assert_eq!(status("IngressUnavailable"), "");
 }
+
+#[tokio::test]
+async fn a_node_is_not_ready_while_its_runtime_hangs() {
+    let mut node = Node::start().await;
+    node.stop_kubelet().await;
+    let runtime = node.runtime.clone();
+    let hang = runtime.hang.lock().await;
+    node.start_kubelet().await;
+    let reported = node.api.value(&NODES, "", "node-1");
+    assert_eq!(condition(&reported, "Ready"), "False");
+    assert!(reported.to_string().contains("containerd did not respond"), "{reported}");
+    drop(hang);
+    let is_ready = || condition(&node.api.value(&NODES, "", "node-1"), "Ready") == "True";
+    crate::fakes::eventually(is_ready).await;
+}
