@@ -1,6 +1,7 @@
 //! The controllers against an API server in memory.
 
 mod acme;
+mod builtin_dns;
 mod controllers;
 mod gateways;
 mod job_histories;

@@ -16,8 +16,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use skiff_dns::server::{self, udp};
-use skiff_dns::{Config, resolver};
+use skiff_dns::server::Serving;
+use skiff_dns::{Config, Sockets, resolver};
 use skiff_proto::ObjectKey;
 
 const SERVICES: u32 = 5000;
@@ -89,14 +89,12 @@ fn ours() -> u16 {
         directory.zone.set_slice(&key, Some(&slice));
     }
     drop(directory);
-    let sockets = udp::bind(config.listen[0], config.threads).expect("sockets");
-    let port = sockets[0].local_addr().expect("an address").port();
-    let (jobs, waiting) = server::queue();
-    // Nothing here has to be asked elsewhere.
-    std::mem::forget(waiting);
-    for socket in sockets {
-        udp::start(resolver.clone(), socket, jobs.clone()).expect("a thread");
-    }
+    let sockets = Sockets::bind(&config).expect("sockets");
+    let port = sockets.addresses()[0].port();
+    // No query here needs a task, so the runtime never runs.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let _entered = Box::leak(Box::new(runtime.expect("a runtime"))).enter();
+    std::mem::forget(Serving::start(resolver, sockets).expect("threads"));
     port
 }
 

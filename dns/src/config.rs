@@ -17,7 +17,7 @@ const MAX_THREADS: usize = 64;
 pub struct Config {
     /// Where it answers, by UDP and TCP: the cluster DNS address, port 53.
     pub listen: Vec<SocketAddr>,
-    /// Whether these addresses are this host's by our own doing, past connection tracking.
+    /// Whether to add these addresses to the host, and to get the queries for their port 53 through rules.
     pub own_addresses: bool,
     /// `cluster.local`
     pub domain: String,

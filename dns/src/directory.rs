@@ -52,13 +52,16 @@ impl Directory {
 
     /// The names that a pod's resolver would ask for next, when the one it asks for is missing.
     ///
-    /// A name of one label is left to the resolver: who asks whether a Service is there by its
-    /// whole name must not get somebody else's answer. So is a name below a Service that is there.
+    /// The last has no search domain. A name that a Service or a pod could have is left to the resolver,
+    /// because it may be absolute. So is a name below a Service that exists.
     pub fn next_names(&self, client: IpAddr, missing: &Name) -> Vec<Name> {
         let Some((first, rest)) = self.pods.searches.get(&client).and_then(|s| s.split_first())
         else {
             return Vec::new();
         };
+        if self.zone.could_exist(missing) {
+            return Vec::new();
+        }
         let begins = |label: &usize| missing.tail(*label) == &**first;
         let Some(labels) = (2..missing.labels()).find(begins) else { return Vec::new() };
         let above = Name::joined(missing.part(labels - 1, labels), missing.tail(labels));
@@ -142,9 +145,12 @@ mod tests {
             ]
         );
         for name in [
-            // One label; an endpoint of a Service that is there; another namespace; not searched.
+            // Possible cluster names; below a Service that exists; another namespace; not searched.
             "redis.demo.svc.cluster.local",
             "db-0.db.demo.svc.cluster.local",
+            "a.db-0.db.demo.svc.cluster.local",
+            "db-0.gone.demo.svc.cluster.local",
+            "_http._tcp.gone.demo.svc.cluster.local",
             "www.example.org.shop.svc.cluster.local",
             "www.example.org",
         ] {
@@ -160,8 +166,8 @@ mod tests {
         let searches = ["shop.svc.cluster.local".to_owned()];
         directory.pods.set(&ObjectKey::new("shop", "new"), vec![CLIENT], &searches);
         directory.pods.set(&ObjectKey::new("demo", "web"), Vec::new(), &[]);
-        assert_eq!(next(&directory, CLIENT, "a.b.shop.svc.cluster.local"), ["a.b."]);
+        assert_eq!(next(&directory, CLIENT, "a.b.c.shop.svc.cluster.local"), ["a.b.c."]);
         directory.pods.set(&ObjectKey::new("shop", "new"), Vec::new(), &[]);
-        assert!(next(&directory, CLIENT, "a.b.shop.svc.cluster.local").is_empty());
+        assert!(next(&directory, CLIENT, "a.b.c.shop.svc.cluster.local").is_empty());
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use skiff_client::event::{Recorder, reference};
 use skiff_client::watcher::{Step, Watcher};
@@ -22,6 +23,10 @@ use crate::settings::Settings;
 const NAMESPACE: &str = "kube-system";
 const CONFIG_MAP: &str = "skiff-dns";
 const COMPONENT: &str = "skiff-dns";
+/// Without a server, an agent lists from its offline cache, which may lack the newest Services. So the first lists
+/// wait this long for one, which is less than a resolver's timeout.
+const SERVER_WAIT: Duration = Duration::from_secs(3);
+const SERVER_RETRY: Duration = Duration::from_millis(100);
 
 /// One kind of object: what becomes of a change, and what is known of it.
 trait Follow: Send + Sync + 'static {
@@ -30,8 +35,28 @@ trait Follow: Send + Sync + 'static {
     fn known(&self) -> Vec<ObjectKey>;
 }
 
-/// Begins to follow everything. What it returns becomes true once all has been seen.
-pub fn start(
+/// Follows everything until `shutdown`. Returns when each collection has been listed once.
+pub async fn sync(
+    api: &Arc<dyn Api>,
+    resolver: &Arc<Resolver>,
+    config: &Config,
+    shutdown: &CancellationToken,
+) {
+    let _ = tokio::time::timeout(SERVER_WAIT, reachable(&**api)).await;
+    let mut left = start(api, resolver, config, shutdown);
+    if left.wait_for(|left| *left == 0).await.is_ok() {
+        resolver.change().synced = true;
+    }
+}
+
+async fn reachable(api: &dyn Api) {
+    while api.version().await.is_err_and(|status| status.is_unavailable()) {
+        tokio::time::sleep(SERVER_RETRY).await;
+    }
+}
+
+/// Returns the number of collections that have not been listed yet.
+fn start(
     api: &Arc<dyn Api>,
     resolver: &Arc<Resolver>,
     config: &Config,

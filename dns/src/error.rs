@@ -11,8 +11,13 @@ pub enum DnsError {
     Listen { at: SocketAddr, source: io::Error },
     #[error("cluster DNS cannot {operation}: {detail}")]
     Host { operation: String, detail: String },
-    #[error("cluster DNS cannot start a thread")]
-    Thread(#[source] io::Error),
+    #[error("cluster DNS cannot serve its sockets")]
+    Serve(#[source] io::Error),
+    #[error(
+        "cluster DNS cannot resolve cluster names, because it has not been able to list Services and \
+         other objects; check that this node reaches an API server"
+    )]
+    NotSynced,
 }
 
 impl DnsError {

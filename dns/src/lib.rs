@@ -28,6 +28,7 @@ pub mod forward;
 mod fuzz;
 pub mod host;
 pub mod metrics;
+mod problem;
 pub mod resolver;
 pub mod rewrite;
 mod run;
@@ -38,4 +39,5 @@ pub mod zone;
 
 pub use config::Config;
 pub use error::DnsError;
-pub use run::{Sockets, resolver, run, serve};
+pub use run::{resolver, run, serve};
+pub use server::Sockets;

@@ -10,7 +10,7 @@
 //! So there is one way to an answer, and it never waits: a socket's thread takes it for each
 //! question, and a task takes it again after each thing that was fetched.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -141,7 +141,12 @@ impl Resolver {
                 }
                 Outcome::Ask(question) => {
                     self.metrics.cache_misses.increment();
-                    self.fetch(&question).await;
+                    match self.forwarder.slot(asked.client, &question.name) {
+                        Some(_slot) => self.fetch(&question).await,
+                        None if asked.tcp => break,
+                        // The client sends it again.
+                        None => return false,
+                    }
                 }
                 Outcome::Silent => return false,
             }
@@ -150,8 +155,16 @@ impl Resolver {
         true
     }
 
+    /// Renews a cache entry that expires soon, unless too many renewals wait already.
+    pub async fn refresh(&self, question: &Question) {
+        match self.forwarder.slot(Ipv4Addr::UNSPECIFIED.into(), &question.name) {
+            Some(_slot) => self.fetch(question).await,
+            None => self.cache().expect_refresh(&question.key()),
+        }
+    }
+
     /// Brings the answer to a question, or that there is none, into the cache.
-    pub async fn fetch(&self, question: &Question) {
+    async fn fetch(&self, question: &Question) {
         self.forwarder.fetch(question, &self.cache, || self.now()).await;
     }
 
@@ -168,6 +181,8 @@ impl Resolver {
         for _ in 0..MAX_ALIASES {
             let name_at = NameAt { name: &name, at };
             let next = match directory.find(&name) {
+                // The name may be in the ConfigMap, or be the last that a resolver tries for a Service.
+                Node::Foreign if !directory.synced && self.is_denied(query, &name, at) => None,
                 Node::Foreign => return self.foreign(query, &name, at, fetches, to),
                 Node::Alias(target) => Name::read(&target, 0).map(|(name, _)| name),
                 Node::Found { apex, what } => {
@@ -210,14 +225,21 @@ impl Resolver {
     /// What the client's own resolver would come to with its search list.
     ///
     /// The first name with an address of either family wins, so the A and AAAA queries of one
-    /// lookup get the same CNAME.
+    /// lookup get the same CNAME. If a search domain outside the cluster wins, the client must find
+    /// that out itself: the domain may have a wildcard, and the query may be for an absolute name.
     fn search(&self, directory: &Directory, query: &Query<'_>, client: IpAddr) -> Search {
         if !matches!(query.kind, kind::A | kind::AAAA) {
             return Search::Missing;
         }
         let other_kind = if query.kind == kind::A { kind::AAAA } else { kind::A };
         let mut failed = false;
-        for name in directory.next_names(client, &query.name) {
+        let names = directory.next_names(client, &query.name);
+        let relative_labels = names.last().map_or(0, Name::labels);
+        for name in names {
+            let is_searched = name.labels() > relative_labels;
+            let is_outside = name.below(directory.zone.domain()).is_none();
+            let found =
+                |name| if is_searched && is_outside { Search::Missing } else { Search::Next(name) };
             match directory.find(&name) {
                 Node::Missing { .. } | Node::Found { what: What::Branch, .. } => {}
                 Node::Foreign => {
@@ -228,19 +250,25 @@ impl Resolver {
                             return Search::Ask(question);
                         };
                         match known.entry.rcode() {
-                            rcode::NOERROR if known.entry.has_address() => {
-                                return Search::Next(name);
-                            }
+                            rcode::NOERROR if known.entry.has_address() => return found(name),
                             rcode::NOERROR => {}
                             rcode::NXDOMAIN => break,
                             _ => failed = true,
                         }
                     }
                 }
-                Node::Alias(_) | Node::Found { .. } => return Search::Next(name),
+                Node::Alias(_) | Node::Found { .. } => return found(name),
             }
         }
         if failed { Search::Failed } else { Search::Missing }
+    }
+
+    /// True if an upstream has responded that the name does not exist.
+    fn is_denied(&self, query: &Query<'_>, name: &Name, at: usize) -> bool {
+        let key = upstream_question(query, name, at).key();
+        self.cache()
+            .get(&key, self.now())
+            .is_some_and(|known| known.entry.rcode() == rcode::NXDOMAIN)
     }
 
     /// An answer of somebody else: as it is, or at the end of names that led to it.
@@ -256,11 +284,7 @@ impl Resolver {
         if !direct && !matches!(query.kind, kind::A | kind::AAAA) {
             return ANSWERED;
         }
-        let mut question = Question::plain(name.clone(), query.kind);
-        if direct {
-            question.dnssec = query.dnssec();
-            question.checking_disabled = query.flags & crate::wire::flag::CHECKING_DISABLED != 0;
-        }
+        let question = upstream_question(query, name, at);
         let (key, now) = (question.key(), self.now());
         let mut cache = self.cache();
         let Some(known) = cache.get(&key, now) else { return Outcome::Ask(Box::new(question)) };
@@ -285,6 +309,16 @@ impl Resolver {
         }
         Outcome::Answered { refresh }
     }
+}
+
+/// `at` is the position of `name` in the response.
+fn upstream_question(query: &Query<'_>, name: &Name, at: usize) -> Question {
+    let mut question = Question::plain(name.clone(), query.kind);
+    if at == QUESTION_AT {
+        question.dnssec = query.dnssec();
+        question.checking_disabled = query.flags & crate::wire::flag::CHECKING_DISABLED != 0;
+    }
+    question
 }
 
 /// Says that the server could not find out.

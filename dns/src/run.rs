@@ -1,57 +1,33 @@
-//! Puts the parts together.
+//! Starts the server, and ends it.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
 use skiff_client::Api;
 use skiff_kit::backoff::Backoff;
-use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::error::DnsError;
 use crate::forward::Forwarder;
+use crate::problem::Problem;
 use crate::resolver::Resolver;
-use crate::server::{self, tcp, udp};
+use crate::server::{Serving, Sockets};
 use crate::zone::Zone;
 use crate::{driver, host};
 
-/// For the first look at all objects. Questions wait in the sockets meanwhile; after it, names
-/// outside of the cluster are answered, and those inside as far as they are known.
-const SEEN_WITHIN: Duration = Duration::from_secs(5);
-
-/// Where it answers, bound and not yet served.
-pub struct Sockets {
-    udp: Vec<Arc<UdpSocket>>,
-    tcp: Vec<TcpListener>,
-}
-
-impl Sockets {
-    pub async fn bind(config: &Config) -> Result<Self, DnsError> {
-        let mut sockets = Self { udp: Vec::new(), tcp: Vec::new() };
-        for at in &config.listen {
-            let udp = udp::bind(*at, config.threads)?;
-            let at = udp.first().and_then(|socket| socket.local_addr().ok()).unwrap_or(*at);
-            sockets.tcp.push(tcp::bind(at).await?);
-            sockets.udp.extend(udp);
-        }
-        Ok(sockets)
-    }
-
-    /// With the ports that were given.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.tcp.iter().filter_map(|listener| listener.local_addr().ok()).collect()
-    }
-}
-
-/// Before a port that another program has is asked for again.
+/// Queries wait in the sockets until the caches have synced, because a resolver takes any error as a reason to try the
+/// next search domain. After this time no client still retries, and the server answers what it can.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 const PORT_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
-/// Answers until `shutdown`, and calls `ready` once it does.
-/// While another program has the port, cluster DNS waits for it: that may be a pod on the host's
-/// network, which only a server that runs can remove.
+/// Serves until `shutdown`, and calls `ready` once it does. It waits for a port that another program has, because that
+/// may be a pod on the host's network, which only a running node can remove.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(
     api: Arc<dyn Api>,
@@ -61,33 +37,41 @@ pub fn run(
 ) -> BoxFuture<'static, Result<(), DnsError>> {
     Box::pin(async move {
         config.read()?;
+        let (mut redirect, mut keeper) = (None, JoinSet::new());
         if config.own_addresses {
-            let addresses: Vec<IpAddr> = config.listen.iter().map(|at| at.ip()).collect();
-            let prepared = tokio::task::spawn_blocking(move || host::prepare(&addresses)).await;
-            prepared.unwrap_or_else(|error| {
-                let operation = "prepare this host".to_owned();
-                Err(DnsError::Host { operation, detail: error.to_string() })
-            })?;
+            let addresses: Vec<IpAddr> = config.listen.iter().map(SocketAddr::ip).collect();
+            let host = host::blocking(move || host::prepare(&addresses)).await?;
+            redirect = Some(host.redirect);
+            let keep = host::keep(host, Problem::new(&config.problem));
+            let keep = config.handover.retired().run_until_cancelled_owned(keep);
+            keeper.spawn(shutdown.clone().run_until_cancelled_owned(keep));
         }
-        let mut retry = PORT_RETRY;
-        let sockets = loop {
-            match Sockets::bind(&config).await {
-                Err(error) if error.is_port_taken() => {
-                    let pause = retry.next();
-                    tracing::warn!(%error, retry_s = pause.as_secs(), "cluster DNS cannot start, retrying");
-                    let waited = shutdown.run_until_cancelled(tokio::time::sleep(pause)).await;
-                    if waited.is_none() {
-                        return Ok(());
-                    }
-                }
-                bound => break bound?,
-            }
-        };
-        serve(api, config, sockets, shutdown, ready).await
+        match shutdown.run_until_cancelled(listen(&config, redirect)).await {
+            Some(sockets) => serve(api, config, sockets?, shutdown, ready).await,
+            None => Ok(()),
+        }
     })
 }
 
-/// The same on sockets that are there.
+async fn listen(config: &Config, redirect: Option<host::Redirect>) -> Result<Sockets, DnsError> {
+    let (mut retry, mut problem) = (PORT_RETRY, Problem::new(&config.problem));
+    loop {
+        let bound = match redirect {
+            Some(redirect) => Sockets::behind(redirect, config),
+            None => Sockets::bind(config),
+        };
+        match bound {
+            Err(error) if error.is_port_taken() => problem.set(error.to_string()),
+            bound => {
+                problem.clear();
+                return bound;
+            }
+        }
+        sleep(retry.next()).await;
+    }
+}
+
+/// Like [`run`], on sockets that are bound already.
 pub async fn serve(
     api: Arc<dyn Api>,
     config: Config,
@@ -98,36 +82,32 @@ pub async fn serve(
     let resolver = Arc::new(resolver(&config)?);
     let shown = resolver.clone();
     let _registration = skiff_kit::metrics::register(move |page| shown.metrics.write(page));
-    let mut left = driver::start(&api, &resolver, &config, &shutdown);
-    let seen = tokio::time::timeout(SEEN_WITHIN, left.wait_for(|left| *left == 0));
-    let in_time = match shutdown.run_until_cancelled(seen).await {
-        None => return Ok(()),
-        Some(seen) => seen.is_ok(),
+    // The caches also follow the cluster while connections drain.
+    let (following, mut problem) = (CancellationToken::new(), Problem::new(&config.problem));
+    let _following = following.clone().drop_guard();
+    let mut sync = pin!(driver::sync(&api, &resolver, &config, &following));
+    let Some(in_time) = shutdown.run_until_cancelled(timeout(SYNC_TIMEOUT, &mut sync)).await else {
+        return Ok(());
     };
-    resolver.change().synced = in_time;
-    let (jobs, waiting) = server::queue();
-    let mut threads = Vec::new();
-    for socket in &sockets.udp {
-        threads.push(udp::start(resolver.clone(), socket.clone(), jobs.clone())?);
+    let mut is_synced = in_time.is_ok();
+    if !is_synced {
+        problem.set(DnsError::NotSynced.to_string());
     }
-    drop(jobs);
-    let listening =
-        sockets.tcp.into_iter().map(|at| skiff_kit::spawn(tcp::serve(resolver.clone(), at)));
-    let listening: Vec<_> = listening.collect();
-    skiff_kit::spawn(server::work(resolver.clone(), waiting));
+    if !is_synced && sockets.is_inherited {
+        if shutdown.run_until_cancelled(&mut sync).await.is_none() {
+            return Ok(());
+        }
+        problem.clear();
+        is_synced = true;
+    }
+    let serving = Serving::start(resolver.clone(), sockets)?;
     tracing::info!(domain = config.domain, address = ?config.listen, "cluster DNS started");
     ready();
-    if !in_time {
-        tracing::warn!("caches have not synced yet: queries for unknown names get SERVFAIL");
-        if shutdown.run_until_cancelled(left.wait_for(|left| *left == 0)).await.is_some() {
-            resolver.change().synced = true;
-        }
+    if !is_synced && shutdown.run_until_cancelled(&mut sync).await.is_some() {
+        problem.clear();
     }
     shutdown.cancelled().await;
-    sockets.udp.iter().for_each(|socket| udp::stop(socket));
-    listening.iter().for_each(|task| task.abort());
-    // They end with what they are at, which takes no time.
-    let _ = tokio::task::spawn_blocking(|| threads.into_iter().for_each(|t| drop(t.join()))).await;
+    serving.end(config.handover.ending()).await;
     Ok(())
 }
 

@@ -263,6 +263,11 @@ fn allowed_builtins(peer: Value, ports: Value) -> String {
         let passes = if is_local { rules.delivers(&connection) } else { rules.passes(&connection) };
         let passes = passes.unwrap();
         assert_eq!(passes, decide(&cluster, &connection).allows(), "{name}: {peers} {ports}");
+        if port == 53 {
+            let direct = Connection { port: 254, ..connection };
+            let both = [rules.delivers(&direct).unwrap(), decide(&cluster, &direct).allows()];
+            assert_eq!(both, [passes; 2], "{name} at the direct port: {peers} {ports}");
+        }
         allowed.extend(passes.then_some(name));
     }
     allowed.join(" ")
@@ -294,6 +299,8 @@ fn dns_and_ingress_match_as_pods_in_kube_system() {
     }
     for (port, expected) in [
         (json!({"protocol": "UDP", "port": 53}), "dns-udp"),
+        (json!({"protocol": "UDP", "port": 254}), ""),
+        (json!({"protocol": "UDP", "port": 1, "endPort": 300}), "dns-udp"),
         (json!({"protocol": "UDP", "port": "dns"}), "dns-udp"),
         (json!({"protocol": "TCP", "port": "dns-tcp"}), "dns-tcp"),
         (json!({"protocol": "TCP", "port": "dns"}), ""),

@@ -1,10 +1,13 @@
 //! What Services make of pods: which ones count, by which ports, in which state. Pure, and
 //! the same for EndpointSlices and Endpoints.
 
+use std::net::SocketAddr;
+
 use skiff_client::cache::Entry;
 use skiff_proto::model::{EndpointPort, Service, ServicePort};
 use skiff_proto::{IntOrString, ObjectReference};
 
+use super::builtin_dns;
 use crate::caches::pod::{Pod, PodView, protocol};
 use crate::caches::{Caches, term};
 
@@ -15,13 +18,21 @@ pub fn is_headless(service: &Service) -> bool {
     service.spec.cluster_ip == "None"
 }
 
-/// Only Services with a selector get endpoints from controllers.
-pub fn selects_pods(service: &Service) -> bool {
-    !service.spec.selector.is_empty() && service.spec.type_ != "ExternalName"
+/// Only Services with a selector get endpoints from controllers, and that of the built-in DNS server at `dns`.
+pub fn selects_pods(dns: &[SocketAddr], service: &Entry<Service>) -> bool {
+    let spec = &service.value.spec;
+    (!spec.selector.is_empty() && spec.type_ != "ExternalName")
+        || builtin_dns::is_own_service(dns, service)
+}
+
+/// The pods that a Service selects. If there are none, the built-in DNS server may take their place.
+pub fn pods_of(caches: &Caches, dns: &[SocketAddr], service: &Entry<Service>) -> Vec<Pod> {
+    let pods = selected(caches, service);
+    if pods.is_empty() { Vec::from_iter(builtin_dns::pod(dns, service)) } else { pods }
 }
 
 /// The pods a Service selects, found through its rarest label.
-pub fn pods_of(caches: &Caches, service: &Entry<Service>) -> Vec<Pod> {
+fn selected(caches: &Caches, service: &Entry<Service>) -> Vec<Pod> {
     let namespace = service.object.namespace();
     let selector = &service.value.spec.selector;
     let terms = selector.iter().map(|(k, v)| term::label(namespace, k, v));
@@ -84,12 +95,16 @@ pub fn port_key(port: &EndpointPort) -> (&str, &str, u16) {
 }
 
 fn target_port(port: &ServicePort, pod: &Pod) -> Option<u16> {
+    let protocol = protocol(&port.protocol);
+    let numbered = |number: u16| match builtin_dns::is_stand_in(pod) {
+        true => builtin_dns::port(pod, protocol, number),
+        false => Some(number),
+    };
     match &port.target_port {
-        None | Some(IntOrString::Int(0)) => Some(port.port),
-        Some(IntOrString::Int(number)) => u16::try_from(*number).ok(),
-        Some(IntOrString::String(name)) if name.is_empty() => Some(port.port),
+        None | Some(IntOrString::Int(0)) => numbered(port.port),
+        Some(IntOrString::Int(number)) => numbered(u16::try_from(*number).ok()?),
+        Some(IntOrString::String(name)) if name.is_empty() => numbered(port.port),
         Some(IntOrString::String(name)) => {
-            let protocol = protocol(&port.protocol);
             let named = pod.value.ports.iter();
             named.filter(|p| p.name == *name && p.protocol == protocol).map(|p| p.port).next()
         }
@@ -102,14 +117,14 @@ pub fn hostname(service: &Entry<Service>, pod: &Pod) -> Option<String> {
     (ours && !pod.value.hostname.is_empty()).then(|| pod.value.hostname.clone())
 }
 
-pub fn reference(pod: &Pod) -> ObjectReference {
-    ObjectReference {
+pub fn reference(pod: &Pod) -> Option<ObjectReference> {
+    (!builtin_dns::is_stand_in(pod)).then(|| ObjectReference {
         kind: "Pod".into(),
         namespace: pod.object.namespace().into(),
         name: pod.object.name().into(),
         uid: pod.object.uid().into(),
         ..ObjectReference::default()
-    }
+    })
 }
 
 #[cfg(test)]

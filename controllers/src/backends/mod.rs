@@ -1,5 +1,6 @@
 //! Shared by the controllers that write Endpoints and EndpointSlices.
 
+pub mod builtin_dns;
 pub mod members;
 mod queue;
 pub mod slice;

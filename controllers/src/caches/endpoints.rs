@@ -4,7 +4,7 @@ use skiff_proto::Object;
 use skiff_proto::model::PartialObjectMetadata;
 
 /// Endpoints with `true` here are not mirrored.
-const SKIP_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
+pub const SKIP_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Endpoints that elect a leader and hold no addresses.
 const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 

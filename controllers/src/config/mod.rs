@@ -41,6 +41,8 @@ pub struct Config {
     pub load_balancer_pool: Pool,
     /// Where the cluster itself listens, each with whose it is (`the ingress`): no Service gets these.
     pub listening: Vec<(String, SocketAddr)>,
+    /// Where the built-in DNS server of every node takes queries from Services. Empty if it is disabled.
+    pub cluster_dns: Vec<SocketAddr>,
     /// The node that the controllers run on. Empty: none.
     pub node_name: String,
     /// The nodes' ports for Gateway listeners on ports 80 and 443, if there is no pool.
@@ -63,6 +65,7 @@ impl Default for Config {
             node_cidr_mask_size_ipv4: 24,
             node_cidr_mask_size_ipv6: 64,
             root_ca_pem: None,
+            cluster_dns: Vec::new(),
             load_balancer: true,
             load_balancer_pool: Pool::default(),
             listening: Vec::new(),

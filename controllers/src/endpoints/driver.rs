@@ -1,5 +1,6 @@
 //! Carries out Endpoints plans.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const LONGEST_TOGETHER: Duration = Duration::from_secs(30);
 pub struct EndpointsController {
     writer: Writer,
     caches: Arc<Caches>,
+    cluster_dns: Vec<SocketAddr>,
     services: Arc<ServiceQueue>,
     written: Written,
 }
@@ -33,6 +35,7 @@ impl EndpointsController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
+            cluster_dns: context.config.cluster_dns.clone(),
             services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
             written: Written::default(),
         });
@@ -52,7 +55,7 @@ impl Reconcile for EndpointsController {
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
         let service = self.caches.services.get(key);
-        if service.as_ref().is_some_and(|s| !members::selects_pods(&s.value)) {
+        if service.as_ref().is_some_and(|s| !members::selects_pods(&self.cluster_dns, s)) {
             return Ok(Activation::default());
         }
         if self.written.is_behind(key, &self.caches.endpoints) {
@@ -62,7 +65,10 @@ impl Reconcile for EndpointsController {
             return Ok(Activation::default());
         }
         let observed = backends::endpoints(&self.writer, &self.caches, key).await?;
-        let pods = service.as_ref().map(|s| members::pods_of(&self.caches, s)).unwrap_or_default();
+        let pods = service
+            .as_ref()
+            .map(|s| members::pods_of(&self.caches, &self.cluster_dns, s))
+            .unwrap_or_default();
         let Some(action) = plan::plan(service.as_ref(), &pods, observed.as_ref()) else {
             return Ok(Activation::default());
         };

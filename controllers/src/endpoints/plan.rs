@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_proto::model::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service};
 
-use crate::backends::members;
+use crate::backends::{builtin_dns, members};
+use crate::caches::endpoints::SKIP_LABEL;
 use crate::caches::pod::Pod;
 
 /// Upstream's limit on the addresses of one object.
@@ -58,6 +59,10 @@ fn content(service: &Entry<Service>, pods: &[Pod]) -> Content {
         labels.insert(members::HEADLESS_LABEL.into(), String::new());
     } else {
         labels.remove(members::HEADLESS_LABEL);
+    }
+    // The Service of the built-in DNS server has no selector, but the EndpointSlice controller writes its slices.
+    if pods.iter().any(builtin_dns::is_stand_in) {
+        labels.insert(SKIP_LABEL.into(), "true".into());
     }
     let mut subsets = subsets(service, pods);
     let truncated = truncate(&mut subsets);
@@ -115,7 +120,7 @@ fn address(service: &Entry<Service>, pod: &Pod) -> Option<EndpointAddress> {
         ip: pod.value.ips.iter().find(of_family)?.clone(),
         hostname: members::hostname(service, pod).unwrap_or_default(),
         node_name: Some(pod.value.node_name.clone()).filter(|name| !name.is_empty()),
-        target_ref: Some(members::reference(pod)),
+        target_ref: members::reference(pod),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Carries out slice plans, and wakes the Services that a change concerns.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use crate::write::{Failure, Result};
 
 pub struct EndpointSliceController {
     caches: Arc<Caches>,
+    cluster_dns: Vec<SocketAddr>,
     services: Arc<ServiceQueue>,
     slices: SliceWriter,
 }
@@ -25,6 +27,7 @@ impl EndpointSliceController {
         let together = Pace::in_line(EACH_TOGETHER, LONGEST_TOGETHER);
         let controller = Arc::new(Self {
             caches: context.caches.clone(),
+            cluster_dns: context.config.cluster_dns.clone(),
             services: ServiceQueue::new(&context.caches, Pace::new(EACH, LONGEST), together),
             slices: SliceWriter::new(context),
         });
@@ -53,7 +56,7 @@ impl Reconcile for EndpointSliceController {
             // Its slices go with their owner.
             return Ok(Activation::default());
         };
-        if !members::selects_pods(&service.value) || service.object.is_terminating() {
+        if !members::selects_pods(&self.cluster_dns, &service) || service.object.is_terminating() {
             return Ok(Activation::default());
         }
         if self.slices.is_behind(key) {
@@ -66,7 +69,7 @@ impl Reconcile for EndpointSliceController {
         }
         let slices = self.caches.endpoint_slices.by(&term::service(&key.namespace, &key.name));
         let slices = slices.iter().filter_map(read).collect();
-        let pods = members::pods_of(&self.caches, &service);
+        let pods = members::pods_of(&self.caches, &self.cluster_dns, &service);
         let node = |name: &str| self.caches.nodes.named(name);
         let (count, serves) = (pods.len(), pods.iter().any(|pod| pod.value.ready));
         let actions = plan::plan(Observed { service: &service, pods, slices, node: &node });

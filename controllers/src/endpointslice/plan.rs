@@ -130,7 +130,7 @@ fn endpoint(
             terminating: Some(terminating),
         },
         hostname: members::hostname(service, pod),
-        target_ref: Some(members::reference(pod)),
+        target_ref: members::reference(pod),
         hints: hints(distribution, zone.as_ref(), node_name.as_ref()).filter(|_| ready),
         node_name,
         zone,

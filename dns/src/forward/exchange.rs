@@ -13,9 +13,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::server::{Server, Transport};
-use crate::cache::{Entry, Question};
+use crate::cache::{Entry, Question, is_good};
 use crate::wire::query::UDP_MAX_BYTES;
-use crate::wire::{CLASS_IN, HEADER_BYTES, Name, QUESTION_AT, flag, kind, u16_at};
+use crate::wire::{CLASS_IN, HEADER_BYTES, Name, QUESTION_AT, Section, flag, kind, rcode, u16_at};
 
 /// For one try.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -57,8 +57,13 @@ impl Upstream {
     }
 
     async fn exchange(&self, question: &Question) -> io::Result<Vec<u8>> {
+        let answer = self.send(question, true).await?;
+        if rejects_edns(&answer) { self.send(question, false).await } else { Ok(answer) }
+    }
+
+    async fn send(&self, question: &Question, has_edns: bool) -> io::Result<Vec<u8>> {
         let id = rand::random();
-        let message = render(question, id);
+        let message = render(question, id, has_edns);
         if self.server.transport == Transport::Udp {
             let answer = by_udp(self.server.address, &message, question, id).await?;
             if !Entry::is_truncated(&answer) {
@@ -121,18 +126,27 @@ fn authorities() -> io::Result<String> {
     })
 }
 
-fn render(question: &Question, id: u16) -> Vec<u8> {
+/// RFC 6891 prescribes FORMERR. Old servers also respond with other errors, and without an OPT record.
+fn rejects_edns(answer: &[u8]) -> bool {
+    let has_additional = u16_at(answer, Section::Additional as usize) != Some(0);
+    let is_malformed = answer.get(3).is_some_and(|flags| flags & 0xf == rcode::FORMERR);
+    is_malformed || (!is_good(answer) && !has_additional)
+}
+
+fn render(question: &Question, id: u16, has_edns: bool) -> Vec<u8> {
     let checking = if question.checking_disabled { flag::CHECKING_DISABLED } else { 0 };
     let mut message = id.to_be_bytes().to_vec();
     message.extend((flag::RECURSION_DESIRED | checking).to_be_bytes());
-    message.extend([0, 1, 0, 0, 0, 0, 0, 1]);
+    message.extend([0, 1, 0, 0, 0, 0, 0, u8::from(has_edns)]);
     message.extend(question.name.as_bytes());
     message.extend(question.kind.to_be_bytes());
     message.extend(CLASS_IN.to_be_bytes());
-    message.push(0);
-    message.extend(kind::OPT.to_be_bytes());
-    message.extend((UDP_MAX_BYTES as u16).to_be_bytes());
-    message.extend([0, 0, if question.dnssec { 0x80 } else { 0 }, 0, 0, 0]);
+    if has_edns {
+        message.push(0);
+        message.extend(kind::OPT.to_be_bytes());
+        message.extend((UDP_MAX_BYTES as u16).to_be_bytes());
+        message.extend([0, 0, if question.dnssec { 0x80 } else { 0 }, 0, 0, 0]);
+    }
     message
 }
 
@@ -140,11 +154,15 @@ fn render(question: &Question, id: u16) -> Vec<u8> {
 /// port and the number.
 fn answers(message: &[u8], question: &Question, id: u16) -> bool {
     let read = || {
-        let flags = u16_at(message, 2)?;
+        if u16_at(message, 0)? != id || u16_at(message, 2)? & flag::RESPONSE == 0 {
+            return None;
+        }
+        // A server that cannot parse a query may respond with only a header.
+        if u16_at(message, 4)? == 0 {
+            return Some(!is_good(message));
+        }
         let (name, end) = Name::read(message, QUESTION_AT)?;
-        let is = u16_at(message, 0)? == id
-            && flags & flag::RESPONSE != 0
-            && u16_at(message, 4)? == 1
+        let is = u16_at(message, 4)? == 1
             && name == question.name
             && end - QUESTION_AT == name.as_bytes().len()
             && u16_at(message, end)? == question.kind;

@@ -6,6 +6,7 @@
 mod exchange;
 mod host;
 pub mod server;
+mod slots;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -22,6 +23,7 @@ use crate::wire::Name;
 use exchange::Upstream;
 use host::HostServers;
 pub use server::Server;
+use slots::{Slot, Slots};
 
 /// Stub resolvers give up after five seconds.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -30,8 +32,6 @@ const PATIENCE_WITH_STALE: Duration = Duration::from_millis(1800);
 /// After this, the next upstream is asked as well.
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 const MAX_TRIES: usize = 6;
-/// Questions under way at the same time, as kubeadm has it for CoreDNS; more are a failure at once.
-const MAX_FLYING: usize = 1000;
 /// Under this, a server that is asked for a name has been asked by itself.
 const LOOP_DOMAIN: &str = "skiff-loop-check";
 
@@ -43,6 +43,7 @@ pub struct Forwarder {
     /// Each question is asked once, however many wait for its answer.
     flying: Mutex<HashMap<Vec<u8>, watch::Receiver<()>>>,
     check: Mutex<LoopCheck>,
+    slots: Slots,
 }
 
 /// Who is asked for what, as configured.
@@ -51,6 +52,14 @@ struct Routes {
     /// None: the host's.
     default: Option<Upstreams>,
     domains: Vec<(Name, Upstreams)>,
+}
+
+impl Routes {
+    /// The longest stub domain that the name is in.
+    fn stub_domain(&self, name: &Name) -> Option<&(Name, Upstreams)> {
+        let matching = self.domains.iter().filter(|(domain, _)| name.below(domain).is_some());
+        matching.max_by_key(|(domain, _)| domain.labels())
+    }
 }
 
 /// Finds out whether upstreams ask this server in turn.
@@ -69,6 +78,7 @@ impl Forwarder {
             host: HostServers::new(resolv_conf, own),
             flying: Mutex::default(),
             check: Mutex::default(),
+            slots: Slots::default(),
         }
     }
 
@@ -84,9 +94,18 @@ impl Forwarder {
 
     /// Those of the longest domain that the name is in.
     fn of_domain(&self, name: &Name) -> Option<Upstreams> {
+        self.routes.lock().stub_domain(name).map(|(_, upstreams)| upstreams.clone())
+    }
+
+    /// A query must hold a slot while it waits in `fetch`. Returns `None` if too many like it wait already.
+    pub(crate) fn slot(&self, client: IpAddr, name: &Name) -> Option<Slot<'_>> {
         let routes = self.routes.lock().clone();
-        let of_domain = routes.domains.iter().filter(|(domain, _)| name.below(domain).is_some());
-        of_domain.max_by_key(|(domain, _)| domain.labels()).map(|(_, upstreams)| upstreams.clone())
+        self.slots.take(client, routes.stub_domain(name).map(|(domain, _)| domain), name)
+    }
+
+    /// Returns when no query waits for an upstream.
+    pub(crate) async fn idle(&self) {
+        self.slots.idle().await;
     }
 
     fn default(&self) -> Upstreams {
@@ -138,9 +157,6 @@ impl Forwarder {
     }
 
     async fn ask(&self, question: &Question, patience: Duration) -> Option<Vec<u8>> {
-        if self.flying.lock().len() > MAX_FLYING {
-            return None;
-        }
         if let Some(upstreams) = self.of_domain(&question.name) {
             return ask_any(&upstreams, question, patience).await;
         }

@@ -24,13 +24,13 @@ impl Batch {
         Self { bytes: vec![[0; QUERY_BYTES]; BATCH], lengths: [0; BATCH], senders }
     }
 
-    /// Waits for one, takes what is there, and says how many.
+    /// Takes the datagrams that have arrived, without waiting, and returns their number.
     pub fn receive(&mut self, socket: &UdpSocket) -> io::Result<usize> {
         let mut parts: [libc::iovec; BATCH] = std::array::from_fn(|at| libc::iovec {
             iov_base: self.bytes[at].as_mut_ptr().cast(),
             iov_len: QUERY_BYTES,
         });
-        // A socket that was shut down gives messages from nobody.
+        // `header` then makes room for an address of either family.
         self.senders.iter_mut().for_each(|sender| sender.ss_family = 0);
         let mut headers: [libc::mmsghdr; BATCH] =
             std::array::from_fn(|at| header(&mut parts[at], &mut self.senders[at]));
@@ -40,7 +40,7 @@ impl Batch {
                 socket.as_raw_fd(),
                 headers.as_mut_ptr(),
                 BATCH as u32,
-                libc::MSG_WAITFORONE,
+                libc::MSG_DONTWAIT,
                 ptr::null_mut(),
             )
         };
@@ -57,7 +57,6 @@ impl Batch {
         &self.bytes[at][..self.lengths[at]]
     }
 
-    /// `None`: the socket was shut down.
     pub fn sender(&self, at: usize) -> Option<SocketAddr> {
         let storage = ptr::from_ref(&self.senders[at]);
         match i32::from(self.senders[at].ss_family) {

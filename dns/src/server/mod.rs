@@ -9,9 +9,11 @@
 //! ```
 
 mod batch;
+mod serving;
 mod shares;
-pub mod tcp;
-pub mod udp;
+mod sockets;
+mod tcp;
+mod udp;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +21,8 @@ use std::sync::Arc;
 use skiff_kit::panics;
 use tokio::sync::{Semaphore, mpsc};
 
-use self::shares::Shares;
+pub use self::serving::Serving;
+pub use self::sockets::Sockets;
 use crate::cache::Question;
 use crate::resolver::{Asked, Resolver, fail};
 
@@ -27,11 +30,9 @@ use crate::resolver::{Asked, Resolver, fail};
 const QUEUE_JOBS: usize = 1024;
 /// At the same time; most of them wait for an upstream.
 const MAX_TASKS: usize = 2048;
-/// Of them, for one client.
-const MAX_TASKS_PER_CLIENT: usize = 256;
 
 /// What a UDP thread cannot do itself.
-pub enum Job {
+enum Job {
     Answer {
         message: Box<[u8]>,
         from: SocketAddr,
@@ -41,27 +42,19 @@ pub enum Job {
     Refresh(Box<Question>),
 }
 
-pub fn queue() -> (mpsc::Sender<Job>, mpsc::Receiver<Job>) {
+fn queue() -> (mpsc::Sender<Job>, mpsc::Receiver<Job>) {
     mpsc::channel(QUEUE_JOBS)
 }
 
-/// Does what the threads hand over, until all of them have ended.
-pub async fn work(resolver: Arc<Resolver>, mut jobs: mpsc::Receiver<Job>) {
+/// Runs the jobs of the UDP threads. Returns when the threads have ended and their jobs are done.
+async fn work(resolver: Arc<Resolver>, mut jobs: mpsc::Receiver<Job>) {
     let tasks = Arc::new(Semaphore::new(MAX_TASKS));
-    let shares = Shares::new(MAX_TASKS_PER_CLIENT);
     while let Some(job) = jobs.recv().await {
-        let share = match &job {
-            Job::Answer { from, .. } => match shares.take(from.ip()) {
-                None => continue,
-                share => share,
-            },
-            Job::Refresh(_) => None,
-        };
         let Ok(permit) = tasks.clone().acquire_owned().await else { return };
         let resolver = resolver.clone();
         skiff_kit::spawn(async move {
             match job {
-                Job::Refresh(question) => resolver.fetch(&question).await,
+                Job::Refresh(question) => resolver.refresh(&question).await,
                 Job::Answer { message, from, socket } => {
                     let asked = Asked { client: from.ip(), tcp: false, turn: rand::random() };
                     if let Some(answer) = resolve(&resolver, &message, asked).await {
@@ -70,9 +63,10 @@ pub async fn work(resolver: Arc<Resolver>, mut jobs: mpsc::Receiver<Job>) {
                     }
                 }
             }
-            drop((permit, share));
+            drop(permit);
         });
     }
+    let _ = tasks.acquire_many(MAX_TASKS as u32).await;
 }
 
 /// A question that panics is answered like one that nobody could.

@@ -1,61 +1,98 @@
-//! Questions by TCP: what was too long for UDP, and who prefers it. RFC 7766.
+//! Queries over TCP (RFC 7766). Those of one connection are answered in any order, so that a slow one delays no other.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::shares::Shares;
-use crate::error::DnsError;
 use crate::resolver::{Asked, Resolver};
+use crate::wire::u16_at;
 
 /// Beyond these, new clients wait to be accepted.
 const MAX_CONNECTIONS: usize = 256;
 /// One client's are closed beyond these: others must not wait for them.
 const MAX_CONNECTIONS_PER_CLIENT: usize = 64;
+/// Beyond these, a connection's queries wait to be read.
+const MAX_QUERIES_PER_CONNECTION: usize = 32;
 /// A longer question is none.
 const QUERY_MAX_BYTES: usize = 4096;
 /// From one question to the next, and for an answer to be taken.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+const LENGTH_BYTES: usize = 2;
 
-pub async fn bind(at: SocketAddr) -> Result<TcpListener, DnsError> {
-    TcpListener::bind(at).await.map_err(|source| DnsError::Listen { at, source })
-}
-
-pub async fn serve(resolver: Arc<Resolver>, listener: TcpListener) {
+/// Accepts until `stop`, and returns when all connections have ended. After `close`, a connection ends as soon as it
+/// has had a query and waits for no response.
+pub async fn serve(
+    resolver: Arc<Resolver>,
+    listener: TcpListener,
+    stop: CancellationToken,
+    close: CancellationToken,
+) {
     let shares = Shares::new(MAX_CONNECTIONS_PER_CLIENT);
-    skiff_kit::accept::serve("DNS", listener, MAX_CONNECTIONS, |stream, from| {
-        let (resolver, share) = (resolver.clone(), shares.take(from.ip()));
+    let handle = |stream, from: SocketAddr| {
+        let (resolver, close, share) = (resolver.clone(), close.clone(), shares.take(from.ip()));
         async move {
             let Some(_share) = share else { return };
             // How a client ends its connection is its own affair.
-            let _ = converse(&resolver, stream, from).await;
+            let _ = converse(&resolver, stream, from, &close).await;
         }
-    })
-    .await;
+    };
+    let (stop, drain) = (stop.cancelled(), Duration::MAX);
+    skiff_kit::accept::serve_until("DNS", listener, MAX_CONNECTIONS, stop, drain, handle).await;
 }
 
-async fn converse(resolver: &Resolver, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+async fn converse(
+    resolver: &Resolver,
+    mut stream: TcpStream,
+    from: SocketAddr,
+    close: &CancellationToken,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut message = Vec::new();
+    let (mut received, mut pending) = (Vec::new(), FuturesUnordered::new());
+    let (mut is_open, mut has_responded, mut active) = (true, false, Instant::now());
     loop {
-        let read = async {
-            let length = usize::from(stream.read_u16().await?);
-            if length > QUERY_MAX_BYTES {
-                return Err(io::ErrorKind::InvalidData.into());
+        while pending.len() < MAX_QUERIES_PER_CONNECTION
+            && let Some(message) = take_message(&mut received)?
+        {
+            resolver.metrics.tcp_requests.increment();
+            let asked = Asked { client: from.ip(), tcp: true, turn: rand::random() };
+            pending.push(async move { super::resolve(resolver, &message, asked).await });
+        }
+        let (is_idle, has_capacity) =
+            (pending.is_empty(), pending.len() < MAX_QUERIES_PER_CONNECTION);
+        if is_idle && !is_open {
+            return Ok(());
+        }
+        received.reserve(512);
+        tokio::select! {
+            biased;
+            Some(answer) = pending.next() => {
+                let Some(answer) = answer else { return Ok(()) };
+                let length = u16::try_from(answer.len()).map_err(io::Error::other)?.to_be_bytes();
+                timeout(IDLE_MAX, stream.write_all(&[&length, &answer[..]].concat())).await??;
+                (has_responded, active) = (true, Instant::now());
             }
-            message.resize(length, 0);
-            stream.read_exact(&mut message).await
-        };
-        timeout(IDLE_MAX, read).await??;
-        resolver.metrics.tcp_requests.increment();
-        let asked = Asked { client: from.ip(), tcp: true, turn: rand::random() };
-        let Some(answer) = super::resolve(resolver, &message, asked).await else { return Ok(()) };
-        let length = u16::try_from(answer.len()).map_err(io::Error::other)?.to_be_bytes();
-        timeout(IDLE_MAX, stream.write_all(&[&length, &answer[..]].concat())).await??;
+            read = stream.read_buf(&mut received), if is_open && has_capacity => is_open = read? > 0,
+            () = close.cancelled(), if is_idle && has_responded && received.is_empty() => return Ok(()),
+            () = sleep_until(active + IDLE_MAX), if is_idle => return Ok(()),
+        }
     }
+}
+
+/// Removes the first message from `received`, if it is complete.
+fn take_message(received: &mut Vec<u8>) -> io::Result<Option<Vec<u8>>> {
+    let Some(length) = u16_at(received, 0).map(usize::from) else { return Ok(None) };
+    if length > QUERY_MAX_BYTES {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let end = LENGTH_BYTES + length;
+    Ok((received.len() >= end).then(|| received.drain(..end).skip(LENGTH_BYTES).collect()))
 }

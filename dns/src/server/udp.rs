@@ -1,68 +1,78 @@
 //! Questions by UDP: a thread and a socket a core, and the kernel shares the clients among them.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::UdpSocket;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skiff_kit::panics;
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::Socket;
 use tokio::sync::mpsc;
 
 use super::Job;
 use super::batch::{BATCH, Batch};
-use crate::error::DnsError;
 use crate::resolver::{Asked, Outcome, Resolver, fail};
 
-/// Questions that come while a thread is not given the processor wait here.
-const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 const RECEIVE_AGAIN: Duration = Duration::from_secs(1);
 
-/// As many sockets as there are threads, at one address.
-pub fn bind(at: SocketAddr, threads: usize) -> Result<Vec<Arc<UdpSocket>>, DnsError> {
-    let mut at = at;
-    let mut sockets = Vec::new();
-    for _ in 0..threads {
-        let bound = open(at).map_err(|source| DnsError::Listen { at, source })?;
-        // The others take the port that the first was given.
-        at = bound.local_addr().map_err(|source| DnsError::Listen { at, source })?;
-        sockets.push(Arc::new(bound));
+/// One thread for each socket. When this is dropped, they answer what they have read, and end.
+pub struct Threads {
+    stop: Arc<Stop>,
+    _waker: UnixStream,
+}
+
+/// Another process may share the sockets, so shutdown(2) cannot be used to wake a thread.
+struct Stop {
+    is_set: AtomicBool,
+    /// Becomes readable when the waker is closed.
+    woken: UnixStream,
+}
+
+impl Threads {
+    pub fn start(
+        resolver: &Arc<Resolver>,
+        sockets: Vec<Socket>,
+        jobs: mpsc::Sender<Job>,
+    ) -> io::Result<Self> {
+        let (_waker, woken) = UnixStream::pair()?;
+        let threads = Self { stop: Arc::new(Stop { is_set: false.into(), woken }), _waker };
+        for socket in sockets {
+            let (resolver, jobs, stop) = (resolver.clone(), jobs.clone(), threads.stop.clone());
+            let thread = std::thread::Builder::new().name("dns".into()).stack_size(256 << 10);
+            thread.spawn(move || serve(&resolver, &Arc::new(socket.into()), &jobs, &stop))?;
+        }
+        Ok(threads)
     }
-    Ok(sockets)
 }
 
-fn open(at: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(at), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_reuse_port(true)?;
-    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
-    socket.bind(&at.into())?;
-    Ok(socket.into())
+impl Drop for Threads {
+    fn drop(&mut self) {
+        self.stop.is_set.store(true, Ordering::Relaxed);
+    }
 }
 
-/// Answers until the socket is shut down.
-pub fn start(
-    resolver: Arc<Resolver>,
-    socket: Arc<UdpSocket>,
-    jobs: mpsc::Sender<Job>,
-) -> Result<JoinHandle<()>, DnsError> {
-    let thread = std::thread::Builder::new().name("dns".into()).stack_size(256 << 10);
-    thread.spawn(move || serve(&resolver, &socket, &jobs)).map_err(DnsError::Thread)
+/// Waits until there may be a datagram, or until the thread must end.
+fn wait(socket: &UdpSocket, stop: &Stop) {
+    let readable = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+    let mut both = [socket.as_raw_fd(), stop.woken.as_raw_fd()].map(readable);
+    // SAFETY: the pointer and the count are those of an array that outlives the call.
+    unsafe { libc::poll(both.as_mut_ptr(), both.len() as libc::nfds_t, -1) };
 }
 
-/// Wakes its thread, which ends.
-pub fn stop(socket: &UdpSocket) {
-    // That it has no peer is no failure here.
-    let _ = SockRef::from(socket).shutdown(std::net::Shutdown::Both);
-}
-
-fn serve(resolver: &Resolver, socket: &Arc<UdpSocket>, jobs: &mpsc::Sender<Job>) {
+fn serve(resolver: &Resolver, socket: &Arc<UdpSocket>, jobs: &mpsc::Sender<Job>, stop: &Stop) {
     let mut batch = Batch::new();
     let mut answers: Vec<(usize, Vec<u8>)> = vec![(0, Vec::new()); BATCH];
     let mut turn = 0u32;
-    loop {
+    while !stop.is_set.load(Ordering::Relaxed) {
         let received = match batch.receive(socket) {
             Ok(received) => received,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                wait(socket, stop);
+                continue;
+            }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
                 // For lack of memory, perhaps. A thread that ended would leave its clients without names for good.
@@ -73,7 +83,7 @@ fn serve(resolver: &Resolver, socket: &Arc<UdpSocket>, jobs: &mpsc::Sender<Job>)
         };
         let mut ready = 0;
         for at in 0..received {
-            let (message, Some(from)) = (batch.message(at), batch.sender(at)) else { return };
+            let (message, Some(from)) = (batch.message(at), batch.sender(at)) else { continue };
             resolver.metrics.udp_requests.increment();
             turn = turn.wrapping_add(1);
             let asked = Asked { client: from.ip(), tcp: false, turn };

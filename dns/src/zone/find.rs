@@ -69,6 +69,16 @@ impl Zone {
         }
     }
 
+    /// True if the name has the form of one that a Service, its endpoints, its ports or a pod can have.
+    pub fn could_exist(&self, name: &Name) -> bool {
+        let Some(apex) = name.below(&self.domain).filter(|apex| *apex > 0) else { return false };
+        match (name.label(apex - 1), apex) {
+            (b"svc", ..=4) | (b"pod", ..=3) => true,
+            (b"svc", 5) => name.label(0).starts_with(b"_"),
+            _ => false,
+        }
+    }
+
     /// `apex`: how many labels stand before the cluster's domain.
     fn in_cluster<'a>(&'a self, name: &'a Name, apex: usize) -> Option<Found<'a>> {
         let branch = |there: bool| there.then_some(Found::What(What::Branch));

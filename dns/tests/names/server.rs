@@ -17,11 +17,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::support::{question, text};
+use super::support::{PATIENCE, ask, question, read_tcp, write_tcp};
 use super::upstream::{Mood, Upstream};
-
-/// What a loaded machine may take.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Server {
     api: Arc<FakeApi>,
@@ -32,25 +29,10 @@ struct Server {
 
 impl Server {
     async fn start(settings: Value) -> Self {
-        let api = FakeApi::new();
-        api.put(
-            &SERVICES,
-            json!({"apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": "web", "namespace": "default"},
-            "spec": {"clusterIP": "10.43.0.1", "ports": [{"port": 80}]}}),
-        );
-        // The client of these tests, as the server sees it.
-        api.put(
-            &PODS,
-            json!({"apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": "client", "namespace": "default"},
-            "spec": {"nodeName": "n1", "containers": [], "dnsConfig": {"searches": ["empty.example"]}},
-            "status": {"podIPs": [{"ip": "127.0.0.1"}]}}),
-        );
-        configure(&api, settings);
+        let api = cluster(settings);
         let mut config = Config::new(private_loopback(), "n1");
         config.resolv_conf = "/nowhere/resolv.conf".into();
-        let sockets = Sockets::bind(&config).await.expect("sockets");
+        let sockets = Sockets::bind(&config).expect("sockets");
         let at = sockets.addresses()[0];
         let (shutdown, (ready, is_ready)) = (CancellationToken::new(), oneshot::channel());
         let ready = Box::new(move || ready.send(()).expect("the test waits"));
@@ -67,22 +49,13 @@ impl Server {
     }
 
     async fn ask(&self, asked: &str) -> String {
-        let socket = UdpSocket::bind(("127.0.0.1", 0)).await.expect("a port");
-        socket.connect(self.at).await.expect("connects");
-        socket.send(&question(asked)).await.expect("sends");
-        let mut answer = [0; 1500];
-        let length = timeout(PATIENCE, socket.recv(&mut answer)).await.expect("in time");
-        text(&answer[..length.expect("an answer")])
+        ask(self.at, asked).await
     }
 
     async fn ask_by_tcp(&self, asked: &str) -> String {
         let mut stream = TcpStream::connect(self.at).await.expect("connects");
-        let message = question(asked);
-        stream.write_u16(message.len() as u16).await.expect("writes");
-        stream.write_all(&message).await.expect("writes");
-        let mut answer = vec![0; usize::from(stream.read_u16().await.expect("an answer"))];
-        stream.read_exact(&mut answer).await.expect("reads");
-        text(&answer)
+        write_tcp(&mut stream, asked).await;
+        read_tcp(&mut stream).await
     }
 
     async fn until(&self, asked: &str, expected: &str) {
@@ -105,9 +78,30 @@ impl Server {
 
 /// Port 0 on a loopback address that only this process uses. The server needs the same port for UDP
 /// and TCP, and on 127.0.0.1 another test may have one of the two.
-fn private_loopback() -> SocketAddr {
+pub fn private_loopback() -> SocketAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     ([127, high + 1, middle, low], 0).into()
+}
+
+/// One Service, the pod that the tests are, and the ConfigMap.
+pub fn cluster(settings: Value) -> Arc<FakeApi> {
+    let api = FakeApi::new();
+    api.put(
+        &SERVICES,
+        json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"clusterIP": "10.43.0.1", "ports": [{"port": 80}]}}),
+    );
+    // The client of these tests, as the server sees it.
+    api.put(
+        &PODS,
+        json!({"apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "client", "namespace": "default"},
+        "spec": {"nodeName": "n1", "containers": [], "dnsConfig": {"searches": ["empty.example"]}},
+        "status": {"podIPs": [{"ip": "127.0.0.1"}]}}),
+    );
+    configure(&api, settings);
+    api
 }
 
 fn configure(api: &FakeApi, data: Value) {
@@ -118,22 +112,7 @@ fn configure(api: &FakeApi, data: Value) {
     );
 }
 
-const WWW: &str = "NOERROR\nwww.example.org. A 192.0.2.1";
-
-#[tokio::test]
-async fn a_port_that_another_program_has_is_waited_for() {
-    let held = std::net::UdpSocket::bind(private_loopback()).expect("a port");
-    let mut config = Config::new(held.local_addr().expect("an address"), "n1");
-    (config.own_addresses, config.resolv_conf) = (false, "/nowhere/resolv.conf".into());
-    let (shutdown, (ready, mut is_ready)) = (CancellationToken::new(), oneshot::channel());
-    let ready = Box::new(move || ready.send(()).expect("the test waits"));
-    let running = tokio::spawn(skiff_dns::run(FakeApi::new(), config, shutdown.clone(), ready));
-    assert!(timeout(Duration::from_millis(200), &mut is_ready).await.is_err(), "it is taken");
-    drop(held);
-    timeout(PATIENCE, is_ready).await.expect("in time").expect("answers");
-    shutdown.cancel();
-    running.await.expect("no panic").expect("ends well");
-}
+pub const WWW: &str = "NOERROR\nwww.example.org. A 192.0.2.1";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_names_follow_the_objects_and_the_server_stops() {
@@ -235,18 +214,19 @@ async fn a_pods_search_list_is_followed_at_once() {
             "alias.example.org",
             "alias.example.org. CNAME www.example.org.\nwww.example.org. A 192.0.2.1",
         ),
-        ("web.default", "web.default.svc.cluster.local. A 10.43.0.1"),
+        ("web.default.svc", "web.default.svc.cluster.local. A 10.43.0.1"),
     ] {
         let searched = format!("{name}.default.svc.cluster.local");
         let found = rest.split(' ').next().expect("a name");
         let expected = format!("NOERROR\n{searched}. CNAME {found}\n{rest}");
         assert_eq!(server.ask(&format!("{searched} A")).await, expected);
     }
-    for name in ["nothing.example.org", "redis"] {
+    // The last two have the form of a pod's name, so they may be absolute.
+    for name in ["nothing.example.org", "redis", "web.default", "db-0.db"] {
         let answer = server.ask(&format!("{name}.default.svc.cluster.local A")).await;
         assert_eq!(answer, "NXDOMAIN\nns cluster.local. SOA ns.dns.cluster.local.");
     }
-    assert_eq!(upstream.asked("redis."), 0);
+    assert_eq!((upstream.asked("redis."), upstream.asked("db-0.db.")), (0, 0));
     server.stop().await;
 }
 
@@ -255,16 +235,20 @@ async fn the_search_skips_names_without_addresses_for_both_families() {
     let upstream = Upstream::start().await;
     let server = Server::with(&upstream).await;
     for (name, target) in [
-        ("www.example.org", "www.example.org."),
-        ("alias.example.org", "alias.example.org."),
-        ("v4.example.org", "v4.example.org.empty.example."),
-        ("v6.example.org", "v6.example.org.empty.example."),
+        ("www.example.org", Some("www.example.org.")),
+        ("alias.example.org", Some("alias.example.org.")),
+        // These have an address in the search domain, which the client must find itself.
+        ("v4.example.org", None),
+        ("v6.example.org", None),
     ] {
         let searched = format!("{name}.default.svc.cluster.local");
         for kind in ["AAAA", "A"] {
             let answer = server.ask(&format!("{searched} {kind}")).await;
-            let expected = format!("{searched}. CNAME {target}");
-            assert_eq!(answer.lines().nth(1), Some(&*expected), "{name} {kind}");
+            let expected = match target {
+                Some(target) => format!("NOERROR\n{searched}. CNAME {target}"),
+                None => "NXDOMAIN".to_owned(),
+            };
+            assert!(answer.starts_with(&expected), "{name} {kind}: {answer}");
         }
     }
     server.stop().await;
@@ -371,6 +355,45 @@ async fn each_domain_has_its_upstreams_and_the_next_one_helps_out() {
     configure(&server.api, json!({"hosts": "192.0.2.10 printer.example"}));
     server.until("printer.example A", "NOERROR\nprinter.example. A 192.0.2.10").await;
     server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dead_stub_domain_delays_no_other_query_of_its_client() {
+    let (dead, good) = (Upstream::start().await, Upstream::start().await);
+    dead.set(Mood::Silent);
+    let domains = json!({"corp.example": [dead.at.to_string()]}).to_string();
+    let upstreams = json!([good.at.to_string()]).to_string();
+    let server =
+        Server::start(json!({"upstreamNameservers": upstreams, "stubDomains": domains})).await;
+    let mut stream = TcpStream::connect(server.at).await.expect("connects");
+    write_tcp(&mut stream, "first.corp.example A").await;
+    write_tcp(&mut stream, "api.corp.example.org A").await;
+    assert_eq!(read_tcp(&mut stream).await, "NXDOMAIN", "the second response comes first");
+    let socket = UdpSocket::bind(("127.0.0.1", 0)).await.expect("a port");
+    for number in 0..600 {
+        let query = question(&format!("host-{number}.corp.example A"));
+        socket.send_to(&query, server.at).await.expect("sends");
+        // This response shows that the server has read the queries before it.
+        if number % 50 == 49 {
+            socket.send_to(&question("cluster.local A"), server.at).await.expect("sends");
+            socket.recv(&mut [0; 512]).await.expect("a response");
+        }
+    }
+    assert_eq!(server.ask("www.example.org A").await, WWW);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upstream_that_rejects_edns_is_asked_again_without_it() {
+    for mood in [Mood::FormatErrorForEdns, Mood::NotImplementedForEdns] {
+        let upstream = Upstream::start().await;
+        upstream.set(mood);
+        let server = Server::with(&upstream).await;
+        assert_eq!(server.ask("www.example.org A").await, WWW, "{mood:?}");
+        let over_tcp = server.ask_by_tcp("many.example.org A").await;
+        assert_eq!(over_tcp.lines().count(), 101, "{mood:?}: {over_tcp}");
+        server.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

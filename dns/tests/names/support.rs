@@ -1,7 +1,16 @@
 //! Questions and answers as text.
 
+use std::net::SocketAddr;
+use std::time::Duration;
+
 use skiff_dns::wire::record::Record;
 use skiff_dns::wire::{Name, Section, kind, u16_at};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::timeout;
+
+/// What a loaded machine may take.
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 const KINDS: [(&str, u16); 10] = [
     ("A", kind::A),
@@ -33,7 +42,37 @@ pub fn question(text: &str) -> Vec<u8> {
     message
 }
 
-/// The same from a client that takes so many bytes by UDP.
+/// Sends a query from a new socket.
+pub async fn send(server: SocketAddr, query: &str) -> UdpSocket {
+    let socket = UdpSocket::bind(("127.0.0.1", 0)).await.expect("a port");
+    socket.connect(server).await.expect("connects");
+    socket.send(&question(query)).await.expect("sends");
+    socket
+}
+
+pub async fn receive(socket: &UdpSocket) -> String {
+    let mut answer = [0; 1500];
+    let length = timeout(PATIENCE, socket.recv(&mut answer)).await.expect("in time");
+    text(&answer[..length.expect("an answer")])
+}
+
+pub async fn ask(server: SocketAddr, query: &str) -> String {
+    receive(&send(server, query).await).await
+}
+
+pub async fn write_tcp(stream: &mut TcpStream, query: &str) {
+    let message = question(query);
+    stream.write_u16(message.len() as u16).await.expect("writes");
+    stream.write_all(&message).await.expect("writes");
+}
+
+pub async fn read_tcp(stream: &mut TcpStream) -> String {
+    let mut answer = vec![0; usize::from(stream.read_u16().await.expect("an answer"))];
+    stream.read_exact(&mut answer).await.expect("reads");
+    text(&answer)
+}
+
+/// A query from a client that takes so many bytes by UDP.
 pub fn with_edns(mut message: Vec<u8>, bytes: u16) -> Vec<u8> {
     message[11] = 1;
     message.extend([0, 0, 41]);

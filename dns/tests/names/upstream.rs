@@ -17,6 +17,12 @@ pub enum Mood {
     Confused,
     Silent,
     Fails,
+    /// It is silent the first time that it gets a name.
+    IgnoresFirst,
+    /// A query with an OPT record gets only a header with FORMERR.
+    FormatErrorForEdns,
+    /// A query with an OPT record gets NOTIMP and its question.
+    NotImplementedForEdns,
 }
 
 pub struct Upstream {
@@ -99,8 +105,19 @@ impl Upstream {
         let query = Query::read(message).expect("a question");
         let name = query.name.to_string();
         self.asked.lock().expect("the list").push(name.clone());
-        if self.is(Mood::Silent) {
+        if self.is(Mood::Silent) || (self.is(Mood::IgnoresFirst) && self.asked(&name) == 1) {
             return None;
+        }
+        for (mood, code, question) in [
+            (Mood::FormatErrorForEdns, rcode::FORMERR, &[][..]),
+            (Mood::NotImplementedForEdns, rcode::NOTIMP, query.question),
+        ] {
+            if self.is(mood) && message[11] != 0 {
+                let questions = u8::from(!question.is_empty());
+                return Some(
+                    [&message[..2], &[0x81, code, 0, questions], &[0; 6], question].concat(),
+                );
+            }
         }
         let mut out = Vec::new();
         let mut to = Writer::new(&mut out, &query, limit);

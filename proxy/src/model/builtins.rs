@@ -6,6 +6,9 @@ use std::net::IpAddr;
 /// The namespace in which they match.
 pub const NAMESPACE: &str = "kube-system";
 
+/// The DNS server's port for queries that went through DNAT. For policies, it counts as port 53.
+pub const DNS_DIRECT_PORT: u16 = 254;
+
 /// The built-in components of this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Builtins {

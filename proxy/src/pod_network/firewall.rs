@@ -13,6 +13,7 @@ use skiff_proto::model::FIREWALL_WARNING;
 use tokio::time::sleep;
 
 use super::conf::BRIDGE;
+use crate::diagnose::cluster_dns::{self, Redirect};
 use crate::diagnose::firewall::{self, Finding, FirewallError, Firewalls, Uplink};
 use crate::kernel::monitor::Monitor;
 use crate::node_warning::NodeWarning;
@@ -48,6 +49,8 @@ pub fn read(config: &Config) -> Result<Vec<(Firewalls, firewall::Node)>, Firewal
             cluster_cidr,
             bridge: BRIDGE.into(),
             dns: pick(&config.dns),
+            dns_uses_dnat: pick(&config.dns).and_then(cluster_dns::redirect)
+                == Some(Redirect::Dnat),
             api_port: config.api_port,
             uplink: pick(&config.node_ips).filter(|ip| !ip.is_loopback()).and_then(uplink),
         };

@@ -12,8 +12,8 @@ use skiff_proto::selector::Labels;
 use super::cluster::Cluster;
 use super::model::Peer;
 use crate::model::Protocol;
-pub use crate::model::builtins::Builtins;
 use crate::model::builtins::NAMESPACE;
+pub use crate::model::builtins::{Builtins, DNS_DIRECT_PORT};
 use crate::model::range::Range;
 
 const NAMESPACE_NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -99,7 +99,8 @@ impl Cluster {
 
     /// The built-in component that listens at an address, on any node.
     pub fn builtin_at(&self, at: SocketAddr, protocol: Protocol) -> Option<Builtin> {
-        let is_dns = at.port() == DNS_PORT && self.builtins.dns_addresses.contains(&at.ip());
+        let is_dns = [DNS_PORT, DNS_DIRECT_PORT].contains(&at.port())
+            && self.builtins.dns_addresses.contains(&at.ip());
         let is_gateway = self.all_gateway_ports().any(|port| port == (protocol, at.port()));
         let is_ingress = |listener: &SocketAddr| {
             listener.ip() == at.ip() && (is_gateway || (protocol, at) == (Protocol::Tcp, *listener))

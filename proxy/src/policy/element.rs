@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
 
-use super::builtin::{self, DNS_PORT, DNS_PORT_NAMES};
+use super::builtin::{self, DNS_DIRECT_PORT, DNS_PORT, DNS_PORT_NAMES};
 use super::cluster::Cluster;
 use super::model::{Direction, Pod};
 use super::rules::{
@@ -149,9 +149,11 @@ impl<'a> Index<'a> {
         let mut elements = Vec::new();
         for address in own.dns_addresses.iter().filter(|address| family.holds(**address)) {
             for (name, protocol) in DNS_PORT_NAMES {
-                elements.push(listener(DNS_IPS, Some(*address), protocol, DNS_PORT));
-                if self.rules.port_names.contains(name) {
-                    elements.push(Element::Port(name.to_owned(), *address, protocol, DNS_PORT));
+                for port in [DNS_PORT, DNS_DIRECT_PORT] {
+                    elements.push(listener(DNS_IPS, Some(*address), protocol, port));
+                    if self.rules.port_names.contains(name) {
+                        elements.push(Element::Port(name.to_owned(), *address, protocol, port));
+                    }
                 }
             }
         }

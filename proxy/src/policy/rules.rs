@@ -20,7 +20,7 @@ use skiff_proto::ObjectKey;
 use skiff_proto::fnv;
 use skiff_proto::model::INGRESS_TTL;
 
-use super::builtin::Builtin;
+use super::builtin::{Builtin, DNS_DIRECT_PORT, DNS_PORT};
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Policy, Port, PortNumber, Rule};
 use crate::backend::nftables::ruleset::Chain;
@@ -283,7 +283,7 @@ impl Writer<'_> {
         };
         for (at, rule) in rules.iter().enumerate() {
             let peers = self.peers(rule, namespace, direction);
-            let ports = self.ports(rule);
+            let ports = self.ports(rule, direction);
             if peers.len() <= 1 || ports.len() <= 1 {
                 for peer in &peers {
                     lines.extend(ports.iter().map(|port| join([peer, port, allowed])));
@@ -343,9 +343,29 @@ impl Writer<'_> {
         found
     }
 
-    fn ports(&mut self, rule: &Rule) -> Vec<String> {
+    fn ports(&mut self, rule: &Rule, direction: Direction) -> Vec<String> {
         let Some(ports) = &rule.ports else { return vec![String::new()] };
-        ports.iter().filter_map(|port| self.port(port)).collect()
+        let to_dns =
+            direction == Direction::Egress && !self.cluster.builtins.dns_addresses.is_empty();
+        let (key, mut found) = (format!("{} daddr . {PORT}", self.rules.family.nft()), Vec::new());
+        for port in ports {
+            let Some(matched) = self.port(port) else { continue };
+            let has = |number: u16| {
+                to_dns
+                    && matches!(port.number, PortNumber::Range(first, last) if (first..=last).contains(&number))
+            };
+            // The DNS server's direct port counts as port 53.
+            match (has(DNS_PORT), has(DNS_DIRECT_PORT)) {
+                (true, false) => {
+                    let direct =
+                        format!("meta l4proto {} th dport {DNS_DIRECT_PORT}", port.protocol);
+                    found.extend([matched, format!("{key} @{DNS_IPS} {direct}")]);
+                }
+                (false, true) => found.push(format!("{key} != @{DNS_IPS} {matched}")),
+                _ => found.push(matched),
+            }
+        }
+        found
     }
 
     fn port(&mut self, port: &Port) -> Option<String> {

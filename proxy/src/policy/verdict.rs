@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skiff_proto::ObjectKey;
 
-use super::builtin::{Builtin, DNS_PORT_NAMES};
+use super::builtin::{Builtin, DNS_PORT, DNS_PORT_NAMES};
 use super::cluster::Cluster;
 use super::model::{Direction, Peer, Pod, Policy, Port, PortNumber, Rule};
 use crate::model::Protocol;
@@ -107,13 +107,12 @@ fn has_peer(
 
 fn has_port(cluster: &Cluster, rule: &Rule, connection: &Connection) -> bool {
     let Some(ports) = &rule.ports else { return true };
-    let number = connection.port;
+    let is_dns = connection.builtin_peer(cluster, Direction::Egress) == Some(Builtin::Dns);
+    let number = if is_dns { DNS_PORT } else { connection.port };
     let has = |port: &Port| match &port.number {
         PortNumber::All => true,
         PortNumber::Range(first, last) => (*first..=*last).contains(&number),
-        PortNumber::Named(name)
-            if connection.builtin_peer(cluster, Direction::Egress) == Some(Builtin::Dns) =>
-        {
+        PortNumber::Named(name) if is_dns => {
             DNS_PORT_NAMES.contains(&(name.as_str(), port.protocol))
         }
         PortNumber::Named(name) => {

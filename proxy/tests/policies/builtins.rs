@@ -18,8 +18,9 @@ use crate::lab::{Lab, Space, eventually, in_ipv6};
 use crate::plan::{service, slice};
 
 /// The Service shares its port with the ingress. In the `ipvs` and `userspace` modes its address is local, too.
-const TARGETS: [(&str, &str, u16); 7] = [
+const TARGETS: [(&str, &str, u16); 8] = [
     ("dns", "10.43.0.53", 53),
+    ("dns", "10.43.0.53", 254),
     ("ingress", "192.0.2.1", 80),
     ("ingress", "10.42.0.1", 80),
     ("ingress", "10.43.0.53", 80),
@@ -65,6 +66,7 @@ fn check(mode: Mode, family: fn(&str) -> String) {
     };
     lab.node.run(&format!("ip addr add {dns} dev lo"));
     lab.node.serve("dns", 53);
+    lab.node.serve("dns", 254);
     lab.node.serve("kubelet", 10250);
     lab.node.serve("gateway", 61000);
     serve_ingress(&lab.node);
@@ -88,6 +90,7 @@ fn check(mode: Mode, family: fn(&str) -> String) {
     let system = in_namespace("kube-system");
     let ingress = json!({"matchLabels": {"app.kubernetes.io/name": "skiff-ingress"}});
     for (egress, allowed) in [
+        (json!([{"ports": [{"port": 254}]}]), ""),
         (json!([]), ""),
         (json!([{"to": [{"namespaceSelector": system}], "ports": [{"port": 53}]}]), "dns"),
         (json!([{"to": [{"namespaceSelector": system, "podSelector": ingress}]}]), "ingress"),

@@ -17,6 +17,7 @@ pub(super) fn config(
         node_cidr_mask_size_ipv6: addresses.node_cidr_mask_size_ipv6,
         load_balancer: enabled.loadbalancer,
         load_balancer_pool: common.load_balancer_pool.clone(),
+        cluster_dns: super::network::dns_endpoints(common),
         listening: with_owners(common.listeners()),
         ingress_http_port: ports.ingress.first().map_or(80, SocketAddr::port),
         ingress_https_port: ports.ingress_tls.first().map_or(443, SocketAddr::port),

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use skiff_proto::model::{TUNNEL_PORT, WIREGUARD_PORT};
 
 use super::Common;
-use super::network::DNS_PORT;
 
 #[derive(Debug)]
 pub struct Ingress {
@@ -38,10 +37,8 @@ pub(super) fn config(common: &Common) -> Ingress {
 pub(super) fn reserved_ports(common: &Common, more: &[u16]) -> Vec<u16> {
     let mut ports: BTreeSet<u16> = common.listeners().iter().map(|l| l.address.port()).collect();
     ports.extend(more.iter().chain([&TUNNEL_PORT, &WIREGUARD_PORT]));
-    if common.enabled.cluster_dns
-        && common.cluster_dns.iter().any(|address| address.is_unspecified())
-    {
-        ports.insert(DNS_PORT);
+    if common.enabled.cluster_dns {
+        ports.extend([skiff_dns::host::REWRITTEN_PORT, skiff_dns::host::DIRECT_PORT]);
     }
     ports.difference(&common.ingress_ports()).copied().collect()
 }

@@ -2,14 +2,17 @@
 
 use std::net::SocketAddr;
 
+use skiff_dns::host::DIRECT_PORT;
 use skiff_proxy::pod_network::{self, firewall};
-use skiff_proxy::policy::builtin::Builtins;
+use skiff_proxy::policy::builtin::{Builtins, DNS_DIRECT_PORT};
 use skiff_proxy::{Config, Mode};
 
 use super::groups::{PodArgs, RuleArgs};
 use super::{Common, Faults};
 
-pub const DNS_PORT: u16 = 53;
+const DNS_PORT: u16 = 53;
+const _: () =
+    assert!(DIRECT_PORT == DNS_DIRECT_PORT, "NetworkPolicies must cover the DNS server's port");
 /// The kernel allocates 2 bytes for each entry at once, and about 300 when it is used.
 const MAX_CONNTRACK_ENTRIES_PER_CORE: u32 = 1 << 22;
 
@@ -81,6 +84,12 @@ pub(super) fn firewall(common: &Common) -> firewall::Config {
         may_use_iptables: common.enabled.proxy
             && matches!(common.proxy_mode, Mode::Auto | Mode::Iptables),
     }
+}
+
+/// The endpoints of the built-in DNS server. Empty if the cluster does not use it.
+pub(super) fn dns_endpoints(common: &Common) -> Vec<SocketAddr> {
+    let addresses = common.cluster_dns.iter().filter(|_| common.enabled.cluster_dns);
+    addresses.map(|ip| SocketAddr::new(*ip, DIRECT_PORT)).collect()
 }
 
 /// `None` if DNS is disabled.

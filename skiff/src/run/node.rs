@@ -157,15 +157,11 @@ pub fn dns(
 pub fn pod_network(config: pod_network::Config, links: &mut Links) -> Component<(Access, ())> {
     let (checker, requests) = path_check::channel();
     links.paths = Some(checker);
-    // `nft flush ruleset` also removes the tables of the cluster's DNS and for restarts.
+    // `nft flush ruleset` also removes the table for restarts.
     let wait_rules = links.wait_rules.clone();
-    let dns = config.firewall.dns.clone();
     let on_flush = move || {
         wait_rules.iter().for_each(WaitRules::restore);
-        match dns.is_empty() {
-            true => Ok(()),
-            false => Ok(skiff_dns::host::prepare(&dns).map(drop)?),
-        }
+        Ok(())
     };
     let conditions = links.conditions.clone();
     component(|(api, ()): (Access, ()), part: Context| async move {

@@ -13,6 +13,7 @@ mod plan;
 use std::collections::BTreeSet;
 use std::io;
 
+use super::cluster_dns;
 use crate::backend::nftables::exec::{self, SUBSYSTEM};
 use crate::backend::nftables::ruleset::TABLE;
 use crate::error::ProxyError;
@@ -109,8 +110,9 @@ fn concerns_firewall(change: &Announcement) -> bool {
     change.kind >> 8 == u16::from(SUBSYSTEM)
         && change.kind != NEW_GENERATION
         && !SET_ELEMENT_CHANGES.contains(&change.kind)
-        && attribute(change.payload(), TABLE_NAME)
-            .is_some_and(|table| !table.starts_with(b"skiff-") && table != b"nat\0")
+        && attribute(change.payload(), TABLE_NAME).is_some_and(|table| {
+            table == cluster_dns::TABLE || (!table.starts_with(b"skiff-") && table != b"nat\0")
+        })
 }
 
 /// Reads a table that iptables-nft wrote, because nft cannot list all of its matches. `None` if it
@@ -168,6 +170,7 @@ mod tests {
         };
         let (new_rule, new_element, deleted_element) = (0x0a06, 0x0a0c, 0x0a0e);
         assert!(concerns(new_rule, "filter"));
+        assert!(concerns(new_rule, "skiff-dns"), "it decides which port firewalls see");
         assert!(!concerns(new_rule, "skiff-proxy"));
         assert!(!concerns(new_rule, "nat"));
         assert!(!concerns(new_element, "filter"));

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use skiff_kit::cidr::Cidr;
 
 use super::matcher::{BaseChain, Field, Hook, Packet, Ruleset, Value, Verdict};
+use crate::model::builtins::DNS_DIRECT_PORT;
 
 const DNS_PORT: u16 = 53;
 const HTTPS_PORT: u16 = 443;
@@ -20,6 +21,8 @@ pub struct Node {
     pub bridge: String,
     /// The cluster DNS address, if this node serves it.
     pub dns: Option<IpAddr>,
+    /// True if queries reach the DNS server through DNAT.
+    pub dns_uses_dnat: bool,
     /// The API server's port, if this node runs one.
     pub api_port: Option<u16>,
     /// `None` if the node has only a loopback address.
@@ -152,8 +155,10 @@ pub fn pod_traffic(firewall: &Firewall, node: &Node) -> Option<Finding> {
     let mut flows = Vec::new();
     if let Some(dns) = node.dns {
         let query = from_pods("DNS queries from pods", None, address(dns));
-        // The DNS server exempts its address from connection tracking.
-        let query = Flow { port: DNS_PORT, states: &["untracked"], ..query };
+        let query = match node.dns_uses_dnat {
+            true => Flow { port: DNS_DIRECT_PORT, states: &["new", "dnat"], ..query },
+            false => Flow { port: DNS_PORT, states: &["untracked"], ..query },
+        };
         flows.extend(["udp", "tcp"].map(|protocol| Flow { protocol, ..query.clone() }));
     }
     if let Some((uplink, port)) = node.uplink.as_ref().zip(node.api_port) {
@@ -294,6 +299,7 @@ mod tests {
             cluster_cidr: Cidr::v4([10, 42, 0, 0], 16),
             bridge: "skiff0".into(),
             dns: Some([10, 43, 0, 10].into()),
+            dns_uses_dnat: false,
             api_port: Some(6443),
             uplink: Some(Uplink {
                 interface: "eth0".into(),
@@ -310,6 +316,18 @@ mod tests {
             None => Verdict::Allowed,
             Some(finding) if finding.certain => Verdict::Blocked,
             Some(_) => Verdict::Uncertain,
+        }
+    }
+
+    #[test]
+    fn a_rule_for_port_53_does_not_allow_dns_through_dnat() {
+        let node = Node { dns_uses_dnat: true, api_port: None, ..node() };
+        for (port, is_blocked) in [(DNS_PORT, true), (DNS_DIRECT_PORT, false)] {
+            let rules =
+                ["udp", "tcp"].map(|p| format!("-A INPUT -p {p} --dport {port} -j ACCEPT\n"));
+            let rules = iptables::parse(&format!(":INPUT DROP [0:0]\n{}", rules.concat()));
+            let finding = pod_traffic(&Firewall { tool: Tool::Ufw, rules }, &node);
+            assert_eq!(finding.is_some(), is_blocked, "{port}");
         }
     }
 

@@ -24,11 +24,13 @@ use std::path::PathBuf;
 use skiff_cni::backend::{VXLAN_LINK, WIREGUARD_LINK};
 use skiff_proto::model::{NodeTraceSpec, NodeTraceStatus, TraceOutcome, TracedProbe, TracedRoute};
 
+use super::cluster_dns;
 use super::firewall::Hook;
 use super::firewall::chains::{self, Firewall};
 use crate::kernel::conntrack::node_addresses;
 use crate::kernel::sysctl;
 use crate::model::Protocol;
+use crate::model::builtins::DNS_DIRECT_PORT;
 use crate::model::settings::Family;
 use crate::model::tracer::{Node, Packet};
 use rules::{Listing, Policies, Services};
@@ -246,7 +248,7 @@ fn go_on(
     if let Some(route) = outcome.route.as_mut().filter(|route| route.local)
         && packet.protocol != Protocol::Sctp
     {
-        match pod::listeners(packet.protocol, target.port()) {
+        match listeners(packet.protocol, target) {
             Ok(listens) => route.listens = Some(listens),
             Err(why) => unknown.push(format!("cannot list the node's listening sockets: {why}")),
         }
@@ -262,6 +264,16 @@ fn go_on(
         // On the node itself, rules match only the DNS server and the ingress.
         outcome.policy = policy.filter(|policy| !policy.rules.is_empty());
     }
+}
+
+/// The sockets of this node that listen on the target's port. The DNS server gets port 53 of its address by a rule.
+fn listeners(protocol: Protocol, target: SocketAddr) -> std::io::Result<Vec<String>> {
+    if target.port() != names::DNS_PORT || cluster_dns::redirect(target.ip()).is_none() {
+        return pod::listeners(protocol, target.port());
+    }
+    let server = SocketAddr::new(target.ip(), DNS_DIRECT_PORT).to_string();
+    let is_running = pod::listeners(protocol, DNS_DIRECT_PORT)?.contains(&server);
+    Ok(Vec::from_iter(is_running.then(|| target.to_string())))
 }
 
 fn is_to_itself(packet: &Packet, outcome: &TraceOutcome) -> bool {

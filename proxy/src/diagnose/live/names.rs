@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_millis(1500);
 /// As the C library has them.
 const MOST_SERVERS: usize = 3;
 const MOST_SUFFIXES: usize = 6;
-const DNS_PORT: u16 = 53;
+pub const DNS_PORT: u16 = 53;
 const ADDRESS: u16 = 1;
 const ADDRESS_6: u16 = 28;
 const INTERNET: u16 = 1;
