@@ -42,9 +42,17 @@ apiVersion: v1
 kind: Service
 metadata: {name: outside, namespace: default}
 spec: {type: ExternalName, externalName: www.example.org}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: dns-upstream, namespace: kube-system}
+spec:
+  selector: {k8s-app: kube-dns}
+  clusterIP: 10.43.7.8
+  ports: [{name: udp, port: 53, protocol: UDP}, {name: tcp, port: 53}]
 "#;
 
-/// A resolver of its own on the host, for `www.example.org` alone.
+/// A resolver for `www.example.org`, on port 53 of all the host's addresses.
 struct Outside(Child);
 
 impl Outside {
@@ -57,12 +65,7 @@ impl Outside {
             "--no-hosts",
         ]);
         dnsmasq.args([
-            "--port=5354",
-            "--listen-address=127.0.0.1",
-            "--bind-interfaces",
             "--pid-file=",
-        ]);
-        dnsmasq.args([
             "--user=root",
             "--host-record=www.example.org,192.0.2.80",
             "--local=/example.org/",
@@ -73,7 +76,7 @@ impl Outside {
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: skiff-dns, namespace: kube-system}
-data: {upstreamNameservers: '["127.0.0.1:5354"]'}
+data: {upstreamNameservers: '["127.0.0.1"]'}
 "#;
         let outside = Self(dnsmasq.stderr(Stdio::null()).spawn().expect("dnsmasq starts"));
         cluster.apply(settings);
@@ -235,6 +238,8 @@ fn dig(cluster: &Cluster) {
             "0 100 80 web.default.svc.cluster.local.\n",
         ),
         ("+short +tcp web.default.svc.cluster.local", "10.43.7.7\n"),
+        ("+short @10.43.7.8 web.default.svc.cluster.local", "10.43.7.7\n"),
+        ("+short +tcp @10.43.7.8 web.default.svc.cluster.local", "10.43.7.7\n"),
         ("+short -x 10.43.7.7", "web.default.svc.cluster.local.\n"),
         ("+short outside.default.svc.cluster.local", "www.example.org.\n192.0.2.80\n"),
         ("+short +nosearch +edns=0 +bufsize=4096 www.example.org", "192.0.2.80\n"),

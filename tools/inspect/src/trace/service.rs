@@ -92,7 +92,7 @@ fn is_pending(service: &Service) -> bool {
         && service.status.load_balancer.ingress.is_empty()
 }
 
-/// It has no endpoints and no rules: its address is one of every node.
+/// No proxy has rules for it: every node has its address.
 async fn to_cluster_dns(
     world: &World,
     origin: &Origin,
