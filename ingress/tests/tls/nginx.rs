@@ -225,7 +225,7 @@ async fn requests_are_counted_by_ingress() {
             && told.contains(
                 "skiff_ingress_upstream_errors_total{namespace=\"default\",ingress=\"gone\"}",
             )
-            && !told.contains("ingress=\"gone\"} 0\n")
+            && !told.contains("errors_total{namespace=\"default\",ingress=\"gone\"} 0\n")
     })
     .await;
     edge.stop().await;
