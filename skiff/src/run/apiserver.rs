@@ -1,7 +1,7 @@
 //! The API server of a server.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use anyhow::Context as _;
 use skiff_apiserver::core::ReadinessCheck;
@@ -38,13 +38,17 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
         let (identity, trust) = (certificates.apiserver.clone(), certificates.cluster.clone());
         let listener = port::take(&config.dirs, config.listen, "--https-listen-port").await?;
         let tls = live_server_config(identity.clone(), trust.clone(), ClientAuth::Optional)?;
-        let own = part.output.clone();
+        // Weak, because the core owns the rotator. A cycle would keep the store open.
+        let own = Arc::new(OnceLock::<Weak<Core>>::new());
+        let started = own.clone();
         let rotator = Rotator {
             config: settings.clone(),
             kv: kv.clone(),
             members: members.clone(),
             api: Box::new(move || {
-                own.get().map(Access::as_admin).context("the API server has not started")
+                let core = own.get().and_then(Weak::upgrade);
+                core.map(|core| core.as_user(authn::User::server()))
+                    .context("the API server has not started")
             }),
         };
         let join = join::Config {
@@ -72,6 +76,7 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
         let (services, pods) =
             (core.service_cidr, core.cluster_cidr.filter(|_| config.assigns_own_pod_cidr));
         let core = Core::new(kv, core).await?;
+        started.get_or_init(|| Arc::downgrade(&core));
         part.ready_with(Access::Local(core.clone(), inputs.leadership))();
         let api = core.as_user(authn::User::server());
         tokio::select! {
