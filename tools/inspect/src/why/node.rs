@@ -54,7 +54,9 @@ fn unreachable(facts: Facts<'_>, node: &Value) -> Option<Finding> {
         && number(&status["daemonEndpoints"]["kubeletEndpoint"]["Port"]) > 0;
     let query =
         (has_kubelet && is_ready(node)).then(|| Query::Ingress { node: name(node).into() })?;
-    let error = facts.failure(query).filter(|error| (502..=504).contains(&error.code))?;
+    let error = facts.failure(query).filter(|error| {
+        (502..=504).contains(&error.code) || error.message.contains("error dialing backend")
+    })?;
     Some(
         Cause::NodeDown
             .at(node, "does not respond to the API server, so logs and exec fail")
