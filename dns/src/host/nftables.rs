@@ -122,15 +122,16 @@ fn rule(rule: &Rule) -> Vec<u8> {
     let port_field = field(libc::NFT_PAYLOAD_TRANSPORT_HEADER, port_offset, 2);
     let meta = |key| expression("meta", &[number(1, REGISTER), number(2, key)]);
     let socket = |key| expression("socket", &[number(1, key), number(2, REGISTER)]);
+    // The port comes first, because it is the cheapest test and the one that most packets fail.
     let mut list = vec![
+        expression("payload", &[number(1, REGISTER), port_field.clone()]),
+        equals(&rule.port.to_be_bytes()),
         meta(libc::NFT_META_NFPROTO),
         equals(&[family as u8]),
         expression("payload", &[number(1, REGISTER), address_field]),
         equals(&address),
         meta(libc::NFT_META_L4PROTO),
         equals(&[protocol as u8]),
-        expression("payload", &[number(1, REGISTER), port_field.clone()]),
-        equals(&rule.port.to_be_bytes()),
     ];
     list.extend(rule.steps.iter().flat_map(|step| match *step {
         Step::IfWildcardSocket => vec![socket(SOCKET_WILDCARD), equals(&[1])],
