@@ -3,6 +3,7 @@
 //! The first change is written at once; those that come soon after are written together, a little later. Nothing
 //! is written before both caches have seen everything: a half-known table would refuse services that work.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::error::ProxyError;
 use crate::kernel::sysctl;
 use crate::listeners::Listeners;
 use crate::model::counters::Counters;
+use crate::model::mode::Mode;
 use crate::model::tracker::Tracker;
 use crate::model::{NodeInfo, ServiceInfo, SliceInfo};
 use crate::pace::{Job, Pace, SETTLE, Watchdog};
@@ -91,10 +93,15 @@ async fn keep_rules(
     let changes = Arc::new(Pending::default());
     let recorder = Recorder::new(api.clone(), COMPONENT, &config.node_name);
     let service_cidrs = follow_service_cidrs(api.clone(), changes.clone(), &caches);
+    let other_nodes = matches!(mode, Mode::Ipvs | Mode::Userspace)
+        .then(|| follow_other_nodes(api.clone(), config, changes.clone(), &caches));
     let services = match follow(api, config, policies, &changes, &caches).await {
         Some(services) => services,
         None => return Ok(()),
     };
+    if let Some(nodes) = &other_nodes {
+        nodes.synced().await;
+    }
     let mut reporter = Reporter::new(config);
     let backend = reporter.wait_for(opening).await??;
     sysctl::try_all(&sysctls);
@@ -103,7 +110,8 @@ async fn keep_rules(
     let mut health_checks =
         HealthCheckServer::new(listeners.clone(), recorder.clone(), services.clone());
     let teller = Teller::new(recorder, services);
-    let mut writer = Some(Writer::new(config, backend, families, teller, service_cidrs));
+    let mut writer =
+        Some(Writer::new(config, backend, families, teller, service_cidrs, other_nodes));
     let mut pace = Pace::default();
     let mut ready = Some(ready);
     pace.due = Some(Instant::now());
@@ -215,6 +223,27 @@ fn follow_service_cidrs(
     .optional()
     .without_objects()
     .on_change(move |_| changes.wake.notify_one())
+    .start(shutdown)
+}
+
+/// The IP addresses of each node but this one.
+fn follow_other_nodes(
+    api: Arc<dyn Api>,
+    config: &Config,
+    changes: Arc<Pending>,
+    shutdown: &CancellationToken,
+) -> Arc<Cache<Vec<IpAddr>>> {
+    let own_name = config.node_name.clone();
+    Cache::projected(api, &resource::NODES, move |object| {
+        let node: Node = object.parse()?;
+        let addresses = node.status.addresses.iter().filter(|_| node.metadata.name != own_name);
+        Ok(addresses.filter_map(|entry| entry.address.parse().ok()).collect::<Vec<IpAddr>>())
+    })
+    .without_objects()
+    .on_change(move |change| {
+        let [old, new] = [change.old, change.new].map(|entry| entry.map(|entry| &entry.value));
+        changes.wake_if(old != new);
+    })
     .start(shutdown)
 }
 

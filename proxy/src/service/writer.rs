@@ -35,8 +35,12 @@ pub struct Writer {
     node_addresses: BTreeSet<IpAddr>,
     /// Where the node is found from outside.
     external: BTreeSet<IpAddr>,
-    /// Services with addresses of load balancers, as the API has them.
+    /// Services with load balancer addresses or external IPs, as the API has them.
     balanced: BTreeMap<ObjectKey, Arc<ServiceInfo>>,
+    /// Only in the modes that add the Services' addresses to an interface.
+    other_nodes: Option<Arc<Cache<Vec<IpAddr>>>>,
+    /// The addresses of `other_nodes` that were last applied.
+    foreign: BTreeSet<IpAddr>,
     families: Vec<Family>,
     table: Table,
     /// Services that changed since the last successful write.
@@ -60,6 +64,7 @@ impl Writer {
         families: Vec<Family>,
         teller: Teller,
         service_cidrs: Arc<Cache<Vec<Cidr>>>,
+        other_nodes: Option<Arc<Cache<Vec<IpAddr>>>>,
     ) -> Writer {
         Writer {
             backend,
@@ -68,6 +73,8 @@ impl Writer {
             node_addresses: config.node_ips().collect(),
             external: BTreeSet::new(),
             balanced: BTreeMap::new(),
+            other_nodes,
+            foreign: BTreeSet::new(),
             families,
             table: Table::new(&config.node_name),
             changed: BTreeSet::new(),
@@ -160,20 +167,28 @@ impl Writer {
     /// A change that cannot be taken in leaves its object as it was known before.
     fn apply(&mut self, taken: Changes) {
         let mut services = taken.services;
+        let others = self.other_nodes.iter().flat_map(|nodes| nodes.list());
+        let foreign: BTreeSet<IpAddr> = others.flat_map(|node| node.value.to_vec()).collect();
+        let has_changed = taken.node.is_some() || foreign != self.foreign;
+        self.foreign = foreign;
         if let Some(node) = taken.node {
             self.table.move_to(node.location);
             self.external = node.external;
+        }
+        if has_changed {
             let balanced = self.balanced.iter();
             let balanced = balanced.map(|(key, info)| (key.clone(), Some(info.clone())));
             services.splice(..0, balanced);
         }
         for (key, info) in services {
             self.balanced.remove(&key);
-            if let Some(info) = info.as_ref().filter(|info| !info.load_balancer_ips.is_empty()) {
+            if let Some(info) = &info
+                && !(info.load_balancer_ips.is_empty() && info.external_ips.is_empty())
+            {
                 self.balanced.insert(key.clone(), info.clone());
             }
             self.may_have_leaked |= info.as_deref().is_some_and(|info| self.can_leak(info));
-            let info = info.map(|info| self.at_own_address(info));
+            let info = info.map(|info| self.without_foreign(self.at_own_address(info)));
             let applied = panics::catch(|| {
                 panics::drill("proxy-table", &key);
                 self.table.apply_service(key.clone(), info)
@@ -203,6 +218,19 @@ impl Writer {
         let mut info = ServiceInfo::clone(&info);
         info.load_balancer_ips.extend(own);
         Arc::new(info)
+    }
+
+    /// Another node's address on a local interface would cut this node off from that one, which serves the address itself.
+    fn without_foreign(&self, mut info: Arc<ServiceInfo>) -> Arc<ServiceInfo> {
+        let is_foreign = |ip: &IpAddr| {
+            self.foreign.contains(ip) && !self.external.contains(ip) && !self.node_ips.contains(ip)
+        };
+        if info.load_balancer_ips.iter().chain(&info.external_ips).any(is_foreign) {
+            let info = Arc::make_mut(&mut info);
+            info.load_balancer_ips.retain(|ip| !is_foreign(ip));
+            info.external_ips.retain(|ip| !is_foreign(ip));
+        }
+        info
     }
 
     fn applied(&mut self, key: &ObjectKey, applied: Result<Retired, Panicked>) {
