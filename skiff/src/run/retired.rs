@@ -98,6 +98,7 @@ impl Retired {
             end(&handover, components, SHORT_DRAIN).await;
             return outcome;
         };
+        skiff_kit::memory::give_back();
         let signalled = signals::listen();
         let pid = std::process::id();
         if !has_predecessor {

@@ -23,6 +23,7 @@ mod quorum;
 mod recovery;
 mod refused;
 mod rejoin;
+mod retired;
 mod servers;
 mod upgrade;
 mod vagrant;
