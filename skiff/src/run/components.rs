@@ -169,12 +169,9 @@ pub fn add_components(
     if let Some(config) = config.scheduler {
         graph.add("scheduler", api.clone(), leaders::scheduler(config, conditions.clone()));
     }
-    let relay = config.proxy.and_then(|config| {
-        let is_relay = config.mode == skiff_proxy::Mode::Userspace;
-        let component = node::proxy(config, &mut links, data_plane.clone());
-        let proxy = graph.add("proxy", api.clone(), component);
-        is_relay.then_some(proxy)
-    });
+    if let Some(config) = config.proxy {
+        graph.add("proxy", api.clone(), node::proxy(config, &mut links, data_plane.clone()));
+    }
     if let Some((config, arrivals)) = config.network_policy.zip(arrivals) {
         let conditions = conditions.clone();
         graph.add("network-policy", api.clone(), |api: Access, part: Context| async move {
@@ -185,9 +182,11 @@ pub fn add_components(
         });
     }
     if let Some(config) = config.ingress {
-        let ingress = node::ingress(config, &identity, &mut links, data_plane.clone());
-        // Until the relay listens, the ingress would get the connections to the Services' ports 80 and 443.
-        graph.add("ingress", (api.clone(), relay), |(api, _), part| ingress(api, part));
+        graph.add(
+            "ingress",
+            api.clone(),
+            node::ingress(config, &identity, &mut links, data_plane.clone()),
+        );
     }
     if let Some(config) = config.dns {
         graph.add("dns", api.clone(), node::dns(config, &mut links, data_plane.clone()));
