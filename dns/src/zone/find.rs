@@ -164,7 +164,23 @@ impl Zone {
                 names.extend(full(&labels).filter(|name| !names.contains(name)));
             }
         }
+        if names.is_empty() {
+            let label = reverse::dashed(address);
+            let name = |key| full(&[&[label.len() as u8], label.as_bytes(), key].concat());
+            names.extend(self.headless_at(address).filter_map(name));
+            names.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
+        }
         names
+    }
+
+    /// The headless Services with an endpoint at an address. Reverse lookups are too rare to pay for an index of all pods.
+    fn headless_at(&self, address: IpAddr) -> impl Iterator<Item = &[u8]> {
+        let is_headless = |service: &Service| matches!(service.addresses, Addresses::Headless);
+        let has_it = move |slice: &Slice| slice.endpoints.iter().any(|e| e.address == address);
+        let all = self.entries.iter().filter(move |(_, entry)| {
+            entry.service.as_ref().is_some_and(is_headless) && entry.slices.iter().any(has_it)
+        });
+        all.map(|(key, _)| &key[..])
     }
 }
 

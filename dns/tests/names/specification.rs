@@ -201,6 +201,11 @@ fn headless_services() {
         "3.0.42.10.in-addr.arpa PTR",
         "NOERROR\n3.0.42.10.in-addr.arpa. PTR db-0.db.shop.svc.~",
     );
+    check(
+        "2.4.3 PTR of an endpoint without a hostname",
+        "2.0.42.10.in-addr.arpa PTR",
+        "NOERROR\n2.0.42.10.in-addr.arpa. PTR 10-42-0-2.db.shop.svc.~",
+    );
 }
 
 #[test]

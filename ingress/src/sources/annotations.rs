@@ -90,7 +90,10 @@ impl Policy {
         if value.is_empty() && !name.starts_with("auth-") && !name.ends_with("-source-range") {
             return Ok(());
         }
+        let is_inherited = is_canary && !name.starts_with("canary");
         let missing = REQUIRED.iter().find(|(of, other, _)| name.starts_with(of) && !is_set(other));
+        // The main Ingress may have the other annotation.
+        let missing = missing.filter(|_| !is_inherited);
         if let Some(why) = missing.map(|(.., why)| *why).or_else(|| overridden(name, &is_set)) {
             return Err(why);
         }
@@ -101,7 +104,7 @@ impl Policy {
         {
             return Err("has no effect without proxy-redirect-to");
         }
-        if is_canary && !name.starts_with("canary") {
+        if is_inherited {
             return Err("is ignored: a canary uses the annotations of its main Ingress");
         }
         Ok(())
@@ -491,5 +494,7 @@ mod tests {
             assert!(matches!(&*faults, [fault] if fault.starts_with(&expected)), "{faults:?}");
             assert_eq!(policy.closed.is_some(), closes, "{name}");
         }
+        let (_, faults) = read(&[("canary", "true"), ("session-cookie-name", "route")]);
+        assert!(matches!(&*faults, [fault] if fault.contains("of its main Ingress")), "{faults:?}");
     }
 }
