@@ -2,6 +2,7 @@
 //! `lib/handover/README.md` describes the sequence of a restart.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -64,7 +65,7 @@ impl DataPlane {
         let is_blocked = common.own_listeners().iter().any(|listener| {
             let can_inherit =
                 listener.component == "ingress" && inherited.contains(&listener.address);
-            !can_inherit && inherited.iter().any(|old| old.port() == listener.address.port())
+            !can_inherit && inherited.iter().any(|old| collides(*old, listener.address))
         });
         if is_blocked {
             tracing::warn!(
@@ -153,4 +154,9 @@ impl DataPlane {
     pub fn take_kept(&self) -> Vec<Kept> {
         std::mem::take(&mut self.kept.lock())
     }
+}
+
+fn collides(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port() && (is_wildcard || one.ip() == other.ip())
 }
