@@ -113,8 +113,9 @@ fn rule(rule: &Rule) -> Vec<u8> {
     };
     // `nft_payload_attributes`. The flag for UDP leaves a checksum of zero alone.
     let (protocol, checksum) = match rule.protocol {
-        Protocol::Udp => (libc::IPPROTO_UDP, number(8, 1)),
-        Protocol::Tcp => (libc::IPPROTO_TCP, [number(6, 1), number(7, 16)].concat()),
+        Some(Protocol::Udp) => (Some(libc::IPPROTO_UDP), number(8, 1)),
+        Some(Protocol::Tcp) => (Some(libc::IPPROTO_TCP), [number(6, 1), number(7, 16)].concat()),
+        None => (None, Vec::new()),
     };
     let field =
         |base, offset, bytes| [number(2, base), number(3, offset), number(4, bytes)].concat();
@@ -130,9 +131,10 @@ fn rule(rule: &Rule) -> Vec<u8> {
         equals(&[family as u8]),
         expression("payload", &[number(1, REGISTER), address_field]),
         equals(&address),
-        meta(libc::NFT_META_L4PROTO),
-        equals(&[protocol as u8]),
     ];
+    if let Some(protocol) = protocol {
+        list.extend([meta(libc::NFT_META_L4PROTO), equals(&[protocol as u8])]);
+    }
     list.extend(rule.steps.iter().flat_map(|step| match *step {
         Step::IfWildcardSocket => vec![socket(SOCKET_WILDCARD), equals(&[1])],
         // Unlike the other key, this one also matches a connection whose handshake is not complete.

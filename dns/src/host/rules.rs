@@ -84,7 +84,8 @@ pub struct Rule {
     pub chain: Chain,
     pub side: Side,
     pub address: IpAddr,
-    pub protocol: Protocol,
+    /// `None` matches any, which is faster.
+    pub protocol: Option<Protocol>,
     pub port: u16,
     pub steps: &'static [Step],
 }
@@ -96,14 +97,17 @@ pub fn plan(redirect: Redirect, addresses: &[IpAddr], shared: &[IpAddr]) -> Vec<
     use Step::{Accept, DnatToPort, Drop, IfSocket, IfWildcardSocket, NoTrack, SetPort};
 
     let mut rules = Vec::new();
-    for protocol in [Protocol::Udp, Protocol::Tcp] {
+    for protocol in [Some(Protocol::Udp), Some(Protocol::Tcp), None] {
         for &address in addresses {
             let mut add = |chain, side, port, steps: &'static [Step]| {
                 rules.push(Rule { chain, side, address, protocol, port, steps });
             };
-            match redirect {
-                Redirect::Rewrite => {
-                    add(PREROUTING, Destination, DNS_PORT, &[NoTrack, Accept]);
+            match (redirect, protocol) {
+                (Redirect::Rewrite, None) => {
+                    add(PREROUTING, Destination, DNS_PORT, &[NoTrack]);
+                    add(OUTPUT, Destination, DNS_PORT, &[NoTrack]);
+                }
+                (Redirect::Rewrite, Some(_)) => {
                     if shared.contains(&address) {
                         let steps = &[IfWildcardSocket, SetPort(REWRITTEN_PORT), Accept];
                         add(INPUT, Destination, DNS_PORT, steps);
@@ -113,13 +117,12 @@ pub fn plan(redirect: Redirect, addresses: &[IpAddr], shared: &[IpAddr]) -> Vec<
                     // NetworkPolicies do not cover this port.
                     add(INPUT, Destination, REWRITTEN_PORT, &[Drop]);
                     add(OUTPUT, Source, REWRITTEN_PORT, &[SetPort(DNS_PORT), NoTrack, Accept]);
-                    add(OUTPUT, Destination, DNS_PORT, &[NoTrack, Accept]);
                 }
-                Redirect::Dnat => {
+                (Redirect::Dnat, Some(_)) => {
                     add(DNAT_PREROUTING, Destination, DNS_PORT, &[DnatToPort(DIRECT_PORT)]);
                     add(DNAT_OUTPUT, Destination, DNS_PORT, &[DnatToPort(DIRECT_PORT)]);
                 }
-                Redirect::None => {}
+                (Redirect::Dnat, None) | (Redirect::None, _) => {}
             }
         }
     }
