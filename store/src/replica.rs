@@ -198,7 +198,11 @@ impl Replica {
             mvcc.trim(self.queue.persisted());
             // Under the lock, so that a snapshot finds the two in agreement.
             *self.applied.lock() = applied.clone();
-            (mvcc.revision(), take_batches(&mut mvcc, batch, &applied))
+            let mut batches = take_batches(&mut mvcc, batch, &applied);
+            // The first has the new records. A snapshot that sees their revision must find them in the queue.
+            let (records, meta) = batches.remove(0);
+            self.queue.hold(records, meta);
+            (mvcc.revision(), batches)
         };
         self.watchers().notify(revision, &changes, &mut |change| self.replaced(change));
         if !news.is_empty() {

@@ -89,21 +89,28 @@ impl EngineQueue {
         Ok((this, Some(thread)))
     }
 
-    /// In this order; a crash may come between two of them.
+    /// Adds a batch without waiting, so that every later barrier covers it. Follow it with [`Self::write`].
+    pub fn hold(&self, batch: WriteBatch, meta: Meta) {
+        self.held.lock().add(batch, meta);
+    }
+
+    /// After what is held, and in this order; a crash may come between two of them.
     pub async fn write(&self, batches: Vec<(WriteBatch, Meta)>) -> Result<(), EngineStopped> {
+        self.pass_on_if_due().await?;
         for (batch, meta) in batches {
-            let due = {
-                let mut held = self.held.lock();
-                held.add(batch, meta);
-                held.is_due()
-            };
-            if due {
-                self.pass_on().await?;
-            } else if self.jobs.is_closed() {
-                return Err(EngineStopped);
-            }
+            self.hold(batch, meta);
+            self.pass_on_if_due().await?;
         }
         Ok(())
+    }
+
+    async fn pass_on_if_due(&self) -> Result<(), EngineStopped> {
+        let is_due = self.held.lock().is_due();
+        match is_due {
+            true => self.pass_on().await,
+            false if self.jobs.is_closed() => Err(EngineStopped),
+            false => Ok(()),
+        }
     }
 
     /// Gives the thread what is held. In order: it is sent under the lock that it was taken under.

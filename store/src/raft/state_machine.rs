@@ -275,3 +275,27 @@ pub enum SnapshotFailed {
     #[error("snapshot: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Command, Proposal};
+    use crate::kv::{Op, PutRequest, TxnRequest};
+    use crate::{Config, Store};
+
+    #[tokio::test]
+    async fn a_snapshot_has_the_records_of_a_round_that_is_not_finished() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(Config::new("a", dir.path().join("store"))).await.expect("opens");
+        let replica = store.inner.replica.clone();
+        let success = vec![Op::Put(PutRequest::new("key", "value"))];
+        let command = Command::Txn(TxnRequest { success, ..Default::default() }).encode();
+        let proposal = Proposal::join(1, std::iter::once(&command[..]));
+        let _unfinished = replica.apply(&[Some(&proposal)], replica.applied()).expect("applies");
+
+        let file = write_snapshot(&replica).await.expect("writes").expect("the newest");
+        let record = file.read().expect("opens").next_record().expect("reads");
+        assert_eq!(record.map(|(_, record)| record.key), Some("key".into()));
+        store.shutdown().await;
+    }
+}
