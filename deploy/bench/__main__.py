@@ -26,7 +26,8 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
-    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * (verb in ("churn", "pull", "backup", "memory", "restarts"))
+    takes_number = verb in ("churn", "pull", "backup", "memory", "restarts")
+    numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * takes_number
     require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
     try:
         inspect.signature(COMMANDS.get(verb) or MEASUREMENTS.get(verb, node.pods)).bind(*arguments)
