@@ -43,7 +43,7 @@ const COMPONENT: &str = "kube-proxy";
 const SERVICE_CIDRS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the proxy until `shutdown`, calling `ready` once the first transaction is in. The rules stay when it ends:
-/// traffic goes on while the process restarts. Once the process retires, only the relay and the health checks keep
+/// traffic continues while the process restarts. Once the process retires, only the relay and the health checks keep
 /// running, with the endpoints that they last had.
 /// Boxed: see "Build time" in ARCHITECTURE.md.
 pub fn run(

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, IoSlice, IoSliceMut, Read};
 use std::os::fd::{AsRawFd, FromRawFd, RawFd};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -146,6 +146,8 @@ fn connect_all(run_dir: &Path) -> Vec<io::Result<Socket>> {
         socket.connect(&address(&File::open(&path)?, name)?).map(|()| socket)
     };
     let entries = path.read_dir().into_iter().flatten().flatten();
+    // Connecting to any other file is refused too.
+    let entries = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()));
     let sockets = entries.filter_map(|entry| match connect(entry.file_name().to_str()?) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
             let _ = std::fs::remove_file(entry.path());
