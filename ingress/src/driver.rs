@@ -2,6 +2,7 @@
 //! is told what is wrong with it, and its address.
 
 pub mod config;
+mod first_list;
 mod gateway_objects;
 mod gateway_status;
 mod health;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join3};
 use serde_json::{Value, json};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Queue, Target, WriteOptions, election};
@@ -127,6 +128,7 @@ pub fn run_on(
             if let Some(nodes) = &nodes {
                 nodes.synced().await;
             }
+            objects.wait_for_optional(&*api, &config.node_name).await;
             let gateways = async {
                 objects.node_synced().await;
                 objects.gateway.synced().await;
@@ -178,7 +180,13 @@ pub fn run_on(
         };
         let routes = follower.routes.clone();
         while follower.turn() && follower.held_until.is_some() {
-            if shutdown.run_until_cancelled(tokio::time::sleep(SETTLE)).await.is_none() {
+            let Objects { secrets, gateway, .. } = &follower.objects;
+            let listed = join3(
+                secrets.named.listed(&*api, resource::SECRETS),
+                gateway.config_maps.listed(&*api, resource::CONFIG_MAPS),
+                tokio::time::sleep(SETTLE),
+            );
+            if shutdown.run_until_cancelled(listed).await.is_none() {
                 return Ok(());
             }
         }
@@ -295,7 +303,7 @@ impl Follower {
     fn turn(&mut self) -> bool {
         // Checked first, so that the changes include all that those watches have found.
         let is_synced =
-            self.objects.secrets.are_named_synced() && self.objects.gateway.config_maps.is_synced();
+            self.objects.secrets.named.is_synced() && self.objects.gateway.config_maps.is_synced();
         let changed = self.objects.news.take();
         self.uncollected += changed.ingresses.len() + changed.gateway.routes.len();
         // Routes that stood still for good would be worse than some that are late.
@@ -440,7 +448,7 @@ impl Follower {
             wanted.extend(self.router.gateways.secrets());
             wanted
         });
-        self.objects.secrets.follow(wanted.unwrap_or_default())
+        self.objects.secrets.named.follow(wanted.unwrap_or_default())
     }
 
     fn tell(&mut self) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use skiff_client::{Api, Cache, Change};
 use skiff_proto::model::ConfigMap;
 use skiff_proto::model::gateway::{
@@ -16,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::config::Config;
+use crate::driver::first_list::wait;
 use crate::driver::named::Named;
 use crate::driver::objects::{News, Objects, compressed, parse};
 use crate::model::route::RouteId;
@@ -150,6 +152,25 @@ impl GatewayObjects {
                 routes.synced().await;
             }
         }
+    }
+
+    /// Starts the watches that are needed, and waits until each has synced or cannot be read.
+    pub async fn listed(&mut self) {
+        let api = &*self.api.clone();
+        wait(api, &self.classes, &resource::GATEWAY_CLASSES, None).await;
+        wait(api, &self.gateways, &resource::GATEWAYS, None).await;
+        self.start_if_used();
+        let Some(InUse { sets, grants, policies, namespaces, routes }) = &self.in_use else {
+            return;
+        };
+        let mut all = vec![
+            wait(api, sets, &resource::LISTENER_SETS, None),
+            wait(api, grants, &resource::REFERENCE_GRANTS, None),
+            wait(api, policies, &resource::BACKEND_TLS_POLICIES, None),
+            wait(api, namespaces, &resource::NAMESPACES, None),
+        ];
+        all.extend(routes.iter().map(|(kind, cache)| wait(api, cache, &kind.resource(), None)));
+        join_all(all).await;
     }
 
     fn note_when_synced(&self) {

@@ -3,10 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use skiff_client::Cache;
+use futures_util::future::join_all;
 use skiff_client::cache::Builder;
-use skiff_proto::{FieldSelector, ObjectKey};
+use skiff_client::{Api, Cache};
+use skiff_proto::{FieldSelector, ObjectKey, Resource};
 use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::first_list;
 
 /// Each is a stream of the agent's connection, which has a thousand. The kubelet needs the rest.
 const MAX_WATCHES: usize = 400;
@@ -38,6 +41,12 @@ impl<T: Send + Sync + 'static> Named<T> {
 
     pub fn is_synced(&self) -> bool {
         self.watches.values().all(|(cache, _)| cache.is_synced())
+    }
+
+    /// Waits until each watch has synced or cannot be read.
+    pub async fn listed(&self, api: &dyn Api, resource: Resource) {
+        let watches = self.watches.iter();
+        join_all(watches.map(|(key, of)| first_list::wait(api, &of.0, &resource, Some(key)))).await;
     }
 
     /// Watches these objects, and stops all other watches. Returns true if it started one.

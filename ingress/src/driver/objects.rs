@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::config::Config;
+use crate::driver::first_list;
 use crate::driver::gateway_objects::GatewayObjects;
 use crate::driver::secrets::Secrets;
 use crate::model::acme::Challenges;
@@ -183,6 +184,15 @@ impl Objects {
             self.settings.synced(),
             self.secrets.synced(),
         );
+    }
+
+    /// Waits for this Node and for the Gateway API's objects, unless they cannot be read.
+    pub async fn wait_for_optional(&mut self, api: &dyn Api, node_name: &str) {
+        if let Some(node) = &self.node {
+            let key = ObjectKey::new("", node_name);
+            first_list::wait(api, node, &resource::NODES, Some(&key)).await;
+        }
+        self.gateway.listed().await;
     }
 
     pub async fn node_synced(&self) {

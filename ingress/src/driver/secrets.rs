@@ -1,6 +1,5 @@
 //! The Secrets with certificates and passwords, as far as this ingress may read them. Each is read and checked when it changes.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use skiff_client::{Api, Cache};
@@ -18,7 +17,7 @@ const TYPES: [&str; 2] = ["kubernetes.io/tls", "Opaque"];
 pub struct Secrets {
     /// A watch for each of `TYPES`. Empty for a node, which may only ask for Secrets by name.
     all: Vec<Arc<Cache<SecretData>>>,
-    named: Named<SecretData>,
+    pub named: Named<SecretData>,
 }
 
 impl Secrets {
@@ -56,14 +55,5 @@ impl Secrets {
     pub fn get(&self, key: &ObjectKey) -> Option<Arc<SecretData>> {
         let found = self.all.iter().find_map(|cache| cache.get_key(key));
         found.map(|entry| entry.value).or_else(|| self.named.get(key))
-    }
-
-    /// Watches these Secrets by name, and forgets all others. Returns true if it started a watch.
-    pub fn follow(&mut self, wanted: HashSet<&ObjectKey>) -> bool {
-        self.named.follow(wanted)
-    }
-
-    pub fn are_named_synced(&self) -> bool {
-        self.named.is_synced()
     }
 }

@@ -173,9 +173,16 @@ async fn no_request_fails_while_ingresses_with_different_numbers_of_workers_take
 }
 
 #[tokio::test]
-async fn inherited_sockets_are_not_served_before_the_gateways_are_known() {
+async fn no_client_is_served_before_the_gateways_are_known() {
+    for is_inherited in [true, false] {
+        start_with_slow_gateways(is_inherited).await;
+    }
+}
+
+async fn start_with_slow_gateways(is_inherited: bool) {
     let (api, port, shutdown) = (FakeApi::new(), shared_listeners(1), CancellationToken::new());
-    let config = Config { listen: vec![port.0], workers: 1, ..Config::default() };
+    let address = if is_inherited { port.0 } else { (port.0.ip(), 0).into() };
+    let config = Config { listen: vec![address], workers: 1, ..Config::default() };
     inherit(&config, &port);
     api.hold(Some(&resource::GATEWAYS));
     let (sender, mut ready) = tokio::sync::oneshot::channel();
