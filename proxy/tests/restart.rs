@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use skiff_client::testing::FakeApi;
 use skiff_handover::{Ending, Handover, Protocol};
-use skiff_proto::resource::NETWORK_POLICIES;
+use skiff_proto::resource::{EVENTS, NAMESPACES, NETWORK_POLICIES};
 use skiff_proxy::Mode;
 use socket2::Socket;
 
@@ -135,4 +135,34 @@ fn the_relay_accepts_only_once_the_policies_are_loaded() {
     let mut answer = String::new();
     waiting.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("one"), "{answer:?}");
+}
+
+#[test]
+fn a_program_on_all_addresses_never_answers_for_a_relayed_service() {
+    let (lab, api) = (Lab::new(), web(TARGET, &["10.42.0.5@n1"]));
+    let spec = |ip, port| json!({"clusterIP": ip, "ports": [{"name": "http", "port": port}]});
+    apply(
+        &api,
+        &[
+            service("empty", spec("10.43.0.11", 80)),
+            service("taken", spec("10.43.0.12", 53)),
+            slice("taken", TARGET, &["10.42.0.5@n1"]),
+        ],
+    );
+    api.put(&NAMESPACES, json!({"metadata": {"name": "shop"}}));
+    lab.node.serve("host", 53);
+    let proxy = lab.start(&api, Mode::Userspace);
+    eventually("an Event", || {
+        api.all(&EVENTS).iter().any(|event| event["involvedObject"]["name"] == "taken")
+    });
+    proxy.stop();
+    lab.node.serve("host", 80);
+    for client in [&lab.node, &lab.two] {
+        let ask = |target, time| client.ask_within(target, time).map_err(|error| error.kind());
+        assert_eq!(ask("10.43.0.10:80", REACTION_TIME), Err(io::ErrorKind::TimedOut));
+        for target in ["10.43.0.11:80", "10.43.0.12:53"] {
+            assert_eq!(ask(target, RESPONSE_TIMEOUT), Err(io::ErrorKind::ConnectionRefused));
+        }
+        assert!(client.ask("192.0.2.1:80").unwrap().starts_with("host"));
+    }
 }

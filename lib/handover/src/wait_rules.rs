@@ -121,11 +121,12 @@ fn render(table: &str, ports: &BTreeSet<Port>, expiry: Option<Duration>) -> Stri
         };
     }
     let timeout = expiry.map(|after| format!(" timeout {}s", after.as_secs())).unwrap_or_default();
-    // Only the reset that answers a SYN has the sequence number 0. The priority is before connection tracking.
+    // Only the reset that answers a SYN has the sequence number 0. The priority is before connection tracking,
+    // so a reset has a direction only if a rule has sent it, as for a Service without endpoints at a local address.
     format!(
         "{removal}table {table} {{
 set active {{ type nf_proto; flags timeout; elements = {{ ipv4{timeout}, ipv6{timeout} }}; }}
-chain closed-tcp {{\n{tcp}}}
+chain closed-tcp {{\nct direction reply accept\n{tcp}}}
 chain closed-udp {{\n{udp}}}
 chain output {{
 type filter hook output priority -450; policy accept;

@@ -29,7 +29,7 @@ use crate::model::settings::Settings;
 use crate::model::table::Table;
 use iptables::Iptables;
 use ipvs::Ipvs;
-use nftables::{Nftables, ruleset::Balancing};
+use nftables::{Nftables, chain_table::ChainTable, ruleset::Balancing};
 use userspace::Userspace;
 
 /// Writes the table for all address families. Blocking: the driver calls it on a thread for that, one call at a time.
@@ -151,7 +151,7 @@ pub fn clean_up_but(kept: Option<Mode>) -> Result<bool, ProxyError> {
         removed |= nftables::clean_up()?;
     }
     if matches!(kept, None | Some(Mode::Iptables)) {
-        removed |= nftables::service_cidrs::clean_up()?;
+        removed |= ChainTable::new(nftables::service_cidrs::TABLE).remove()?;
     }
     if kept != Some(Mode::Userspace) {
         removed |= userspace::clean_up()?;

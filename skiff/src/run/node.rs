@@ -18,7 +18,7 @@ use skiff_kubelet::network::Cni;
 use skiff_kubelet::setup::host_paths;
 use skiff_proxy::pod_network::path_check;
 use skiff_proxy::policy::Gate;
-use skiff_proxy::{Counters, pod_network};
+use skiff_proxy::{Counters, Mode, pod_network};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -67,6 +67,8 @@ pub struct Links {
     pub conditions: Conditions,
     /// `None` if this process has no table that makes clients wait.
     pub wait_rules: Option<WaitRules>,
+    /// In `userspace` mode, it is cancelled once the relay listens.
+    pub relay_started: Option<CancellationToken>,
 }
 
 impl Links {
@@ -93,6 +95,8 @@ pub fn proxy(
     let config = skiff_proxy::Config { counters, handover, ..config };
     let watch_start = links.follow("proxy", conditions::PROXY, &config.problem);
     let policies = links.gate.clone();
+    links.relay_started = (config.mode == Mode::Userspace).then(CancellationToken::new);
+    let starting = links.relay_started.clone().map(CancellationToken::drop_guard);
     component(|access: Access, part: Context| {
         let node = data_plane.api(access.as_node(&config.node_name));
         let api = data_plane.api(access.as_user("system:kube-proxy", &["system:node-proxier"]));
@@ -101,6 +105,10 @@ pub fn proxy(
             sysctls.spawn(skiff_proxy::keep_sysctls(node.clone(), &config));
             let mut announcer = JoinSet::new();
             announcer.spawn(skiff_proxy::announcer::run(node, &config, shutdown.clone()));
+            let ready = Box::new(|| {
+                drop(starting);
+                ready();
+            });
             skiff_proxy::run(api, config, policies, shutdown, watch_start(ready)).await?;
             announcer.join_next().await;
             Ok(())
@@ -120,6 +128,7 @@ pub fn ingress(
     config.inspector = links.inspector.clone();
     config.handover = data_plane.handover.clone();
     let watch_start = links.follow("ingress", conditions::INGRESS, &config.problem);
+    let relay = links.relay_started.clone().zip(links.problems.get("proxy").cloned());
     component(|access: Access, part: Context| {
         match &access {
             Access::Local(core, leadership) => {
@@ -134,6 +143,11 @@ pub fn ingress(
         }
         let api = data_plane.api(access.as_user(USER, &[]));
         data_plane.run("ingress", part, |shutdown, ready| async move {
+            // Without nftables, nothing else keeps the ingress from answering the relay's clients.
+            if let Some((started, mut problem)) = relay {
+                let failed = async { _ = problem.wait_for(Option::is_some).await };
+                shutdown.run_until_cancelled(started.run_until_cancelled(failed)).await;
+            }
             Ok(skiff_ingress::run(api, config, shutdown, watch_start(ready)).await?)
         })
     })

@@ -130,3 +130,26 @@ fn clients_wait_while_no_process_runs() {
         cluster.wait_ready();
     }
 }
+
+#[test]
+fn the_ingress_and_the_relay_share_port_80() {
+    let (mut cluster, target) = start("relay", &["--proxy-mode=userspace"]);
+    cluster.apply("{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {clusterIP: 10.43.7.8, ports: [{port: 80}]}}");
+    wait_rules(&cluster);
+    let empty = Target { address: "10.43.7.8".into(), ..target.clone() };
+    eventually("a refusal", TIMEOUT, || {
+        match empty.run(|empty| empty.connect(Duration::from_secs(1)).map(drop)) {
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    cluster.kill_server();
+    wait_processes(&cluster, 0);
+    cluster.start_server();
+    // The ingress has no route for the Service's address.
+    let response =
+        cluster.host.run("curl", &["-sSf", "--noproxy", "*", "-m", "60", "http://10.43.7.7/"]);
+    assert!(response.status.success(), "{response:?}");
+    cluster.wait_ready();
+    target.check().expect("the ingress listens too");
+}

@@ -5,6 +5,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{setsockopt, sockopt};
 use skiff_handover::{Handover, Protocol, Registration};
 use socket2::{Domain, Type};
@@ -88,16 +90,45 @@ pub fn listen(handover: &Handover, addr: SocketAddr, workers: usize) -> io::Resu
     Ok(port)
 }
 
-/// One socket for each worker. The first shares the address only once it has it: SO_REUSEPORT from
-/// the start would join the socket of another ingress of the same user.
+/// Shares the port only once it has it: SO_REUSEPORT from the start would join the socket of another ingress of the
+/// same user. The exception is a port that the `userspace` proxy already has on Service addresses.
+fn bind_first(socket: &socket2::Socket, addr: SocketAddr) -> io::Result<()> {
+    match socket.bind(&addr.into()) {
+        Err(_) if addr.ip().is_unspecified() && is_free_on_host(addr, socket.r#type()?)? => {
+            socket.set_reuse_port(true)?;
+            socket.bind(&addr.into())
+        }
+        bound => bound.and_then(|()| socket.set_reuse_port(true)),
+    }
+}
+
+/// True if the port is free on the host's own addresses. Those of Services are the additional ones on `lo`.
+fn is_free_on_host(addr: SocketAddr, kind: Type) -> io::Result<bool> {
+    for entry in getifaddrs()? {
+        let own = entry.address.and_then(|own| match addr {
+            SocketAddr::V4(_) => own.as_sockaddr_in().map(|own| IpAddr::from(own.ip())),
+            SocketAddr::V6(_) => own.as_sockaddr_in6().map(|own| own.ip().into()),
+        });
+        let is_lo = entry.flags.contains(InterfaceFlags::IFF_LOOPBACK);
+        let Some(own) = own.filter(|own| own.is_loopback() || !is_lo) else { continue };
+        let probe = new_socket(addr, kind)?;
+        probe.set_reuse_address(kind == Type::STREAM)?;
+        let bound = probe.bind(&SocketAddr::new(own, addr.port()).into());
+        if bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// One socket for each worker.
 fn bind_tcp(addr: SocketAddr, workers: usize) -> io::Result<Vec<socket2::Socket>> {
     let (mut sockets, mut local) = (Vec::new(), addr.into());
     for _ in 0..workers {
         let socket = new_socket(addr, Type::STREAM)?;
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(!sockets.is_empty())?;
-        socket.bind(&local)?;
-        socket.set_reuse_port(true)?;
+        if sockets.is_empty() { bind_first(&socket, addr) } else { socket.bind(&local) }?;
         socket.listen(BACKLOG)?;
         // The first takes a free port, the others join it.
         local = socket.local_addr()?;
@@ -112,7 +143,7 @@ fn bind_udp(addr: SocketAddr) -> io::Result<Vec<socket2::Socket>> {
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }
-    socket.bind(&addr.into())?;
+    bind_first(&socket, addr)?;
     Ok(vec![socket])
 }
 

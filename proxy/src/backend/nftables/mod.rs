@@ -13,6 +13,7 @@
 //! services; no program runs for it. All of it is in the table `skiff-proxy` of the family, where nothing else is; tables
 //! of others are neither read nor written. What a restart finds there is compared, and only what differs is written.
 
+pub mod chain_table;
 pub mod element;
 pub mod exec;
 mod packed;
@@ -34,15 +35,15 @@ use crate::model::counters::{Owners, Traffic};
 use crate::model::mode::Mode;
 use crate::model::settings::{Family, Settings};
 use crate::model::table::Table;
+use chain_table::ChainTable;
 use exec::{Observed, Session};
 use plan::{Change, Plan, may_lose_clients, remembered_seconds};
 use ruleset::{Balancing, Chain, Ruleset, TABLE, TRAFFIC, remembering, script};
-use service_cidrs::ServiceCidrs;
 
 /// Writes through nft and netlink.
 pub struct Nftables {
     families: Vec<OfFamily>,
-    service_cidrs: ServiceCidrs,
+    service_cidrs: ChainTable,
 }
 
 struct OfFamily {
@@ -86,7 +87,7 @@ impl Nftables {
             let session = Session::default();
             families.push(OfFamily { ruleset, plan, is_complete: false, written: None, session });
         }
-        Ok(Nftables { families, service_cidrs: ServiceCidrs::default() })
+        Ok(Nftables { families, service_cidrs: ChainTable::new(service_cidrs::TABLE) })
     }
 }
 
@@ -96,7 +97,8 @@ impl Backend for Nftables {
     }
 
     fn write(&mut self, wanted: &Wanted) -> Result<Written, ProxyError> {
-        let changed = self.service_cidrs.write(&wanted.table.service_cidrs)?;
+        let cidrs = &wanted.table.service_cidrs;
+        let changed = self.service_cidrs.write(|family| service_cidrs::chain(family, cidrs))?;
         let mut written = Written { changed, ..Written::default() };
         for family in &mut self.families {
             let changes = family.update(wanted);

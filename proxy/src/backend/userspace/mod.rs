@@ -10,6 +10,7 @@
 //! addresses that the node gains until the next change of a Service; SCTP is not served; a service that is only not
 //! served on this node is refused, not dropped; every byte passes this process twice.
 
+mod guard;
 pub mod plan;
 mod relay;
 
@@ -27,8 +28,8 @@ use socket2::Socket;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::backend::nftables::exec;
-use crate::backend::nftables::service_cidrs::{self, ServiceCidrs};
+use crate::backend::nftables::chain_table::ChainTable;
+use crate::backend::nftables::{exec, service_cidrs};
 use crate::backend::{Backend, RelayPolicy, Wanted, Written};
 use crate::error::ProxyError;
 use crate::kernel::addresses::ServiceAddresses;
@@ -57,7 +58,9 @@ pub struct Userspace {
     sockets: Listeners,
     runtime: Handle,
     /// `None` on a host without nftables, which the relay itself does not need.
-    service_cidrs: Option<ServiceCidrs>,
+    service_cidrs: Option<ChainTable>,
+    /// Also `None` if nftables lacks the `socket` expression.
+    guard: Option<ChainTable>,
 }
 
 /// Stops when dropped; TCP connections that it accepted go on.
@@ -76,7 +79,8 @@ impl Userspace {
     ) -> Userspace {
         let nftables = exec::has(Family::Ipv4, service_cidrs::TABLE).inspect_err(warn_of_leaks);
         Userspace {
-            service_cidrs: nftables.ok().map(|_| ServiceCidrs::default()),
+            service_cidrs: nftables.is_ok().then(|| ChainTable::new(service_cidrs::TABLE)),
+            guard: nftables.is_ok().then(|| ChainTable::new(guard::TABLE)),
             settings,
             listeners: BTreeMap::new(),
             limits: Arc::new(Limits::new(policies)),
@@ -112,7 +116,8 @@ impl Backend for Userspace {
 
     fn write(&mut self, wanted: &Wanted) -> Result<Written, ProxyError> {
         if let Some(cidrs) = &mut self.service_cidrs
-            && let Err(error) = cidrs.write(&wanted.table.service_cidrs)
+            && let Err(error) =
+                cidrs.write(|family| service_cidrs::chain(family, &wanted.table.service_cidrs))
         {
             warn_of_leaks(&error);
             self.service_cidrs = None;
@@ -128,12 +133,12 @@ impl Backend for Userspace {
         let (stopped, begun) = differences(self.listeners.keys(), plan.routes.keys());
         let mut written = Written {
             changed: !gone.is_empty() || !stopped.is_empty() || !begun.is_empty(),
-            left_out: plan.left_out,
+            left_out: std::mem::take(&mut plan.left_out),
         };
         for at in &stopped {
             self.listeners.remove(at);
         }
-        for (at, route) in plan.routes {
+        for (at, route) in std::mem::take(&mut plan.routes) {
             match self.listeners.get(&at) {
                 Some(listener) => {
                     listener.served.tallies().retain(|endpoint, _| route.leads_to(*endpoint));
@@ -147,12 +152,21 @@ impl Backend for Userspace {
                     Ok(listener) => {
                         self.listeners.insert(at, listener);
                     }
-                    Err(error) => tracing::warn!("listen on {} {}: {error}", at.0, at.1),
+                    Err(error) => {
+                        let owner = Owners::new(wanted.table).at(at.0, at.1).cloned();
+                        let message = format!("cannot listen on {} {}: {error}", at.0, at.1);
+                        written.left_out.refused.extend(owner.map(|(key, _)| (key, message)));
+                    }
                 },
             }
         }
         if let Some(policies) = &self.limits.policies {
             policies.set_relayed(self.listeners.keys().copied().collect());
+        }
+        let chain = |family| guard::chain(family, &plan, |at| self.listeners.contains_key(at));
+        if let Some(Err(error)) = self.guard.as_mut().map(|guard| guard.write(chain)) {
+            tracing::warn!(%error, "cannot keep this host's programs from answering on the ports of Services");
+            self.guard = None;
         }
         // Only now: an address without its listeners would refuse connections.
         for address in new {
@@ -165,11 +179,14 @@ impl Backend for Userspace {
     }
 
     fn verify(&mut self) -> Result<bool, ProxyError> {
-        self.service_cidrs.as_mut().map_or(Ok(true), ServiceCidrs::verify)
+        let mut tables = self.service_cidrs.iter_mut().chain(&mut self.guard);
+        tables.try_fold(true, |intact, table| Ok(table.verify()? && intact))
     }
 
     fn concerns(&self) -> Option<fn(&Announcement) -> bool> {
-        self.service_cidrs.is_some().then_some(service_cidrs::concerns)
+        self.service_cidrs.is_some().then_some(|change| {
+            service_cidrs::concerns(change) || exec::is_about(change, guard::TABLE)
+        })
     }
 
     fn traffic(&mut self, table: &Table) -> Result<Traffic, ProxyError> {
@@ -230,5 +247,5 @@ pub fn clean_up() -> Result<bool, ProxyError> {
     for address in &there {
         addresses.remove(*address)?;
     }
-    Ok(!there.is_empty())
+    Ok(ChainTable::new(guard::TABLE).remove()? || !there.is_empty())
 }

@@ -31,6 +31,8 @@ pub struct Plan {
     pub routes: BTreeMap<(Protocol, SocketAddr), Route>,
     /// Addresses of services, which the node has to have to hear them.
     pub addresses: BTreeSet<IpAddr>,
+    /// The Services' ports at `addresses`, including those without endpoints.
+    pub ports: BTreeSet<(Protocol, SocketAddr)>,
     pub left_out: LeftOut,
 }
 
@@ -86,12 +88,13 @@ impl Plan {
                 None => own().copied().collect(),
             };
             for address in addresses.into_iter().filter(|address| settings.family.holds(*address)) {
+                let at = (port.port.protocol, SocketAddr::new(address, front.port));
                 if front.address.is_some() && !node.contains(&address) {
                     self.addresses.insert(address);
+                    self.ports.insert(at);
                 }
                 // Where nobody listens, the kernel refuses.
                 if !all.is_empty() {
-                    let at = (port.port.protocol, SocketAddr::new(address, front.port));
                     self.routes.entry(at).or_insert_with(|| route.clone());
                 }
             }
