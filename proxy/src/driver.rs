@@ -188,6 +188,7 @@ async fn count(mut writer: Writer, counters: &Counters) -> Result<Writer, ProxyE
 
 /// Removes everything of ours, of every mode, from the calling thread's network namespace. Says whether there was any.
 pub fn cleanup() -> Result<bool, ProxyError> {
+    crate::announcer::remove_table();
     let removed = backend::clean_up_but(None)?;
     if removed {
         sysctl::restore();

@@ -6,9 +6,8 @@
 //!                    ears on the links ────────┘   └──▶ an answer to who asks
 //! ```
 //!
-//! `frame`, `filter` and `table` are pure; `link` has the sockets. The process answers, not the kernel: a node whose
-//! skiff has ended is silent, and another one takes over. A retired process keeps answering, but changes neither sysctls
-//! nor API objects.
+//! `frame`, `filter` and `table` are pure; `link` has the sockets. While no process runs, the kernel answers for a
+//! limited time (`standby`). A retired process keeps answering, but changes neither sysctls nor API objects.
 
 mod filter;
 pub mod frame;
@@ -16,6 +15,7 @@ pub mod frame;
 mod fuzz;
 mod link;
 mod networks;
+mod standby;
 pub mod table;
 pub mod virtual_ip;
 mod waiting;
@@ -38,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::frame::{Mac, claims};
 use self::link::{Ear, Link, Said};
+pub(crate) use self::standby::remove as remove_table;
 use self::table::{Reaction, Table};
 use self::waiting::Waiting;
 use crate::config::Config;
@@ -86,7 +87,9 @@ pub fn run(
             .start(&shutdown);
         let (said, heard) = mpsc::channel(MAX_WAITING);
         let recorder = Recorder::new(api.clone(), "skiff-announcer", &node);
+        let (standby, held) = watch::channel(None);
         let mut announcer = Announcer {
+            standby,
             api: api.clone(),
             config: config.clone(),
             served: config.status.served.subscribe(),
@@ -115,6 +118,7 @@ pub fn run(
             () = shutdown.cancelled() => {}
             () = announcer.follow(&changed, &links_changed, heard) => {}
             () = networks => {}
+            () = standby::keep(held) => {}
         }
     })
 }
@@ -132,6 +136,7 @@ struct Announcer {
     recorder: Recorder,
     announcers: Arc<Cache<ConfigMap>>,
     table: Table,
+    standby: watch::Sender<Option<standby::Held>>,
     /// By link and family.
     ears: HashMap<(u32, bool), Ear>,
     said: mpsc::Sender<Said>,
@@ -197,6 +202,19 @@ impl Announcer {
         self.answer_all.retain(|_, until| *until > Instant::now());
         self.answer_all.extend(new.iter().map(|address| (*address, until)));
         new.into_iter().for_each(|address| self.announce(address));
+        self.update_standby();
+    }
+
+    fn update_standby(&self) {
+        // The previous process's table still answers for the addresses that wait for their rules.
+        if self.waiting.next.is_some() && self.standby.borrow().is_none() {
+            return;
+        }
+        let held = self.table.addresses().into_iter().filter(|address| self.table.holds(*address));
+        let held = Some(held.filter_map(|ip| Some((ip, self.ear(ip)?.link.clone()))).collect());
+        if *self.standby.borrow() != held {
+            self.standby.send_replace(held);
+        }
     }
 
     fn is_retired(&self) -> bool {
@@ -274,6 +292,7 @@ impl Announcer {
                 tracing::info!(%address, mac = mac(said.from), "another host is using a load balancer address");
                 let now = Instant::now();
                 self.ask_at = Some(self.asked_at.map_or(now, |asked| now.max(asked + ASK_PAUSE)));
+                self.update_standby();
             }
         }
     }
@@ -295,6 +314,7 @@ impl Announcer {
             self.ask_at = None;
             self.settle().await;
         }
+        self.update_standby();
     }
 
     /// Asks the API itself, not what was last heard of it, whose the contested addresses are.

@@ -248,3 +248,26 @@ fn a_node_reports_its_networks_and_an_interface_that_is_down() {
     reports("192.0.2.0/24", false);
     wait_for_answers(&link, true);
 }
+
+#[test]
+fn the_kernel_answers_for_a_stopped_node_until_the_address_moves() {
+    let (link, api) = (Link::new(), FakeApi::new());
+    link.client.run("sysctl -q -w net.ipv4.neigh.eth0.retrans_time_ms=100 net.ipv6.neigh.eth0.retrans_time_ms=100");
+    let resolve = |address| {
+        link.client.run("ip neigh flush dev eth0");
+        ask(&link.client, address);
+        eventually("a response or a timeout", || {
+            !link.client.run(&format!("ip neigh show {address}")).contains("INCOMPLETE")
+        });
+        neighbour(&link.client, address)
+    };
+    for (space, name) in [(&link.n1, "n1"), (&link.n2, "n2")] {
+        choose(&api, json!({name: ADDRESSES.join(" ")}));
+        let node = Node::start(space, name, &api);
+        eventually("the table", || space.run("nft list ruleset").contains("timeout 2m expires"));
+        drop(node);
+        assert_eq!(ADDRESSES.map(resolve), [mac(space), mac(space)]);
+    }
+    link.n2.within(|| Ok(skiff_proxy::cleanup())).unwrap().unwrap();
+    assert_eq!(ADDRESSES.map(resolve), ["", ""], "n1 has heard n2");
+}
