@@ -257,6 +257,13 @@ pub struct VersionInfo {
     pub platform: String,
 }
 
+/// An OCI archive in the body, with the headers [`IMAGE_SOURCE_HEADER`] and [`IMAGE_DIGEST_HEADER`].
+pub type SharedImage = http::Response<tonic::body::Body>;
+/// The name of the node that sends a [`SharedImage`].
+pub const IMAGE_SOURCE_HEADER: &str = "skiff-source-node";
+/// The digest of a [`SharedImage`]'s manifest or index.
+pub const IMAGE_DIGEST_HEADER: &str = "skiff-image-digest";
+
 /// The Kubernetes API. Meaning, defaults and failures are upstream's.
 #[async_trait]
 pub trait Api: Send + Sync + 'static {
@@ -293,6 +300,11 @@ pub trait Api: Send + Sync + 'static {
         list: &ListOptions,
         options: &DeleteOptions,
     ) -> Result<Vec<Arc<Object>>>;
+
+    /// Downloads for `node` an image that was imported on another node. NotFound if none shares it.
+    async fn shared_image(&self, _node: &str, _image: &str) -> Result<SharedImage> {
+        Err(Status::not_served())
+    }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream>;
     async fn exec(

@@ -452,6 +452,10 @@ impl Api for GrpcApi {
         answer.items.into_iter().map(wire::object).collect()
     }
 
+    async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
+        rest::shared_image::get(&self.channel, &self.sender.headers, node, image).await
+    }
+
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {
         let request = api::LogsRequest {
             namespace: target.namespace.clone(),

@@ -5,6 +5,7 @@ mod api;
 mod discovery;
 mod path;
 mod read;
+pub(crate) mod shared_image;
 mod streams;
 mod upload;
 

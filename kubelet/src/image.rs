@@ -2,6 +2,7 @@
 //! people know from upstream.
 
 pub mod gc;
+pub mod peers;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use skiff_proto::ObjectReference;
 use skiff_proto::model::{Container, Secret};
 use tokio::sync::Semaphore;
 
+use self::peers::Peers;
 use crate::host::edge;
 use crate::pod::status::Waiting;
 use crate::ports::{Image, RegistryAuth, Runtime, RuntimeError};
@@ -40,6 +42,7 @@ struct Failing {
 
 pub struct Images {
     runtime: Arc<dyn Runtime>,
+    peers: Peers,
     recorder: Recorder,
     pulls: Semaphore,
     /// By image: a second puller waits and finds it present.
@@ -67,9 +70,15 @@ fn tag(image: &str) -> Option<&str> {
 }
 
 impl Images {
-    pub fn new(runtime: Arc<dyn Runtime>, recorder: Recorder, parallel_pulls: usize) -> Self {
+    pub fn new(
+        runtime: Arc<dyn Runtime>,
+        peers: Peers,
+        recorder: Recorder,
+        parallel_pulls: usize,
+    ) -> Self {
         Self {
             runtime,
+            peers,
             recorder,
             pulls: Semaphore::new(parallel_pulls),
             pulling: Mutex::default(),
@@ -177,34 +186,41 @@ impl Images {
             self.report_present(about, name);
             return Ok(image);
         }
-        let _permit = self.pulls.acquire().await;
+        let permit = self.pulls.acquire().await;
         self.recorder.normal(about, "Pulling", format!("Pulling image {name:?}"));
         let begun = Instant::now();
         let pulled = edge::caught("kubelet-pull", name, self.try_pull(name, credentials)).await;
         let pulled = pulled.unwrap_or_else(|panicked| {
             Err(RuntimeError::Pull { reference: name.to_owned(), why: panicked.to_string() })
         });
-        match pulled {
-            Ok(image) => {
-                self.forgive(&key);
-                self.recorder.normal(about, "Pulled", format!(
-                    "Successfully pulled image {name:?} in {} ({} including waiting). Image size: {} bytes.",
-                    seconds(begun.elapsed()), seconds(asked.elapsed()), image.size_bytes
-                ));
-                Ok(image)
-            }
-            Err(failed) => {
-                // Those who read it know the image already.
-                let why = match failed {
-                    RuntimeError::Pull { why, .. } => why,
-                    other => other.to_string(),
-                };
-                let text = format!("Failed to pull image {name:?}: {why}");
-                self.recorder.warning(about, "Failed", text);
-                let wait = self.back_off(key, &why);
-                Err(self.failure(about, "ErrImagePull", why, wait))
+        drop(permit);
+        let succeeded = |image: Image, source: &str| {
+            self.forgive(&key);
+            self.recorder.normal(about, "Pulled", format!(
+                "Successfully pulled image {name:?}{source} in {} ({} including waiting). Image size: {} bytes.",
+                seconds(begun.elapsed()), seconds(asked.elapsed()), image.size_bytes
+            ));
+            image
+        };
+        let mut why = match pulled {
+            Ok(image) => return Ok(succeeded(image, "")),
+            // Those who read it know the image already.
+            Err(RuntimeError::Pull { why, .. }) => why,
+            Err(other) => other.to_string(),
+        };
+        // With the policy Always, only the registry may resolve the name.
+        if only_missing {
+            match Box::pin(self.peers.copy(self.runtime.clone(), name)).await {
+                Ok(Some((image, node))) => {
+                    return Ok(succeeded(image, &format!(" from node {node}")));
+                }
+                Ok(None) => {}
+                Err(error) => why = format!("{why}; failed to copy it from another node: {error}"),
             }
         }
+        self.recorder.warning(about, "Failed", format!("Failed to pull image {name:?}: {why}"));
+        let wait = self.back_off(key, &why);
+        Err(self.failure(about, "ErrImagePull", why, wait))
     }
 
     async fn try_pull(

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::io::Cursor;
 use std::process::Command;
 
+use futures_util::TryStreamExt;
 use skiff_kubelet::ports::image_store::{Archive, ImageStore, StoredImage};
-use skiff_kubelet::ports::{Image, Phase, Runtime};
+use skiff_kubelet::ports::{Image, Phase, RegistryAuth, Runtime};
 
 use crate::support::registry::Registry;
 use crate::support::{Host, archive};
@@ -101,7 +102,7 @@ async fn an_archive_with_a_huge_file_name_is_rejected() {
     header.set_size(0);
     tar.append_data(&mut header, "a".repeat(2 << 20), std::io::empty()).expect("in memory");
     let content = Box::new(Cursor::new(tar.into_inner().expect("in memory")));
-    let archive = Archive { path: "long.tar".into(), content, pin: true };
+    let archive = Archive { path: "long.tar".into(), content, pin: true, copy_of: None };
     let error = host.runtime.import_archive(archive).await.expect_err("too large").to_string();
     assert!(error.contains("a header exceeds 1048576 bytes"), "{error}");
 }
@@ -115,7 +116,58 @@ async fn a_file_that_does_not_fit_on_the_disk_is_rejected_before_it_is_written()
     header.set_cksum();
     let content =
         Box::new(Cursor::new([header.as_bytes().as_slice(), &vec![0; 64 << 20]].concat()));
-    let archive = Archive { path: "huge.tar".into(), content, pin: true };
+    let archive = Archive { path: "huge.tar".into(), content, pin: true, copy_of: None };
     let error = host.runtime.import_archive(archive).await.expect_err("too large").to_string();
     assert!(error.contains("not enough disk space"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pulled_image_is_never_shared_with_other_nodes() {
+    let host = Host::start().await;
+    let is_shared =
+        async |name: &str| host.runtime.export_image(name).await.expect("no error").is_some();
+    let secret = RegistryAuth { username: "me".into(), password: "pw".into(), secret_uid: None };
+    for auth in [Some(&secret), None] {
+        let registry = Registry::start(auth.map(|_| ("me", "pw"))).await;
+        registry.put_image("web", "1", &archive::oci_blobs(&archive::busybox_with("pulled")));
+        let (name, path) = (format!("{}/web:1", registry.address), host.dir.join("web.tar"));
+        archive::write_oci(&path, &name, &archive::busybox());
+        host.runtime.import(&path).await.expect("the import");
+        assert!(is_shared(&name).await);
+
+        let pulled = host.runtime.pull(&name, auth).await.expect("replaces the imported image");
+        for name in [&name, &pulled.repo_digest, &pulled.id] {
+            assert!(!is_shared(name).await, "{name}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_must_have_the_requested_name_and_digest() {
+    let host = Host::start().await;
+    let (runtime, image) = (&host.runtime, import_unpinned(&host, "web").await);
+    let (name, digest) = (&image.reference, &image.id);
+    let export = runtime.export_image(name).await.expect("no error").expect("shared");
+    let intact = export.archive.try_collect::<Vec<_>>().await.expect("the archive").concat();
+    assert!(runtime.remove_unused_image(&stored(&host, &image).await).await.expect("removes"));
+
+    let copy = |bytes: &[u8], name: &str, digest: &str| {
+        let (content, copy_of) =
+            (Box::new(Cursor::new(bytes.to_vec())), Some((name.into(), digest.into())));
+        runtime.import_archive(Archive { path: "peer".into(), content, pin: false, copy_of })
+    };
+    let mut damaged = intact.clone();
+    // In the manifest, which follows the first header.
+    damaged[520] ^= 1;
+    for (result, expected) in [
+        (copy(&damaged, name, digest).await, "unexpected commit digest"),
+        (copy(&intact, "a.test/other:1", digest).await, "expected only the image"),
+        (copy(&intact, name, &host.image.id).await, "expected only the image"),
+    ] {
+        let error = result.expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(runtime.images().await.expect("the images"), std::slice::from_ref(&host.image));
+    assert_eq!(copy(&intact, name, digest).await.expect("the copy"), std::slice::from_ref(&image));
+    assert!(runtime.export_image(name).await.expect("no error").is_none(), "a copy is not shared");
 }

@@ -54,29 +54,33 @@ impl Nodes {
     }
 
     fn connect(&self, node: &str, address: &str) -> Result<Channel, Status> {
-        let Some(client) = &self.client else {
-            return Err(Status::unavailable(
-                "this API server has no certificate for kubelets: logs and exec are unavailable",
-            ));
-        };
         let mut channels = self.channels.lock();
         // Another node may have the address one day.
         let key = format!("{node}/{address}");
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
-        let dialer = Dialer::new(&format!("https://{address}"), client.clone(), "")
-            .map_err(|error| unreached(node, &error))?;
-        let (tunnels, node) = (self.tunnels.clone(), node.to_owned());
-        let channel = channel_over(move || {
-            let (tunnels, node, dialer) = (tunnels.clone(), node.clone(), dialer.clone());
-            async move { tunnels.dial(&node, &dialer).await }
-        });
+        let channel = self.new_channel(node, address)?;
         if channels.len() >= MAX_CONNECTIONS {
             channels.clear();
         }
         channels.insert(key, channel.clone());
         Ok(channel)
+    }
+
+    fn new_channel(&self, node: &str, address: &str) -> Result<Channel, Status> {
+        let Some(client) = &self.client else {
+            return Err(Status::unavailable(
+                "this API server has no certificate for kubelets: logs and exec are unavailable",
+            ));
+        };
+        let dialer = Dialer::new(&format!("https://{address}"), client.clone(), "")
+            .map_err(|error| unreached(node, &error))?;
+        let (tunnels, node) = (self.tunnels.clone(), node.to_owned());
+        Ok(channel_over(move || {
+            let (tunnels, node, dialer) = (tunnels.clone(), node.clone(), dialer.clone());
+            async move { tunnels.dial(&node, &dialer).await }
+        }))
     }
 }
 
@@ -244,15 +248,23 @@ impl Egress {
 
     /// To the kubelet of a node.
     pub async fn connection(&self, name: &str) -> Result<Channel, Status> {
+        self.nodes.connect(name, &self.kubelet_address(name).await?)
+    }
+
+    /// Like `connection`, but not shared with other requests.
+    pub async fn new_connection(&self, name: &str) -> Result<Channel, Status> {
+        self.nodes.new_channel(name, &self.kubelet_address(name).await?)
+    }
+
+    async fn kubelet_address(&self, name: &str) -> Result<String, Status> {
         let entry = self.storage.lookup(&NODES, "", name).await?;
         let entry = entry.ok_or_else(|| Status::not_found(&NODES, name))?;
         let node: Node = entry.object.parse().map_err(Status::internal)?;
-        let address = node_address(&node).ok_or_else(|| {
+        node_address(&node).ok_or_else(|| {
             Status::internal(format!(
                 "no preferred addresses found for node {name:?}; known addresses: []"
             ))
-        })?;
-        self.nodes.connect(name, &address)
+        })
     }
 }
 

@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use skiff_client::{
     Api, AttachOptions, ByteStream, DeleteOptions, Deleted, ExecInputStream, ExecOptions,
     ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, ResourceInfo, Result,
-    Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
+    SharedImage, Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_kinds::reviews;
 use skiff_proto::resource::NAMESPACES;
+use skiff_proto::resource::NODES;
 use skiff_proto::status::Details;
 use skiff_proto::{FieldSelector, Object, Selector, Status};
 
@@ -258,6 +259,12 @@ impl Api for AuditedApi {
         call.finish(result, |record, items| {
             record.set_response_list(items, || self.list_head(target, ""));
         })
+    }
+
+    async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
+        let target = Target::one(&NODES, "", node).subresource("images");
+        let call = self.begin("get", &target, vec![("image", image.to_owned())]);
+        call.finish(call.api.shared_image(node, image).await, |_, _| ())
     }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {

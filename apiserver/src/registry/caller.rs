@@ -9,7 +9,7 @@ use serde_json::Value;
 use skiff_client::{
     Api, AttachOptions, ByteStream, DeleteOptions, Deleted, ExecInputStream, ExecOptions,
     ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, ResourceInfo, Result,
-    Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
+    SharedImage, Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_kinds::{KindRef, measured, reviews};
 use skiff_proto::resource::{NAMESPACES, NETWORK_POLICIES, NODES, PODS, SERVICE_ACCOUNTS};
@@ -531,6 +531,12 @@ impl Api for Caller {
                 .await?;
         }
         Ok(deleted.into_iter().flatten().collect())
+    }
+
+    async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
+        let target = Target::one(&NODES, "", node).subresource("images");
+        self.authorize("get", &target, &FieldSelector::default()).await?;
+        self.registry.egress.shared_image(node, image).await
     }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {

@@ -13,9 +13,10 @@ use futures_util::{Stream, StreamExt};
 use skiff_client::{
     Api, AttachOptions, ByteStream, DeleteOptions, Deleted, ExecInputStream, ExecOptions,
     ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, ResourceInfo, Result,
-    Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
+    SharedImage, Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_kit::panics::{self, Panicked};
+use skiff_proto::resource::NODES;
 use skiff_proto::{Object, Status};
 
 use super::Caller;
@@ -171,6 +172,11 @@ impl Api for Edge {
     ) -> Result<Vec<Arc<Object>>> {
         let work = self.caller.delete_collection(target, list, options);
         request("deletecollection", target, work).await
+    }
+
+    async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
+        let target = Target::one(&NODES, "", node);
+        request("copy an image to", &target, self.caller.shared_image(node, image)).await
     }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {

@@ -17,7 +17,7 @@ use serde_json::Value;
 use skiff_client::{
     Api, AttachOptions, ByteStream, DeleteOptions, Deleted, ExecInputStream, ExecOptions,
     ExecOutputStream, List, ListOptions, LogOptions, Patch, PortInputStream, ResourceInfo, Result,
-    Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
+    SharedImage, Target, VersionInfo, WatchOptions, WatchStream, WriteOptions, Written,
 };
 use skiff_proto::{Object, Resource, resource};
 use tokio_util::sync::CancellationToken;
@@ -247,6 +247,10 @@ impl Api for OfflineCache {
         options: &DeleteOptions,
     ) -> Result<Vec<Arc<Object>>> {
         self.api.delete_collection(target, list, options).await
+    }
+
+    async fn shared_image(&self, node: &str, image: &str) -> Result<SharedImage> {
+        self.api.shared_image(node, image).await
     }
 
     async fn logs(&self, target: &Target, options: &LogOptions) -> Result<ByteStream> {

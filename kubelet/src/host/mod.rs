@@ -17,4 +17,5 @@ pub mod rootless;
 pub mod rpc;
 pub mod start_limit;
 pub mod thread;
+pub mod upload;
 pub mod user_namespace;

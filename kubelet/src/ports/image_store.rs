@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
 
 use crate::ports::{Image, RuntimeError};
 
@@ -38,13 +40,15 @@ pub struct DiskSpace {
     pub available_bytes: u64,
 }
 
-/// An OCI or Docker archive to import, plain or gzipped.
+/// An OCI or Docker archive to import, plain or compressed.
 pub struct Archive {
     /// Appears in errors. An image without a name is named after the file.
     pub path: PathBuf,
     /// Read once, on a thread that may block.
     pub content: Box<dyn Read + Send>,
     pub pin: bool,
+    /// If another node sends the archive, the name and the digest of the only image that it may have.
+    pub copy_of: Option<(String, String)>,
 }
 
 impl Archive {
@@ -53,14 +57,24 @@ impl Archive {
             operation: format!("import image archive {}", path.display()),
             why: format!("open: {error}"),
         })?;
-        Ok(Self { path: path.to_owned(), content: Box::new(file), pin })
+        Ok(Self { path: path.to_owned(), content: Box::new(file), pin, copy_of: None })
     }
+}
+
+/// An imported image for another node.
+pub struct Export {
+    pub digest: String,
+    /// An OCI archive. No layer is read before it is polled.
+    pub archive: BoxStream<'static, Result<Bytes, tonic::Status>>,
 }
 
 #[async_trait]
 pub trait ImageStore: Send + Sync {
     /// Returns one image for each name in the archive.
     async fn import_archive(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError>;
+
+    /// `None` unless the image was imported on this node, and any pod may use it.
+    async fn export_image(&self, name: &str) -> Result<Option<Export>, RuntimeError>;
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
 

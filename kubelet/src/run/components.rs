@@ -20,6 +20,7 @@ use crate::host::cgroup::Cgroups;
 use crate::host::start_limit::StartLimit;
 use crate::image::Images;
 use crate::image::gc::ImageGc;
+use crate::image::peers::Peers;
 use crate::node::driver::NodeDeps;
 use crate::node::plugins::PluginWatcher;
 use crate::orphans::Orphans;
@@ -89,9 +90,10 @@ pub fn build(
     let allocatable: NodeSize = config.eviction.allocatable(Resources::from(machine)).into();
     let (node_memory_bytes, frozen) = (machine.memory_bytes, holds.clone());
 
+    let peers = Peers::new(api.clone(), config.node_name.clone());
     let images = Arc::new(with_clones!(PodImages {
         objects, recorder, trash;
-        images: Images::new(runtime.clone(), recorder.clone(), config.parallel_pulls),
+        images: Images::new(runtime.clone(), peers, recorder.clone(), config.parallel_pulls),
         gc: image_gc.clone()
     }));
     let allocation = Arc::new(with_clones!(AllocationDeps {

@@ -8,7 +8,7 @@ use containerd_client::services::v1 as api;
 
 use super::protected_images::ProtectedImages;
 use super::{Containerd, Inner};
-use crate::ports::image_store::{Archive, DiskSpace, ImageStore, StoredImage};
+use crate::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
 use crate::ports::{Image, RuntimeError};
 
 impl Containerd {
@@ -49,6 +49,10 @@ impl Inner {
 impl ImageStore for Containerd {
     async fn import_archive(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
         self.inner.images.import(archive).await
+    }
+
+    async fn export_image(&self, name: &str) -> Result<Option<Export>, RuntimeError> {
+        self.inner.images.export_shared(name).await
     }
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {

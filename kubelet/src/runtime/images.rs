@@ -2,7 +2,7 @@
 //! Content is immutable, so what was once read of an image is kept by its digest.
 
 mod access;
-mod archive;
+pub(super) mod archive;
 mod builtin;
 mod cache;
 mod content;
@@ -10,6 +10,7 @@ mod flush;
 mod lease;
 pub(super) mod limits;
 pub(super) mod manifest;
+mod peers;
 pub(super) mod pull;
 mod registry;
 mod retention;
@@ -172,13 +173,18 @@ impl Images {
         archive: Archive,
         lease: &Lease,
     ) -> Result<Vec<Image>, TransferError> {
-        let retention = Retention::of(archive.pin);
+        let (retention, is_copy) = (Retention::of(archive.pin), archive.copy_of.is_some());
         let found = archive::read(&self.connection, lease, archive).await?;
         let mut images = Vec::new();
         for (name, target) in found {
             let resolved = self.resolve(&target.digest).await?;
             self.unpacker.unpack(&resolved, lease).await?;
-            let record = self.register(&name, &target, retention).await?;
+            let mut labels = retention.labels();
+            // A copy is not shared, because it would conflict with a newer import on its source.
+            if !is_copy {
+                labels.insert(peers::LABEL_IMPORTED.to_owned(), target.digest.clone());
+            }
+            let record = self.register(&name, &target, labels).await?;
             images.push(self.describe(&record).await?);
         }
         Ok(images)
@@ -242,12 +248,12 @@ impl Images {
         &self,
         name: &str,
         target: &Descriptor,
-        retention: Retention,
+        labels: HashMap<String, String>,
     ) -> Result<api::Image, Status> {
         let image = api::Image {
             name: name.to_owned(),
             target: Some(unpack::wire(target)),
-            labels: retention.labels(),
+            labels,
             ..Default::default()
         };
         let request =

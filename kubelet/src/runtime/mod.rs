@@ -75,6 +75,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 
 use self::connection::Connection;
+pub use self::images::archive::format::{FormatError, TarStream};
 pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 use crate::metrics::runtime_operation as timed;

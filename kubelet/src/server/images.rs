@@ -1,29 +1,29 @@
-//! `POST /images`: imports the archive in the request body. Only the API server may call it, after
-//! it has authorized `create` on `nodes/images`.
+//! `POST /images` imports the archive in the request body, and `GET /images/NAME` exports an imported
+//! image for another node. Only the API server may call them, after it has authorized the request.
 
-use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use futures_util::TryStreamExt;
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::BodyExt;
+use http_body_util::StreamBody;
+use hyper::body::Frame;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
-use tokio::sync::{Semaphore, mpsc};
+use skiff_client::IMAGE_DIGEST_HEADER;
+use tokio::sync::Semaphore;
 use tonic::body::Body;
 
-use super::pages::{JSON, failure, page};
+use super::pages::{JSON, failure, not_found, page};
 use crate::host::edge;
+use crate::host::upload::{Upload, forward};
 use crate::image::gc::ImageGc;
-use crate::ports::image_store::Archive;
+use crate::ports::image_store::{Archive, Export};
 use crate::ports::{Image, Runtime, RuntimeError};
 
 /// More are rejected, not queued: an unread body would stall the API server's connection.
 const MAX_IMPORTS: usize = 4;
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-const QUEUED_CHUNKS: usize = 8;
 const FILE_NAME_MAX_BYTES: usize = 255;
 
 static IMPORTS: Semaphore = Semaphore::const_new(MAX_IMPORTS);
@@ -97,7 +97,7 @@ async fn receive(
     // A task of its own, so that it deletes the partial content if the client disconnects.
     let task = skiff_kit::spawn(async move {
         let _permit = permit;
-        let imported = runtime.import_archive(Archive { path, content, pin });
+        let imported = runtime.import_archive(Archive { path, content, pin, copy_of: None });
         let imported = edge::caught("kubelet-import", &name, imported).await;
         let images = imported.map_err(|panic| ImportError::Panicked(panic.to_string()))??;
         let names: Vec<_> = images.iter().map(|image| &image.reference).collect();
@@ -124,56 +124,23 @@ fn parse_query(query: &str) -> Result<(PathBuf, bool), ImportError> {
     Ok((path, pin))
 }
 
-/// `Ok(None)` marks the end of the body. A channel that closes without it was interrupted.
-type Chunk = io::Result<Option<Bytes>>;
+/// The image that a `GET` or `HEAD` of `/images/NAME` requests.
+pub fn exported_name(head: &Parts) -> Option<String> {
+    let name = percent_decode_str(head.uri.path().strip_prefix("/images/")?);
+    matches!(head.method, Method::GET | Method::HEAD).then(|| name.decode_utf8_lossy().into())
+}
 
-/// Returns at the end of the body, or when the import stops reading.
-pub async fn forward(mut body: Body, sender: mpsc::Sender<Chunk>) {
-    loop {
-        let frame = tokio::select! {
-            frame = tokio::time::timeout(STALL_TIMEOUT, body.frame()) => frame,
-            () = sender.closed() => return,
-        };
-        let chunk = match frame {
-            Ok(Some(Ok(frame))) => Ok(Some(frame.into_data().unwrap_or_default())),
-            Ok(None) => Ok(None),
-            Ok(Some(Err(status))) => Err(io::Error::other(status.message().to_owned())),
-            Err(_) => Err(io::Error::other(format!("no data arrived for {STALL_TIMEOUT:?}"))),
-        };
-        let is_last = !matches!(chunk, Ok(Some(_)));
-        if sender.send(chunk).await.is_err() || is_last {
-            return;
+pub async fn export(runtime: &dyn Runtime, name: &str) -> Response<Body> {
+    match runtime.export_image(name).await {
+        Ok(Some(Export { digest, archive })) => Response::builder()
+            .header(IMAGE_DIGEST_HEADER, digest)
+            .body(Body::new(StreamBody::new(archive.map_ok(Frame::data))))
+            .unwrap_or_else(|error| failure(StatusCode::INTERNAL_SERVER_ERROR, error)),
+        Ok(None) | Err(RuntimeError::InvalidImageName { .. }) => not_found(),
+        Err(error) => {
+            tracing::warn!(%error, "cannot share an image with another node");
+            failure(StatusCode::INTERNAL_SERVER_ERROR, error)
         }
-    }
-}
-
-/// The request body for a thread that may block.
-pub struct Upload {
-    chunks: mpsc::Receiver<Chunk>,
-    pending: Bytes,
-    is_complete: bool,
-}
-
-impl Upload {
-    /// Pass the sender to `forward`.
-    pub fn channel() -> (mpsc::Sender<Chunk>, Self) {
-        let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
-        (sender, Self { chunks, pending: Bytes::new(), is_complete: false })
-    }
-}
-
-impl Read for Upload {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.pending.is_empty() && !self.is_complete {
-            let interrupted = || io::Error::other("the upload was interrupted");
-            match self.chunks.blocking_recv().ok_or_else(interrupted)?? {
-                Some(chunk) => self.pending = chunk,
-                None => self.is_complete = true,
-            }
-        }
-        let count = self.pending.len().min(buffer.len());
-        self.pending.copy_to_slice(&mut buffer[..count]);
-        Ok(count)
     }
 }
 
@@ -189,19 +156,5 @@ mod tests {
         for query in ["dryRun=All", "pin=no", "pin", &format!("fileName={}", "a".repeat(256))] {
             assert!(parse_query(query).is_err(), "{query}");
         }
-    }
-
-    #[test]
-    fn an_interrupted_upload_is_an_error_and_not_the_end_of_the_archive() {
-        let read = |sent: Vec<Option<&'static str>>| {
-            let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
-            for chunk in sent {
-                sender.try_send(Ok(chunk.map(Bytes::from))).expect("capacity");
-            }
-            drop(sender);
-            io::read_to_string(Upload { chunks, pending: Bytes::new(), is_complete: false })
-        };
-        assert_eq!(read(vec![Some("a"), Some(""), Some("b"), None]).expect("complete"), "ab");
-        assert!(read(vec![Some("a")]).is_err());
     }
 }

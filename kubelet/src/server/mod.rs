@@ -231,7 +231,10 @@ impl Server {
 
     async fn page(&self, client: &Client, head: &Parts) -> Response<Body> {
         let Client::Other { connection, certificate } = client else {
-            return self.pages.answer(head).await;
+            return match images::exported_name(head) {
+                Some(name) => images::export(&*self.runtime, &name).await,
+                None => self.pages.answer(head).await,
+            };
         };
         if let Err(error) = self.authorizer.authorize(certificate.as_ref(), head).await {
             if let AuthError::Review(status) = &error {

@@ -17,11 +17,11 @@ use futures_util::future::try_join_all;
 use skiff_proto::model::PersistentVolume;
 use tonic::body::Body;
 
-use super::images::{Upload, forward};
 use super::pages::{TEXT, page};
 use super::volumes::{Outcome, VolumeEndpoint, send_archive};
 use crate::backup::transfer;
 use crate::host::edge;
+use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
 use crate::volume::trash::{MAX_ENTRY_BYTES, Trash};
 

@@ -28,12 +28,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 
-use super::images::{Upload, forward};
 use super::pages::{TEXT, failure, page, with_body};
 use crate::backup::hold::Holds;
 use crate::backup::transfer::{self, TransferError};
 use crate::config::Config;
 use crate::host::edge;
+use crate::host::upload::{Upload, forward};
 use crate::ports::{Phase, Runtime};
 use crate::volume::claims::VolumesInUse;
 use crate::volume::node_folder::is_local;

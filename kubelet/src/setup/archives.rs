@@ -9,7 +9,7 @@ use super::Setup;
 use crate::ports::Runtime;
 use crate::runtime::Containerd;
 
-const ENDINGS: [&str; 3] = [".tar", ".tar.gz", ".tgz"];
+const ENDINGS: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.zst", ".tzst", ".tar.xz", ".txz"];
 /// Of the folder; the rest is left alone, with a word.
 const MAX_ARCHIVES: usize = 1000;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use skiff_kubelet::ports::image_store::{Archive, DiskSpace, ImageStore, StoredImage};
+use skiff_kubelet::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
 use skiff_kubelet::ports::{Image, RuntimeError};
 
 use super::runtime::FakeRuntime;
@@ -12,6 +12,10 @@ use super::runtime::FakeRuntime;
 impl ImageStore for FakeRuntime {
     async fn import_archive(&self, _: Archive) -> Result<Vec<Image>, RuntimeError> {
         Ok(Vec::new())
+    }
+
+    async fn export_image(&self, _: &str) -> Result<Option<Export>, RuntimeError> {
+        Ok(None)
     }
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {

@@ -40,7 +40,7 @@ pub struct ImageArgs {
 enum Image {
     /// Import images from OCI or Docker archives, on this node or on nodes of the cluster
     Import {
-        /// Archives to import, or - for standard input
+        /// Archives to import (tar, plain or compressed with gzip, zstd or xz), or - for standard input
         #[arg(default_value = STDIN, value_name = "FILE")]
         archives: Vec<PathBuf>,
         #[command(flatten)]
@@ -130,6 +130,7 @@ pub async fn run(
                         path: "stdin".into(),
                         content: Box::new(std::io::stdin()),
                         pin: !no_pin,
+                        copy_of: None,
                     },
                     false => Archive::open(&path, !no_pin)?,
                 };

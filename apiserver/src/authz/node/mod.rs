@@ -167,7 +167,7 @@ fn own_node(node: &str, asked: &Attributes<'_>) -> Verdict {
     match (asked.subresource, asked.verb) {
         // Which one it is, admission sees.
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
-        ("", "get" | "list" | "watch") => match asked.name {
+        ("", "get" | "list" | "watch") | ("images", "get") => match asked.name {
             name if name == node => Ok(()),
             "" => Err(format!("node '{node}' cannot read all nodes, only its own Node object")),
             name => Err(format!("node '{node}' cannot read '{name}', only its own Node object")),

@@ -1,19 +1,21 @@
-//! Image archives: `docker save` and OCI layouts, plain or gzipped. Read once from front to end: blobs go
+//! Image archives: `docker save` and OCI layouts, plain or compressed. Read once from front to end: blobs go
 //! straight into the content store, small documents are kept, and the sense is made afterwards. What turns
 //! out to be unneeded is collected when the lease ends.
 
+pub mod format;
 #[cfg(test)]
 mod fuzz;
 mod layout;
 
 use std::collections::HashMap;
-use std::io::{self, BufReader, Read};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use skiff_kit::header_limit::HeaderLimit;
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use self::format::{FormatError, TarStream};
 use self::layout::{Blob, Found, LayoutError, ManifestQueue, Step};
 use super::super::connection::{Connection, Lease};
 use super::content::{self, CHUNK_BYTES, Writer};
@@ -40,6 +42,10 @@ enum Piece {
 pub(in crate::runtime) enum ArchiveError {
     #[error("read: {0}")]
     Read(#[from] io::Error),
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    #[error("expected only the image {name} with the digest {digest}")]
+    OtherImage { name: String, digest: String },
     #[error("not a tar archive, or truncated: {0}")]
     Tar(io::Error),
     #[error("the archive is truncated")]
@@ -65,7 +71,7 @@ pub(super) async fn read(
     archive: Archive,
 ) -> Result<Vec<(String, Descriptor)>, ArchiveError> {
     let (sender, mut pieces) = mpsc::channel(PIECES_UNDER_WAY);
-    let Archive { path, content: input, .. } = archive;
+    let Archive { path, content: input, copy_of, .. } = archive;
     let reader = tokio::task::spawn_blocking(move || send_pieces(input, &sender));
     let found = store(connection, lease, &mut pieces).await;
     drop(pieces);
@@ -87,6 +93,11 @@ pub(super) async fn read(
             Step::Image { name, target } => images.push((name, target)),
         }
     }
+    if let Some((name, digest)) = copy_of
+        && !matches!(&images[..], [(found, target)] if *found == name && target.digest == digest)
+    {
+        return Err(ArchiveError::OtherImage { name, digest });
+    }
     Ok(images)
 }
 
@@ -98,19 +109,12 @@ fn stem(archive: &Path) -> String {
 }
 
 fn send_pieces(
-    mut input: Box<dyn Read + Send>,
+    input: Box<dyn Read + Send>,
     sender: &mpsc::Sender<Piece>,
 ) -> Result<(), ArchiveError> {
-    let mut magic = Vec::new();
-    input.by_ref().take(2).read_to_end(&mut magic)?;
-    let gzipped = magic == [0x1f, 0x8b];
-    let file = BufReader::with_capacity(CHUNK_BYTES, io::Cursor::new(magic).chain(input));
-    let input: Box<dyn Read> = match gzipped {
-        true => Box::new(flate2::read::MultiGzDecoder::new(file)),
-        false => Box::new(file),
-    };
+    let mut input = TarStream::open(input)?;
     let limit = HeaderLimit::default();
-    let mut archive = tar::Archive::new(limit.reader(input));
+    let mut archive = tar::Archive::new(limit.reader(&mut input));
     for entry in archive.entries()? {
         let mut entry = entry.map_err(ArchiveError::Tar)?;
         // The size of a sparse file includes its holes, which are not in the archive.
@@ -121,7 +125,8 @@ fn send_pieces(
             return Ok(());
         }
     }
-    Ok(())
+    drop(archive);
+    Ok(input.finish()?)
 }
 
 fn send_entry(

@@ -28,7 +28,12 @@ pub fn archive() -> io::Result<Archive> {
         ("config.json", config.to_string().as_bytes()),
         ("manifest.json", manifest.to_string().as_bytes()),
     ])?;
-    Ok(Archive { path: NAME.into(), content: Box::new(Cursor::new(bytes)), pin: false })
+    Ok(Archive {
+        path: NAME.into(),
+        content: Box::new(Cursor::new(bytes)),
+        pin: false,
+        copy_of: None,
+    })
 }
 
 fn tar_of(files: &[(&str, &[u8])]) -> io::Result<Vec<u8>> {

@@ -1,8 +1,9 @@
 //! Importing images through the API server, removing them by hand, and garbage collection.
 
+mod peers;
 mod soak;
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Seek};
 use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
@@ -127,6 +128,17 @@ fn a_client_imports_on_chosen_nodes_and_through_tunnels() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("bad.tar on node-2: Error from server (BadRequest)"), "{errors}");
     assert!(errors.contains("nodes \"nowhere\" not found"), "{errors}");
+
+    // Standard input is checked before the rest of it is read.
+    std::fs::write(&bad, vec![b'y'; 4 << 20]).expect("writes");
+    for (path, is_valid) in [(&web_2, true), (&bad, false)] {
+        let mut input = std::fs::File::open(path).expect("opens");
+        let mut command = cluster.command();
+        command.args(["image", "import", "--node=node-2"]).stdin(input.try_clone().expect("dup"));
+        let output = command.output().expect("skiff starts");
+        assert_eq!(output.status.success(), is_valid, "{output:?}");
+        assert!(is_valid || input.stream_position().expect("an offset") < 1 << 20);
+    }
 }
 
 #[test]

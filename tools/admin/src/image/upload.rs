@@ -1,6 +1,7 @@
 //! `skiff image import` for other nodes: uploads archives to `nodes/NAME/images`.
 
-use std::io::{self, IsTerminal};
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::{print, tell};
 use skiff_client::rest::Rest;
 use skiff_client::{Api, ListOptions, RestApi, Target};
+use skiff_kubelet::runtime::TarStream;
 use skiff_proto::{Selector, resource};
 use tokio::io::AsyncReadExt;
 
@@ -114,10 +116,22 @@ pub async fn import(
 }
 
 /// Copies standard input to a file without a name, because it is read once for each node.
-fn save_stdin() -> anyhow::Result<std::fs::File> {
-    let copy = tempfile::tempfile()
-        .and_then(|mut file| io::copy(&mut io::stdin(), &mut file).map(|_| file));
-    copy.context("copy standard input to a temporary file; TMPDIR sets its directory")
+fn save_stdin() -> anyhow::Result<File> {
+    const COPY: &str = "copy standard input to a temporary file; TMPDIR sets its directory";
+    let mut copy = tempfile::tempfile().context(COPY)?;
+    TarStream::open(CopiedStdin(&copy)).context("read standard input")?;
+    io::copy(&mut io::stdin(), &mut copy).context(COPY)?;
+    Ok(copy)
+}
+
+/// Reads standard input, and writes the same bytes to the file.
+struct CopiedStdin<'a>(&'a File);
+
+impl Read for CopiedStdin<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = io::stdin().read(buffer)?;
+        self.0.write_all(&buffer[..count]).map(|()| count)
+    }
 }
 
 fn size_of_archive(path: &Path) -> anyhow::Result<u64> {
