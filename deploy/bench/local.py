@@ -16,12 +16,14 @@ def cluster(*arguments: object) -> float:
     begin = time.monotonic()
     with open("cluster.log", "a") as log:
         run("./skiff", "cluster", *arguments, user=NOBODY, group=NOBODY, extra_groups=[], stderr=log,
-            env={"HOME": os.getcwd(), "PATH": "/usr/local/bin:/usr/bin"})
+            env={"HOME": os.getcwd(), "PATH": f"{os.getcwd()}/bin:/usr/local/bin:/usr/bin"})
     return millis(begin)
 
 
-def measure() -> Figures:
+def prepare_user() -> None:
     shutil.copy(program("skiff"), "skiff")
+    os.mkdir("bin")
+    shutil.copy(program("containerd"), "bin")
     os.chown(".", NOBODY, NOBODY)
     Path("ids").write_text(f"{NOBODY}:100000:65536\n")
     for file in "/etc/subuid", "/etc/subgid":
@@ -29,6 +31,10 @@ def measure() -> Figures:
     # A user namespace can mount procfs only if no part of an existing one is hidden.
     run("mount", "--mkdir", "-t", "proc", "proc", "/run/proc")
     os.sync()
+
+
+def measure() -> Figures:
+    prepare_user()
     for label, servers, agents in ("One node", 1, 0), ("Three servers and two agents", 3, 2):
         yield f"{label}: create to Ready, ms", cluster("create", "--servers", servers, "--agents", agents)
         yield f"{label}: delete, ms", cluster("delete")

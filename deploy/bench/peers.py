@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 
 from ..demo import registry
+from . import local
 from .api import TLS, URL, serves
 from .cluster import DEFAULT_ACCOUNT, pod, skiff, start_kube_apiserver, start_node, start_server
 from .host import ROOT, Figures, millis, require, run, start, started, stop, succeeds, wait_for
@@ -62,13 +63,31 @@ def layer(files: Iterator[Path], compressed_bytes: float) -> bytes:
     return out.getvalue()
 
 
+def start_registry(directory: Path) -> str:
+    """Returns the name of its image."""
+    start("registry", program("docker-registry"), "serve", directory / "config.yml", env={"REGISTRY_HTTP_ADDR": "127.0.0.1:5000"})
+    wait_for("the registry", lambda: succeeds("curl", "-f", "http://127.0.0.1:5000/v2/"))
+    return "127.0.0.1:5000/bench:1"
+
+
+def pull_on_local_nodes(directory: Path) -> Figures:
+    image, seconds = start_registry(directory), []
+    local.prepare_user()
+    local.cluster("create", "--agents", 1)
+    for node in "server-1", "agent-1":
+        os.sync()
+        seconds.append(local.cluster("shell", node, "skiff", "image", "pull", image) / 1000)
+    local.cluster("delete")
+    yield "The same image on the first node of a local cluster, s", seconds[0]
+    yield "The same image on its second node, s", seconds[1]
+    yield "The second node's time, % of the first's", 100 * seconds[1] / seconds[0]
+
+
 def pull_once(side: str, directory: Path, label: str) -> Figures:
     """Both sides pull into the containerd of a new node."""
     start_node(images=False)
-    image, here = "127.0.0.1:5000/bench:1", Path.cwd()
+    image, here = start_registry(directory), Path.cwd()
     socket = here / "run/containerd/containerd.sock"
-    start("registry", program("docker-registry"), "serve", directory / "config.yml", env={"REGISTRY_HTTP_ADDR": "127.0.0.1:5000"})
-    wait_for("the registry", lambda: succeeds("curl", "-f", "http://127.0.0.1:5000/v2/"))
     os.sync()
     begin = time.monotonic()
     if side == "ctr":
@@ -81,7 +100,7 @@ def pull_once(side: str, directory: Path, label: str) -> Figures:
 
 def pull(megabytes: str = "200") -> None:
     peer = "release" if os.environ.get("SKIFF_RELEASE_BIN") else "ctr"
-    print(*map(line, measure_pull(int(megabytes), 5, peer) or sys.exit(1)))
+    print(*map(line, measure_pull(int(megabytes), 5, peer) or sys.exit(1)), sep="\n")
 
 
 def measure_pull(megabytes: int, rounds: int, peer: str = "ctr") -> list[Result] | None:
@@ -90,12 +109,14 @@ def measure_pull(megabytes: int, rounds: int, peer: str = "ctr") -> list[Result]
         program(name)
     paths = (path for top in ("bin", "sbin", "lib", "share") for path in sorted(Path("/usr", top).rglob("*")))
     files = itertools.cycle(path for path in paths if not path.is_symlink() and path.is_file() and path.stat().st_size <= 8 << 20)
-    print("building the image")
+    print("building the image for", run(program("containerd"), "--version").strip())
     layers = [layer(files, share * megabytes * 1e6) for share in (0.15, 0.35, 0.25, 0.2, 0.05)]
     label = f"Pulling and unpacking {sum(map(len, layers)) / 1e6:.0f} MB in five layers, s"
     with tempfile.TemporaryDirectory(prefix="skiff-bench-") as directory:
         registry.store(Path(directory), "bench", "1", layers)
-        return measure("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", peer)}, rounds)
+        pulled = measure("pull", {side: partial(pull_once, side, Path(directory), label) for side in ("skiff", peer)}, rounds)
+        shared = pulled and measure("pull on local nodes", {"skiff": partial(pull_on_local_nodes, Path(directory))}, rounds)
+        return pulled and shared and pulled + shared
 
 
 def install(package: str = "") -> Figures:

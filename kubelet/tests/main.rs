@@ -15,7 +15,7 @@ mod pods_worker;
 mod rerun;
 mod runtime_containers;
 mod runtime_images;
-mod runtime_layer_decoder;
+mod runtime_layers;
 mod runtime_network;
 mod runtime_pulls;
 mod runtime_restart;

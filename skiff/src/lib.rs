@@ -13,7 +13,6 @@ use std::process::ExitCode;
 
 use skiff_admin as admin;
 use skiff_host::limits::allow_many_files;
-use skiff_kubelet::runtime::layer_decoder;
 use skiff_local::{demo, envtest, local_cluster};
 
 use crate::command::{Cli, Command};
@@ -28,9 +27,6 @@ pub fn main() -> ExitCode {
     // A kubelet calls network plugins by their own names, with the command in the environment.
     if std::env::var_os("CNI_COMMAND").is_some() {
         return skiff_cni::run_from_env();
-    }
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == layer_decoder::ARGUMENT) {
-        return layer_decoder::run();
     }
     let cli = match skiff_cli::program() {
         "kubectl" => {

@@ -65,6 +65,13 @@ pub(super) fn stage(
     bind(&layers_root(rootfs), &namespace, staging, LAYERS)
         .and_then(|_| shift_upper_dir(rootfs, range))
         .map_err(failed("the image"))?;
+    // A link to a shared layer leads out of that mount.
+    for (index, layer) in accounts::layers(rootfs).iter().map(Path::new).enumerate() {
+        if layer.is_symlink() {
+            bind(layer, &namespace, staging, &format!("{LAYERS}-{index}"))
+                .map_err(failed("the image"))?;
+        }
+    }
     for (index, mount) in mounts.iter_mut().enumerate() {
         stage_volume(mount, &namespace, staging, &index.to_string())
             .map_err(failed(&mount.container_path))?;
@@ -101,11 +108,15 @@ pub(super) fn is_staged(staging: &Staging) -> bool {
 /// The snapshot's mounts, with the staged layers in place of the original ones.
 pub(super) fn staged_rootfs(staging: &Staging, mut rootfs: Vec<RootfsMount>) -> Vec<RootfsMount> {
     let (from, to) = (layers_root(&rootfs), staging.path(LAYERS));
-    let staged = |layer: &String| {
+    let staged = |(index, layer): (usize, &String)| {
         let layer = Path::new(layer);
+        if layer.is_symlink() {
+            return format!("{}-{index}", to.display());
+        }
         to.join(layer.strip_prefix(&from).unwrap_or(layer)).display().to_string()
     };
-    let layers = accounts::layers(&rootfs).iter().map(staged).collect::<Vec<_>>().join(":");
+    let layers =
+        accounts::layers(&rootfs).iter().enumerate().map(staged).collect::<Vec<_>>().join(":");
     if let Some(mount) = rootfs.first_mut() {
         match mount.options.iter_mut().find(|option| option.starts_with("lowerdir=")) {
             Some(option) => *option = format!("lowerdir={layers}"),

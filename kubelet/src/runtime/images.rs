@@ -15,6 +15,7 @@ pub(super) mod pull;
 mod registry;
 mod retention;
 mod unpack;
+mod workspace;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -75,7 +76,11 @@ pub(super) struct Images {
 impl Images {
     pub fn new(connection: Connection, snapshotter: &str, config: &super::Config) -> Images {
         Images {
-            unpacker: unpack::Unpacker::new(connection.clone(), snapshotter),
+            unpacker: unpack::Unpacker::new(
+                connection.clone(),
+                snapshotter,
+                config.pull.layer_store.clone(),
+            ),
             connection,
             resolved: DigestCache::default(),
             pulls: Mutex::default(),
@@ -141,6 +146,7 @@ impl Images {
             ignore_not_found(result)
                 .map_err(|status| self.failed("remove image", reference, &status))?;
         }
+        self.unpacker.collect_store().await;
         Ok(())
     }
 

@@ -38,7 +38,6 @@ mod inventory;
 mod keyed_mutex;
 pub mod keyring;
 pub(crate) mod labels;
-pub mod layer_decoder;
 mod layer_inodes;
 mod lost_shim;
 mod namespaces;

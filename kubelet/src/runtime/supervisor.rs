@@ -39,18 +39,11 @@ pub struct Config {
     pub root: PathBuf,
     /// Gone after a reboot: the socket, tasks, the pid file.
     pub state: PathBuf,
-    /// The skiff binary, if containerd is to run it as [`super::layer_decoder`].
-    pub layer_decoder: Option<PathBuf>,
 }
 
 impl Config {
     pub fn new(root: impl Into<PathBuf>, state: impl Into<PathBuf>) -> Config {
-        Config {
-            binary: PathBuf::from("containerd"),
-            root: root.into(),
-            state: state.into(),
-            layer_decoder: None,
-        }
+        Config { binary: PathBuf::from("containerd"), root: root.into(), state: state.into() }
     }
 
     /// `/run/skiff/containerd/containerd.sock`

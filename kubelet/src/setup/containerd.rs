@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Setup, SetupError, archives};
 use crate::eviction::protect_from_oom_killer;
-use crate::runtime::supervisor::{Config, Supervisor, has_records, reset};
+use crate::runtime::supervisor::{Supervisor, has_records, reset};
 
 /// Each has a message while the problem lasts.
 pub struct ContainerdProblems {
@@ -30,9 +30,8 @@ pub fn run_containerd(
         protect_from_oom_killer(std::process::id());
         let mut supervisor = None;
         if let Some(own) = &setup.containerd {
-            let own = Config { layer_decoder: std::env::current_exe().ok(), ..own.clone() };
             if !has_records(&own.root)? {
-                reset(&own, setup.run_dir()).await?;
+                reset(own, setup.run_dir()).await?;
                 archives::forget_imports(&setup);
             }
             let start = || Supervisor::start(own.clone());

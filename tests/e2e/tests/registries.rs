@@ -164,20 +164,3 @@ spec:
     start("later", "absent");
     succeeds("later");
 }
-
-#[test]
-fn the_layer_decoder_in_the_containerd_configuration_decompresses_gzip() {
-    let cluster = cluster("decoder");
-    let script = r#"
-import gzip, os, subprocess, tomllib
-config = tomllib.load(open("data/containerd/config.toml", "rb"))["stream_processors"]["skiff"]
-decode = lambda layer: subprocess.run([config["path"], *config["args"]], input=layer, capture_output=True)
-plain = os.urandom(1000) * 3000
-two_members = gzip.compress(plain) + gzip.compress(b"end")
-done = decode(two_members)
-assert (done.returncode, done.stdout) == (0, plain + b"end"), done.stderr
-for damaged in two_members[:-3], two_members[:-8] + bytes(8), plain:
-    assert b"cannot decompress" in decode(damaged).stderr and decode(damaged).returncode == 1
-"#;
-    run(Command::new("python3").args(["-c", script]).current_dir(cluster.path("")));
-}

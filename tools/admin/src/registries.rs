@@ -10,6 +10,7 @@ use crate::flags::{Over, over};
 
 /// A local cluster sets these variables for its nodes.
 pub const IMAGE_CACHE_VARIABLE: &str = "SKIFF_IMAGE_CACHE";
+pub const LAYER_STORE_VARIABLE: &str = "SKIFF_LAYER_STORE";
 pub const DIAL_SOCKET_VARIABLE: &str = "SKIFF_DIAL_SOCKET";
 
 /// In the run directory: the flags of the running node.
@@ -36,6 +37,7 @@ impl RegistryArgs {
             registries_file: self.absolute_path().unwrap_or(defaults.registries_file),
             default_endpoint: !self.disable_default_registry_endpoint,
             cache_dir: variable(IMAGE_CACHE_VARIABLE),
+            layer_store: variable(LAYER_STORE_VARIABLE),
             dial_socket: variable(DIAL_SOCKET_VARIABLE),
             ..defaults
         }

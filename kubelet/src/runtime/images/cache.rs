@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use skiff_layer::store::Store;
 
-use super::{Images, builtin, limits, manifest};
+use super::{Images, builtin, content, limits, manifest};
 use crate::ports::Image;
 use crate::ports::image_store::Archive;
 
@@ -17,11 +18,27 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 /// The start of an archive, which contains its index.
 const INDEX_BYTES: u64 = 2048;
+const SHARED_BLOB_MIN_BYTES: u64 = 256 << 10;
 
 /// The right to pull an image and to replace its archive.
 pub(super) struct Entry {
     path: PathBuf,
     _lock: File,
+}
+
+/// Waits for a lock that several nodes share.
+pub(super) async fn lock(path: &Path) -> Option<File> {
+    let (lock, started) = (File::create(path), Instant::now());
+    let lock =
+        lock.inspect_err(|error| tracing::warn!(%error, "cannot use the image cache")).ok()?;
+    loop {
+        match lock.try_lock() {
+            Ok(()) => return Some(lock),
+            Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => {}
+            Err(_) => return None,
+        }
+        tokio::time::sleep(LOCK_INTERVAL).await;
+    }
 }
 
 impl Images {
@@ -32,18 +49,8 @@ impl Images {
     }
 
     pub(super) async fn lock_cached(&self, name: &str) -> Option<Entry> {
-        let (path, started) = (self.cache_path(name)?, Instant::now());
-        let lock = File::create(path.with_extension("lock"));
-        let lock =
-            lock.inspect_err(|error| tracing::warn!(%error, "cannot use the image cache")).ok()?;
-        loop {
-            match lock.try_lock() {
-                Ok(()) => return Some(Entry { path, _lock: lock }),
-                Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => {}
-                Err(_) => return None,
-            }
-            tokio::time::sleep(LOCK_INTERVAL).await;
-        }
+        let path = self.cache_path(name)?;
+        Some(Entry { _lock: lock(&path.with_extension("lock")).await?, path })
     }
 
     /// Imports the cached image, unless the node has one of this name.
@@ -52,28 +59,59 @@ impl Images {
         let _only = self.blobs.lock(name).await;
         if let Ok(None) = self.find(name).await
             && let Ok(archive) = Archive::open(&path, false)
-            && let Err(error) = Box::pin(self.import_uncached(archive)).await
         {
-            tracing::warn!(%error, "cannot load an image from the cache");
+            self.for_each_blob(path.clone(), Store::link_blob).await;
+            match Box::pin(self.import_uncached(archive)).await {
+                Ok(_) => self.for_each_blob(path, share_blob).await,
+                Err(error) => tracing::warn!(%error, "cannot load an image from the cache"),
+            }
         }
     }
 
     pub(super) async fn save_cached(&self, entry: Entry, image: &Image) {
-        if let Err(error) = self.export(entry, image).await {
-            tracing::warn!(%error, image = image.reference, "cannot add an image to the cache");
+        match self.export(entry, image).await {
+            // The nodes that wait for the lock then find the blobs.
+            Ok(entry) => self.for_each_blob(entry.path.clone(), share_blob).await,
+            Err(error) => {
+                tracing::warn!(%error, image = image.reference, "cannot add an image to the cache")
+            }
         }
     }
 
-    async fn export(&self, entry: Entry, image: &Image) -> io::Result<()> {
+    /// Applies `action` to the digest of each large blob of a cached archive. Nodes share no other
+    /// blobs, so the store gives a node nothing that the cache would not.
+    async fn for_each_blob(&self, archive: PathBuf, action: fn(&Store, &str) -> io::Result<()>) {
+        let Some(store) = self.unpacker.open_store().await else { return };
+        let apply = move || {
+            for entry in tar::Archive::new(File::open(archive)?).entries_with_seek()? {
+                let entry = entry?;
+                if entry.size() >= SHARED_BLOB_MIN_BYTES
+                    && let Ok(hex) = entry.path()?.strip_prefix("blobs/sha256")
+                {
+                    action(&store, &format!("sha256:{}", hex.display()))?;
+                }
+            }
+            io::Result::Ok(())
+        };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(apply).await {
+            tracing::warn!(%error, "cannot share the blobs of a cached image");
+        }
+    }
+
+    async fn export(&self, entry: Entry, image: &Image) -> io::Result<Entry> {
         let content = limits::content_dir(&self.connection).await.ok_or(io::ErrorKind::NotFound)?;
         let image = image.clone();
         tokio::task::spawn_blocking(move || {
             let partial = entry.path.with_extension("partial");
             let result = write(&entry, &partial, &content, &image);
-            result.inspect_err(|_| _ = fs::remove_file(partial))
+            result.inspect_err(|_| _ = fs::remove_file(partial)).map(|()| entry)
         })
         .await?
     }
+}
+
+fn share_blob(store: &Store, digest: &str) -> io::Result<()> {
+    store.share_blob(digest, &store.entry(&content::unique("blob")))
 }
 
 /// Copies the image's blobs for this platform from containerd's `content` directory.

@@ -11,7 +11,7 @@ use tonic::Status;
 use crate::host::edge;
 
 /// Between two flushes while a layer is unpacked, so that little is left for the last one.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Flushes the file system of one of containerd's directories. If the directory is unknown, or in
 /// another mount namespace, it flushes all file systems.
@@ -28,23 +28,20 @@ pub(super) async fn flush(dir: Option<PathBuf>) -> Result<(), Status> {
     flushed.map_err(|error| Status::internal(format!("write the image to disk: {error}")))
 }
 
-/// Runs `work`, which writes to `dir`, and returns once its data is on disk.
-pub(super) async fn flushed<T>(
+/// Runs `work`, which writes to `dir`, and flushes periodically meanwhile.
+pub(super) async fn during<T>(
     dir: Option<PathBuf>,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     // The kernel reports a write error only once, so none of them may be dropped.
     let done = tokio_util::sync::CancellationToken::new();
     let flushing = async {
-        loop {
-            let is_last = tokio::time::timeout(PAUSE, done.cancelled()).await.is_ok();
-            if is_last || dir.as_ref().is_some_and(|dir| dir.exists()) {
+        while tokio::time::timeout(PAUSE, done.cancelled()).await.is_err() {
+            if dir.as_ref().is_some_and(|dir| dir.exists()) {
                 flush(dir.clone()).await?;
             }
-            if is_last {
-                return Ok(());
-            }
         }
+        Ok(())
     };
     let work = async { work.await.inspect(|_| done.cancel()) };
     tokio::try_join!(work, flushing).map(|(result, ())| result)

@@ -1,6 +1,7 @@
 //! Keeps a pull from filling the disk. containerd limits neither a download nor what a layer expands to.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use containerd_client::services::v1 as api;
@@ -24,6 +25,21 @@ const MIN_UNPACK_RATE_BYTES: u64 = 100_000;
 struct Headroom {
     bytes: u64,
     has_inodes: bool,
+}
+
+impl Headroom {
+    fn check(&self) -> Result<(), Status> {
+        if self.bytes > 0 && self.has_inodes {
+            return Ok(());
+        }
+        let lacking = if self.has_inodes { "disk space" } else { "inodes" };
+        Err(Status::resource_exhausted(format!("not enough {lacking} to unpack a layer")))
+    }
+}
+
+/// Fails if only the reserve is left.
+pub(super) fn check_headroom(dir: &Path) -> Result<(), Status> {
+    headroom(dir).map_or(Ok(()), |free| free.check())
 }
 
 /// `None` if skiff cannot see the directory, as when containerd runs in another mount namespace.
@@ -76,6 +92,32 @@ pub(super) fn writable_dir(mounts: &[Mount]) -> Option<PathBuf> {
     let mount = mounts.first()?;
     let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
     upper.or((mount.r#type == "bind").then_some(mount.source.as_str())).map(PathBuf::from)
+}
+
+/// An image's allowance, shared by the layers that are unpacked in parallel.
+pub(super) struct Allowance {
+    total_bytes: u64,
+    used_bytes: AtomicU64,
+}
+
+impl Allowance {
+    pub fn new(total_bytes: u64) -> Self {
+        Self { total_bytes, used_bytes: AtomicU64::new(0) }
+    }
+
+    /// Records that a layer has grown to `bytes`. `charged_bytes` counts that layer's part.
+    pub fn charge(
+        &self,
+        compressed_bytes: u64,
+        bytes: u64,
+        charged_bytes: &AtomicU64,
+    ) -> Result<(), Status> {
+        let own = UnpackLimit::new(compressed_bytes, 0).allowance_used_bytes(bytes);
+        let more = own.saturating_sub(charged_bytes.fetch_max(own, Ordering::Relaxed));
+        let others =
+            (self.used_bytes.fetch_add(more, Ordering::Relaxed) + more).saturating_sub(own);
+        UnpackLimit::new(compressed_bytes, self.total_bytes.saturating_sub(others)).check(bytes)
+    }
 }
 
 /// The limits for unpacking one layer.
@@ -133,11 +175,8 @@ impl UnpackLimit {
             tokio::time::sleep(CHECK_INTERVAL).await;
             previous = measure();
             let Some(now) = &previous else { break };
-            if now.bytes == 0 || !now.has_inodes {
-                let lacking = if now.has_inodes { "disk space" } else { "inodes" };
-                return Status::resource_exhausted(format!(
-                    "not enough {lacking} to unpack a layer"
-                ));
+            if let Err(exceeded) = now.check() {
+                return exceeded;
             }
             estimate_bytes += before.bytes.saturating_sub(now.bytes);
             // The exact size takes a walk over all files, so it only confirms the estimate.
@@ -157,6 +196,18 @@ impl UnpackLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parallel_layers_share_the_allowance() {
+        let (allowance, [first, second, third]) =
+            (Allowance::new(1000), [0; 3].map(AtomicU64::new));
+        for bytes in [300, 600, 500] {
+            allowance.charge(1, bytes, &first).expect("within the allowance");
+        }
+        allowance.charge(50, 5000, &second).expect("within the ratio");
+        allowance.charge(1, 400, &third).expect("the rest of the allowance");
+        allowance.charge(1, 401, &third).expect_err("beyond the allowance");
+    }
 
     #[test]
     fn the_error_tells_how_much_space_is_missing() {

@@ -1,29 +1,26 @@
-//! One pull: resolves the name, downloads the layers in parallel, unpacks each as soon as it and
-//! those below it have arrived, and records the image.
+//! One pull: resolves the name, unpacks the layers while it downloads them, and records the image.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use containerd_client::services::v1 as api;
-use futures_util::{StreamExt, stream};
+use futures_util::FutureExt;
 use prost_types::FieldMask;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::super::connection::{Lease, already_exists, is_not_found};
 use super::super::reference::Reference;
 use super::super::{Config, Containerd};
-use super::limits::{self, UnpackLimit};
+use super::limits;
 use super::manifest::Descriptor;
 use super::registry::config_file::{Loaded, RegistriesFile};
 use super::registry::{Downloader, Manifests, Registry, RegistryError};
 use super::retention::{LABEL_COLLECTABLE, Retention};
-use super::{Images, Resolved, TransferError, access, builtin, content, digest_of, lease, unpack};
+use super::workspace::Feed;
+use super::{Images, TransferError, access, builtin, content, digest_of, lease, unpack};
 use crate::ports::{Image, RegistryAuth, RuntimeError};
-
-/// The same as containerd's default.
-const PARALLEL_DOWNLOADS: usize = 3;
 
 /// Where images are pulled from, and the limits of a pull.
 #[derive(Debug, Clone)]
@@ -38,6 +35,8 @@ pub struct PullOptions {
     pub unpack_allowance_bytes: u64,
     /// A cache of images that several nodes share.
     pub cache_dir: Option<PathBuf>,
+    /// The store of unpacked layers that the nodes of local clusters share.
+    pub layer_store: Option<PathBuf>,
     /// A socket that opens connections to registries, for a node without a route to them.
     pub dial_socket: Option<PathBuf>,
 }
@@ -50,6 +49,7 @@ impl Default for PullOptions {
             stall_timeout: Duration::from_secs(60),
             unpack_allowance_bytes: 1 << 30,
             cache_dir: None,
+            layer_store: None,
             dial_socket: None,
         }
     }
@@ -188,7 +188,7 @@ impl Images {
             registry,
             first_endpoint: manifests.endpoint,
         };
-        downloader.download(&manifests.config, &|_| {}).await?;
+        downloader.download(&manifests.config, &|_| {}, &mut Feed::default()).await?;
         let image = self.resolve(&manifests.target.digest).await?;
         let layer = |layer: &Descriptor| LayerProgress {
             size_bytes: layer.size.unsigned_abs(),
@@ -196,42 +196,19 @@ impl Images {
         };
         progress.send_modify(|progress| progress.layers = image.layers.iter().map(layer).collect());
 
-        let (senders, receivers): (Vec<_>, Vec<_>) =
-            (0..image.layers.len()).map(|_| oneshot::channel()).unzip();
-        let (downloader, layers) = (&downloader, &image.layers);
-        let downloads = stream::iter(senders.into_iter().enumerate()).for_each_concurrent(
-            PARALLEL_DOWNLOADS,
-            |(at, done)| async move {
-                let report =
-                    |bytes| progress.send_modify(|all| all.layers[at].downloaded_bytes = bytes);
-                // The receiver is gone if the pull has already failed.
-                let _ = done.send(downloader.download(&layers[at], &report).await);
-            },
-        );
-        // Errors surface in layer order, so the layers below a failed one are finished and kept.
-        let mut unpacking =
-            std::pin::pin!(self.unpack_in_order(&image, receivers, lease, progress));
-        tokio::select! {
-            result = &mut unpacking => result,
-            () = downloads => unpacking.await,
-        }
-    }
-
-    async fn unpack_in_order(
-        &self,
-        image: &Arc<Resolved>,
-        downloads: Vec<oneshot::Receiver<Result<(), RegistryError>>>,
-        lease: &Lease,
-        progress: &watch::Sender<PullProgress>,
-    ) -> Result<(), TransferError> {
-        let mut allowance_bytes = self.pull_settings.options.unpack_allowance_bytes;
-        for (at, download) in downloads.into_iter().enumerate() {
-            download.await.map_err(|_| Status::cancelled("the download was cancelled"))??;
-            let limit = UnpackLimit::new(image.layers[at].size.unsigned_abs(), allowance_bytes);
-            let bytes = self.unpacker.ensure_layer(image, at, lease, Some(limit)).await?;
-            allowance_bytes = allowance_bytes.saturating_sub(limit.allowance_used_bytes(bytes));
-            progress.send_modify(|progress| progress.layers[at].unpacked = true);
-        }
+        let (downloader, image) = (&downloader, &image);
+        let download = |at: usize, mut feed| async move {
+            let report =
+                |bytes| progress.send_modify(|all| all.layers[at].downloaded_bytes = bytes);
+            downloader.download(&image.layers[at], &report, &mut feed).await?;
+            Ok::<_, TransferError>(feed)
+        };
+        let source = unpack::Source {
+            fetch: &|at, feed| download(at, feed).boxed(),
+            on_unpacked: &|at| progress.send_modify(|all| all.layers[at].unpacked = true),
+            allowance_bytes: Some(self.pull_settings.options.unpack_allowance_bytes),
+        };
+        self.unpacker.unpack_from(image, lease, &source).await?;
         // All snapshots exist, so this only links them to the image.
         Ok(self.unpacker.unpack(image, lease).await?)
     }

@@ -128,7 +128,9 @@ impl Images {
             return Err(status);
         }
         let delete = api::DeleteRequest { id, sync: true };
-        ignore_not_found(leases.delete(self.connection.request(delete)).await)
+        ignore_not_found(leases.delete(self.connection.request(delete)).await)?;
+        self.unpacker.collect_store().await;
+        Ok(())
     }
 }
 

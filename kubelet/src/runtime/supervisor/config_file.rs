@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use super::Config;
-use crate::runtime::layer_decoder::{ARGUMENT, MEDIA_TYPE};
 
 /// Names of containerd 1.6, 1.7 and 2; a version ignores those that it does not have.
 const DISABLED: [&str; 15] = [
@@ -38,25 +37,11 @@ pub fn render(config: &Config) -> String {
          \n\
          [debug]\n  level = \"warn\"\n\
          \n\
-         [metrics]\n  address = \"\"\n{}",
+         [metrics]\n  address = \"\"\n",
         quoted(&config.root),
         quoted(&config.state),
         disabled.concat(),
         quoted(&config.socket()),
-        config.layer_decoder.as_deref().map(stream_processor).unwrap_or_default(),
-    )
-}
-
-fn stream_processor(program: &Path) -> String {
-    format!(
-        r#"
-[stream_processors.skiff]
-  accepts = ["{MEDIA_TYPE}"]
-  returns = "application/vnd.oci.image.layer.v1.tar"
-  path = {}
-  args = ["{ARGUMENT}"]
-"#,
-        quoted(program)
     )
 }
 

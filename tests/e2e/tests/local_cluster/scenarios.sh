@@ -36,6 +36,9 @@ lifecycle() {
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}, {name: cni, hostPath: {path: /etc/cni/net.d}}]}}
 END
     ready pod/client
+    # Both nodes use one copy of its layer.
+    readlink "$clusters"/default/nodes/*/data/containerd/*overlayfs/snapshots/*/fs >~/links || true
+    prints skiff-layers sh -c 'sort ~/links | uniq -d'
     skiff exec client -- sh -c 'echo kept >/data/file'
     # The installer of a CNI plugin finds the network at the standard paths.
     prints skiff-bridge skiff exec client -- cat /cni/10-skiff.conflist
@@ -64,6 +67,7 @@ END
 
     kill -9 "$(pgrep -f 'cluster internal supervise')"
     skiff cluster delete
+    rmdir "$clusters/../shared-layers"
     eventually nothing_left
 }
 

@@ -263,7 +263,7 @@ fn remove(name: &str) -> anyhow::Result<bool> {
     {
         tell(format_args!("warning: {error:#}\n"));
     }
-    if state::remove_tree(&dir).is_err() {
+    if state::remove_tree(&dir).and_then(|()| state::collect_layers(&dir)).is_err() {
         // Some files belong to subordinate IDs.
         let mut command = Command::new("/proc/self/exe");
         // A large tree takes long, so there is no timeout.
@@ -275,6 +275,7 @@ fn remove(name: &str) -> anyhow::Result<bool> {
             .then_some(())
             .ok_or_else(failure)
             .context("if your subordinate IDs have changed, only root can remove the cluster")?;
+        tell(format_args!("{}", String::from_utf8_lossy(&output.stderr)));
     }
     Ok(true)
 }

@@ -90,6 +90,9 @@ pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
             let dir = state::directory(&name)?;
             namespaces::become_root()?;
             state::remove_tree(&dir)?;
+            if let Err(error) = state::collect_layers(&dir) {
+                skiff_cli::out::tell(format_args!("warning: {error:#}\n"));
+            }
         }
     }
     Ok(0)

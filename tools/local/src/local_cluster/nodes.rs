@@ -11,7 +11,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use skiff_admin::registries::{DIAL_SOCKET_VARIABLE, IMAGE_CACHE_VARIABLE};
+use skiff_admin::registries::{DIAL_SOCKET_VARIABLE, IMAGE_CACHE_VARIABLE, LAYER_STORE_VARIABLE};
 use skiff_cli::manifest::text;
 use skiff_cli::out::{print, tell};
 use skiff_client::{Api, RestApi, Target};
@@ -20,7 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::args::Boot;
 use super::control::{Launch, MachineStatus, NodeStatus, Request};
-use super::spec::{CLUSTER_MOUNT, NodeId, in_node};
+use super::spec::{CLUSTER_MOUNT, LAYER_STORE_LINK, NodeId, in_node};
 use super::state::{Cluster, create_private};
 use super::{context, namespaces, requirements};
 
@@ -69,6 +69,7 @@ fn environment(cluster: &Cluster) -> anyhow::Result<Vec<(OsString, OsString)>> {
         let fix =
             || format!("set XDG_CACHE_HOME, or pass --no-image-cache: create {}", dir.display());
         set(IMAGE_CACHE_VARIABLE, created.with_context(fix)?.into());
+        set(LAYER_STORE_VARIABLE, LAYER_STORE_LINK.into());
     }
     Ok(all)
 }

@@ -14,6 +14,8 @@ pub const API_PORT: u16 = 6443;
 pub const GATEWAY: u8 = 254;
 /// Where a node finds the cluster's directory.
 pub const CLUSTER_MOUNT: &str = "/run/cluster";
+/// A node's link to the shared layers. Its snapshots use this path, so the state directory can move.
+pub const LAYER_STORE_LINK: &str = "/var/lib/skiff-layers";
 
 /// The path under which a node sees an absolute path of the host.
 pub fn in_node(path: &Path) -> PathBuf {

@@ -137,6 +137,18 @@ impl Cluster {
     }
 }
 
+/// The layers that the cluster in this directory shares with the others.
+pub fn layer_store(cluster_dir: &Path) -> PathBuf {
+    skiff_host::file::parent(cluster_dir).with_file_name(skiff_layer::store::NAME)
+}
+
+/// Deletes the shared layers that no node uses. The cluster need not exist any more.
+pub fn collect_layers(cluster_dir: &Path) -> anyhow::Result<()> {
+    let store = layer_store(cluster_dir);
+    skiff_layer::store::collect(&store)
+        .with_context(|| format!("delete unused layers in {}", store.display()))
+}
+
 pub fn remove_tree(dir: &Path) -> anyhow::Result<()> {
     remove_when_unused(|| skiff_host::tree::remove(dir))
         .with_context(|| format!("remove {}", dir.display()))

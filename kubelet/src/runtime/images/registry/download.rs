@@ -11,6 +11,7 @@ use tonic::{Code, Status};
 use super::super::content::Writer;
 use super::super::limits;
 use super::super::manifest::Descriptor;
+use super::super::workspace::Feed;
 use super::http::{Client, Fetch, HttpError};
 use super::{Failures, Registry, RegistryError, retry};
 use crate::runtime::connection::{Connection, Lease};
@@ -40,11 +41,12 @@ impl Downloader<'_> {
         &self,
         blob: &Descriptor,
         report: Report<'_>,
+        feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         let _only = self.locks.lock(&blob.digest).await;
         let mut failures = Failures::default();
         for client in &self.registry.clients[self.first_endpoint..] {
-            match self.download_from(client, blob, report).await {
+            match self.download_from(client, blob, report, feed).await {
                 Ok(()) => {
                     failures.log(self.registry.reference);
                     report(blob.size.unsigned_abs());
@@ -62,11 +64,12 @@ impl Downloader<'_> {
         client: &Client<'_>,
         blob: &Descriptor,
         report: Report<'_>,
+        feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         // This also adds a blob that is already stored to the lease.
         let writer = Writer::resume(self.connection, self.lease, &blob.digest, blob.size).await;
         let mut writer = writer.map_err(|status| store_error(blob, status))?;
-        let error = match self.copy(client, blob, &mut writer, report).await {
+        let error = match self.copy(client, blob, &mut writer, report, feed).await {
             Err(error) => error,
             Ok(()) => match writer.commit(self.connection, HashMap::new()).await {
                 Ok(_) => return Ok(()),
@@ -92,11 +95,14 @@ impl Downloader<'_> {
         blob: &Descriptor,
         writer: &mut Writer,
         report: Report<'_>,
+        feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         let mut without_progress = 0;
         while !writer.present() && writer.offset() < blob.size.unsigned_abs() {
             let before = writer.offset();
-            let Err(error) = self.copy_once(client, blob, writer, report).await else { break };
+            let Err(error) = self.copy_once(client, blob, writer, report, feed).await else {
+                break;
+            };
             let progressed = writer.offset() - before >= MIN_PROGRESS_BYTES;
             without_progress = if progressed { 0 } else { without_progress + 1 };
             match error {
@@ -117,6 +123,7 @@ impl Downloader<'_> {
         blob: &Descriptor,
         writer: &mut Writer,
         report: Report<'_>,
+        feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         let size = blob.size.unsigned_abs();
         let check_space = |offset: u64| {
@@ -145,8 +152,9 @@ impl Downloader<'_> {
             if position > size {
                 return Err(RegistryError::OtherSize { sent: position, declared: size });
             }
-            let new = chunk.get(repeated..).unwrap_or_default();
-            writer.write(new).await.map_err(|status| store_error(blob, status))?;
+            let new = chunk.slice(repeated.min(chunk.len())..);
+            feed.push(writer.offset(), new.clone()).await;
+            writer.write(&new).await.map_err(|status| store_error(blob, status))?;
             if writer.present() {
                 break;
             }

@@ -94,6 +94,7 @@ pub async fn run() -> anyhow::Result<()> {
     serving.await??;
     if is_abandoned {
         context::remove(&cluster).and(state::remove_tree(&cluster.dir))?;
+        state::collect_layers(&cluster.dir)?;
     }
     Ok(())
 }

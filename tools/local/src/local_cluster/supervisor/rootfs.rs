@@ -19,8 +19,8 @@ use skiff_kubelet::host::cgroup::Hierarchy;
 
 use super::cgroup;
 use crate::local_cluster::requirements;
-use crate::local_cluster::spec::{CLUSTER_MOUNT, NodeId, in_node};
-use crate::local_cluster::state::{Cluster, entries};
+use crate::local_cluster::spec::{CLUSTER_MOUNT, LAYER_STORE_LINK, NodeId, in_node};
+use crate::local_cluster::state::{Cluster, create_private, entries, layer_store};
 
 const OLD_ROOT: &str = "/.old";
 /// Directories of the host that a node does not see at all.
@@ -150,6 +150,12 @@ fn write_files(cluster: &Cluster, node: NodeId) -> std::io::Result<()> {
     ["/etc/skiff", "/run/bin", "/var/log"].into_iter().try_for_each(fs::create_dir_all)?;
     link("../run", "/var/run")?;
     link(in_node(&cluster.spec.registries_file), "/etc/skiff/registries.yaml")?;
+    let store = in_node(&layer_store(&cluster.dir));
+    // Without the store, the node keeps its own layers.
+    if cluster.spec.image_cache.is_some() && create_private(&store).is_ok() {
+        skiff_host::file::remove(LAYER_STORE_LINK.as_ref())?;
+        symlink(store, LAYER_STORE_LINK)?;
+    }
     // The host's disks are not the node's.
     skiff_host::file::remove("/etc/fstab".as_ref())?;
     if fs::read("/etc/machine-id").unwrap_or_default().is_empty() {

@@ -1,0 +1,107 @@
+//! Layers that skiff unpacks itself, leaves to containerd, or shares between nodes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MsFlags, mount};
+use serde_json::json;
+use skiff_kubelet::ports::image_store::ImageStore;
+use skiff_kubelet::ports::{Phase, Runtime};
+
+use crate::support::Host;
+use crate::support::archive::{self, ImageFiles, digest};
+use crate::support::registry::{Fault, Registry};
+
+fn image(on_busybox: &[&str]) -> ImageFiles {
+    let mut image = archive::busybox_with("layers");
+    image.layers.extend(on_busybox.iter().map(|layer| skiff_fuzz::tar(layer.as_bytes())));
+    image.config["rootfs"]["diff_ids"] = image.layers.iter().map(|layer| digest(layer)).collect();
+    image
+}
+
+fn serve(registry: &Registry, tag: &str, image: &ImageFiles) -> String {
+    registry.put_image("web", tag, &archive::oci_blobs(image));
+    format!("{}/web:{tag}", registry.address)
+}
+
+async fn assert_runs(host: &Host, script: &str) {
+    let (_, id) = host.run("check", &["sh", "-c", script]).await;
+    assert_eq!(host.wait_for("check", &id, Phase::Exited).await.exit_code, Some(0));
+}
+
+/// Where a file of the node's snapshots really is.
+fn real_path(host: &Host, file: &str) -> PathBuf {
+    let snapshots = host.dir.join("c/io.containerd.snapshotter.v1.overlayfs/snapshots");
+    let mut snapshots = snapshots.read_dir().expect("snapshots").flatten();
+    snapshots.find_map(|dir| dir.path().join("fs").join(file).canonicalize().ok()).expect(file)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn layers_of_both_unpackers_form_one_image() {
+    let (mut host, registry) = (Host::start().await, Registry::start(None).await);
+    // The middle layers are left to containerd: one at once, and one when it is stacked. Only
+    // skiff accepts the last, because it drops the attribute, whose name is too long.
+    let reserved = format!("x - 333 SCHILY.xattr.user.overlay.{}=y\n|0 top 1|", "a".repeat(300));
+    let layers = ["0 f 1|0 etc/.wh.motd|", "0 twice 1|0 twice 2|", "0 f/g 3|", &reserved];
+    // More layers than may wait for their commit, all with one blob.
+    let image = image(&[&layers[..], &["0 same|"; 8]].concat());
+    registry.fault(&archive::oci_blobs(&image)[5].0, 1, Fault::Cut(50));
+    host.image = host.runtime.pull(&serve(&registry, "v1", &image), None).await.expect("pulled");
+    assert_runs(&host, "test $(cat /top /twice /f/g) = 123 && test ! -e /etc/motd").await;
+}
+
+/// A node that is laid out in `state` like one of a local cluster. The default is its own directory.
+async fn local_node(state: Option<&Path>, cluster: &str) -> Host {
+    Host::start_with(|config| {
+        let own = config.data_dir.with_file_name("");
+        let root = format!("clusters/{cluster}/nodes/n/data/containerd");
+        let dirs = [&root, "shared-layers", "cache"].map(|dir| state.unwrap_or(&own).join(dir));
+        dirs.iter().try_for_each(fs::create_dir_all).expect("directories");
+        let ([root, store, cache], none) = (dirs, None::<&str>);
+        mount(Some(&own.join("c")), &root, none, MsFlags::MS_BIND, none).expect("mounted");
+        (config.pull.layer_store, config.pull.cache_dir) = (Some(store), Some(cache));
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_nodes_share_a_layer_until_the_last_removes_it() {
+    let (first, registry) = (local_node(None, "a").await, Registry::start(None).await);
+    let mut second = local_node(Some(&first.dir), "b").await;
+    let (honest, mut lying) = (image(&["0 shared 1|"]), image(&["0 other 2|"]));
+    let name = serve(&registry, "v1", &honest);
+    first.runtime.pull(&name, None).await.expect("pulled");
+
+    // One claims the layer's diff ID for another blob, and one its chain ID for the same blob.
+    lying.config = honest.config.clone();
+    let ids = honest.layers.iter().map(|layer| digest(layer));
+    let chain_id = ids.reduce(|below, id| digest(format!("{below} {id}").as_bytes()));
+    let mut flat =
+        ImageFiles { layers: honest.layers[2..].to_vec(), config: honest.config.clone() };
+    flat.config["rootfs"]["diff_ids"] = json!([chain_id]);
+    for image in [lying, flat] {
+        let pulled = second.runtime.pull(&serve(&registry, "lying", &image), None).await;
+        let error = pulled.expect_err("rejected").to_string();
+        assert!(error.contains("wrong diff id"), "{error}");
+    }
+
+    second.runtime.pull(&name, None).await.expect("pulled");
+    let shared = real_path(&first, "shared");
+    assert_eq!(real_path(&second, "shared"), shared);
+    let blob = archive::oci_blobs(&honest)[0].0.replace(':', "/");
+    let blob = |host: &Host| host.dir.join("c/io.containerd.content.v1.content/blobs").join(&blob);
+    assert_eq!(
+        blob(&first).read_link().expect("a link"),
+        blob(&second).read_link().expect("a link")
+    );
+
+    let kept = serve(&registry, "kept", &image(&["0 kept 1|"]));
+    second.image = second.runtime.pull(&kept, None).await.expect("pulled");
+    fs::remove_dir_all(first.dir.join("cache")).expect("removed");
+    first.runtime.remove_image(&name).await.expect("removed");
+    assert!(shared.exists());
+    second.runtime.remove_partial_pulls().await.expect("removed");
+    second.runtime.remove_image(&name).await.expect("removed");
+    assert!(!shared.exists());
+    assert_runs(&second, "grep layers /etc/base && grep 1 /kept").await;
+}
