@@ -253,7 +253,7 @@ def main():
     sources = [p for package in packages for p in sorted(pathlib.Path(package["manifest_path"]).parent.rglob("*.rs"))]
     faults = {*arrows(packages), *purity(sources), *unsafety(sources), *unused(packages), *origin()}
     faults |= {*layering("apiserver"), *layering("cluster"), *layering("controllers"), *layering("ingress")}
-    faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local")}
+    faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local"), *layering("lib/shim")}
     faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
     faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
     for fault in sorted(faults):

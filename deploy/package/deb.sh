@@ -58,7 +58,7 @@ Architecture: $architecture
 Maintainer: $maintainer
 Installed-Size: $size
 Depends: $libraries, containerd | containerd.io, nftables, ca-certificates
-Recommends: iptables, kmod, uidmap, slirp4netns | passt, dbus-user-session
+Recommends: crun, iptables, kmod, uidmap, slirp4netns | passt, dbus-user-session
 Section: admin
 Priority: optional
 Description: Kubernetes-compatible cluster in one binary

@@ -33,7 +33,6 @@ pub mod number {
     pub const READ: usize = 0;
     pub const WRITE: usize = 1;
     pub const CLOSE: usize = 3;
-    pub const LSEEK: usize = 8;
     pub const RT_SIGPROCMASK: usize = 14;
     pub const SOCKET: usize = 41;
     pub const CONNECT: usize = 42;
@@ -44,11 +43,8 @@ pub mod number {
     pub const WAIT4: usize = 61;
     pub const UNAME: usize = 63;
     pub const RT_SIGTIMEDWAIT: usize = 128;
-    pub const CLOCK_GETTIME: usize = 228;
     pub const EXIT_GROUP: usize = 231;
     pub const OPENAT: usize = 257;
-    pub const UNLINKAT: usize = 263;
-    pub const RENAMEAT: usize = 264;
     pub const PPOLL: usize = 271;
     pub const ACCEPT4: usize = 288;
     pub const SIGNALFD4: usize = 289;
@@ -57,17 +53,13 @@ pub mod number {
 #[cfg(target_arch = "aarch64")]
 #[allow(dead_code, missing_docs)]
 pub mod number {
-    pub const UNLINKAT: usize = 35;
-    pub const RENAMEAT: usize = 38;
     pub const OPENAT: usize = 56;
     pub const CLOSE: usize = 57;
-    pub const LSEEK: usize = 62;
     pub const READ: usize = 63;
     pub const WRITE: usize = 64;
     pub const PPOLL: usize = 73;
     pub const SIGNALFD4: usize = 74;
     pub const EXIT_GROUP: usize = 94;
-    pub const CLOCK_GETTIME: usize = 113;
     pub const RT_SIGPROCMASK: usize = 135;
     pub const RT_SIGTIMEDWAIT: usize = 137;
     pub const UNAME: usize = 160;

@@ -19,6 +19,7 @@ mod runtime_layers;
 mod runtime_network;
 mod runtime_pulls;
 mod runtime_restart;
+mod runtime_shim_faults;
 mod runtime_shims;
 mod static_pods;
 mod support;

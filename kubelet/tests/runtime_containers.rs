@@ -104,14 +104,14 @@ async fn commands_run_in_a_container() {
     host.runtime.stop_container(&id, Duration::from_secs(1)).await.expect("again");
 }
 
-fn io(tty: bool) -> (ExecIo, mpsc::Receiver<bytes::Bytes>, mpsc::Sender<(u16, u16)>) {
+pub fn io(tty: bool) -> (ExecIo, mpsc::Receiver<bytes::Bytes>, mpsc::Sender<(u16, u16)>) {
     let (stdout, out) = mpsc::channel(16);
     let (stderr, _) = mpsc::channel(16);
     let (sizes, resize) = mpsc::channel(1);
     (ExecIo { stdin: None, stdout, stderr, resize: Some(resize), tty, timeout: None }, out, sizes)
 }
 
-async fn a_terminal(host: &Host, id: &str) {
+pub async fn a_terminal(host: &Host, id: &str) {
     let (io, mut out, sizes) = io(true);
     sizes.try_send((100, 40)).expect("room");
     let script =

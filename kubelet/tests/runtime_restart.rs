@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::Mode;
 use nix::unistd::{Pid, mkfifo};
 use skiff_kubelet::ports::{Phase, Runtime};
-use skiff_kubelet::runtime::handlers::Handler;
+use skiff_kubelet::runtime::handlers::{Handler, Shim};
 use skiff_kubelet::runtime::supervisor::Supervisor;
 
 use crate::support::Host;
@@ -46,7 +46,7 @@ async fn another_client_finds_everything_and_logs_go_on() {
 /// skiff was killed while containerd began a task: its shim waits for somebody who reads its log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shim_without_a_task_is_not_waited_for() {
-    let mut host = Host::start().await;
+    let mut host = Host::start_with(|config| config.shim = Shim::Containerd).await;
     let sandbox = host.runtime.run_sandbox(&host.sandbox("cut")).await.expect("a sandbox");
     let container = host.container("cut", "app", &["sleep", "1000"]);
     let id = host.runtime.create_container(&sandbox, &container).await.expect("a container");
@@ -235,7 +235,7 @@ async fn logs_are_rotated_and_long_lines_cut() {
 }
 
 /// Replaces a program atomically, as a package manager does.
-fn install(path: &Path, script: &str) {
+pub fn install(path: &Path, script: &str) {
     let new = path.with_extension("new");
     // A child of another thread could inherit a file that is open here, and running it would fail.
     let mut write = std::process::Command::new("sh");

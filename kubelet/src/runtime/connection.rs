@@ -123,6 +123,11 @@ pub(super) fn is_not_found(status: &Status) -> bool {
     status.code() == Code::NotFound
 }
 
+/// True if containerd sent no response, so the call may or may not have had an effect.
+pub(super) fn is_disconnected(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+}
+
 pub(super) fn already_exists(status: &Status) -> bool {
     status.code() == Code::AlreadyExists
 }

@@ -11,6 +11,7 @@ use containerd_client::types::v1::Status as TaskStatus;
 use tonic::Status;
 
 use super::connection::{already_exists, is_not_found};
+use super::handlers::{Choice, Shim};
 use super::images::Resolved;
 use super::record::{self, ExitRecord, Kind, Record};
 use super::spec::NamespaceSource;
@@ -90,7 +91,8 @@ impl Inner {
             }
         };
         let reference = &config.image.reference;
-        let created = self.create_record(&id, reference, &record, spec, true, &shared.handler);
+        let choice = Choice { shim: shared.shim, ..*self.choice.lock().await };
+        let created = self.create_record(&id, reference, &record, spec, &shared.handler, choice);
         let (mounts, created) = tokio::join!(mounts, created);
         match (mounts, created) {
             (Ok(mounts), Ok(())) => {
@@ -131,6 +133,7 @@ impl Inner {
             share_process_namespace,
             hostname,
             handler,
+            shim,
         } = kept.record.kind.clone()
         else {
             return Err(gone());
@@ -162,6 +165,7 @@ impl Inner {
             share_process_namespace,
             shm,
             handler,
+            shim,
         };
         Ok((shared, cgroup_parent))
     }
@@ -223,7 +227,7 @@ impl Inner {
         }
         let (max_bytes, max_files) = (self.config.log_max_bytes, self.config.log_max_files);
         let dir = self.container_dir(id);
-        let (program, log) = (&self.programs.logger, &prepared.log_path);
+        let (program, log) = (&self.programs.shim, &prepared.log_path);
         let staging = self.staging(id);
         let rootfs = match idmap::is_staged(&staging) {
             true => idmap::staged_rootfs(&staging, prepared.mounts),
@@ -232,14 +236,25 @@ impl Inner {
         let mut request = self.task_request(id, rootfs);
         let stdin = attach::stdin_of(&dir);
         let mut logger = None;
-        if (stdin.is_some() || self.has_other_shim(id).await) && !prepared.tty {
-            logger = piped::start_logger(program, &dir, log, max_bytes, max_files)
+        let needs_pipes = match self.shim_of(id).await.unwrap_or_default() {
+            Some(Shim::Skiff) => false,
+            // A containerd that cannot run skiff's shim cannot run it as a logger either.
+            Some(Shim::Containerd) => {
+                stdin.is_some() || self.choice.lock().await.shim != self.config.shim
+            }
+            None => true,
+        };
+        if needs_pipes {
+            logger = piped::start_logger(program, &dir, log, (max_bytes, max_files), prepared.tty)
                 .map_err(|why| Inner::failed(format!("start the logger of container {id}"), why))?;
             request.stdout = dir.join("stdout").display().to_string();
             request.stderr = dir.join("stderr").display().to_string();
         } else {
             request.stdout = embedded::log_uri(program, log, &dir, max_bytes, max_files);
-            request.stderr = if prepared.tty { String::new() } else { request.stdout.clone() };
+            request.stderr = request.stdout.clone();
+        }
+        if prepared.tty {
+            request.stderr.clear();
         }
         request.stdin = stdin.map(|path| path.display().to_string()).unwrap_or_default();
         request.terminal = prepared.tty;

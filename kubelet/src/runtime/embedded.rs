@@ -1,5 +1,5 @@
-//! The pause and logger programs from `build.rs`, written out under a name that carries their digest: those of
-//! an older skiff stay for the containers that use them.
+//! Writes out the programs from `build.rs`. The pause program's directory is named by its digest, so that
+//! running sandboxes keep theirs. The shim is replaced in place, because containerd remembers its path.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -11,12 +11,14 @@ use skiff_host::file::{self, Survives};
 use super::images::manifest::sha256;
 
 static PAUSE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/pause"));
-static LOGGER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/logger"));
+static SHIM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/shim"));
+pub(super) const SHIM_NAME: &str = "containerd-shim-skiff-v2";
 
 pub(super) struct Programs {
     /// The root of every sandbox: only `/pause`, and the folders that the kernel's file systems go on.
     pub pause_rootfs: PathBuf,
-    pub logger: PathBuf,
+    /// Also the logger of containers that have another shim.
+    pub shim: PathBuf,
 }
 
 impl Programs {
@@ -26,12 +28,26 @@ impl Programs {
             std::fs::create_dir_all(pause_rootfs.join(folder))?;
         }
         make_accessible(&pause_rootfs)?;
-        let logger = dir.join(named("logger", LOGGER));
+        let shim = std::path::absolute(dir.join(SHIM_NAME))?;
         write_program(&pause_rootfs.join("pause"), PAUSE)?;
-        write_program(&logger, LOGGER)?;
+        write_program(&shim, SHIM)?;
         // runc rejects a root filesystem whose path contains a symbolic link.
-        Ok(Programs { pause_rootfs: pause_rootfs.canonicalize()?, logger })
+        Ok(Programs { pause_rootfs: pause_rootfs.canonicalize()?, shim })
     }
+}
+
+/// A starting containerd drops the running containers whose shim is not at the recorded path, as after a
+/// move of the data directory. This points their bundles to a copy in containerd's `root`.
+pub(super) fn restore_shim(root: &Path, bundles: impl Iterator<Item = PathBuf>) -> io::Result<()> {
+    let copy = std::path::absolute(root.join(SHIM_NAME))?;
+    for record in bundles.map(|bundle| bundle.join("shim-binary-path")) {
+        let path = PathBuf::from(std::fs::read_to_string(&record).unwrap_or_default());
+        if path.ends_with(SHIM_NAME) && !path.exists() {
+            write_program(&copy, SHIM)?;
+            std::fs::write(record, copy.as_os_str().as_encoded_bytes())?;
+        }
+    }
+    Ok(())
 }
 
 fn named(name: &str, program: &[u8]) -> String {
@@ -91,10 +107,10 @@ mod tests {
     }
 
     #[test]
-    fn the_programs_are_small_static_executables() {
-        for program in [PAUSE, LOGGER] {
+    fn the_programs_are_small_executables() {
+        for (program, max_bytes) in [(PAUSE, 64 << 10), (SHIM, 1 << 20)] {
             assert_eq!(&program[..4], b"\x7fELF");
-            assert!(program.len() < 64 << 10, "{} bytes", program.len());
+            assert!(program.len() < max_bytes, "{} bytes", program.len());
         }
     }
 }

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::{Config, program};
 
 pub const RUNC: &str = "runc";
+pub(super) const CRUN: &str = "crun";
 /// Handlers that need no configuration if their program is in PATH.
 pub const KNOWN: [(&str, &str); 3] =
-    [("crun", "crun"), ("youki", "youki"), ("nvidia", "nvidia-container-runtime")];
+    [(CRUN, CRUN), ("youki", "youki"), ("nvidia", "nvidia-container-runtime")];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Handler {
@@ -18,6 +20,39 @@ pub enum Handler {
     Program(PathBuf),
     /// A containerd runtime type with its own shim, such as `io.containerd.kata.v2`.
     Shim(String),
+}
+
+/// The shim of pods whose handler is an OCI runtime.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Shim {
+    Skiff,
+    /// `containerd-shim-runc-v2`. The records of earlier releases imply it.
+    #[default]
+    Containerd,
+}
+
+/// How new pods run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Choice {
+    pub shim: Shim,
+    /// Pods without a RuntimeClass use crun instead of the default handler.
+    pub crun: bool,
+}
+
+/// The choices that the health check tries, best first. containerd's shim keeps runc, with which
+/// the containers of a pod can share it.
+pub(super) fn choices(config: &Config) -> Vec<Choice> {
+    let is_ours = config.shim == Shim::Skiff;
+    // Without a cgroup, crun passes the check but cannot exec.
+    let may_use_crun = config.prefers_crun && crate::host::rootless::current().is_none();
+    let has_crun = may_use_crun && resolve(config, CRUN).is_ok() && !has_own_shim(config, CRUN);
+    let choices = [
+        (is_ours && has_crun).then_some(Choice { shim: Shim::Skiff, crun: true }),
+        Some(Choice { shim: config.shim, crun: false }),
+        (is_ours && config.is_external).then_some(Choice { shim: Shim::Containerd, crun: false }),
+    ];
+    choices.into_iter().flatten().collect()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +98,7 @@ pub(super) fn has_own_shim(config: &Config, name: &str) -> bool {
 
 /// The programs that pods without a RuntimeClass may depend on.
 pub(super) fn default_programs(config: &Config) -> Vec<PathBuf> {
-    let mut programs = Vec::from(["containerd", program::SHIM, RUNC].map(PathBuf::from));
+    let mut programs = Vec::from(["containerd", program::SHIM, RUNC, CRUN].map(PathBuf::from));
     if let Ok(Handler::Program(program)) = resolve(config, &config.default_handler) {
         programs.push(program);
     }

@@ -7,6 +7,7 @@ use std::io;
 use containerd_client::types::v1::Status as TaskStatus;
 
 use super::Inner;
+use super::embedded::SHIM_NAME;
 use crate::host::edge;
 use crate::runtime::supervisor::end_process;
 
@@ -49,5 +50,7 @@ fn is_shim_of(pid: u32, id: &str) -> bool {
     let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let words: Vec<&[u8]> = command.split(|byte| *byte == 0).collect();
     let is_shim = words[0].windows(15).any(|part| part == b"containerd-shim");
+    // skiff's shim exits by itself when it is unused.
+    let is_shim = is_shim && !words[0].ends_with(SHIM_NAME.as_bytes());
     is_shim && words.windows(2).any(|pair| pair == [b"-id", id.as_bytes()])
 }

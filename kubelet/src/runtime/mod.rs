@@ -61,6 +61,7 @@ pub mod supervisor;
 mod sweep;
 mod task;
 mod users;
+mod volatile;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -102,6 +103,11 @@ pub struct Config {
     pub cdi_dirs: Vec<PathBuf>,
     /// The handler of pods without a RuntimeClass.
     pub default_handler: String,
+    /// Use crun instead of `default_handler` while it passes the health check.
+    pub prefers_crun: bool,
+    pub shim: handlers::Shim,
+    /// skiff did not start this containerd, which may be unable to run skiff's shim.
+    pub is_external: bool,
     /// What RuntimeClasses may name beside runc.
     pub handlers: handlers::Handlers,
     pub log_max_bytes: u64,
@@ -123,6 +129,9 @@ impl Config {
             pull: PullOptions::default(),
             cdi_dirs: vec!["/var/run/cdi".into(), "/etc/cdi".into()],
             default_handler: handlers::RUNC.into(),
+            prefers_crun: false,
+            shim: handlers::Shim::Skiff,
+            is_external: false,
             handlers: handlers::Handlers::new(),
             log_max_bytes: 10 << 20,
             log_max_files: 5,
@@ -168,6 +177,8 @@ struct Inner {
     /// By sandbox ID: see `shim_group`.
     shim_locks: keyed_mutex::KeyedMutex,
     starts: Arc<crate::host::start_limit::StartLimit>,
+    /// Locked while the first health check makes the choice.
+    choice: Arc<tokio::sync::Mutex<handlers::Choice>>,
     /// Triggers a health check.
     start_failed: Notify,
     records: Arc<records::Records>,
@@ -214,6 +225,7 @@ impl Containerd {
                 locks: keyed_mutex::KeyedMutex::default(),
                 shim_locks: keyed_mutex::KeyedMutex::default(),
                 image_dir: tokio::sync::OnceCell::new(),
+                choice: Arc::new(handlers::Choice { shim: config.shim, crun: false }.into()),
                 start_failed: Notify::new(),
                 records: Arc::default(),
                 created: Mutex::default(),
@@ -311,7 +323,8 @@ impl Runtime for Containerd {
     }
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String, RuntimeError> {
-        let result = timed("run_podsandbox", self.inner.run_sandbox(config)).await;
+        let choice = *self.inner.choice.lock().await;
+        let result = timed("run_podsandbox", self.inner.run_sandbox(config, choice)).await;
         result.inspect_err(|_| self.inner.start_failed.notify_one())
     }
 

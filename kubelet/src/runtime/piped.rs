@@ -1,6 +1,5 @@
-//! Containers with an input and no terminal. A shim that starts the logger connects no input, so for
-//! these the streams are named pipes in the container's folder, and the logger is started here. It
-//! needs nobody after that, and ends with the container.
+//! Starts the logger for a shim that cannot, or that would then connect no input. The streams are named
+//! pipes in the container's directory. The logger outlives skiff, and exits with the container.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -31,8 +30,8 @@ pub(super) fn start_logger(
     program: &Path,
     dir: &Path,
     log: &Path,
-    max_bytes: u64,
-    max_files: u32,
+    (max_bytes, max_files): (u64, u32),
+    is_terminal: bool,
 ) -> io::Result<Option<Child>> {
     super::task::make_private_dir(dir)?;
     let lock = File::create(dir.join(LOCK))?;
@@ -46,7 +45,8 @@ pub(super) fn start_logger(
         // Waits for no writer; the logger does, since nothing is ready before there is one.
         File::options().read(true).custom_flags(libc::O_NONBLOCK).open(dir.join(name))
     };
-    let (stdout, stderr) = (open("stdout")?, open("stderr")?);
+    let stdout = open("stdout")?;
+    let stderr = if is_terminal { File::open("/dev/null") } else { open("stderr") }?;
     let mut command = Command::new(program);
     command.arg("log").arg(log).arg("taps").arg(dir);
     command.args(["max-bytes", &max_bytes.to_string(), "max-files", &max_files.to_string()]);

@@ -11,6 +11,7 @@ use prost_types::Any;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::handlers::Shim;
 use crate::host::user_namespace::IdRange;
 use crate::ports::{ContainerConfig, PodRef, SandboxConfig};
 
@@ -55,6 +56,8 @@ pub(super) enum Kind {
         /// Of the pod's RuntimeClass.
         #[serde(default)]
         handler: String,
+        #[serde(default)]
+        shim: Shim,
     },
     Container {
         name: String,
@@ -72,7 +75,7 @@ pub(super) enum Kind {
 }
 
 impl Record {
-    pub fn sandbox(config: &SandboxConfig, boot_id: &str) -> Record {
+    pub fn sandbox(config: &SandboxConfig, shim: Shim, boot_id: &str) -> Record {
         let kind = Kind::Sandbox {
             network_namespace: config.network_namespace.clone(),
             user_namespace: config.user_namespace,
@@ -82,6 +85,7 @@ impl Record {
             share_process_namespace: config.share_process_namespace,
             hostname: config.hostname.clone(),
             handler: config.handler.clone(),
+            shim,
         };
         Record::new(&config.pod, config.attempt, boot_id, kind)
     }

@@ -186,6 +186,7 @@ mod tests {
             share_process_namespace: false,
             hostname: "p".into(),
             handler: String::new(),
+            shim: Default::default(),
         };
         let record = Record {
             namespace: "n".into(),

@@ -6,9 +6,11 @@ use std::time::SystemTime;
 use containerd_client::types::Mount;
 use containerd_client::types::v1::Status as TaskStatus;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use serde_json::json;
 use tonic::Status;
 
 use super::connection::already_exists;
+use super::handlers::Choice;
 use super::record::{self, ExitRecord, PAUSE_IMAGE, Record};
 use super::{Inner, Pause, cgroup, handlers, namespaces, spec, task};
 use crate::host::start_limit::Priority;
@@ -18,16 +20,24 @@ use crate::ports::{RuntimeError, SandboxConfig};
 const SHM_OPTIONS: &str = "mode=1777,size=65536k";
 
 impl Inner {
-    pub(super) async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String, RuntimeError> {
+    pub(super) async fn run_sandbox(
+        &self,
+        config: &SandboxConfig,
+        choice: Choice,
+    ) -> Result<String, RuntimeError> {
         // The record keeps the handler, so a later change of the default does not affect this pod.
-        let handler =
-            if config.handler.is_empty() { &self.config.default_handler } else { &config.handler };
+        // It does not name a crun that skiff chose, so that the pod can fall back to runc.
+        let handler = if config.handler.is_empty() && !choice.crun {
+            &self.config.default_handler
+        } else {
+            &config.handler
+        };
         let config = &SandboxConfig { handler: handler.clone(), ..config.clone() };
         let id = record::sandbox_id(&config.pod, config.attempt);
         let operation =
             || format!("run sandbox of pod {}/{}", config.pod.namespace, config.pod.name);
         let failed = |status: Status| self.connection.failed(operation(), &status);
-        match self.begin_sandbox(config, &id).await {
+        match self.begin_sandbox(config, &id, choice).await {
             Ok(()) => return Ok(id),
             Err(status) if already_exists(&status) => {}
             Err(status) => {
@@ -43,7 +53,7 @@ impl Inner {
         // Left behind half-made, or ended: make it anew.
         self.remove_sandbox(&id).await?;
         self.end_lost_shim(&id).await;
-        match self.begin_sandbox(config, &id).await {
+        match self.begin_sandbox(config, &id, choice).await {
             Ok(()) => Ok(id),
             Err(status) => {
                 self.undo(&id).await;
@@ -52,11 +62,23 @@ impl Inner {
         }
     }
 
-    async fn begin_sandbox(&self, config: &SandboxConfig, id: &str) -> Result<(), Status> {
-        let record = Record::sandbox(config, &self.boot_id);
+    async fn begin_sandbox(
+        &self,
+        config: &SandboxConfig,
+        id: &str,
+        choice: Choice,
+    ) -> Result<(), Status> {
+        let record = Record::sandbox(config, choice.shim, &self.boot_id);
         let cgroup = format!("{}/{id}", config.cgroup_parent.trim_end_matches('/'));
         let (dir, rootfs) = (self.container_dir(id), &self.programs.pause_rootfs);
         let mut spec = spec::sandbox(config, id, rootfs, &cgroup, &self.host);
+        // A crun that was built without the kernel's new mount API starts most containers, but none
+        // with a user namespace or a recursive read-only mount. This makes it fail the health check.
+        let tests_crun = choice.crun && config.pod.namespace.is_empty();
+        if let Some(mounts) = spec["mounts"].as_array_mut().filter(|_| tests_crun) {
+            let source = rootfs.join("sys");
+            mounts.push(json!({"destination": "/sys", "type": "bind", "source": source, "options": ["rbind", "rro"]}));
+        }
         let mut mounts = Vec::new();
         if let Some(range) = config.user_namespace {
             spec::join_user_namespace(&mut spec, range, &dir.join("user"));
@@ -72,7 +94,7 @@ impl Inner {
                 ..Default::default()
             });
         }
-        self.create_record(id, PAUSE_IMAGE, &record, spec, false, &config.handler).await?;
+        self.create_record(id, PAUSE_IMAGE, &record, spec, &config.handler, choice).await?;
         if !config.host_ipc {
             let owner = config.user_namespace.map_or(0, |range| range.first);
             mount_shm(&dir, owner)

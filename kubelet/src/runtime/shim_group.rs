@@ -1,4 +1,4 @@
-//! One containerd shim per pod.
+//! One shim per pod with containerd's shim. skiff's shim needs none of this: its group is the sandbox ID.
 //!
 //! Containers whose specs have the same group annotation share a shim. By default, a
 //! container's group is its own ID. containerd 1.6, 1.7 and 2 all stop a shim when its last task is
@@ -21,7 +21,7 @@ use serde_json::Value;
 use tokio::sync::OwnedMutexGuard;
 use tonic::Status;
 
-use super::handlers::{RUNC, has_own_shim};
+use super::handlers::{RUNC, Shim, has_own_shim};
 use super::record::Kind;
 use super::records::Kept;
 use super::spec::SHIM_GROUP;
@@ -38,7 +38,7 @@ impl Inner {
     pub(super) async fn join_shim(&self, id: &str) -> Result<(), Status> {
         let Some(sandbox) = self.sandbox_of(id).await? else { return Ok(()) };
         let uses_runc = self.record(&sandbox).await?.is_some_and(|kept| {
-            matches!(&kept.record.kind, Kind::Sandbox { handler, .. } if handler.is_empty() || handler == RUNC)
+            matches!(&kept.record.kind, Kind::Sandbox { handler, shim: Shim::Containerd, .. } if handler.is_empty() || handler == RUNC)
         });
         let uses_runc = uses_runc && !self.config.handlers.contains_key(RUNC);
         if !uses_runc || !namespaces::are_pinned(&self.container_dir(&sandbox)) {
@@ -70,11 +70,15 @@ impl Inner {
         Ok(false)
     }
 
-    /// True if the container's shim is not runc's, and so may be unable to start a logger.
-    pub(super) async fn has_other_shim(&self, id: &str) -> bool {
-        let Ok(Some(sandbox)) = self.sandbox_of(id).await else { return false };
-        let Ok(Some(kept)) = self.record(&sandbox).await else { return false };
-        matches!(&kept.record.kind, Kind::Sandbox { handler, .. } if has_own_shim(&self.config, handler))
+    /// `None` if the container's runtime has a shim of its own.
+    pub(super) async fn shim_of(&self, id: &str) -> Result<Option<Shim>, Status> {
+        let Some(sandbox) = self.sandbox_of(id).await? else { return Ok(None) };
+        Ok(self.record(&sandbox).await?.and_then(|kept| match &kept.record.kind {
+            Kind::Sandbox { handler, shim, .. } if !has_own_shim(&self.config, handler) => {
+                Some(*shim)
+            }
+            _ => None,
+        }))
     }
 
     /// `None` for a sandbox, and for a container that does not exist.

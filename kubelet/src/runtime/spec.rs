@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
+use super::handlers::Shim;
 use super::users::User;
 use crate::host::user_namespace::{IDS_PER_POD, IdRange};
 use crate::ports::{self, ContainerConfig, Resources, SandboxConfig};
@@ -97,6 +98,7 @@ pub(super) struct Shared {
     pub shm: PathBuf,
     /// Of the pod's RuntimeClass.
     pub handler: String,
+    pub shim: Shim,
 }
 
 pub(super) fn sandbox(
@@ -232,8 +234,8 @@ pub(super) fn container(
 
 fn annotations(shared: &Shared) -> Value {
     match shared.namespaces {
-        NamespaceSource::Process(_) => json!({SHIM_GROUP: shared.sandbox_id}),
-        NamespaceSource::Pinned(_) => json!({}),
+        NamespaceSource::Pinned(_) if shared.shim == Shim::Containerd => json!({}),
+        _ => json!({SHIM_GROUP: shared.sandbox_id}),
     }
 }
 

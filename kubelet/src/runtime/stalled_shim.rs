@@ -102,7 +102,8 @@ impl Inner {
     }
 }
 
-/// `runc:[2:INIT]` is its name until it becomes the program.
+/// Until it becomes the program, runc is named `runc:[2:INIT]`, and crun keeps its command line.
 fn is_starting(pid: i32) -> bool {
-    std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"runc:["))
+    let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    read("comm").starts_with("runc:[") || read("cmdline").contains("crun\0--root\0")
 }

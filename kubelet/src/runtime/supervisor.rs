@@ -208,6 +208,8 @@ async fn launch(config: &Config) -> Result<Running, SupervisorError> {
     if !has_records(&config.root)? && !shims(config).is_empty() {
         return Err(Damaged::records(&config.root).into());
     }
+    super::embedded::restore_shim(&config.root, bundles(&config.state))
+        .map_err(|source| io_error("restore the shim in", &config.root, source))?;
     let file = config.file();
     let text = render(config);
     // As it is already, it needs no room on a disk that has none.
@@ -285,6 +287,12 @@ async fn keep_running(
         error.send_replace(None);
         ready.send_replace(true);
     }
+}
+
+/// The directories of containerd's tasks.
+fn bundles(state: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = |dir| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path());
+    entries(state.join("io.containerd.runtime.v2.task")).flat_map(entries)
 }
 
 fn io_error(operation: &'static str, path: &Path, source: std::io::Error) -> SupervisorError {

@@ -12,13 +12,13 @@ use containerd_client::types::v1::{Process, Status as TaskStatus};
 use prost_types::{Any, FieldMask};
 use tonic::{Code, Status};
 
-use super::connection::{already_exists, ignore_not_found, is_not_found};
-use super::handlers::{self, Handler};
+use super::connection::{already_exists, ignore_not_found, is_disconnected, is_not_found};
+use super::handlers::{self, Choice, Handler, Shim};
 use super::record::{self, ExitRecord, Kind, LABEL_EXIT, Record};
 use super::records::Kept;
 use super::stalled_shim::SIGNAL_PATIENCE;
 use super::state::tells;
-use super::{Inner, cgroup, idmap, piped};
+use super::{Inner, cgroup, idmap, piped, volatile};
 use crate::host::start_limit::Priority;
 
 const RUNTIME: &str = "io.containerd.runc.v2";
@@ -27,6 +27,9 @@ const SPEC_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/Spec"
 pub(super) const SIGKILL: u32 = 9;
 /// A killed process that is not gone after this hangs in the kernel.
 pub(super) const KILL_PATIENCE: Duration = Duration::from_secs(20);
+const RESUME_INTERVAL: Duration = Duration::from_millis(250);
+/// For two minutes, which is upstream's timeout for a call to the runtime.
+const RESUME_ATTEMPTS: u32 = 480;
 
 /// `containerd.runc.v1.Options`, the fields that skiff sets.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -50,9 +53,12 @@ impl Inner {
         image: &str,
         record: &Record,
         mut spec: serde_json::Value,
-        snapshot: bool,
         handler: &str,
+        choice: Choice,
     ) -> Result<(), Status> {
+        let snapshot = matches!(record.kind, Kind::Container { .. });
+        let uses_crun = handler.is_empty() && choice.crun && choice.shim == Shim::Skiff;
+        let handler = if uses_crun { handlers::CRUN } else { handler };
         if let Some(node) = crate::host::rootless::current() {
             super::rootless::adapt(&mut spec, node, matches!(record.kind, Kind::Sandbox { .. }))
                 .map_err(|error| Status::failed_precondition(error.to_string()))?;
@@ -69,7 +75,11 @@ impl Inner {
                     binary_name: program.display().to_string(),
                     root: self.config.state_dir.join("runc").display().to_string(),
                 });
-                (RUNTIME.to_owned(), Some(Any { type_url: OPTIONS_TYPE.to_owned(), value }))
+                let name = match choice.shim {
+                    Shim::Skiff => self.programs.shim.display().to_string(),
+                    Shim::Containerd => RUNTIME.to_owned(),
+                };
+                (name, Some(Any { type_url: OPTIONS_TYPE.to_owned(), value }))
             }
             Handler::Shim(name) => (name, None),
         };
@@ -145,10 +155,31 @@ impl Inner {
         }
     }
 
-    /// Creates and starts the task. Only so many at a time: the work is processor time.
+    /// Creates and starts the task. If containerd restarts meanwhile, the container may already be
+    /// running, so the start is resumed instead of counted as a failure.
     pub(super) async fn run_task(
         &self,
         request: api::CreateTaskRequest,
+        priority: Priority,
+    ) -> Result<(), Status> {
+        let (mut lock, mut attempts) = (None, 1..RESUME_ATTEMPTS);
+        loop {
+            match self.try_run_task(request.clone(), priority).await {
+                Err(status) if is_disconnected(&status) && attempts.next().is_some() => {}
+                result => return result,
+            }
+            // If the task exited and were deleted now, the next attempt would run it again.
+            if lock.is_none() {
+                lock = Some(self.locks.lock(&request.container_id).await);
+            }
+            tokio::time::sleep(RESUME_INTERVAL).await;
+        }
+    }
+
+    /// Only so many at a time: the work is processor time.
+    async fn try_run_task(
+        &self,
+        mut request: api::CreateTaskRequest,
         priority: Priority,
     ) -> Result<(), Status> {
         let id = request.container_id.clone();
@@ -160,6 +191,9 @@ impl Inner {
                 why = status.message(),
                 "failed to join the pod's shim; the container gets its own"
             );
+        }
+        if self.shim_of(&id).await?.is_some() {
+            volatile::apply(&mut request.rootfs);
         }
         let _permit = self.starts.acquire(priority).await;
         let tasks = self.connection.tasks();
@@ -179,13 +213,14 @@ impl Inner {
                 return Err(status);
             }
         };
-        if !again {
+        if !again || self.started(&id).is_none() {
             self.note_start(&id);
         }
         let request = api::StartRequest { container_id: id.clone(), exec_id: String::new() };
         match self.answered(&id, tasks.start(self.connection.request(request))).await {
             Ok(_) => Ok(()),
-            Err(_) if again && self.runs(&id).await? => Ok(()),
+            Err(status) if is_disconnected(&status) => Err(status),
+            Err(_) if again && self.has_started(&id).await? => Ok(()),
             Err(status) => {
                 self.start_failed.notify_one();
                 drop(shim);
@@ -195,8 +230,11 @@ impl Inner {
         }
     }
 
-    async fn runs(&self, id: &str) -> Result<bool, Status> {
-        Ok(self.get_task(id).await?.is_some_and(|task| task.status() == TaskStatus::Running))
+    async fn has_started(&self, id: &str) -> Result<bool, Status> {
+        Ok(self
+            .get_task(id)
+            .await?
+            .is_some_and(|task| matches!(task.status(), TaskStatus::Running | TaskStatus::Stopped)))
     }
 
     /// containerd does not keep when a task started; a file that lives as long as the boot does.

@@ -41,6 +41,8 @@ fn vm() {
         is_cgroup_v2() && swaps.lines().count() > 1 && skiff_kubelet::host::apparmor::is_enabled()
     );
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        step("ctr", crate::runtime_shims::check_with_ctr(&crate::support::Host::start().await))
+            .await;
         let node = step("start the node", Node::start()).await;
         step("image settings and sysctls", image_and_sysctls(&node)).await;
         step("resources", resources(&node)).await;
@@ -65,7 +67,7 @@ fn boot() {
     let parser = parser.expect("programs.sh runs");
     assert!(parser.status.success(), "{}", String::from_utf8_lossy(&parser.stderr));
     let parser = String::from_utf8_lossy(&parser.stdout);
-    let programs = format!("containerd containerd-shim-runc-v2 runc mkfs.ext4 {}", parser.trim());
+    let programs = format!("containerd ctr runc mkfs.ext4 {}", parser.trim());
     let mut vm = rerun::command(&[format!("{project}/proxy/tests/vm/run.sh").as_str()]);
     vm.env("SKIFF_VM_PROGRAMS", programs)
         .env("SKIFF_VM_FOLDERS", "drivers/block fs/overlayfs")

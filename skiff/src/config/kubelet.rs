@@ -49,6 +49,9 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
         pull: args.registries.pull_options(),
         handlers: settings.handlers,
         default_handler: settings.default_handler,
+        prefers_crun: settings.prefers_crun,
+        shim: settings.shim,
+        is_external: args.containerd_address.is_some(),
         data_dir: data_dir.clone(),
         ..skiff_kubelet::runtime::Config::new(
             args.containerd_address.clone().unwrap_or_else(|| own.socket()),

@@ -1,7 +1,7 @@
 //! The flags for container runtimes, sysctls and PID limits.
 
 use clap::Args;
-use skiff_kubelet::runtime::handlers::{Handler, Handlers, KNOWN, RUNC};
+use skiff_kubelet::runtime::handlers::{Handler, Handlers, KNOWN, RUNC, Shim};
 
 use super::{Faults, is_subdomain, over};
 
@@ -16,9 +16,12 @@ pub struct RuntimeArgs {
     /// containerd runtime type such as `io.containerd.runsc.v1`
     #[arg(long, value_name = "NAME=RUNTIME", value_delimiter = ',')]
     pub runtime_handler: Vec<String>,
-    /// Handler for pods without a RuntimeClass [default: runc]
+    /// Handler for pods without a RuntimeClass [default: crun if it works, otherwise runc]
     #[arg(long, value_name = "NAME")]
     pub default_runtime: Option<String>,
+    /// Shim for new pods: `skiff`, or `containerd` for containerd-shim-runc-v2 [default: skiff]
+    #[arg(long, value_name = "NAME")]
+    pub runtime_shim: Option<String>,
     /// Unsafe sysctls that pods may set. A name that ends in `*` is a prefix
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
@@ -26,12 +29,14 @@ pub struct RuntimeArgs {
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub pod_max_pids: Option<i64>,
 }
-over!(RuntimeArgs: runtime_handler default_runtime allowed_unsafe_sysctls pod_max_pids);
+over!(RuntimeArgs: runtime_handler default_runtime runtime_shim allowed_unsafe_sysctls pod_max_pids);
 
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub handlers: Handlers,
     pub default_handler: String,
+    pub prefers_crun: bool,
+    pub shim: Shim,
     pub allowed_unsafe_sysctls: Vec<String>,
     pub pod_max_pids: Option<u32>,
 }
@@ -54,6 +59,12 @@ pub(super) fn checked(args: &RuntimeArgs, faults: &mut Faults) -> Settings {
     if default != RUNC && !handlers.contains_key(default) && KNOWN.iter().all(|k| k.0 != default) {
         faults.add("default-runtime", default, "is unknown: define it with --runtime-handler");
     }
+    let prefers_crun = args.default_runtime.is_none() && !handlers.contains_key(RUNC);
+    let shim = args.runtime_shim.as_deref().unwrap_or("skiff");
+    if !matches!(shim, "skiff" | "containerd") {
+        faults.add("runtime-shim", shim, "must be skiff or containerd");
+    }
+    let shim = if shim == "skiff" { Shim::Skiff } else { Shim::Containerd };
     let sysctls = args.allowed_unsafe_sysctls.iter().map(|name| name.trim().replace('/', "."));
     let allowed_unsafe_sysctls: Vec<_> = sysctls.filter(|name| !name.is_empty()).collect();
     for pattern in &allowed_unsafe_sysctls {
@@ -69,5 +80,12 @@ pub(super) fn checked(args: &RuntimeArgs, faults: &mut Faults) -> Settings {
         faults.add("pod-max-pids", pids, &format!("must be from -1 to {PIDS_MAX}"));
     }
     let pod_max_pids = u32::try_from(pids).ok().filter(|pids| *pids > 0);
-    Settings { handlers, default_handler: default.into(), allowed_unsafe_sysctls, pod_max_pids }
+    Settings {
+        handlers,
+        default_handler: default.into(),
+        prefers_crun,
+        shim,
+        allowed_unsafe_sysctls,
+        pod_max_pids,
+    }
 }

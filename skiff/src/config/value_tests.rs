@@ -162,6 +162,8 @@ fn runtime_settings_are_checked() {
     for (text, expected) in [
         ("runtime-handler: a=/a,b=io.containerd.b.v1\ndefault-runtime: b\npod-max-pids: -1", ""),
         ("default-runtime: nvidia\nallowed-unsafe-sysctls: net/ipv4/*,kernel.msg*", ""),
+        ("runtime-shim: containerd", ""),
+        ("runtime-shim: runc", "must be skiff or containerd"),
         ("runtime-handler: a=bin/a", "must look like"),
         ("runtime-handler: a=/a,a=/b", "defined twice"),
         ("allowed-unsafe-sysctls: kernel.*", "namespaced"),

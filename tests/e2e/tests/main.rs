@@ -51,6 +51,7 @@ mod registries;
 mod released;
 mod resize;
 mod restart;
+mod runtime_faults;
 mod simulate;
 mod snapshot;
 mod storage;

@@ -95,7 +95,10 @@ fn damaged_databases_stop_the_node(cluster: &mut Cluster) {
 
 fn a_reboot_leaks_no_address(cluster: &mut Cluster) {
     cluster.lose_power();
-    damage(cluster, "truncate -s 0 cni/results/*/* runtime/logger-* runtime/pause-*/pause");
+    damage(
+        cluster,
+        "truncate -s 0 cni/results/*/* runtime/containerd-shim-* runtime/pause-*/pause",
+    );
     start(cluster);
     wait_for_one_container(cluster);
     assert_network(cluster, 1);

@@ -35,6 +35,7 @@ fn shared() -> Shared {
         share_process_namespace: false,
         shm: "/run/skiff/containers/sandbox/shm".into(),
         handler: String::new(),
+        shim: Default::default(),
     }
 }
 

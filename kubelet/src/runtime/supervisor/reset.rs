@@ -101,12 +101,9 @@ fn live_parent(pid: u32) -> Option<u32> {
 
 /// They are outside the run directory. A leftover socket does no harm.
 fn remove_shim_sockets(state: &Path) {
-    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
-    for namespace in entries(&state.join("io.containerd.runtime.v2.task")) {
-        for bundle in entries(&namespace.path()) {
-            let address = fs::read_to_string(bundle.path().join("address")).unwrap_or_default();
-            let _ = address.strip_prefix("unix://").map(fs::remove_file);
-        }
+    for bundle in super::bundles(state) {
+        let address = fs::read_to_string(bundle.join("address")).unwrap_or_default();
+        let _ = address.strip_prefix("unix://").map(fs::remove_file);
     }
 }
 
