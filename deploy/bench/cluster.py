@@ -54,9 +54,9 @@ def wait_for_node(name: str = "bench") -> None:
     wait_for(f"node {name}", lambda: succeeds(program("skiff"), "get", "node", name, "--no-headers", output=" Ready "))
 
 
-def start_node(*flags: object, images: bool = True) -> int:
+def start_node(*flags: object, images: bool = True, runtime: str = "runc") -> int:
     """All of skiff in one process. A disk that builds have nearly filled must not keep pods from running."""
-    pid = start_server("--eviction-hard=nodefs.available<16Mi", *flags)
+    pid = start_server("--eviction-hard=nodefs.available<16Mi", f"--default-runtime={runtime}", *flags)
     wait_for_node()
     if images:
         skiff("image", "import", "--node=bench", write_images()[0])

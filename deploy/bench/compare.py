@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import machines, node, report, rest, scale
+from . import machines, node, report, rest, runtime, scale
 from .host import Figures, require, run
 from .programs import BASELINE, program
 from .report import Target
@@ -39,9 +39,12 @@ ROWS = {
         "Nodes": Target(at_most=0)}),
     "overload": Row(scale.overload, ("skiff",), ("h2load",), {
         "Served": Target(70), "Rejected": Target(1), "Slowest": Target(at_most=10_000), "Nodes": Target(at_most=0)}),
-    "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=3.5)}),
+    "overhead": Row(node.overhead, ("skiff",), (), {"Node overhead": Target(at_most=1)}),
+    "idle-pods": Row(runtime.idle, ("skiff",), (), {"Anonymous": Target(at_most=48), "Idle CPU": Target(at_most=0.2)}),
+    "runc": Row(partial(runtime.lifecycle, "runc"), runtime.SHIMS, ("runc",), {"CPU": Target(1.43)}),
+    "crun": Row(partial(runtime.lifecycle, "crun"), runtime.SHIMS, ("crun",), {"CPU": Target(2)}),
     "pod-start": Row(node.pod_start, BOTH, ("containerd", "ctr"), {"Pod start": Target(5)}),
-    "burst": Row(node.burst, BOTH, ("containerd", "ctr"), {"Burst": Target(3)}),
+    "burst": Row(node.burst, BOTH, ("containerd", "ctr"), {"Burst": Target(6)}),
     "idle": Row(node.idle, ("skiff",), (), {"Idle disk": Target(at_most=0)}),
     "idle-three": Row(machines.idle_three, ("skiff",), (), {"Idle CPU": Target(at_most=0.5)}),
 }
@@ -61,7 +64,7 @@ def main(*arguments: str) -> None:
     upstream = any(ROWS[name].sides == BOTH for name in names)
     require(upstream or not options.chart, "--chart needs a row that compares skiff with upstream, such as create")
     require(not options.chart or options.chart.parent.is_dir(), f"the directory of {options.chart} does not exist")
-    embedded = [name for name in names if name in ("grpc", "overhead", "pod-start", "burst", "idle", "idle-three")]
+    embedded = [name for name in names if name in ("grpc", "overhead", "pod-start", "burst", "idle", "idle-three", "idle-pods", "runc", "crun")]
     require(not (options.external_etcd and embedded), f"--external-etcd does not apply to {', '.join(embedded)}; name other rows")
     versioned = ["skiff", *["kube-apiserver"] * upstream, *["etcd"] * (upstream or options.external_etcd)]
     versions = ", ".join(run(program(name), "--version").splitlines()[0].replace(" Version:", "") for name in versioned)

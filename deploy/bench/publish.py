@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
-from . import envtest, ingress, local, machines, memory, node, peers, report, rest, scale
+from . import envtest, ingress, local, machines, memory, node, peers, report, rest, runtime, scale
 from .compare import BOTH
 from .host import ROOT, Figures, require, run
 from .programs import program
@@ -19,9 +19,9 @@ from .report import Result, number
 from .rest import Size
 
 BEGIN, END = "<!-- ./dev bench publish writes from here -->\n", "<!-- to here -->\n"
-PROGRAMS = ("kube-apiserver", "etcd", "h2load", "nginx", "docker-registry", "ctr", *memory.RUNTIME, "skiff")
+PROGRAMS = ("kube-apiserver", "etcd", "h2load", "nginx", "docker-registry", "ctr", "crun", *memory.RUNTIME, "skiff")
 # These rows go to docs/sizing.md, and the others to docs/benchmarks.md.
-SIZING = ("memory-limit", "memory", "overhead", "idle-three")
+SIZING = ("memory-limit", "memory", "overhead", "idle-pods", "idle-three")
 CHARTED = ("Smallest", "Pod creates", "List", "Deployments", "Pod start", "Burst")
 
 
@@ -33,7 +33,7 @@ class Row:
 
 
 def rows(size: Size) -> dict[str, Row]:
-    """The first three measure memory, and run once because each takes minutes."""
+    """The first four measure memory, and run once because each takes minutes."""
     rounds = size(5, 1)
 
     def repeat(work: Callable[[str, Size], Figures], sides: tuple[str, ...] = ("skiff",), times: int = rounds) -> Callable[[], list[Result] | None]:
@@ -42,11 +42,13 @@ def rows(size: Size) -> dict[str, Row]:
     return {
         "memory": Row(repeat(scale.memory, times=1), ("Memory", "Anonymous")),
         "overhead": Row(repeat(node.overhead, times=1)),
+        "idle-pods": Row(repeat(runtime.idle, times=1)),
         "memory-limit": Row(partial(memory.measure, 1), ("Smallest", "Anonymous")),
         "api": Row(repeat(rest.combined, BOTH), ("Pod creates", "Create latency", "First list as protobuf", "List", "Watch")),
         "deploy": Row(repeat(partial(scale.deployments, nodes=100), BOTH)),
         "pod-start": Row(repeat(node.pod_start, BOTH)),
         "burst": Row(repeat(node.burst, BOTH)),
+        **{name: Row(repeat(partial(runtime.lifecycle, name), runtime.SHIMS)) for name in ("runc", "crun")},
         "envtest": Row(partial(report.measure, "", {side: partial(envtest.measure, side) for side in BOTH}, rounds), ("Start and stop",)),
         "pull": Row(partial(peers.measure_pull, size(200, 10), rounds)),
         "ingress": Row(repeat(ingress.measure, ("skiff", "nginx"))),
@@ -87,6 +89,8 @@ def main(*arguments: str) -> None:
     size, sizing, benchmarks = Size(parser.parse_args(arguments).quick), ROOT / "docs/sizing.md", ROOT / "docs/benchmarks.md"
     for page in (sizing, benchmarks):
         require(BEGIN in page.read_text() and END in page.read_text(), f"{page} lacks the comments that mark its figures")
+    containerd = Path(run(ROOT / "deploy/programs.sh", "containerd-2").strip())
+    os.environ["PATH"] = f"{containerd.parent}:{os.environ['PATH']}"
     for name in PROGRAMS:
         program(name)
     host = describe_host()
