@@ -24,15 +24,21 @@ fn fuzz_layer() {
     let state =
         || [&outside, &lower].map(|dir| ["", "d", "f"].map(|name| changed(&dir.join(name))));
     let before = state();
-    skiff_fuzz::check(600, &seeds, |input| {
+    skiff_fuzz::check(300, &seeds, |input| {
         // Even a broken unpacker must stay in the temporary directory.
         let is_absolute = input.windows(2).any(|pair| matches!(pair, b" /" | b"=/"));
         if is_absolute || input.windows(2).filter(|pair| pair == b"..").count() > 5 {
             return false;
         }
-        let unpacked = unpack_in(&layer, &archive(input), std::slice::from_ref(&lower));
-        assert_eq!((state(), base.read_dir().expect("a directory").count()), (before, 3));
-        skiff_host::tree::remove(&layer).expect("removed");
-        unpacked.is_ok()
+        // A seed must be valid, so the entries that use its links are appended here.
+        let probe = ["0 l/new x|", "0 m x|", "1 h l/f|", "5 l|"][input.len() % 4];
+        let [is_accepted, _] = ["", probe].map(|last| {
+            let tar = archive(&[input, last.as_bytes()].concat());
+            let unpacked = unpack_in(&layer, &tar, std::slice::from_ref(&lower));
+            assert_eq!((state(), base.read_dir().expect("a directory").count()), (before, 3));
+            skiff_host::tree::remove(&layer).expect("removed");
+            unpacked.is_ok()
+        });
+        is_accepted
     });
 }
