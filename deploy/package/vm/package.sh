@@ -1,5 +1,6 @@
 #!/bin/bash
 # Runs in the machine of run.sh: installs and purges the package, then upgrades the previous release with it.
+# It ends with upgrade.sh.
 set -Eeuo pipefail
 trap 'echo "FAILED at line $LINENO: $BASH_COMMAND"; journalctl --unit skiff --lines 30 --no-pager --output cat' ERR
 export DEBIAN_FRONTEND=noninteractive
@@ -56,4 +57,4 @@ skiff version
 [ "$(skiff --namespace demo get secret kept -o 'jsonpath={.data.key}' | base64 -d)" = value ]
 grep -q from=previous "/proc/$(systemctl show -P MainPID skiff)/cmdline"
 purge
-echo PASSED
+exec /opt/upgrade

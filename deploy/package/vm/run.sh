@@ -2,8 +2,11 @@
 # Tests the artifacts of ./dev dist in an emulated virtual machine without network access. Needs root.
 #
 #   run.sh package [DEBIAN_RELEASE]    the amd64 package, on a fresh Debian (bookworm by default) with systemd
+#   run.sh upgrade [DEBIAN_RELEASE]    only the last part of that: an upgrade under load, and a crash
 #   run.sh rootless [DEBIAN_RELEASE]   `skiff cluster` of an ordinary user on the same machine
 #   run.sh image [amd64|arm64]         the node image, as the machine's root file system
+#
+# docs/development.md lists the variables.
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
 . "$(dirname "$0")/../common.sh"
@@ -13,13 +16,15 @@ cd "$repository"
 previous=57af8fb
 dist=${SKIFF_DIST:-${CARGO_TARGET_DIR:-target}/dist}
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/skiff
-timeout_seconds=1800
+timeout_seconds=3600
 
 case "${1:-} ${2:-}" in
-    "package "* | "rootless "*) architecture=amd64 artifact=$dist/skiff_${version}_amd64.deb ;;
+    "package "* | "upgrade "* | "rootless "*) architecture=amd64 artifact=$dist/skiff_${version}_amd64.deb ;;
     "image " | "image amd64" | "image arm64") architecture=${2:-amd64} artifact=$dist/skiff_${version}_image_$architecture.tar ;;
-    *) fail "usage: ./dev dist-test package|rootless [DEBIAN_RELEASE], or ./dev dist-test image [amd64|arm64]" ;;
+    *) fail "usage: ./dev dist-test package|upgrade|rootless [DEBIAN_RELEASE], or ./dev dist-test image [amd64|arm64]" ;;
 esac
+[ "$1" != image ] || unset SKIFF_BINARY
+artifact=${SKIFF_BINARY:-$artifact}
 [ -e "$artifact" ] || fail "$artifact does not exist; run: ./dev dist $architecture"
 [ "$(id -u)" -eq 0 ] || fail "building the machine's disk requires root: run this command with sudo"
 deploy/install.sh --test
@@ -39,11 +44,14 @@ unpack() { # NAME ARCHITECTURE PACKAGES
     touch "$cache/$1/complete"
 }
 
-package_root() { # DEBIAN_RELEASE
+pack() { SKIFF_DEB_COMPRESSION=none "$package_dir/deb.sh" "$1" "$work"; } # BINARY
+
+package_root() { # DEBIAN_RELEASE MORE_PACKAGES
+    [ -z "${SKIFF_BINARY:-}" ] || artifact=$(pack "$SKIFF_BINARY")
     cp "$artifact" "$work/skiff.deb"
     # The package's dependencies are only downloaded, so that apt installs them in the machine.
     mmdebstrap --variant=apt --include=systemd-sysv,dbus,udev,kmod,iproute2,passwd,procps,sudo,curl,uidmap,slirp4netns,dbus-user-session --skip=cleanup/apt \
-        --customize-hook="upload $work/skiff.deb /opt/skiff.deb" \
+        ${2:+"--include=$2"} --customize-hook="upload $work/skiff.deb /opt/skiff.deb" \
         --customize-hook="chroot $root apt-get install -qq --download-only /opt/skiff.deb" "$1" "$root" "$mirror"
     python3 deploy/demo/image.py "$root/opt/images" >/dev/null
     printf '[Match]\nName=en*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\n' >"$root/etc/systemd/network/vm.network"
@@ -64,6 +72,18 @@ add_previous_release() {
     install "$cache/skiff-$previous" "$root/opt/previous/skiff"
 }
 
+add_upgrade_test() {
+    local older=${SKIFF_OLDER_PACKAGE:-}
+    if [ -z "$older" ]; then
+        dpkg-deb --extract "$artifact" "$work/files"
+        older=$(SKIFF_VERSION=$version~older pack "$work/files/usr/bin/skiff")
+    fi
+    cp "$older" "$root/opt/older.deb"
+    rustc --edition 2024 -O -C target-feature=+crt-static -o "$root/opt/load" "$package_dir/vm/load.rs"
+    install "$package_dir/vm/upgrade.sh" "$root/opt/upgrade"
+    echo "${SKIFF_RATE:-1000} ${SKIFF_PROXY_MODES:-auto}" >"$root/opt/settings"
+}
+
 image_root() {
     local layer
     layer=$(tar -xOf "$artifact" manifest.json | sed 's/.*"Layers":\["\([^"]*\)".*/\1/')
@@ -72,8 +92,14 @@ image_root() {
     init=/opt/test
 }
 
-if [ "$1" = image ]; then image_root; else package_root "${2:-bookworm}"; fi
+case $1 in
+    image) image_root ;;
+    # These take minutes to install in the machine.
+    upgrade) package_root "${2:-bookworm}" containerd,nftables,ca-certificates ;;
+    *) package_root "${2:-bookworm}" "" ;;
+esac
 [ "$1" != package ] || add_previous_release
+case $1 in package | upgrade) add_upgrade_test ;; esac
 install -D "$package_dir/vm/$1.sh" "$root/opt/test"
 printf '127.0.0.1 localhost\n127.0.1.1 vm\n' >"$root/etc/hosts"
 : >"$root/etc/resolv.conf"
@@ -97,7 +123,7 @@ fi
 
 echo "booting: an emulated $architecture machine"
 # no_timer_check: a busy host delays emulated timer interrupts, and the kernel would panic at boot.
-timeout --foreground "$timeout_seconds" "${qemu[@]}" -accel tcg -m 2048 -smp 2 -nographic -no-reboot \
+timeout --foreground "$timeout_seconds" "${qemu[@]}" -accel tcg -m 2048 -smp "${SKIFF_VM_CPUS:-2}" -nographic -no-reboot \
     -netdev user,id=net,restrict=on -device virtio-net-pci,netdev=net,romfile= \
     -drive "file=$work/disk,format=raw,if=none,id=disk,cache=unsafe" -device nvme,drive=disk,serial=root \
     -kernel "$kernel"/boot/vmlinuz-* \
