@@ -107,9 +107,11 @@ fn the_cri_socket_describes_the_pod(cluster: &Cluster) {
         check("RuntimeService/ListContainers", &field(1, &field(4, &label)), id, name == "app");
     }
     let verbose = field(1, &id[..8]) + "\x10\x01";
-    for wanted in ["/app/0.log", r#"cri.sandbox-name":"web"#, &format!(r#"v2.group":"{id}"#)] {
+    for wanted in ["/app/0.log", r#"cri.sandbox-name":"web"#, r#"v2.group":""#] {
         check("RuntimeService/ContainerStatus", &verbose, wanted, true);
     }
+    // The shim's group is the sandbox, not the container.
+    check("RuntimeService/ContainerStatus", &verbose, &format!(r#"v2.group":"{id}"#), false);
     check("RuntimeService/PodSandboxStatus", &verbose, "grpc-status: 5", true);
     check("RuntimeService/ListPodSandbox", "", &field(1, "web"), true);
     check("RuntimeService/ListContainerStats", "", id, true);
