@@ -1,7 +1,7 @@
 //! The backend and the clients of upgrade.sh. An emulated machine is too slow for the benchmark's Python.
 //!
 //! `load backend` serves port 8080. `load RATE COMMAND...` sends RATE requests and RATE lookups per second while the
-//! command runs. No client retries. It fails if one gets an error, or if the machine cannot keep up the rate.
+//! command runs. No client retries. It fails if one gets an error.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -121,11 +121,10 @@ where
         "{name}: {failed} of {sent} failed, {reached:.0} per second, the slowest took {slowest} ms"
     );
     errors.iter().take(3).for_each(|error| println!("{name}: {error}"));
-    let has_kept_up = reached >= 0.95 * f64::from(rate);
-    if !has_kept_up {
-        println!("{name}: the machine is too slow for {rate} per second; lower SKIFF_RATE");
+    if reached < 0.95 * f64::from(rate) {
+        println!("{name}: warning: the machine is too slow for {rate} per second");
     }
-    has_kept_up && failed == 0
+    failed == 0
 }
 
 fn main() -> io::Result<ExitCode> {

@@ -46,7 +46,8 @@ END
 
     step "upgrading it under $rate requests and lookups per second"
     before=$(takeovers)
-    /opt/load "$rate" bash -c 'install_package /opt/skiff.deb' || has_failed=true
+    # The clients' threads would otherwise leave apt almost no CPU time.
+    /opt/load "$rate" nice -n -20 bash -c 'install_package /opt/skiff.deb' || has_failed=true
     [ "$(takeovers)" -gt "$before" ]
     [ "$(readlink "/proc/$(systemctl show -P MainPID skiff)/exe")" = /usr/bin/skiff ]
     eventually is_refused 192.0.2.241
