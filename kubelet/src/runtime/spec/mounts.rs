@@ -36,6 +36,12 @@ pub(super) fn container(config: &ContainerConfig, shared: &Shared, host: &Host) 
         // A mount in the host's cgroup namespace resets these options for the whole host.
         cgroup_options.extend(host.cgroup_options.iter().map(String::as_str));
     }
+    // crun ignores them for the type `cgroup`. In a user namespace they have no effect, and runc
+    // needs that type to fall back to a bind mount.
+    let is_host_root =
+        shared.user_namespace.is_none() && crate::host::rootless::current().is_none();
+    let has_options = config.security.privileged && !host.cgroup_options.is_empty();
+    let cgroup_type = if has_options && is_host_root { "cgroup2" } else { "cgroup" };
     let defaults = [
         proc(),
         dev(),
@@ -45,7 +51,7 @@ pub(super) fn container(config: &ContainerConfig, shared: &Shared, host: &Host) 
             "options": ["nosuid", "noexec", "nodev"]}),
         json!({"destination": "/sys", "type": "sysfs", "source": "sysfs",
             "options": ["nosuid", "noexec", "nodev", access]}),
-        json!({"destination": "/sys/fs/cgroup", "type": "cgroup", "source": "cgroup",
+        json!({"destination": "/sys/fs/cgroup", "type": cgroup_type, "source": "cgroup",
             "options": cgroup_options}),
         json!({"destination": "/dev/shm", "type": "bind", "source": shared.shm,
             "options": ["rbind", "rprivate", "rw"]}),

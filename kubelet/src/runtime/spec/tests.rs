@@ -166,6 +166,7 @@ fn a_privileged_container_keeps_the_hosts_cgroup_namespace_and_options() {
     let spec = container(&config, &shared, &user(), "/c", &host);
     assert!(!has_namespace(&spec, "cgroup"));
     assert!(spec["mounts"].to_string().contains(r#""rw","nsdelegate""#), "{spec}");
+    assert!(spec["mounts"].to_string().contains(r#""type":"cgroup2""#), "{spec}");
 }
 
 #[test]
