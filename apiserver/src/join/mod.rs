@@ -61,6 +61,8 @@ pub struct Config {
     /// Names and addresses that the API server's own certificate has: no node gets them.
     pub reserved: (Vec<String>, Vec<IpAddr>),
     pub virtual_ip: watch::Receiver<VirtualIp>,
+    /// False until the server has stored the tokens from its flags, which it does through the API.
+    pub has_initial_tokens: watch::Receiver<bool>,
     /// Makes room for more servers; without it, this one stays alone.
     pub servers: Option<Arc<dyn Servers>>,
     /// Exchanges the authorities.
@@ -481,6 +483,10 @@ impl JoinHandler {
     }
 
     async fn token_secret(&self, id: &str) -> Result<Option<Secret>, Status> {
+        // A machine retries after this error, but exits if its token is unknown.
+        if !*self.config.has_initial_tokens.borrow() {
+            return Err(Status::unavailable("the server is still starting"));
+        }
         let name = format!("bootstrap-token-{id}");
         match self.api.get(&Target::one(&resource::SECRETS, token::NAMESPACE, &name)).await {
             Ok(object) => Ok(Some(object.parse().map_err(Status::internal)?)),

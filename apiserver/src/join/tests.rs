@@ -18,6 +18,7 @@ async fn handler(dir: &Path) -> (Arc<FakeApi>, JoinHandler) {
         lifetime: Duration::from_secs(3600),
         reserved: Default::default(),
         virtual_ip: watch::channel(Default::default()).1,
+        has_initial_tokens: watch::channel(true).1,
         servers: None,
         authorities: None,
         settings: BTreeMap::from([("cluster-cidr".into(), "10.42.0.0/16".into())]),
@@ -71,6 +72,19 @@ fn put_token(api: &FakeApi) {
             },
         }),
     );
+}
+
+#[tokio::test]
+async fn a_starting_server_does_not_call_its_own_token_unknown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (api, mut handler) = handler(dir.path()).await;
+    let stored = watch::Sender::new(false);
+    Arc::get_mut(&mut handler.config).expect("not shared").has_initial_tokens = stored.subscribe();
+    let request = request(dir.path(), "abcdef.0123456789abcdef");
+    assert_eq!(handler.take_in(None, request.clone()).await.expect_err("too early").code, 503);
+    put_token(&api);
+    stored.send_replace(true);
+    handler.take_in(None, request).await.expect("joins");
 }
 
 #[tokio::test]

@@ -126,6 +126,7 @@ async fn set_available(face: &TlsServer, name: &str, status: &str) {
 
 async fn face(ca: Arc<Ca>) -> TlsServer {
     let join = join::Config {
+        has_initial_tokens: tokio::sync::watch::channel(true).1,
         virtual_ip: tokio::sync::watch::channel(Default::default()).1,
         ca: tokio::sync::watch::channel(ca).1,
         lifetime: LEAF_LIFETIME,

@@ -29,6 +29,7 @@ pub struct Inputs {
     /// Where the API servers are.
     pub servers: watch::Receiver<Vec<SocketAddr>>,
     pub virtual_ip: watch::Receiver<VirtualIp>,
+    pub has_initial_tokens: watch::Receiver<bool>,
     pub address_lost: watch::Receiver<Option<String>>,
 }
 
@@ -57,6 +58,7 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
             settings: settings.shared.clone(),
             reserved: config.reserved_names.clone(),
             virtual_ip: inputs.virtual_ip,
+            has_initial_tokens: inputs.has_initial_tokens,
             servers: members.clone().map(|members| members as Arc<dyn Servers>),
             authorities: Some(Arc::new(rotator)),
         };

@@ -112,6 +112,7 @@ pub fn add_control_plane(
         conditions.sender(conditions::ENCRYPTION),
     );
     let keyring = graph.add("encryption", store.clone(), encryption);
+    let (tokens_stored, has_initial_tokens) = watch::channel(tokens.is_empty());
     let inputs = apiserver::Inputs {
         settings: settings.clone(),
         certificates: certificates.clone(),
@@ -119,6 +120,7 @@ pub fn add_control_plane(
         leadership,
         servers: servers.clone(),
         virtual_ip: announced.subscribe(),
+        has_initial_tokens,
         address_lost,
     };
     let api = graph.add(
@@ -132,7 +134,8 @@ pub fn add_control_plane(
         let problem = conditions.sender(conditions::SNAPSHOTS);
         graph.add("snapshots", both(), storage::snapshots(embedded, problem));
     }
-    graph.add("record", both(), membership::record(settings.clone(), trust, startup, tokens));
+    let record = membership::record(settings.clone(), trust, startup, tokens, tokens_stored);
+    graph.add("record", both(), record);
     let holder = virtual_ip::component(
         common.clone(),
         config.virtual_ip,

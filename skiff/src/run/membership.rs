@@ -96,6 +96,7 @@ pub fn record(
     trust: Arc<Trust>,
     startup: Startup,
     tokens: Vec<(Token, &'static str)>,
+    tokens_stored: watch::Sender<bool>,
 ) -> Component<(Storage, Access)> {
     component(|(storage, api): (Storage, Access), part: Context| async move {
         let (store, kv) = (storage.embedded(), storage.kv);
@@ -110,6 +111,7 @@ pub fn record(
             };
             initial.apply(&token, group, &*api.as_admin(), &*kv).await?;
         }
+        tokens_stored.send_replace(true);
         startup.complete(&settings, store.as_ref().map(|store| store.identity()));
         part.ready()();
         part.shutdown.cancelled().await;
