@@ -10,9 +10,9 @@ use super::Kind;
 const DEFAULT_PERIOD_SECS: u64 = 10;
 const DEFAULT_TIMEOUT_SECS: u64 = 1;
 const DEFAULT_FAILURES: u32 = 3;
-/// Kubernetes repeats a readiness probe about this often, on the pod syncs that follow a start.
-const EARLY_RETRIES: u32 = 2;
-const EARLY_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Kubernetes repeats a readiness probe for about two seconds, on the pod syncs that follow a start.
+/// skiff's first probe comes sooner, so even a fast program often fails it.
+const EARLY_RETRY_DELAYS_MILLIS: [u64; 4] = [100, 300, 600, 1000];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
@@ -83,7 +83,8 @@ impl Machine {
     /// before the program listens. `ready` may come from before a restart of the kubelet.
     pub fn early_retry(&self, ready: bool) -> Option<Duration> {
         let starting = self.kind == Kind::Readiness && !ready && !self.has_succeeded;
-        (starting && self.run <= EARLY_RETRIES).then_some(EARLY_RETRY_DELAY)
+        let millis = EARLY_RETRY_DELAYS_MILLIS.get(self.run.checked_sub(1)? as usize)?;
+        starting.then_some(Duration::from_millis(*millis))
     }
 
     /// Nothing more is asked of this container.
@@ -135,16 +136,16 @@ mod tests {
     fn only_the_first_failures_of_an_unready_container_are_retried_early() {
         let retries = |kind, ready, first| {
             let mut probe = machine(kind, serde_json::json!({}));
-            [first, false, false].map(|success| {
+            [first, false, false, false, false].map(|success| {
                 probe.answer(Some(success));
-                probe.early_retry(ready).is_some()
+                probe.early_retry(ready).map_or(0, |delay| delay.as_millis())
             })
         };
-        assert_eq!(retries(Kind::Readiness, false, false), [true, true, false]);
-        assert_eq!(retries(Kind::Readiness, false, true), [false; 3]);
-        assert_eq!(retries(Kind::Readiness, true, false), [false; 3]);
-        assert_eq!(retries(Kind::Liveness, false, false), [false; 3]);
-        assert_eq!(retries(Kind::Startup, false, false), [false; 3]);
+        assert_eq!(retries(Kind::Readiness, false, false), [100, 300, 600, 1000, 0]);
+        assert_eq!(retries(Kind::Readiness, false, true), [0; 5]);
+        assert_eq!(retries(Kind::Readiness, true, false), [0; 5]);
+        assert_eq!(retries(Kind::Liveness, false, false), [0; 5]);
+        assert_eq!(retries(Kind::Startup, false, false), [0; 5]);
     }
 
     #[test]
