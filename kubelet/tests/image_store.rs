@@ -170,4 +170,11 @@ async fn a_copy_must_have_the_requested_name_and_digest() {
     assert_eq!(runtime.images().await.expect("the images"), std::slice::from_ref(&host.image));
     assert_eq!(copy(&intact, name, digest).await.expect("the copy"), std::slice::from_ref(&image));
     assert!(runtime.export_image(name).await.expect("no error").is_none(), "a copy is not shared");
+
+    copy(&intact, name, digest).await.expect("two pods can cause the same copy");
+    let path = host.dir.join("newer.tar");
+    archive::write_oci(&path, name, &archive::busybox_with("newer"));
+    let newer = runtime.import(&path).await.expect("the import").pop();
+    copy(&intact, name, digest).await.expect_err("a copy does not replace an import");
+    assert_eq!(runtime.image(name).await.expect("no error"), newer);
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::mount::{MsFlags, mount};
 use serde_json::json;
@@ -104,4 +105,46 @@ async fn local_nodes_share_a_layer_until_the_last_removes_it() {
     second.runtime.remove_image(&name).await.expect("removed");
     assert!(!shared.exists());
     assert_runs(&second, "grep layers /etc/base && grep 1 /kept").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replacing_an_image_deletes_its_shared_layers() {
+    let (host, registry) = (local_node(None, "a").await, Registry::start(None).await);
+    let name = serve(&registry, "v1", &image(&["0 pulled 1|"]));
+    host.runtime.pull(&name, None).await.expect("pulled");
+    let (pulled, path) = (real_path(&host, "pulled"), host.dir.join("newer.tar"));
+    archive::write_oci(&path, &name, &image(&["0 imported 1|"]));
+    host.runtime.import(&path).await.expect("imported");
+    assert!(!pulled.exists());
+    let imported = real_path(&host, "imported");
+    host.runtime.pull(&name, None).await.expect("pulled");
+    assert!(!imported.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_workspace_of_a_pull_is_removed_only_after_its_end() {
+    let (host, registry) = (Host::start().await, Registry::start(None).await);
+    let image = image(&["0 slow 1|"]);
+    let (name, slow) = (serve(&registry, "v1", &image), archive::oci_blobs(&image).remove(2).0);
+    registry.fault(&slow, usize::MAX, Fault::Stall);
+    let pause = || tokio::time::sleep(Duration::from_millis(20));
+    let prune_meanwhile = async {
+        while !registry.take_requests().iter().any(|line| line.contains(&slow)) {
+            pause().await;
+        }
+        host.runtime.remove_partial_pulls().await.expect("removed");
+        real_path(&host, "layers").with_file_name("")
+    };
+    let snapshot = tokio::select! {
+        pulled = host.runtime.pull(&name, None) => panic!("the pull ended: {pulled:?}"),
+        snapshot = prune_meanwhile => snapshot,
+    };
+    // The unpacker's threads hold the lock until they have noticed the cancellation.
+    let pruned = async {
+        while snapshot.exists() {
+            host.runtime.remove_partial_pulls().await.expect("removed");
+            pause().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), pruned).await.expect("the snapshot is removed");
 }

@@ -151,7 +151,9 @@ impl Images {
     }
 
     pub async fn import(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
-        let images = self.import_uncached(archive).await?;
+        let imported = self.import_uncached(archive).await;
+        self.release_shared_layers().await;
+        let images = imported?;
         for image in &images {
             if let Some(entry) = self.lock_cached(&image.reference).await {
                 self.save_cached(entry, image).await;
@@ -184,13 +186,15 @@ impl Images {
         let mut images = Vec::new();
         for (name, target) in found {
             let resolved = self.resolve(&target.digest).await?;
-            self.unpacker.unpack(&resolved, lease).await?;
+            // A copy may expand like the import that it comes from, but must not fill the disk.
+            self.unpacker.unpack(&resolved, lease, is_copy.then_some(u64::MAX)).await?;
             let mut labels = retention.labels();
             // A copy is not shared, because it would conflict with a newer import on its source.
             if !is_copy {
                 labels.insert(peers::LABEL_IMPORTED.to_owned(), target.digest.clone());
             }
-            let record = self.register(&name, &target, labels).await?;
+            // An image that was imported during a copy is newer than the copy.
+            let record = self.register(&name, &target, labels, !is_copy).await?;
             images.push(self.describe(&record).await?);
         }
         Ok(images)
@@ -245,7 +249,7 @@ impl Images {
     /// For images that were brought by another program and never unpacked.
     pub async fn unpack_again(&self, resolved: &Arc<Resolved>) -> Result<(), Status> {
         let lease = content::create_lease(&self.connection).await?;
-        let result = self.unpacker.unpack(resolved, &lease).await;
+        let result = self.unpacker.unpack(resolved, &lease, None).await;
         content::delete_lease(&self.connection, &lease).await;
         result
     }
@@ -255,6 +259,7 @@ impl Images {
         name: &str,
         target: &Descriptor,
         labels: HashMap<String, String>,
+        may_replace: bool,
     ) -> Result<api::Image, Status> {
         let image = api::Image {
             name: name.to_owned(),
@@ -266,11 +271,16 @@ impl Images {
             api::CreateImageRequest { image: Some(image.clone()), source_date_epoch: None };
         match self.connection.images().create(self.connection.request(request)).await {
             Ok(_) => Ok(image),
-            Err(status) if already_exists(&status) => {
+            Err(status) if already_exists(&status) && may_replace => {
                 let request =
                     api::UpdateImageRequest { image: Some(image.clone()), ..Default::default() };
                 self.connection.images().update(self.connection.request(request)).await?;
                 Ok(image)
+            }
+            // Another pod may have caused the same copy.
+            Err(status) if already_exists(&status) => {
+                let existing = self.record_named(name).await?;
+                existing.filter(|existing| digest_of(existing) == target.digest).ok_or(status)
             }
             Err(status) => Err(status),
         }

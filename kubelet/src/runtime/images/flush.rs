@@ -28,16 +28,17 @@ pub(super) async fn flush(dir: Option<PathBuf>) -> Result<(), Status> {
     flushed.map_err(|error| Status::internal(format!("write the image to disk: {error}")))
 }
 
-/// Runs `work`, which writes to `dir`, and flushes periodically meanwhile.
+/// Runs `work`, which writes to `dir`, and flushes periodically if `has_written` returns true.
 pub(super) async fn during<T>(
     dir: Option<PathBuf>,
+    has_written: impl Fn() -> bool,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     // The kernel reports a write error only once, so none of them may be dropped.
     let done = tokio_util::sync::CancellationToken::new();
     let flushing = async {
         while tokio::time::timeout(PAUSE, done.cancelled()).await.is_err() {
-            if dir.as_ref().is_some_and(|dir| dir.exists()) {
+            if has_written() && dir.as_ref().is_some_and(|dir| dir.exists()) {
                 flush(dir.clone()).await?;
             }
         }

@@ -164,6 +164,7 @@ impl Images {
             _ => {
                 content::delete_lease(&self.connection, &lease).await;
                 lease::drop_partial(&self.connection, name).await;
+                self.release_shared_layers().await;
             }
         }
         result
@@ -210,7 +211,7 @@ impl Images {
         };
         self.unpacker.unpack_from(image, lease, &source).await?;
         // All snapshots exist, so this only links them to the image.
-        Ok(self.unpacker.unpack(image, lease).await?)
+        Ok(self.unpacker.unpack(image, lease, None).await?)
     }
 
     /// The record with this name, if its image is ready to run.
@@ -224,7 +225,7 @@ impl Images {
         Ok(unpacked.then_some(record))
     }
 
-    async fn record_named(&self, name: &str) -> Result<Option<api::Image>, Status> {
+    pub(super) async fn record_named(&self, name: &str) -> Result<Option<api::Image>, Status> {
         let request = self.connection.request(api::GetImageRequest { name: name.to_owned() });
         match self.connection.images().get(request).await {
             Ok(response) => Ok(response.into_inner().image),

@@ -115,7 +115,17 @@ impl Images {
 
     pub async fn delete_partial_pulls(&self) -> Result<(), Status> {
         super::lease::drop_all_partial(&self.connection).await?;
+        self.unpacker.remove_abandoned_scratch().await?;
         self.flush_deletions().await
+    }
+
+    /// For an image that was replaced or rejected. containerd deletes only its links to shared layers.
+    pub(super) async fn release_shared_layers(&self) {
+        if self.unpacker.shares_layers()
+            && let Err(status) = self.flush_deletions().await
+        {
+            tracing::warn!(error = status.message(), "cannot delete unused shared layers");
+        }
     }
 
     /// Returns once containerd has deleted the content and snapshots that nothing refers to.

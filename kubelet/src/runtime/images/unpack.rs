@@ -2,9 +2,9 @@
 //! their chain IDs. containerd unpacks those that skiff cannot.
 
 use std::collections::HashMap;
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use containerd_client::services::v1 as api;
@@ -27,6 +27,8 @@ use super::{Resolved, cache, content, flush, lease, manifest};
 const PARALLEL_LAYERS: usize = 3;
 /// A layer that waits for a slower one below keeps the list of its directories in memory.
 const UNCOMMITTED_LAYERS_MAX: usize = 6;
+/// In the names of the snapshots that hold a workspace.
+const SCRATCH: &str = "unpack";
 
 /// Where an image's layers come from. The callbacks get a layer's index.
 pub(super) struct Source<'a, E> {
@@ -56,11 +58,16 @@ impl Unpacker {
     }
 
     /// Makes sure that the image's top snapshot is there, and that the collector knows it by the image.
-    pub async fn unpack(&self, image: &Arc<Resolved>, lease: &Lease) -> Result<(), Status> {
+    pub async fn unpack(
+        &self,
+        image: &Arc<Resolved>,
+        lease: &Lease,
+        allowance_bytes: Option<u64>,
+    ) -> Result<(), Status> {
         let Some(top) = image.chain_ids.last() else { return Ok(()) };
         if !self.has_snapshot(top).await? {
             let fetch = &|_, feed| async { Ok::<_, Status>(feed) }.boxed();
-            let source = Source { fetch, on_unpacked: &|_| {}, allowance_bytes: None };
+            let source = Source { fetch, on_unpacked: &|_| {}, allowance_bytes };
             self.unpack_from(image, lease, &source).await?;
         }
         // The image's record comes next. Its blobs may be new even if none of its layers is.
@@ -77,7 +84,7 @@ impl Unpacker {
         lease: &Lease,
         source: &Source<'_, E>,
     ) -> Result<(), E> {
-        let (key, store) = (unique("unpack"), self.open_store().await);
+        let (key, store) = (unique(SCRATCH), self.open_store().await);
         // An import reaches all local nodes at once, and only the first needs to unpack it.
         let _first = match store.as_ref().filter(|_| source.allowance_bytes.is_none()) {
             Some(store) => {
@@ -110,7 +117,8 @@ impl Unpacker {
             for (at, staged) in receivers.into_iter().enumerate() {
                 let staged = async { staged.await.map_err(|_| Status::cancelled("cancelled")) };
                 let dir = workspace.map(|workspace| workspace.dir.clone());
-                let (staged, _only, _slot) = flush::during(dir, staged).await??;
+                let has_written = || workspace.is_some_and(|workspace| workspace.needs_flush());
+                let (staged, _only, _slot) = flush::during(dir, has_written, staged).await??;
                 let limit = source.allowance_bytes.map(|bytes| {
                     UnpackLimit::new(
                         image.layers[at].size.unsigned_abs(),
@@ -139,6 +147,10 @@ impl Unpacker {
         store.inspect_err(|error| tracing::warn!(%error, "cannot share layers")).ok()
     }
 
+    pub fn shares_layers(&self) -> bool {
+        self.store_dir.is_some()
+    }
+
     /// Deletes the shared layers that no node uses.
     pub async fn collect_store(&self) {
         if let Some(dir) = self.store_dir.clone()
@@ -159,18 +171,31 @@ impl Unpacker {
         let content_dir = limits::content_dir(&self.connection).await;
         let content_dir =
             content_dir.filter(|dir| self.snapshotter == "overlayfs" && dir.exists())?;
-        let dir = match &store {
-            Some(store) => Some(store.entry(key)).filter(|dir| fs::create_dir(dir).is_ok())?,
-            None => self.scratch_dir(key, lease).await?,
+        let (dir, _lock) = match &store {
+            Some(store) => {
+                (Some(store.entry(key)).filter(|dir| fs::create_dir(dir).is_ok())?, None)
+            }
+            None => self.scratch_dir(key, lease).await.map(|(dir, lock)| (dir, Some(lock)))?,
         };
         let allowance = allowance_bytes.map(Allowance::new);
-        Some(Arc::new(Workspace { dir, content_dir, store, allowance }))
+        Some(Arc::new(Workspace {
+            dir,
+            _lock,
+            content_dir,
+            store,
+            allowance,
+            unflushed_bytes: 0.into(),
+        }))
     }
 
-    /// A directory in a new snapshot. It is on the snapshots' file system, and containerd deletes it
-    /// if skiff crashes.
-    async fn scratch_dir(&self, key: &str, lease: &Lease) -> Option<PathBuf> {
+    /// A directory in a new snapshot. It is on the snapshots' file system, and is locked while it is
+    /// in use.
+    async fn scratch_dir(&self, key: &str, lease: &Lease) -> Option<(PathBuf, File)> {
+        // If this fails, they are deleted when their lease expires.
+        let _ = self.remove_abandoned_scratch().await;
+        let _only = self.layers.lock(SCRATCH).await;
         let root = limits::writable_dir(&self.prepare(key, "", lease).await.ok()?)?;
+        let lock = try_lock(&root)?;
         // An external containerd may have other IDs, or mean another directory by the same path.
         if root.metadata().ok()?.uid() != 0 || root.read_dir().ok()?.next().is_some() {
             return None;
@@ -178,9 +203,30 @@ impl Unpacker {
         let (dir, inodes) = (root.join("layers"), self.usage(key).await?.inodes);
         fs::create_dir(&dir).ok()?;
         if self.usage(key).await.is_some_and(|usage| usage.inodes == inodes + 1) {
-            return Some(dir);
+            return Some((dir, lock));
         }
         fs::remove_dir(dir).ok().and(None)
+    }
+
+    /// Deletes what was unpacked by pulls that were cancelled or killed.
+    pub async fn remove_abandoned_scratch(&self) -> Result<(), Status> {
+        let _only = self.layers.lock(SCRATCH).await;
+        let (snapshots, snapshotter) = (self.connection.snapshots(), || self.snapshotter.clone());
+        let filters = vec![format!("name~=\"^skiff-{SCRATCH}-\"")];
+        let request = snap::ListSnapshotsRequest { snapshotter: snapshotter(), filters };
+        let mut pages = snapshots.list(self.connection.request(request)).await?.into_inner();
+        while let Some(page) = pages.message().await? {
+            for snap::Info { name, .. } in page.info {
+                let request = snap::MountsRequest { snapshotter: snapshotter(), key: name.clone() };
+                if let Ok(response) = snapshots.mounts(self.connection.request(request)).await
+                    && let Some(root) = limits::writable_dir(&response.into_inner().mounts)
+                    && let Some(_lock) = try_lock(&root)
+                {
+                    self.remove(&name).await;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Creates one layer's snapshot unless it exists. The layers below it must be committed.
@@ -239,7 +285,7 @@ impl Unpacker {
                 }
             }
             let apply = self.apply(wire(layer), &image.diff_ids[at], mounts, lease);
-            let apply = flush::during(dir.clone(), apply);
+            let apply = flush::during(dir.clone(), || true, apply);
             let Some(limit) = limit else { return apply.await };
             let usage_bytes = || async { Some(self.usage(&key).await?.size.unsigned_abs()) };
             tokio::select! {
@@ -334,6 +380,10 @@ impl Unpacker {
             );
         }
     }
+}
+
+fn try_lock(dir: &Path) -> Option<File> {
+    File::open(dir).ok().filter(|file| file.try_lock().is_ok())
 }
 
 pub(super) fn wire(descriptor: &manifest::Descriptor) -> types::Descriptor {

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use containerd_client::types::Mount;
@@ -22,6 +23,8 @@ use super::limits::{self, Allowance};
 use crate::host::{edge, rootless};
 
 const QUEUED_PIECES: usize = 2;
+/// A flush affects the whole file system, so a slow download must not cause many.
+const FLUSH_MIN_BYTES: u64 = 32 << 20;
 const LAYER_TYPES: [&str; 2] =
     ["application/vnd.oci.image.layer.", "application/vnd.docker.image.rootfs."];
 /// In a layer's directory: its files, and the size of its archive.
@@ -79,9 +82,11 @@ impl Read for FeedReader {
 pub(super) struct Workspace {
     /// It is deleted with the workspace.
     pub dir: PathBuf,
+    pub _lock: Option<File>,
     pub content_dir: PathBuf,
     pub store: Option<Store>,
     pub allowance: Option<Allowance>,
+    pub unflushed_bytes: AtomicU64,
 }
 
 /// A layer that is ready to become a snapshot.
@@ -93,6 +98,12 @@ pub(super) struct Staged {
 }
 
 impl Workspace {
+    /// True if much was unpacked since it last returned true.
+    pub fn needs_flush(&self) -> bool {
+        let reset = |bytes| (bytes >= FLUSH_MIN_BYTES).then_some(0);
+        self.unflushed_bytes.fetch_update(Relaxed, Relaxed, reset).is_ok()
+    }
+
     /// Unpacks a layer while `fetch` stores its blob. Returns `None` to leave it to containerd.
     pub async fn stage<E: From<Status>, F: Future<Output = Result<Feed, E>>>(
         self: &Arc<Self>,
@@ -132,6 +143,12 @@ impl Workspace {
                     .and_then(|()| limits::check_headroom(&dir))
                     .map_err(io::Error::other),
                 None => Ok(()),
+            };
+            let counted_bytes = AtomicU64::new(0);
+            let check = |bytes: u64| {
+                let more = bytes.saturating_sub(counted_bytes.fetch_max(bytes, Relaxed));
+                this.unflushed_bytes.fetch_add(more, Relaxed);
+                check(bytes)
             };
             let mut blob = FeedReader { pieces, current: Box::new(io::empty()) };
             let (files, is_rootless) = (dir.join(FILES), rootless::current().is_some());

@@ -139,7 +139,8 @@ impl Cluster {
 
 /// The layers that the cluster in this directory shares with the others.
 pub fn layer_store(cluster_dir: &Path) -> PathBuf {
-    skiff_host::file::parent(cluster_dir).with_file_name(skiff_layer::store::NAME)
+    let clusters = skiff_host::file::parent(cluster_dir);
+    clusters.canonicalize().as_deref().unwrap_or(clusters).with_file_name(skiff_layer::store::NAME)
 }
 
 /// Deletes the shared layers that no node uses. The cluster need not exist any more.
