@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use skiff_kubelet::ports::{Phase, Runtime};
+use skiff_kubelet::ports::{ExecIo, Phase, Runtime};
 use skiff_kubelet::runtime::handlers::Handler;
 use skiff_kubelet::runtime::supervisor::Supervisor;
 
-use crate::runtime_containers::assert_nothing_left;
+use crate::runtime_containers::{assert_nothing_left, io};
 use crate::runtime_restart::install;
 use crate::runtime_shims::parent_of;
 use crate::support::Host;
@@ -159,4 +159,34 @@ async fn an_external_containerd_that_cannot_run_the_shim_uses_its_own() {
     host.wait_for_log("p", |log| log == ["stdout F hi"]).await;
     let shim = command_of(parent_of(pid_of(&host, "p", &id).await));
     assert!(shim.contains("containerd-shim-runc-v2"), "{shim}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_input_of_an_exec_ends_when_containerd_stops() {
+    let mut host = Host::start().await;
+    let (_, id) = host.run("p", SLEEP).await;
+    let ((io, mut output, _), (input, stdin)) = (io(false), tokio::sync::mpsc::channel(1));
+    input.try_send("first".into()).expect("sends");
+    let command = ["sh", "-c", "cat; echo ended >/proc/1/fd/1"].map(str::to_owned);
+    let exec = host.runtime.exec(&id, &command, ExecIo { stdin: Some(stdin), ..io });
+    let stop = async {
+        output.recv().await.expect("the command runs");
+        host.supervisor.take().expect("a supervisor").stop().await;
+    };
+    tokio::join!(exec, stop).0.expect_err("containerd is gone");
+    host.supervisor = Supervisor::start(Host::supervisor_config(&host.dir)).await.ok();
+    host.wait_for_log("p", |log| log == ["stdout F ended"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_container_keeps_writing_if_an_attached_client_does_not_read() {
+    let host = Host::start().await;
+    let command = ["sh", "-c", "read line; dd if=/dev/zero bs=1M count=4 2>&1; echo done"];
+    let (_, id) = host.run_with("p", &command, |_, container| container.stdin = true).await;
+    let ((io, _unread, _), (input, stdin)) = (io(false), tokio::sync::mpsc::channel(1));
+    input.try_send("start\n".into()).expect("sends");
+    tokio::select! {
+        ended = host.runtime.attach(&id, ExecIo { stdin: Some(stdin), ..io }) => panic!("{ended:?}"),
+        state = host.wait_for("p", &id, Phase::Exited) => assert_eq!(state.exit_code, Some(0)),
+    }
 }

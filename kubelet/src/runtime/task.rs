@@ -198,12 +198,6 @@ impl Inner {
         let _permit = self.starts.acquire(priority).await;
         let tasks = self.connection.tasks();
         let created = self.begun(&id, tasks.create(self.connection.request(request))).await;
-        if let Ok(task) = &created
-            && idmap::is_staged(&self.staging(&id))
-            && let Err(error) = idmap::chown_stdio(task.get_ref().pid)
-        {
-            tracing::warn!(container = id, %error, "the container cannot reopen its standard streams");
-        }
         let again = match created {
             Ok(_) => false,
             // A call that was given up on before may have come this far.
@@ -213,6 +207,13 @@ impl Inner {
                 return Err(status);
             }
         };
+        if idmap::is_staged(&self.staging(&id))
+            && let Some(task) = self.get_task(&id).await?
+            && task.status() == TaskStatus::Created
+            && let Err(error) = idmap::chown_stdio(task.pid)
+        {
+            tracing::warn!(container = id, %error, "the container cannot reopen its standard streams");
+        }
         if !again || self.started(&id).is_none() {
             self.note_start(&id);
         }

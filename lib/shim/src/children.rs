@@ -51,7 +51,7 @@ pub struct Children {
     /// OCI runtimes that are starting a process, which can exit before they report its PID.
     pub launching: Activity,
     early_exits: RefCell<BTreeMap<u32, (Instant, Exit)>>,
-    pub received_sigterm: Cell<bool>,
+    pub last_sigterm: Cell<Option<Instant>>,
 }
 
 impl Children {
@@ -64,7 +64,7 @@ impl Children {
             let mut received = Vec::new();
             while executor::read(&signals, &mut received, 64).await.is_ok() {
                 if received.drain(..).any(|signal| signal == SIGTERM as u8) {
-                    this.received_sigterm.set(true);
+                    this.last_sigterm.set(Some(Instant::now()));
                 }
                 this.reap();
             }

@@ -105,7 +105,7 @@ impl Container {
         if self.process(&id).is_ok() {
             return Err(Code::AlreadyExists.error(format!("process {id} already exists")));
         }
-        let streams = Streams::open(request, 3)?;
+        let streams = Streams::open(request, 3, true)?;
         self.publish("ExecAdded", message().bytes(2, &id));
         self.execs
             .borrow_mut()

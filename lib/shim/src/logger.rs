@@ -30,6 +30,8 @@ struct Stream {
     file: Option<File>,
     /// The start of a line.
     pending: Vec<u8>,
+    /// For each client, true from a timeout until it takes a whole write.
+    stalled: [bool; MAX_CLIENTS],
 }
 
 impl Logger {
@@ -55,6 +57,7 @@ impl Logger {
             name,
             file,
             pending: Vec::new(),
+            stalled: [false; MAX_CLIENTS],
         });
         let mut final_reads = 0;
         while final_reads < FINAL_READS && streams.iter().any(|stream| stream.file.is_some()) {
@@ -84,7 +87,7 @@ impl Logger {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
             _ => return stream.file = None,
         }
-        self.send_to_clients(stream.name, &stream.pending[before..]);
+        self.send_to_clients(stream.name, &stream.pending[before..], &mut stream.stalled);
         match stream.pending[before..].iter().rposition(|byte| *byte == b'\n') {
             Some(last) => self.write(stream, before + last + 1),
             None if stream.pending.len() == MAX_LINE_BYTES => self.write(stream, MAX_LINE_BYTES),
@@ -98,11 +101,12 @@ impl Logger {
     }
 
     /// The pipes are numbered without gaps, and opening one fails unless it has a reader.
-    fn send_to_clients(&self, stream: &str, bytes: &[u8]) {
-        for number in 0..MAX_CLIENTS {
+    fn send_to_clients(&self, stream: &str, bytes: &[u8], stalled: &mut [bool]) {
+        for (number, is_stalled) in stalled.iter_mut().enumerate() {
+            let timeout = if *is_stalled { Duration::ZERO } else { CLIENT_TIMEOUT };
             let path = format!("{}/{stream}.{number}", self.clients_dir);
             match sys::nonblocking().write(true).open(path) {
-                Ok(pipe) => send(&pipe, bytes),
+                Ok(pipe) => *is_stalled = !send(&pipe, bytes, timeout),
                 Err(error) if error.kind() == ErrorKind::NotFound => return,
                 Err(_) => {}
             }
@@ -110,15 +114,17 @@ impl Logger {
     }
 }
 
-fn send(mut pipe: &File, mut bytes: &[u8]) {
+/// Returns true if all was written.
+fn send(mut pipe: &File, mut bytes: &[u8], timeout: Duration) -> bool {
     let mut fds = [PollFd::new(pipe.as_raw_fd(), POLLOUT)];
-    while !bytes.is_empty() && sys::poll(&mut fds, Some(CLIENT_TIMEOUT)) {
+    while !bytes.is_empty() && sys::poll(&mut fds, Some(timeout)) {
         match pipe.write(bytes) {
             Ok(count) => bytes = &bytes[count..],
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(_) => return,
+            Err(_) => break,
         }
     }
+    bytes.is_empty()
 }
 
 fn percent_decode(text: &str) -> String {

@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use crate::children::{Child, Children};
 use crate::error::{Code, Context, Result};
-use crate::json;
 use crate::protobuf::Fields;
+use crate::{json, sys};
 
 /// In the bundle while the runtime may have the container. A later release must be able to read it.
 pub const OPTIONS_FILE: &str = "options.pb";
@@ -121,12 +121,12 @@ impl OciRuntime {
         }
         // With this variable, runc waits until the container reports that it is ready.
         command.args(args).env_remove("NOTIFY_SOCKET").stdin(stdin).stdout(stdout).stderr(stderr);
-        let pid = match command.spawn() {
+        let pid = match sys::spawn(&mut command) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let message = format!("{operation}: {program} is not installed");
                 return Err(Code::FailedPrecondition.error(message));
             }
-            spawned => spawned.context(&format!("{operation}: run {program}"))?.id(),
+            spawned => spawned.context(&format!("{operation}: run {program}"))?,
         };
         drop(command);
         let code = self.children.adopt(pid, since).wait().await.code;

@@ -13,6 +13,8 @@ use crate::ttrpc::Connection;
 
 /// How long an unused shim waits for its last calls and events.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// If the host is still up this long after a SIGTERM, it was not shutting down.
+const SHUTDOWN_DURATION: Duration = Duration::from_secs(300);
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -37,6 +39,7 @@ pub async fn serve(
     executor::spawn(server.clone().accept(listener));
     loop {
         until(|| server.can_exit()).await;
+        unless(sleep(EXIT_TIMEOUT), server.service.finish_logs()).await;
         let is_quiet = || server.calls.is_idle() && server.service.events.are_sent();
         unless(sleep(EXIT_TIMEOUT), until(is_quiet)).await;
         // A `start` command that has connected but has no response yet will start a new shim.
@@ -57,8 +60,9 @@ fn raise_oom_score() {
 impl Server {
     /// When the host shuts down, every process gets SIGTERM, and nothing deletes the containers.
     fn can_exit(&self) -> bool {
-        let is_shutdown =
-            self.service.children.received_sigterm.get() && self.connections.is_idle();
+        let sigterm = self.service.children.last_sigterm.get();
+        let is_shutdown = sigterm.is_some_and(|at| at.elapsed() < SHUTDOWN_DURATION)
+            && self.connections.is_idle();
         self.service.is_unused() || is_shutdown && self.service.are_all_stopped()
     }
 

@@ -51,6 +51,14 @@ impl Service {
         self.containers.borrow().iter().all(|container| container.init.is_stopped())
     }
 
+    /// Returns when the logs of the stopped containers are complete.
+    pub async fn finish_logs(&self) {
+        let containers = self.containers.borrow().clone();
+        for container in containers.iter().filter(|container| container.init.is_stopped()) {
+            container.init.streams.close().await;
+        }
+    }
+
     fn find(&self, id: &str) -> Result<Rc<Container>> {
         let found = self.containers.borrow().iter().find(|one| one.runtime.id == id).cloned();
         found.ok_or_else(|| Code::NotFound.error(format!("container {id} does not exist")))
@@ -92,7 +100,8 @@ impl Service {
         let options = Options::parse(request.any(10)?, &self.events.namespace)?;
         let runtime =
             OciRuntime { id, bundle: request.text(2), options, children: self.children.clone() };
-        let container = Container::new(runtime, Streams::open(request, 4)?, self.events.clone());
+        let container =
+            Container::new(runtime, Streams::open(request, 4, false)?, self.events.clone());
         self.containers.borrow_mut().push(container.clone());
         container.create(request).await.inspect_err(|_| self.remove(&container))?;
         Ok(message().number(1, container.init.pid()))

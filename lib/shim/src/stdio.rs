@@ -48,7 +48,7 @@ pub struct Streams {
 
 impl Streams {
     /// From `tag` on, the request has the fields `terminal`, `stdin`, `stdout` and `stderr`.
-    pub fn open(request: &Fields, tag: u64) -> Result<Rc<Self>> {
+    pub fn open(request: &Fields, tag: u64, is_exec: bool) -> Result<Rc<Self>> {
         let paths = [1, 2, 3].map(|offset| request.text(tag + offset));
         // With a reader here, output does not fail while the client restarts.
         let open = |index: usize, write: bool| {
@@ -56,10 +56,12 @@ impl Streams {
             let pipe = path.map(|path| sys::nonblocking().read(true).write(write).open(path));
             pipe.transpose().context(&format!("open {}", paths[index]))
         };
+        // No client returns to an exec, so its input ends even if the client dies without CloseIO.
+        let keeps_stdin = !is_exec || request.flag(tag);
         Ok(Rc::new(Self {
             is_terminal: request.flag(tag),
             pipes: [open(0, false)?, open(1, true)?, open(2, true)?].into(),
-            stdin_writer: open(0, true)?.into(),
+            stdin_writer: Cell::new(if keeps_stdin { open(0, true)? } else { None }),
             paths,
             ..Self::default()
         }))

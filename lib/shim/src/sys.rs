@@ -6,6 +6,8 @@ use std::io::{self, IoSliceMut};
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
@@ -108,6 +110,12 @@ pub fn eventfd() -> io::Result<File> {
 
 pub fn kill(pid: u32, signal: c_int) -> io::Result<()> {
     check(c::kill(pid as c_int, signal)).map(drop)
+}
+
+/// Uses fork and exec. With glibc's `posix_spawn`, containers would inherit an ignored signal 32.
+pub fn spawn(command: &mut Command) -> io::Result<u32> {
+    // SAFETY: the closure does nothing.
+    unsafe { command.pre_exec(|| Ok(())) }.spawn().map(|child| child.id())
 }
 
 /// Reaps one child that has exited. A signal becomes the exit code 128 + its number.
