@@ -33,7 +33,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lists of thousands of objects flow without waiting for the receiver's window.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+/// Unread data counts against this window, so with a small one a few stalled streams would block
+/// all others. The streams' windows limit the memory.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// A failure comes in headers, with all that is wrong: the transport's own limit is 16 KiB.
 const FAILURE_BYTES: u32 = 1 << 20;
 /// A chunk of a list comes in one frame or two instead of in dozens.

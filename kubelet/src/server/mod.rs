@@ -60,6 +60,9 @@ pub mod volumes;
 const CONNECTION_LIMITS: Limits =
     Limits { all: 256, of_one_address: 64, strangers: 64, silence: Duration::from_secs(10) };
 
+/// The streams of all pods share it, so input that some do not read must not use it up.
+const API_SERVER_WINDOW_BYTES: u32 = 1 << 30;
+
 // These limits do not apply to the API server.
 const MAX_STREAMS: u32 = 16;
 const MAX_BUFFER_BYTES: u32 = 64 << 10;
@@ -166,7 +169,10 @@ impl Server {
         let mut builder = auto::Builder::new(TokioExecutor::new());
         let client = if certificate.as_ref().is_some_and(|c| allowed.contains(&c.common_name)) {
             drop(connection);
-            builder.http2().max_concurrent_streams(None);
+            builder
+                .http2()
+                .max_concurrent_streams(None)
+                .initial_connection_window_size(API_SERVER_WINDOW_BYTES);
             Client::ApiServer
         } else {
             builder.http1().max_buf_size(MAX_BUFFER_BYTES as usize);

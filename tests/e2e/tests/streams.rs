@@ -72,6 +72,30 @@ fn with_a_current_kubectl() {
     check_kubectl(&kubectl::newest().1);
 }
 
+#[test]
+fn stalled_streams_do_not_block_other_pods() {
+    let client = Client { cluster: &start(), path: &binary() };
+    // Each command writes what its client does not read, and ignores endless input.
+    let stall = || {
+        let mut command = client.command("exec -i web -- cat /dev/zero");
+        command.stdin(File::open("/dev/zero").expect("opens")).stdout(Stdio::piped());
+        command.spawn().expect("the client starts")
+    };
+    let stalled = [(); 4].map(|()| stall());
+    let script = "for p in $(pidof cat); do grep wchar /proc/$p/io; done".replace(' ', "\t");
+    let mut before = String::new();
+    eventually("the commands to block", SOON, || {
+        assert_eq!(client.says("exec shell -- echo free"), "free\n");
+        let written = client.says(&format!("exec web -- sh -c {script}"));
+        let is_blocked = written.lines().count() == 4 && written == before;
+        before.clone_from(&written);
+        if is_blocked { Ok(()) } else { Err(written) }
+    });
+    for mut client in stalled {
+        client.kill().and_then(|()| client.wait()).expect("the client ends");
+    }
+}
+
 fn start() -> Cluster {
     let cluster = Cluster::with_images("streams");
     cluster.apply(&pod("web", "ports: [{name: http, containerPort: 8080}]"));
