@@ -191,10 +191,13 @@ pub fn not_before(
         return now;
     }
     let ended = containers.iter().find(|c| c.id == exit.id);
-    let other = ended.is_some_and(|ended| {
-        has_other_image(container, ended) || !resize::changes(pod, container, ended).is_empty()
-    });
+    let other = ended.is_some_and(|ended| has_other_spec(pod, container, ended));
     if other { exit.finished_at } else { exit.next_start() }
+}
+
+/// True if the image or the resources have changed since the container was created.
+pub fn has_other_spec(pod: &Pod, container: &Container, state: &ContainerState) -> bool {
+    has_other_image(container, state) || !resize::changes(pod, container, state).is_empty()
 }
 
 fn has_other_image(container: &Container, state: &ContainerState) -> bool {

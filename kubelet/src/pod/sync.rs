@@ -14,10 +14,12 @@ use super::plan::{self, Action, KillPod};
 use super::resize::{self, Resize};
 use super::status::Waiting;
 use super::termination::StopRequest;
-use crate::ports::Phase;
+use crate::ports::{ContainerState, Phase};
 
 /// How long the status shows `ErrImagePull` before `ImagePullBackOff`.
 const SHOW_PULL_ERROR: Duration = Duration::from_secs(2);
+/// How long the status waits for the replacement of a container whose spec has changed.
+const REPLACEMENT_WAIT: Duration = Duration::from_secs(1);
 
 pub struct Input<'a> {
     /// Its pod has the resources that the node has allocated.
@@ -120,8 +122,27 @@ pub fn images(pod: &Pod) -> impl Iterator<Item = &String> {
     containers.chain(&spec.ephemeral_containers).map(|container| &container.image).chain(volumes)
 }
 
+/// The time until which no status is reported, because a container is being replaced.
+///
+/// Upstream reports nothing between the stop and the start, so clients expect a pod to stay Ready
+/// when its image changes. The wait is limited, so that a pod is not Ready during a long pull.
+pub fn status_delay(pod: &Pod, states: &[ContainerState], now: SystemTime) -> Option<SystemTime> {
+    let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+    let stops = containers.filter_map(|container| {
+        let started =
+            states.iter().filter(|s| s.name == container.name && s.phase != Phase::Created);
+        let last = started.max_by_key(|state| state.attempt)?;
+        last.finished_at.filter(|_| plan::has_other_spec(pod, container, last))
+    });
+    stops
+        .filter(|stop| *stop <= now)
+        .map(|stop| stop + REPLACEMENT_WAIT)
+        .filter(|end| *end > now)
+        .min()
+}
+
 pub fn plan(input: &Input<'_>) -> Vec<Step> {
-    let plan::Input { sandboxes, containers, .. } = input.runtime;
+    let plan::Input { pod, sandboxes, containers, now, .. } = input.runtime;
     let actions = plan::plan(&input.runtime);
     if let Some(step) = verdict(input, &actions) {
         return vec![step];
@@ -129,7 +150,10 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
     let has_sandbox = sandboxes.iter().any(|sandbox| sandbox.phase == Phase::Running);
     let runs = has_sandbox || containers.iter().any(|state| state.phase == Phase::Running);
     let mut steps = prepare(input, has_sandbox);
-    steps.push(Step::ReportStatus);
+    let starts = actions.iter().any(|action| matches!(action, Action::Start { .. }));
+    if !starts || status_delay(pod, containers, now).is_none() {
+        steps.push(Step::ReportStatus);
+    }
     if input.finished && !runs && input.volumes != VolumeStage::Released {
         steps.push(Step::ReleaseVolumes);
     }

@@ -4,17 +4,19 @@
 //! Large futures are boxed, because most pods of a burst only wait for their turn.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use skiff_proto::model::Pod;
 
 use super::Observed;
 use super::configure::Start;
 use super::error::SyncError;
-use super::sync::Worker;
+use super::sync::{Worker, sleep_until};
 use crate::image::ImageFailure;
 use crate::pod::plan::{Action, KillPod};
 use crate::pod::reference::{about_pod, find_container};
 use crate::pod::restart::{Anew, may_begin_anew};
+use crate::pod::sync::status_delay;
 use crate::pod::termination::{StopRequest, kill_pod_grace};
 use crate::ports::Image;
 
@@ -31,7 +33,7 @@ impl Worker {
         let result = tokio::select! {
             biased;
             result = Box::pin(self.execute(pod, observed, actions)) => result,
-            () = self.report_on_wake(pod) => Ok(()),
+            () = self.report_on_wake(pod, observed) => Ok(()),
         };
         // A stop request whose wake-up was consumed here must not wait for a retry.
         if !self.has_ended() && self.handle.stop_request().and_then(StopRequest::failure).is_some()
@@ -42,10 +44,18 @@ impl Worker {
     }
 
     /// Never returns.
-    async fn report_on_wake(&self, pod: &Pod) {
+    async fn report_on_wake(&self, pod: &Pod, observed: &Observed) {
+        let mut delay = status_delay(pod, &observed.containers, SystemTime::now());
         loop {
-            self.handle.wake.notified().await;
+            tokio::select! {
+                () = self.handle.wake.notified() => {}
+                () = sleep_until(delay.take()) => {}
+            }
             let Ok(observed) = self.containers.observe(pod).await else { continue };
+            delay = status_delay(pod, &observed.containers, SystemTime::now());
+            if delay.is_some() {
+                continue;
+            }
             // Conditions that others set must be current. A newer generation is not observed yet.
             let status = self.handle.desired.borrow().pod.status.clone();
             self.report_status(&Pod { status, ..pod.clone() }, &observed);

@@ -317,7 +317,7 @@ impl Worker {
     }
 }
 
-async fn sleep_until(at: Option<SystemTime>) {
+pub async fn sleep_until(at: Option<SystemTime>) {
     match at {
         // A little longer, so that the plan finds the wait over.
         Some(at) => {

@@ -184,6 +184,9 @@ impl Runtime for FakeRuntime {
     async fn pull(&self, reference: &str, _: Option<&RegistryAuth>) -> Result<Image, RuntimeError> {
         self.drill("pull", reference);
         self.lock().calls.push(format!("pull {reference}"));
+        if reference.contains("stalled") {
+            std::future::pending::<()>().await;
+        }
         Err(RuntimeError::Pull { reference: reference.into(), why: "not found".into() })
     }
 

@@ -156,6 +156,36 @@ fn images_and_volumes_follow_the_pod() {
 }
 
 #[test]
+fn the_status_waits_briefly_for_a_container_with_a_new_image() {
+    let changed = leak(pod(json!({"containers": [{"name": "a", "image": "new"}]})));
+    let stopped = |i: &mut Input<'static>, seconds_ago| {
+        (i.runtime.pod, i.protected_images) = (changed, leak(["new".to_owned()]));
+        i.runtime.containers = leak([exited("a", 0, 0, seconds_ago, 0)]);
+    };
+    let start = Run(vec![Action::Start {
+        name: "a".into(),
+        role: plan::Role::Main,
+        attempt: 1,
+        backoff: Duration::ZERO,
+    }]);
+    check(|i| stopped(i, 0), &[WatchReferences, start.clone()]);
+    check(|i| stopped(i, 1), &[WatchReferences, ReportStatus, start]);
+    let failed_pull = |i: &mut Input<'static>| {
+        stopped(i, 0);
+        i.runtime.retries = leak([("a".into(), at(NOW + 10))].into());
+    };
+    check(failed_pull, &[WatchReferences, ReportStatus, Sleep(Some(at(NOW + 10)))]);
+
+    let old = || exited("a", 0, 0, 0, 0);
+    let created = ContainerState { phase: Phase::Created, ..running("a", 1) };
+    assert_eq!(status_delay(changed, &[old(), created], at(NOW)), Some(at(NOW + 1)));
+    assert_eq!(status_delay(changed, &[old(), running("a", 1)], at(NOW)), None);
+    assert_eq!(status_delay(changed, &[old()], at(NOW - 60)), None, "the clock was set back");
+    let unchanged = pod(json!({"containers": [{"name": "a", "image": "i"}]}));
+    assert_eq!(status_delay(&unchanged, &[old()], at(NOW)), None, "a crash");
+}
+
+#[test]
 fn each_back_off_is_reported_once() {
     let (crashed, sleep) = (leak([exited("a", 3, 1, 4, 10)]), Sleep(Some(at(NOW + 6))));
     let report = ReportBackOff { name: "a".into(), attempt: 3 };
