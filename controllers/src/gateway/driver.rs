@@ -11,7 +11,7 @@ use skiff_proto::model::gateway::{CONTROLLER, Gateway};
 use skiff_proto::model::{Node, ends_ingress_tls};
 use skiff_proto::{Object, ObjectKey, resource};
 
-use super::plan::{self, Action, Observed};
+use super::plan::{self, Action, Observed, PortHistory};
 use crate::caches::store::Written;
 use crate::caches::{Caches, read, service_of, term};
 use crate::config::Config;
@@ -31,6 +31,7 @@ pub struct GatewayController {
     config: Config,
     written_services: Written,
     written_slices: Written,
+    port_history: Mutex<PortHistory>,
     /// The warnings of the last reconcile, by the Gateway's UID. They are not repeated.
     reported: Mutex<HashSet<(String, String)>>,
 }
@@ -81,6 +82,7 @@ impl GatewayController {
             config: context.config.clone(),
             written_services: Written::default(),
             written_slices: Written::default(),
+            port_history: Mutex::default(),
             reported: Mutex::default(),
         });
         Workers::new("gateway", &controller, &queue)
@@ -101,10 +103,13 @@ impl GatewayController {
             let term = term::service(&service.namespace, &service.name);
             caches.endpoint_slices.by(&term).iter().filter_map(read).collect()
         };
+        let (services, mut port_history) = (caches.services.list(), self.port_history.lock());
+        port_history.observe(&services);
         let observed = Observed {
             gateways,
             classes: classes.map(|class| class.object.name().to_owned()).collect(),
-            services: caches.services.list(),
+            services,
+            port_history: &port_history,
             nodes: caches.nodes.list(),
             slices: &slices,
         };

@@ -33,6 +33,7 @@ pub struct Observed<'a> {
     /// The names of skiff's GatewayClasses.
     pub classes: BTreeSet<String>,
     pub services: Vec<Entry<Service>>,
+    pub port_history: &'a PortHistory,
     pub nodes: Vec<Entry<Node>>,
     /// The slices of a Service, sorted by name.
     pub slices: &'a dyn Fn(&ObjectKey) -> Vec<Entry<EndpointSlice>>,
@@ -99,7 +100,7 @@ fn plan_one(
     let mut ports = Vec::new();
     for (port, protocol) in listener_ports(&gateway.value) {
         let target = match port {
-            _ if has_pool => allocator.allocate(service, port, protocol),
+            _ if has_pool => allocator.allocate(service, port, protocol, observed.port_history),
             80 if protocol == "TCP" => Some(config.ingress_http_port),
             443 if protocol == "TCP" => Some(config.ingress_https_port),
             port => Some(port),
@@ -221,6 +222,25 @@ fn target_port(port: &ServicePort) -> Option<u16> {
     }
 }
 
+/// When a Service last had each target port.
+///
+/// A node's rules lead to a port for a moment after its Service is deleted, and for as long as an
+/// orphaned Service exists. The port is reused last, so that this traffic reaches no other Gateway.
+#[derive(Default)]
+pub struct PortHistory {
+    observations: u64,
+    last_seen: BTreeMap<u16, u64>,
+}
+
+impl PortHistory {
+    pub fn observe(&mut self, services: &[Entry<Service>]) {
+        self.observations += 1;
+        let ports = services.iter().flat_map(|service| &service.value.spec.ports);
+        let ports = ports.filter_map(target_port).filter(|port| TARGET_PORTS.contains(port));
+        self.last_seen.extend(ports.map(|port| (port, self.observations)));
+    }
+}
+
 /// Assigns the ports in `TARGET_PORTS`. The Services are the only record of them.
 struct Allocator {
     /// For each port in use, the UID of the Service that may keep it, if any.
@@ -264,6 +284,7 @@ impl Allocator {
         service: Option<&Entry<Service>>,
         port: u16,
         protocol: &str,
+        history: &PortHistory,
     ) -> Option<u16> {
         let kept = service.and_then(|service| {
             let mut ports = service.value.spec.ports.iter();
@@ -271,8 +292,8 @@ impl Allocator {
             let is_holder = self.holders.get(&target)?.as_deref() == Some(service.object.uid());
             (is_holder && TARGET_PORTS.contains(&target)).then_some(target)
         });
-        let mut range = TARGET_PORTS;
-        let target = kept.or_else(|| range.find(|port| !self.holders.contains_key(port)))?;
+        let free = TARGET_PORTS.filter(|port| !self.holders.contains_key(port));
+        let target = kept.or_else(|| free.min_by_key(|port| history.last_seen.get(port)))?;
         self.holders.insert(target, None);
         Some(target)
     }

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 use skiff_proto::model::{INGRESS_PORTS, INGRESS_TLS_LABEL};
 
-use super::plan::{Action, Observed, plan};
+use super::plan::{Action, Observed, PortHistory, plan};
 use crate::config::Config;
 use crate::testing::entry;
 
@@ -28,6 +28,7 @@ struct Cluster {
     /// Services and EndpointSlices.
     objects: Vec<Value>,
     revision: u64,
+    port_history: PortHistory,
 }
 
 impl Cluster {
@@ -56,10 +57,13 @@ impl Cluster {
     fn settle(&mut self) -> Vec<&'static str> {
         for _ in 0..4 {
             let slices: Vec<_> = self.of_kind("EndpointSlice").into_iter().map(entry).collect();
+            let services: Vec<_> = self.of_kind("Service").into_iter().map(entry).collect();
+            self.port_history.observe(&services);
             let observed = Observed {
                 gateways: self.gateways.iter().cloned().map(entry).collect(),
                 classes: ["skiff".to_owned()].into(),
-                services: self.of_kind("Service").into_iter().map(entry).collect(),
+                services,
+                port_history: &self.port_history,
                 nodes: self.nodes.iter().cloned().map(entry).collect(),
                 slices: &|_| slices.clone(),
             };
@@ -115,11 +119,7 @@ fn without_a_pool_the_target_ports_are_those_of_the_nodes() {
 fn target_ports_are_unique_and_stable() {
     let mut cluster = Cluster::with_pool(vec![gateway("b", &[(80, "HTTP"), (443, "HTTPS")])]);
     cluster.put(json!({"kind": "Service", "spec": {"ports": [{"port": 1, "nodePort": 61001}]}}));
-    let forged = json!([{"kind": "Gateway", "name": "b", "uid": "b", "controller": true}]);
-    cluster.put(json!({"kind": "Service", "spec": {"ports": [{"port": 1, "targetPort": 61000}]},
-        "metadata": {"name": "b-skiff", "namespace": "other", "ownerReferences": forged}}));
     cluster.settle();
-    cluster.objects.retain(|object| object["metadata"]["namespace"] != "other");
     assert_eq!(cluster.ports("b-skiff"), "tcp-80:61000 tcp-443:61002");
 
     cluster.gateways =
@@ -128,13 +128,29 @@ fn target_ports_are_unique_and_stable() {
     let expected = ["tcp-80:61003", "udp-53:61004 tcp-443:61002"];
     assert_eq!([cluster.ports("a-skiff"), cluster.ports("b-skiff")], expected);
 
-    for edited in [61002, 22] {
+    for (edited, next) in [(61002, "tcp-80:61005"), (22, "tcp-80:61006")] {
         let mut service = cluster.service("a-skiff");
         service["spec"]["ports"][0]["targetPort"] = edited.into();
         cluster.put(service);
         cluster.settle();
-        assert_eq!(cluster.ports("a-skiff"), "tcp-80:61000");
+        assert_eq!(cluster.ports("a-skiff"), next);
         assert_eq!(cluster.ports("b-skiff"), expected[1]);
+    }
+}
+
+#[test]
+fn the_port_of_a_deleted_gateway_is_reused_last() {
+    let mut cluster = Cluster::with_pool(vec![gateway("orphaned", &[(80, "HTTP")])]);
+    let used = (61003..=65535).map(|port| (String::new(), ([0, 0, 0, 0], port).into()));
+    cluster.config.listening = used.collect();
+    cluster.settle();
+    // A new leader has no history.
+    cluster.port_history = PortHistory::default();
+    for (name, port) in [("a", 61001), ("b", 61002), ("c", 61001), ("d", 61002)] {
+        cluster.objects.retain(|object| object["metadata"]["name"] == "orphaned-skiff");
+        cluster.gateways = vec![gateway(name, &[(80, "HTTP")])];
+        cluster.settle();
+        assert_eq!(cluster.ports(&format!("{name}-skiff")), format!("tcp-80:{port}"));
     }
 }
 
@@ -143,7 +159,12 @@ fn a_gateway_without_a_free_port_gets_a_warning() {
     let mut cluster = Cluster::with_pool(vec![gateway("web", &[(80, "HTTP"), (81, "HTTP")])]);
     let used = (61001..=65535).map(|port| (String::new(), ([0, 0, 0, 0], port).into()));
     cluster.config.listening = used.collect();
+    // A Service with a forged owner cannot take the last port.
+    let forged = json!([{"kind": "Gateway", "name": "web", "uid": "web", "controller": true}]);
+    cluster.put(json!({"kind": "Service", "spec": {"ports": [{"port": 1, "targetPort": 61000}]},
+        "metadata": {"name": "web-skiff", "namespace": "other", "ownerReferences": forged}}));
     assert_eq!(cluster.settle(), ["NoFreePort"]);
+    cluster.objects.retain(|object| object["metadata"]["namespace"] != "other");
     assert_eq!(cluster.ports("web-skiff"), "tcp-80:61000");
 }
 
