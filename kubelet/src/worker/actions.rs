@@ -11,7 +11,7 @@ use skiff_proto::model::Pod;
 use super::Observed;
 use super::configure::Start;
 use super::error::SyncError;
-use super::sync::{Worker, sleep_until};
+use super::sync::{FIRST_RETRY, Worker, sleep_until};
 use crate::image::ImageFailure;
 use crate::pod::plan::{Action, KillPod};
 use crate::pod::reference::{about_pod, find_container};
@@ -45,14 +45,18 @@ impl Worker {
 
     /// Never returns.
     async fn report_on_wake(&self, pod: &Pod, observed: &Observed) {
-        let mut delay = status_delay(pod, &observed.containers, SystemTime::now());
+        // Not the current time, because the delay may have ended since the plan skipped the status.
+        let mut delay = status_delay(pod, &observed.containers, observed.time);
         loop {
             tokio::select! {
                 () = self.handle.wake.notified() => {}
                 () = sleep_until(delay.take()) => {}
             }
-            let Ok(observed) = self.containers.observe(pod).await else { continue };
-            delay = status_delay(pod, &observed.containers, SystemTime::now());
+            let Ok(observed) = self.containers.observe(pod).await else {
+                delay = Some(SystemTime::now() + FIRST_RETRY);
+                continue;
+            };
+            delay = status_delay(pod, &observed.containers, observed.time);
             if delay.is_some() {
                 continue;
             }

@@ -98,7 +98,7 @@ impl Containers {
         containers.retain(|c| discarded.iter().chain(&state.discarded).all(|id| *id != c.id));
         state.hooked.retain(|id| containers.iter().any(|container| container.id == *id));
         state.history.correct(&containers);
-        Ok(Observed { sandboxes, containers })
+        Ok(Observed { time: SystemTime::now(), sandboxes, containers })
     }
 
     /// Like `list`, and also updates the addresses, termination messages and probes.

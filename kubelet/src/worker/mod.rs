@@ -28,6 +28,8 @@ mod storage_limits;
 mod sync;
 mod volumes;
 
+use std::time::SystemTime;
+
 use crate::ports::{ContainerState, Phase, SandboxState};
 
 pub use allocation::AllocationDeps;
@@ -43,8 +45,9 @@ pub use sync::WorkerDeps;
 pub use volumes::VolumeDeps;
 
 /// The pod as the runtime has it.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Observed {
+    pub time: SystemTime,
     pub sandboxes: Vec<SandboxState>,
     pub containers: Vec<ContainerState>,
 }

@@ -26,7 +26,7 @@ use crate::pod::sync::{self, AdmissionStage, Step};
 use crate::pod::{plan, status};
 use crate::ports::PodRef;
 
-const FIRST_RETRY: Duration = Duration::from_millis(500);
+pub const FIRST_RETRY: Duration = Duration::from_millis(500);
 const LAST_RETRY: Duration = Duration::from_secs(60);
 /// A plan that never settles is a bug, and must not keep a core busy.
 const MAX_OBSERVATIONS: usize = 64;

@@ -29,6 +29,8 @@ struct State {
     /// Calls that panic, and for which pod, container or image.
     panics: Vec<(&'static str, String)>,
     keeps_sandboxes: bool,
+    /// The number of calls of `pod_state` that still have to fail.
+    state_failures: u32,
 }
 
 pub struct FakeRuntime {
@@ -185,6 +187,7 @@ impl Runtime for FakeRuntime {
         self.drill("pull", reference);
         self.lock().calls.push(format!("pull {reference}"));
         if reference.contains("stalled") {
+            self.lock().state_failures = if reference.contains("unobservable") { 2 } else { 0 };
             std::future::pending::<()>().await;
         }
         Err(RuntimeError::Pull { reference: reference.into(), why: "not found".into() })
@@ -415,6 +418,10 @@ impl Runtime for FakeRuntime {
         &self,
         uid: &str,
     ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
+        if self.lock().state_failures > 0 {
+            self.lock().state_failures -= 1;
+            return Err(RuntimeError::Failed { operation: "list".into(), why: "timed out".into() });
+        }
         let (mut sandboxes, mut containers) = self.state().await?;
         sandboxes.retain(|s| s.pod.uid == uid);
         containers.retain(|c| c.pod.uid == uid);

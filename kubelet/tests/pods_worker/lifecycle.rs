@@ -195,11 +195,18 @@ async fn a_new_image_restarts_a_container_under_any_policy() {
 
 #[tokio::test]
 async fn a_pod_is_not_ready_while_the_pull_of_its_new_image_stalls() {
+    tokio::join!(
+        becomes_unready_with("missing:stalled"),
+        becomes_unready_with("missing:stalled-and-unobservable")
+    );
+}
+
+async fn becomes_unready_with(image: &str) {
     let node = Node::start().await;
     node.bind("web", one(json!(["run"])));
     node.until_ready("web").await;
     node.api.edit(&Target::one(&PODS, "default", "web"), |pod| {
-        pod["spec"]["containers"][0]["image"] = "missing:stalled".into();
+        pod["spec"]["containers"][0]["image"] = image.into();
     });
     node.until("web", "not ready", |pod| pod.is_some_and(|p| condition(p, "Ready") == "False"))
         .await;
