@@ -35,6 +35,10 @@ pub struct Config {
     pub conntrack_max_per_core: u32,
     /// Where programs of the node listen, by TCP: no Service may take these from it.
     pub listening: Vec<SocketAddr>,
+    /// Where to serve kube-proxy's health checks.
+    pub health_addresses: Vec<SocketAddr>,
+    /// Where to serve kube-proxy's metrics.
+    pub metrics_addresses: Vec<SocketAddr>,
     /// This node's DNS server and ingress, which network policies match as pods.
     pub builtins: Builtins,
     /// Where somebody asks how many connections there were.
@@ -60,6 +64,8 @@ impl Config {
             localhost_node_ports: true,
             conntrack_max_per_core: 32_768,
             listening: Vec::new(),
+            health_addresses: Vec::new(),
+            metrics_addresses: Vec::new(),
             builtins: Builtins::default(),
             counters: Counters::default(),
             handover: Handover::default(),

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -34,6 +35,7 @@ use crate::model::{NodeInfo, ServiceInfo, SliceInfo};
 use crate::pace::{Job, Pace, SETTLE, Watchdog};
 use crate::policy::Gate;
 use crate::service::health_check::HealthCheckServer;
+use crate::service::node_health::NodeHealth;
 use crate::service::problem::Reporter;
 use crate::service::writer::{Teller, Writer};
 
@@ -109,6 +111,7 @@ async fn keep_rules(
     let mut watchdog = Watchdog::open(backend.concerns())?;
     let mut health_checks =
         HealthCheckServer::new(listeners.clone(), recorder.clone(), services.clone());
+    let _node_ports = health_checks.serve_node(config, backend.mode(), &changes.health);
     let teller = Teller::new(recorder, services);
     let mut writer =
         Some(Writer::new(config, backend, families, teller, service_cidrs, other_nodes));
@@ -137,7 +140,7 @@ async fn keep_rules(
             }
         };
         let Some(mut at_work) = writer.take() else { return Ok(()) };
-        let changes = changes.clone();
+        let (changes, health) = (changes.clone(), &changes.health);
         let began = Instant::now();
         let working = listeners.tasks.spawn_blocking(move || {
             let done = panics::catch(|| match job {
@@ -157,6 +160,7 @@ async fn keep_rules(
         if job == Job::Write {
             health_checks.follow(back.health_checks(), done.is_ok());
             if done.is_ok() {
+                health.record_sync(began.elapsed());
                 config.status.served.send_replace(back.served_addresses());
             }
         }
@@ -201,6 +205,7 @@ pub fn cleanup() -> Result<bool, ProxyError> {
 struct Pending {
     tracker: Mutex<Tracker>,
     wake: Notify,
+    health: Arc<NodeHealth>,
 }
 
 impl Pending {
@@ -265,6 +270,7 @@ async fn follow(
         let [old, new] = [change.old, change.new]
             .map(|entry| entry.map(|entry| (*entry.value).clone()).unwrap_or_default());
         if old != new {
+            noted.health.is_draining.store(new.is_draining, Ordering::Relaxed);
             noted.tracker.lock().node(new);
             noted.wake_if(true);
         }

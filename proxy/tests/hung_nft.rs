@@ -1,7 +1,5 @@
 //! An `nft` that hangs is killed, reported and run again. Needs root, iproute2 and nftables.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,6 +11,7 @@ use skiff_proto::resource::NETWORK_POLICIES;
 use skiff_proxy::Mode;
 
 use crate::lab::{Lab, RESPONSE_TIMEOUT, eventually};
+use crate::node_health::get;
 use crate::plan::{service, slice};
 use crate::policies::services::{deny, is_open, one_and_two, put};
 use crate::rerun;
@@ -74,13 +73,7 @@ fn sticky_service(name: &str, cluster_ip: &str, seconds: u32) -> [Value; 2] {
 }
 
 pub fn has_health_status(lab: &Lab, status: &str) -> bool {
-    let response = lab.node.within(|| {
-        let mut stream = TcpStream::connect(("127.0.0.1", HEALTH_PORT))?;
-        stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: n1\r\nConnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).map(|_| response)
-    });
-    response.is_ok_and(|response| response.split(' ').nth(1) == Some(status))
+    get(lab, HEALTH_PORT, "/healthz").split(' ').nth(1) == Some(status)
 }
 
 #[test]
@@ -98,6 +91,7 @@ fn the_proxy_reports_a_hung_nft_and_recovers() {
     let fault = Fault::start("hang");
     put(&api, &sticky_service("first", "10.43.0.11", 100));
     eventually("the health check fails", || has_health_status(&lab, "503"));
+    assert!(get(&lab, 10256, "/livez").starts_with("HTTP/1.1 503"));
     let problem = lab.problem.borrow().clone();
     assert!(problem.is_some_and(|problem| problem.contains("nft did not finish")));
     drop(fault);

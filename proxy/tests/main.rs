@@ -17,6 +17,7 @@ mod ipvs;
 mod kernel;
 mod lab;
 mod nftables;
+mod node_health;
 mod other_nodes;
 mod plan;
 mod pod_network;

@@ -182,13 +182,17 @@ pub struct NodeInfo {
     /// Where it is found from outside. A router may translate these to its own address.
     pub external: BTreeSet<IpAddr>,
     pub location: Location,
+    /// It is being deleted, or the cluster autoscaler is about to delete it.
+    pub is_draining: bool,
 }
 
 impl NodeInfo {
     pub fn read(node: &Node) -> NodeInfo {
         let external = node.status.addresses.iter().filter(|address| address.type_ == "ExternalIP");
         let external = external.filter_map(|address| address.address.parse().ok()).collect();
-        NodeInfo { external, location: Location::of(node) }
+        let is_draining = node.metadata.deletion_timestamp.is_some()
+            || node.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler");
+        NodeInfo { external, location: Location::of(node), is_draining }
     }
 }
 

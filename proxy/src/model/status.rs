@@ -22,6 +22,10 @@ pub struct Status {
 }
 
 impl Status {
+    pub(crate) fn has_problem(&self, source: Source) -> bool {
+        self.problems.lock().contains_key(&source)
+    }
+
     /// Sets or clears the problem of `source`, and sends all problems as one line.
     pub(crate) fn report(
         &self,

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use http::header::{CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
-use http::{Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -24,11 +24,15 @@ use skiff_proto::ObjectKey;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use super::node_health::NodeHealth;
+use crate::config::Config;
 use crate::listeners::{Listeners, Port};
 use crate::model::ServiceInfo;
+use crate::model::mode::Mode;
+use crate::model::status::Source;
 use crate::model::table::HealthChecks;
 
 /// Before a port that somebody else has is tried again.
@@ -39,6 +43,9 @@ const BACKLOG: i32 = 1024;
 const MAX_CONNECTIONS: usize = 32;
 const MAX_HEADER_BYTES: usize = 16 << 10;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the response for a path.
+type Handler = Arc<dyn Fn(&str) -> Response<String> + Send + Sync>;
 
 pub struct HealthCheckServer {
     listeners: Listeners,
@@ -71,6 +78,31 @@ impl HealthCheckServer {
         HealthCheckServer { listeners, recorder, services, healthy, open: HashMap::new() }
     }
 
+    /// Serves the node's health and metrics until the result is dropped. Services work without
+    /// these ports, so one that is in use is only logged.
+    pub fn serve_node(&self, config: &Config, mode: Mode, node: &Arc<NodeHealth>) -> JoinSet<()> {
+        let (healthy, status) = (self.healthy.subscribe(), config.status.clone());
+        let is_healthy = move || *healthy.borrow() && !status.has_problem(Source::Rules);
+        let (health, metrics) = (node.clone(), node.clone());
+        let health: Handler = Arc::new(move |path| health.health(path, is_healthy()));
+        let metrics: Handler = Arc::new(move |path| metrics.metrics(path, mode));
+        let mut tasks = JoinSet::new();
+        for (flag, addresses, handler) in [
+            ("--proxy-health-address", &config.health_addresses, health),
+            ("--proxy-metrics-address", &config.metrics_addresses, metrics),
+        ] {
+            for &address in addresses {
+                let (listeners, healthy) = (self.listeners.clone(), self.healthy.subscribe());
+                let handler = handler.clone();
+                let open = move || Ok(vec![open_port(&listeners, address, &healthy, &handler)?]);
+                tasks.spawn(keep(open(), open, move |error| {
+                    tracing::warn!(%error, "cannot listen on {address}: free the port, or set {flag}");
+                }));
+            }
+        }
+        tasks
+    }
+
     /// Tells this from now on. Must be called within a tokio runtime.
     pub fn follow(&mut self, wanted: HealthChecks, healthy: bool) {
         self.healthy.send_replace(healthy);
@@ -88,15 +120,16 @@ impl HealthCheckServer {
             let (listeners, served) = (self.listeners.clone(), check.clone());
             let open = move || listen(&listeners, port, &served);
             // The first attempt must not wait: the predecessor's sockets are closed once the proxy is ready.
-            let task = skiff_kit::spawn(keep(port, open(), open, self.teller(&check.service)));
+            let task = skiff_kit::spawn(keep(open(), open, self.teller(&check.service, port)));
             self.open.insert(port, Open { check, task });
         }
     }
 
-    fn teller(&self, service: &ObjectKey) -> impl Fn(String) + Send + 'static {
+    fn teller(&self, service: &ObjectKey, port: u16) -> impl Fn(&io::Error) + Send + 'static {
         let (recorder, services, key) =
             (self.recorder.clone(), self.services.clone(), service.clone());
-        move |why| {
+        move |error| {
+            let why = format!("cannot listen on healthCheckNodePort {port}: {error}");
             if let Some(entry) = services.get_key(&key) {
                 let about = entry.value.reference(&key);
                 recorder.warning(&about, "FailedToStartServiceHealthcheck", why);
@@ -135,17 +168,16 @@ impl Check {
 
 /// Retries until the ports are open, and holds them until its task is aborted.
 async fn keep(
-    port: u16,
     mut opened: io::Result<Vec<Port>>,
     open: impl Fn() -> io::Result<Vec<Port>>,
-    tell: impl Fn(String),
+    tell: impl Fn(&io::Error),
 ) {
     let (mut backoff, mut failures) = (Backoff::new(LISTEN_AGAIN_FIRST, LISTEN_AGAIN_LAST), 0);
     while let Err(error) = &opened {
         failures += 1;
         // At first it may be the Service before this one, which is letting go.
         if failures == 2 {
-            tell(format!("cannot listen on healthCheckNodePort {port}: {error}"));
+            tell(error);
         }
         sleep(backoff.next()).await;
         opened = open();
@@ -155,19 +187,27 @@ async fn keep(
 
 /// At every address of the node, of both families where the kernel has both.
 fn listen(listeners: &Listeners, port: u16, check: &Arc<Check>) -> io::Result<Vec<Port>> {
-    let open = |any: IpAddr| {
-        let address = SocketAddr::new(any, port);
-        let start = |socket: Socket, is_inherited| {
-            let listener = TcpListener::from_std(socket.into())?;
-            Ok(serve(listeners.clone(), listener, is_inherited, check.clone()))
-        };
-        listeners.open(Protocol::Tcp, address, || bind(address), start)
-    };
+    let served = check.clone();
+    let handler: Handler = Arc::new(move |_| served.answer());
+    let open = |any: IpAddr| open_port(listeners, (any, port).into(), &check.healthy, &handler);
     let ipv4 = open(Ipv4Addr::UNSPECIFIED.into())?;
     match open(Ipv6Addr::UNSPECIFIED.into()) {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => Ok(vec![ipv4]),
         ipv6 => Ok(vec![ipv4, ipv6?]),
     }
+}
+
+fn open_port(
+    listeners: &Listeners,
+    address: SocketAddr,
+    healthy: &watch::Receiver<bool>,
+    handler: &Handler,
+) -> io::Result<Port> {
+    let start = |socket: Socket, is_inherited| {
+        let listener = TcpListener::from_std(socket.into())?;
+        Ok(serve(listeners.clone(), listener, is_inherited, healthy.clone(), handler.clone()))
+    };
+    listeners.open(Protocol::Tcp, address, || bind(address), start)
 }
 
 fn bind(address: SocketAddr) -> io::Result<Socket> {
@@ -181,8 +221,13 @@ fn bind(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-async fn serve(listeners: Listeners, listener: TcpListener, is_inherited: bool, check: Arc<Check>) {
-    let mut healthy = check.healthy.clone();
+async fn serve(
+    listeners: Listeners,
+    listener: TcpListener,
+    is_inherited: bool,
+    mut healthy: watch::Receiver<bool>,
+    handler: Handler,
+) {
     // The predecessor's answer stays true until this process has written its rules.
     let start = async move {
         if is_inherited && healthy.wait_for(|healthy| *healthy).await.is_err() {
@@ -190,11 +235,13 @@ async fn serve(listeners: Listeners, listener: TcpListener, is_inherited: bool, 
         }
     };
     let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    listeners.accept(listener, start, limit, |stream, _| respond(stream, check.clone())).await;
+    listeners.accept(listener, start, limit, |stream, _| respond(stream, handler.clone())).await;
 }
 
-async fn respond(stream: TcpStream, check: Arc<Check>) {
-    let service = service_fn(move |_| ready(Ok::<_, Infallible>(check.answer())));
+async fn respond(stream: TcpStream, handler: Handler) {
+    let service = service_fn(move |request: Request<_>| {
+        ready(Ok::<_, Infallible>(handler(request.uri().path())))
+    });
     let connection = http1::Builder::new()
         .max_buf_size(MAX_HEADER_BYTES)
         .keep_alive(false)

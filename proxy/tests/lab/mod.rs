@@ -334,7 +334,9 @@ impl Lab {
         let (api, counters) = (api.clone(), self.counters.clone());
         let (handover, problem) = (self.handover.clone(), self.problem.clone());
         self.run(move |config, stop, ready| {
-            let config = Config { mode, counters, handover, problem, ..config };
+            let mut config = Config { mode, counters, handover, problem, ..config };
+            config.health_addresses.push(([0, 0, 0, 0], 10256).into());
+            config.metrics_addresses.push(([127, 0, 0, 1], 10249).into());
             skiff_proxy::run(api, config, policies, stop, ready)
         })
     }

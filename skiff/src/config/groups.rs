@@ -141,6 +141,10 @@ pub struct ApiArgs {
     /// Require credentials for `/healthz`, `/livez`, `/readyz` and `/version` as well
     #[arg(long)]
     pub disable_anonymous_auth: bool,
+    /// Serve the service account issuer's discovery document and keys without credentials, if RBAC
+    /// allows it
+    #[arg(long)]
+    pub anonymous_issuer_discovery: bool,
     /// Users whose gRPC programs were built against release 936b530, or `*` for all users. Their
     /// Create, Update and Patch calls return an Object instead of a WriteResponse. The skiff client
     /// is detected and does not need this flag
@@ -151,7 +155,7 @@ pub struct ApiArgs {
     pub write_kubeconfig: Option<PathBuf>,
 }
 over!(ApiArgs: https_listen_port tls_san service_node_port_range cluster_signing_duration disable_anonymous_auth legacy_grpc_users
-    write_kubeconfig);
+    anonymous_issuer_discovery write_kubeconfig);
 
 #[derive(Clone, Default, Args)]
 #[command(next_help_heading = "External etcd")]
@@ -305,8 +309,15 @@ pub struct RuleArgs {
     /// least 131072. 0 leaves the limit as it is [default: 32768]
     #[arg(long, value_name = "NUMBER")]
     pub conntrack_max_per_core: Option<u32>,
+    /// Plain HTTP address at which load balancers check the node, as with kube-proxy. Port 0
+    /// disables it [default: port 10256 on the bind address, but none for `skiff proxy`]
+    #[arg(long, value_name = "IP:PORT")]
+    pub proxy_health_address: Option<std::net::SocketAddr>,
+    /// Plain HTTP address for kube-proxy's metrics. Port 0 disables it [default: 127.0.0.1:10249]
+    #[arg(long, value_name = "IP:PORT")]
+    pub proxy_metrics_address: Option<std::net::SocketAddr>,
 }
-over!(RuleArgs: proxy_mode ipvs_scheduler conntrack_max_per_core);
+over!(RuleArgs: proxy_mode ipvs_scheduler conntrack_max_per_core proxy_health_address proxy_metrics_address);
 
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Ingress")]

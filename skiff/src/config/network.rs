@@ -31,7 +31,14 @@ pub(super) fn proxy(args: &RuleArgs, common: &Common, faults: &mut Faults) -> Co
         let why = format!("is more than {MAX_CONNTRACK_ENTRIES_PER_CORE}");
         faults.add("conntrack-max-per-core", per_core, &why);
     }
+    let addresses = |flag: Option<std::net::SocketAddr>, ip, port| match flag {
+        Some(at) if at.port() == 0 => Vec::new(),
+        Some(at) => super::addresses::of_each_family(at.ip(), at.port()),
+        None => super::addresses::of_each_family(ip, port),
+    };
     Config {
+        health_addresses: addresses(args.proxy_health_address, common.ports.kubelet.ip(), 10256),
+        metrics_addresses: addresses(args.proxy_metrics_address, [127, 0, 0, 1].into(), 10249),
         conntrack_max_per_core: per_core,
         other_node_ip: common.addresses.other_node_ip,
         mode: common.proxy_mode,

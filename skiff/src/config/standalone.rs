@@ -63,7 +63,9 @@ impl Standalone {
             Client::Proxy(flags) => {
                 let role = of("proxy", "system:kube-proxy", &flags.health)?;
                 role.with(flags.server(), |own, args, common, faults| {
-                    own.proxy = Some(network::proxy(&args.rules, common, faults));
+                    let proxy = own.proxy.insert(network::proxy(&args.rules, common, faults));
+                    // `--health-address` has the same default port.
+                    proxy.health_addresses.retain(|_| args.rules.proxy_health_address.is_some());
                 })
             }
             Client::Ingress(flags) => {

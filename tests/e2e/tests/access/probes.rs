@@ -175,7 +175,7 @@ impl Probe<'_> {
                 self.monitor(WITNESS_HOST, "http://127.0.0.1:2379", "livez")
             }
             ("health", "ingress and standalone components") => same(
-                [10254, 10259]
+                [10254, 10259, 10249]
                     .map(|port| self.monitor(0, &format!("http://127.0.0.1:{port}"), "healthz")),
             ),
             _ => panic!("no probe for the row {port:?}, {operation:?}"),
