@@ -279,7 +279,7 @@ stop_server() {
 
 remove_pod_logs() {
     local pod
-    for pod in "$data"/kubelet/pods/*; do
+    for pod in "$data"/kubelet/{pods,deleted-logs}/*; do
         [ -d "$pod" ] || continue
         rm -rf --one-file-system /var/log/pods/*_"${pod##*/}"
         [ ! -d /var/log/containers ] || find /var/log/containers/ -lname "/var/log/pods/*_${pod##*/}/*" -delete

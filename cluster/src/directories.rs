@@ -48,8 +48,8 @@ pub struct Dirs {
 }
 
 impl Dirs {
-    /// The cgroup of the node's pods. Each data directory has its own, so that two clusters on one
-    /// host do not clean up each other's pods. It is the same before and after the directory is created.
+    /// The cgroup for pods outside `/kubepods`. Each data directory has its own, so that two clusters on
+    /// one host do not clean up each other's pods. It is the same before and after the directory is created.
     pub fn cgroup_root(&self) -> String {
         let resolved = self.data_dir.ancestors().find_map(|existing| {
             let mut path = existing.canonicalize().ok()?;

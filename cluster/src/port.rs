@@ -37,12 +37,11 @@ pub async fn check_api_port(address: SocketAddr) -> anyhow::Result<()> {
 
 /// Like [`bind`], for a port of a node's own, which its pods have to give back.
 pub async fn take(dirs: &Dirs, address: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
-    let root = dirs.cgroup_root();
     let (begin, mut ended) = (Instant::now(), false);
     loop {
         match TcpListener::bind(address).await {
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                ended |= end_containers_at(address, &root, &dirs.log_dir);
+                ended |= end_containers_at(address, dirs);
                 if !ended || begin.elapsed() > FREE_WITHIN {
                     return Err(refusal(address, flag, &error));
                 }
@@ -84,18 +83,18 @@ fn bind_error(address: SocketAddr, error: &Error) -> String {
 }
 
 /// Whether there was one of this node's.
-fn end_containers_at(address: SocketAddr, root: &str, logs: &Path) -> bool {
-    let groups = listeners(address).into_iter().filter_map(|pid| container_group(pid, root));
+fn end_containers_at(address: SocketAddr, dirs: &Dirs) -> bool {
+    let groups = listeners(address).into_iter().filter_map(|pid| container_group(pid, dirs));
     let mut groups: Vec<String> = groups.collect();
     groups.sort();
     groups.dedup();
     for group in &groups {
         tracing::warn!(
-            pod = pod_of(group, logs),
+            pod = pod_of(group, &dirs.log_dir),
             "restarting a container that uses port {}, which skiff needs",
             address.port()
         );
-        for pid in processes().filter(|pid| container_group(*pid, root).as_ref() == Some(group)) {
+        for pid in processes().filter(|pid| container_group(*pid, dirs).as_ref() == Some(group)) {
             // One that has ended by itself is as good.
             let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
         }
@@ -103,18 +102,24 @@ fn end_containers_at(address: SocketAddr, root: &str, logs: &Path) -> bool {
     !groups.is_empty()
 }
 
-/// `/skiff/burstable/pod<uid>/<container>`, if the process is in a container of this node.
-fn container_group(pid: u32, root: &str) -> Option<String> {
-    group_below(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?, root)
+/// `/kubepods/burstable/pod<uid>/<container>`, if the process is in a container of this node.
+fn container_group(pid: u32, dirs: &Dirs) -> Option<String> {
+    let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    // `/kubepods` may belong to another kubelet.
+    let is_own = |uid: &str| dirs.data_dir.join("kubelet/pods").join(uid).exists();
+    group_below(&text, &dirs.cgroup_root(), |_| true)
+        .or_else(|| group_below(&text, "/kubepods", is_own))
 }
 
 /// From `/proc/PID/cgroup`: `4:memory:/skiff/burstable/pod1/abc/of-its-own`. Pure.
-fn group_below(text: &str, root: &str) -> Option<String> {
+fn group_below(text: &str, root: &str, is_own_pod: impl Fn(&str) -> bool) -> Option<String> {
     text.lines().find_map(|line| {
         let group = line.splitn(3, ':').nth(2)?;
-        let mut below = group.strip_prefix(root)?.strip_prefix('/')?.split('/');
-        let (class, pod, container) = (below.next()?, below.next()?, below.next()?);
-        Some(format!("{root}/{class}/{pod}/{container}"))
+        let below = group.strip_prefix(root).filter(|below| below.starts_with('/'))?;
+        let (class, rest) = below.split_once("/pod")?;
+        let mut rest = rest.split('/');
+        let (uid, container) = (rest.next()?, rest.next()?);
+        is_own_pod(uid).then(|| format!("{root}{class}/pod{uid}/{container}"))
     })
 }
 
@@ -216,8 +221,14 @@ mod tests {
 
     #[test]
     fn containers_are_told_by_their_control_groups() {
-        let text = "4:memory:/skiff/burstable/pod1/abc/own\n0::/\n";
-        assert_eq!(group_below(text, "/skiff").as_deref(), Some("/skiff/burstable/pod1/abc"));
+        let group_below = |text: &str, root| group_below(text, root, |uid| uid == "1");
+        for group in
+            ["/skiff/burstable/pod1/abc", "/skiff/kubepods/besteffort/pod1/abc", "/skiff/pod1/abc"]
+        {
+            let text = format!("4:memory:{group}/own\n0::/\n");
+            assert_eq!(group_below(&text, "/skiff").as_deref(), Some(group));
+        }
+        assert_eq!(group_below("0::/kubepods/pod2/abc\n", "/kubepods"), None);
         for other in ["0::/skiff\n", "0::/skiff-0/burstable/pod1/abc\n", "0::/system.slice/x\n"] {
             assert_eq!(group_below(other, "/skiff"), None, "{other}");
         }

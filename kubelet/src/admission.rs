@@ -4,6 +4,7 @@
 //! Reasons and messages are upstream's (`pkg/kubelet/lifecycle/predicate.go`): `OutOfpods`, `OutOfcpu`, `OutOfmemory`,
 //! `NodeAffinity`, `NodePorts`. A pod that is refused has failed; its controller makes another one.
 
+pub mod cgroup_layout;
 pub mod pressure;
 pub mod qos_cgroups;
 

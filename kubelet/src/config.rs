@@ -1,5 +1,6 @@
 //! What the kubelet is told: who it is, where it keeps things, and what pods get from it.
 
+pub mod cgroups;
 pub mod eviction;
 pub mod image_gc;
 pub mod problems;
@@ -15,6 +16,7 @@ use skiff_host::disk::Disks;
 use skiff_proto::model::Taint;
 use tokio::sync::watch;
 
+use self::cgroups::{KUBEPODS, Layout};
 use self::problems::Problems;
 use self::shutdown::{Grace, NodeShutdown};
 use crate::host::bounded;
@@ -26,8 +28,9 @@ const FILE_NAME_MAX_BYTES: usize = 255;
 /// The directory that plugins have compiled in, and that their manifests mount from the host.
 pub const UPSTREAM_ROOT_DIR: &str = "/var/lib/kubelet";
 /// Directories in `root_dir` that manifests expect to exist.
-pub const STANDARD_DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
+pub const STANDARD_DIRS: [&str; 4] = ["pods", "plugins", "plugins_registry", "pod-resources"];
 
+pub const LOG_ROTATION: (u64, u32) = (10 << 20, 5);
 pub const TRASH_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Clone)]
@@ -52,6 +55,10 @@ pub struct Config {
     pub cni_dirs: Option<CniDirs>,
     /// Container logs: `/var/log/pods`.
     pub log_dir: PathBuf,
+    /// The size and number of a container's log files, as the runtime has them.
+    pub log_rotation: (u64, u32),
+    /// Longer than the minute between two of Fluent Bit's and Fluentd's searches for new files.
+    pub deleted_log_retention: Duration,
     /// The host's `/etc/hosts` and `/etc/resolv.conf` are read for pods that ask for them.
     pub host_etc: PathBuf,
     pub cluster_dns: Vec<IpAddr>,
@@ -73,8 +80,10 @@ pub struct Config {
     pub shutdown: Arc<NodeShutdown>,
     /// Tells this machine from another that has taken its name; an annotation of the Node keeps it.
     pub key: Option<String>,
-    /// Top of the cgroup tree of all pods; no other kubelet of the machine may have the same.
+    /// The node's own top-level cgroup; no other kubelet of the machine may have the same.
     pub cgroup_root: String,
+    /// The preferred layout. The kubelet replaces it with the selected one when it starts.
+    pub cgroup_layout: Layout,
     /// The port of the node server, as the Node object announces it. 0: there is none.
     pub node_port: u16,
     pub lease_renew_interval: Duration,
@@ -109,6 +118,8 @@ impl Config {
             cri_socket: None,
             cni_dirs: None,
             log_dir: "/var/log/pods".into(),
+            log_rotation: LOG_ROTATION,
+            deleted_log_retention: Duration::from_secs(90),
             host_etc: "/etc".into(),
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".into(),
@@ -125,6 +136,7 @@ impl Config {
             shutdown: Arc::default(),
             key: None,
             cgroup_root: "/skiff".into(),
+            cgroup_layout: Layout::Nested,
             node_port: 10250,
             lease_renew_interval: Duration::from_secs(10),
             lease_duration: Duration::from_secs(40),
@@ -179,6 +191,11 @@ impl Config {
     /// The disks of the data directory, which contains `root_dir`.
     pub fn disks(&self) -> Disks {
         Disks::of(skiff_host::file::parent(&self.root_dir))
+    }
+
+    /// The top-level cgroup that contains all pods.
+    pub fn pods_cgroup(&self) -> &str {
+        if self.cgroup_layout == Layout::Standard { KUBEPODS } else { &self.cgroup_root }
     }
 
     pub fn static_pod_dir(&self) -> PathBuf {

@@ -10,6 +10,7 @@ use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::sleep_or_forever;
 use tokio::sync::Notify;
 
+use crate::admission::cgroup_layout;
 use crate::config::Config;
 use crate::device::Devices;
 use crate::host::cgroup::Cgroups;
@@ -21,6 +22,7 @@ use crate::volume;
 use crate::volume::claims::VolumesInUse;
 use crate::volume::csi;
 use crate::volume::csi::{AttachedVolumes, AwaitedDrivers};
+use crate::worker::DeletedLogs;
 use crate::worker::pod_dir::{self, POD_FILE, network_key_of};
 
 /// What cannot be removed is tried again, and told of, the more seldom the longer it lasts.
@@ -210,7 +212,10 @@ pub async fn remove_all(
     }
     let staged = mounts::unmount_below(&csi::volumes_dir(&config.root_dir));
     left.extend(staged.err().map(|why| why.to_string()));
-    let removed = cgroups.remove(&config.cgroup_root);
+    for logs in DeletedLogs::all(config) {
+        logs.remove().await;
+    }
+    let removed = cgroup_layout::remove(config, &cgroups);
     left.extend(removed.err().map(|why| why.to_string()));
     left
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 pub use crate::host::cgroup::Resources;
+pub use crate::host::disk_usage::DiskUsage;
 use crate::host::user_namespace::IdRange;
 
 /// Which pod a sandbox or container belongs to. Kept as labels in the runtime, so that a
@@ -81,7 +82,7 @@ pub struct SandboxConfig {
     pub host_ipc: bool,
     /// Containers of the pod see each other's processes.
     pub share_process_namespace: bool,
-    /// Parent cgroup of everything in the pod: `/skiff/burstable/pod<uid>`.
+    /// Parent cgroup of everything in the pod: `/kubepods/burstable/pod<uid>`.
     pub cgroup_parent: String,
     /// Of the pod's RuntimeClass; empty: the node's own runtime.
     pub handler: String,
@@ -336,10 +337,8 @@ pub trait Runtime: crate::ports::image_store::ImageStore + 'static {
     async fn settle(&self, id: &str) -> Result<(), RuntimeError>;
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError>;
 
-    /// What a container has written over its image, in bytes of the node's disk.
-    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError>;
-    /// The same in inodes.
-    async fn writable_layer_inodes(&self, id: &str) -> Result<u64, RuntimeError>;
+    /// What a container has written over its image.
+    async fn writable_layer(&self, id: &str) -> Result<DiskUsage, RuntimeError>;
 
     /// Runs a command in a running container and returns its exit code. Dropping the future kills
     /// the command, and closing its streams does not.
@@ -357,6 +356,11 @@ pub trait Runtime: crate::ports::image_store::ImageStore + 'static {
 
     /// All sandboxes and containers as last recorded. It is much cheaper than `state`, and may lag.
     async fn inventory(&self) -> Result<Vec<InventoryEntry>, RuntimeError>;
+
+    /// containerd's socket, and our namespace in it.
+    fn containerd(&self) -> Option<(&Path, &str)> {
+        None
+    }
 
     /// The OCI runtime spec of a sandbox or container.
     async fn oci_spec(&self, id: &str) -> Result<serde_json::Value, RuntimeError>;

@@ -14,18 +14,20 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::components::Components;
-use crate::admission::qos_cgroups;
+use crate::admission::{cgroup_layout, qos_cgroups};
 use crate::backup::{hold, transfer};
 use crate::config::{Config, ConfigError};
 use crate::cri::Cri;
 use crate::eviction::driver::Monitor;
 use crate::host::capacity::Machine;
+use crate::host::cgroup::Cgroups;
 use crate::host::edge;
 use crate::node::driver::Driver;
 use crate::node::lease;
 use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeError};
 use crate::server::{self, NodeServer};
+use crate::worker::DeletedLogs;
 use crate::{device, orphans, shutdown};
 
 /// For what happened while no server answered: a watch that failed is tried again every ten seconds.
@@ -67,7 +69,9 @@ pub fn run(
         if let Some(resource) = config.eviction.exhausted((&machine).into()) {
             return Err(KubeletError::Overreserved(resource));
         }
-        let config = Arc::new(config);
+        let cgroup_layout = cgroup_layout::select(&config, &Cgroups::of_host());
+        let config = Arc::new(Config { cgroup_layout, ..config });
+        DeletedLogs::all(&config).into_iter().for_each(DeletedLogs::remove_later);
         let components = components::build(
             api,
             runtime,
@@ -117,7 +121,7 @@ async fn start(
     tokio::task::spawn_blocking(move || transfer::remove_staging(&config));
     let inputs = (eviction.admission.clone(), eviction.cgroups.clone(), node.config.clone());
     keep_running(tasks, "QoS cgroups", inputs, |(admission, cgroups, config)| {
-        Box::pin(qos_cgroups::update_forever(admission, cgroups, &config.cgroup_root))
+        Box::pin(qos_cgroups::update_forever(admission, cgroups, config))
     });
     keep_running(
         tasks,
@@ -144,10 +148,16 @@ async fn start(
     });
     let eviction = Monitor::new(eviction, &machine);
     let mut driver = Driver::new(node.clone(), machine);
+    let mut pod_resources_api = None;
     if let Some(socket) = node.config.cri_socket.clone() {
         let (runtime, network) = (node.runtime.clone(), node.network.clone());
-        let cri = Cri { runtime, network, workers: workers.clone(), health: driver.health.clone() };
-        tasks.spawn(async move { Arc::new(cri).serve(&socket).await });
+        let (config, devices, health) =
+            (node.config.clone(), node.devices.clone(), driver.health.clone());
+        let pod_resources = config.root_dir.join("pod-resources/kubelet.sock");
+        let cri =
+            Arc::new(Cri { config, devices, runtime, network, workers: workers.clone(), health });
+        tasks.spawn(cri.clone().serve(socket, Cri::route));
+        pod_resources_api = Some(cri.serve(pod_resources, Cri::route_pod_resources));
     }
     // After a reboot there may be no server, but a cache that still has the node's pods.
     let is_registered = driver.registered().await;
@@ -180,6 +190,7 @@ async fn start(
         .start(&node.shutdown);
     cache.synced().await;
     tasks.spawn(eviction.run());
+    tasks.extend(pod_resources_api);
     mirrors.api_synced();
 
     if registered.await.is_err() {

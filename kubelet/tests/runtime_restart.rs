@@ -213,11 +213,11 @@ async fn after_a_reboot_everything_has_exited() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_are_rotated_and_long_lines_cut() {
     let host =
-        Host::start_with(|config| (config.log_max_bytes, config.log_max_files) = (100_000, 3))
+        Host::start_with(|config| (config.log_max_bytes, config.log_max_files) = (100_000, 2))
             .await;
-    let (_, id) = host
-        .run("log", &["sh", "-c", "head -c 20000 /dev/zero | tail -c 20000; echo; seq 1 20000"])
-        .await;
+    // More than a file may take in a burst.
+    let script = "head -c 105000000 /dev/zero; echo; seq 1 20000";
+    let (_, id) = host.run("log", &["sh", "-c", script]).await;
     host.wait_for("log", &id, Phase::Exited).await;
     host.runtime
         .remove_container(&id)
@@ -227,9 +227,9 @@ async fn logs_are_rotated_and_long_lines_cut() {
     let mut names: Vec<_> =
         std::fs::read_dir(&dir).expect("a folder").flatten().map(|e| e.file_name()).collect();
     names.sort();
-    assert_eq!(names, ["0.log", "0.log.1", "0.log.2"]);
+    assert_eq!(names, ["0.log", "0.log.1"]);
     for name in &names {
-        assert!(std::fs::metadata(dir.join(name)).expect("a file").len() <= 170_000);
+        assert!(std::fs::metadata(dir.join(name)).expect("a file").len() <= (100 << 20) + 100_000);
     }
     assert_eq!(host.log("log", "app").last().map(String::as_str), Some("stdout F 20000"));
 }

@@ -110,7 +110,7 @@ host_state() {
         nft list tables | grep skiff || true
         ip -o link | awk '{ print "interface " $2 }'
         mounts | grep -vxFf /run/inherited-mounts || true
-        find /sys/fs/cgroup -name 'skiff*'
+        find /sys/fs/cgroup -name 'skiff*' -o -name kubepods
         ps -eo stat=,comm= | awk '$1 !~ /Z/ && $2 ~ /skiff|containerd|httpd|sleep/ { print "process " $2 }'
     } 2>/dev/null | sort
 }
@@ -179,6 +179,9 @@ demo_on_a_host_with_other_files() {
     skiff --kubeconfig ~/.kube/config get nodes
     ls /var/log/pods/demo_web-*/web/0.log /run/netns/cni-*
     [ /var/lib/kubelet -ef /var/lib/skiff-dev/data/kubelet ]
+    # A pod may mount /var/lib elsewhere.
+    [ "$(readlink /var/lib/kubelet)" = skiff-dev/data/kubelet/. ]
+    grep -E ':/kubepods/([a-z]+/)?pod' "/proc/$(pgrep -o httpd)/cgroup"
 
     for file in up show down; do fails_with "belongs to the checkout $work/first" "$work/second/dev" "$file"; done
     SERVICE_STATE=activating fails_with "systemctl stop skiff" ./dev down
@@ -211,6 +214,7 @@ refusals() {
     unshare --net=/run/netns/other true
     start_default_server "$work/service.log"
     grep "network namespaces stay in /run/skiff" "$work/service.log"
+    grep "another kubelet is installed" "$work/service.log"
     fails_with "another skiff with the data directory /var/lib/skiff" ./dev up
     ./dev down
     node_is_ready

@@ -6,21 +6,24 @@
 use std::collections::HashMap;
 
 use super::Admission;
+use crate::config::Config;
+use crate::config::cgroups::Layout;
 use crate::host::cgroup::Cgroups;
-use crate::pod::resources;
+use crate::pod::resources::{self, Qos};
 use crate::ports::Resources;
 
 /// Updates the weights whenever a pod is admitted, resized or finished.
-pub(crate) async fn update_forever(admission: &Admission, cgroups: &Cgroups, root: &str) {
+pub(crate) async fn update_forever(admission: &Admission, cgroups: &Cgroups, config: &Config) {
     let changed = admission.on_allocation_change();
     let mut written = HashMap::new();
     loop {
         let pods = admission.allocations();
         for (qos, shares) in resources::qos_shares(pods.iter().map(|pod| &pod.spec)) {
-            if written.get(&qos) == Some(&shares) {
+            let has_cgroup = qos != Qos::Guaranteed || config.cgroup_layout == Layout::Legacy;
+            if !has_cgroup || written.get(&qos) == Some(&shares) {
                 continue;
             }
-            let group = resources::qos_cgroup(root, qos);
+            let group = resources::qos_cgroup(config, qos);
             let weight = Resources { cpu_shares: Some(shares), ..Resources::default() };
             match cgroups.create(&group, &weight) {
                 Ok(()) => _ = written.insert(qos, shares),

@@ -19,7 +19,7 @@ use super::freezer;
 use super::settings::{Hook, Settings, SettingsError};
 use crate::config::Config;
 use crate::pod::reference::about_pod;
-use crate::pod::resources;
+use crate::pod::reference::pod_cgroup;
 use crate::ports::{Phase, Runtime, RuntimeError};
 use crate::probe::ask;
 
@@ -143,7 +143,7 @@ impl Holds {
         if container.is_none() && (settings.pre_hook.is_some() || settings.post_hook.is_some()) {
             return Err(HoldError::NoContainer(name));
         }
-        let cgroup = resources::cgroup_parent(&self.config.cgroup_root, &pod.spec, uid);
+        let cgroup = pod_cgroup(&self.config, pod);
         let record = Record {
             frozen_cgroup: settings.freeze.map(|_| cgroup.clone()),
             container_id: container.map(|container| container.id).unwrap_or_default(),

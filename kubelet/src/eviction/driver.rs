@@ -30,13 +30,13 @@ use crate::host::disk_usage::disk_usage;
 use crate::host::edge;
 use crate::image::gc::ImageGc;
 use crate::pod::plan::is_terminal;
-use crate::pod::reference::{about_node, about_pod, pod_ref};
+use crate::pod::reference::{about_node, about_pod, pod_cgroup, pod_ref};
 use crate::pod::resources;
 use crate::pod::storage_limits::signed;
 use crate::pod::termination::{EVICTED, IMMEDIATE_GRACE, StopReason, is_critical};
 use crate::ports::{self, ContainerState, Phase, Runtime};
 use crate::volume::trash::Trash;
-use crate::worker::{WorkerHandle, Workers};
+use crate::worker::{DeletedLogs, WorkerHandle, Workers};
 
 /// How long the next eviction waits for a pod's resources to be freed, as upstream.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -103,7 +103,7 @@ impl Monitor {
     }
 
     fn pods_memory(&self) -> Group {
-        self.memory.child(&self.deps.config.cgroup_root)
+        self.memory.child(self.deps.config.pods_cgroup())
     }
 
     fn directory(&self, signal: Signal) -> &Path {
@@ -270,7 +270,7 @@ impl Monitor {
         };
         let cpu_shares = Some(resources::shares(limits.milli_cpu));
         let weight = ports::Resources { cpu_shares, ..Default::default() };
-        if let Err(error) = cgroups.create(&config.cgroup_root, &weight) {
+        if let Err(error) = cgroups.create(config.pods_cgroup(), &weight) {
             tracing::debug!("failed to create the cgroup of all pods: {error}");
         }
         let node = about_node(&self.deps.config);
@@ -282,7 +282,7 @@ impl Monitor {
             }
             Err(error) => {
                 if is_first_attempt {
-                    let root = &config.cgroup_root;
+                    let root = config.pods_cgroup();
                     let message =
                         format!("Failed to update Node Allocatable Limits {root:?}: {error}");
                     tracing::warn!("{message}");
@@ -301,7 +301,7 @@ impl Monitor {
             // The alarm of a process that was killed.
             memory.remove_limit("memory.high", "max")?;
         }
-        let pids = self.pids.child(&self.deps.config.cgroup_root);
+        let pids = self.pids.child(self.deps.config.pods_cgroup());
         let pids = pids.limit_pids(below(limits.pids, self.capacity.pids));
         memory.limit_memory(below(limits.memory_bytes, self.capacity.memory_bytes)).and(pids)
     }
@@ -313,6 +313,9 @@ impl Monitor {
 
     /// Removes what finished pods left behind, then unused images. Returns what is available then.
     async fn reclaim(&self, breach: &Breach) -> i64 {
+        for logs in DeletedLogs::all(&self.deps.config) {
+            logs.remove().await;
+        }
         let finished: Vec<_> =
             self.handles().filter(|handle| is_terminal(&handle.desired.borrow().pod)).collect();
         finished.iter().for_each(|handle| handle.stop(StopReason::DiskReclaim, IMMEDIATE_GRACE));
@@ -365,8 +368,7 @@ impl Monitor {
 
     async fn measure(&self, signal: Signal, running: &Running) -> Candidate {
         let pod = running.pod.clone();
-        let root = &self.deps.config.cgroup_root;
-        let cgroup = resources::cgroup_parent(root, &pod.spec, &pod.metadata.uid);
+        let cgroup = pod_cgroup(&self.deps.config, &pod);
         let (usage, containers) = match signal.resource() {
             Resource::Pids => (self.pids.child(&cgroup).pids().unwrap_or(0), Vec::new()),
             Resource::Memory => {
@@ -406,10 +408,8 @@ impl Monitor {
         let (volumes, mut containers) = walked.unwrap_or_default();
         if device(self.directory(Signal::ImageFs)) == disk {
             for container in &running.containers {
-                let layer = match counts_inodes {
-                    true => runtime.writable_layer_inodes(&container.id).await,
-                    false => runtime.writable_layer_bytes(&container.id).await,
-                };
+                let layer = runtime.writable_layer(&container.id).await;
+                let layer = layer.map(|used| if counts_inodes { used.inodes } else { used.bytes });
                 // A container that was removed meanwhile uses nothing.
                 let used = containers.entry(container.name.clone()).or_default();
                 *used = used.saturating_add(signed(layer.unwrap_or(0)));

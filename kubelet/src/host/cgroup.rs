@@ -2,9 +2,9 @@
 //! own groups below it are the runtime's.
 //!
 //! ```text
-//! /skiff ─┬─ guaranteed/pod<uid>
-//!         ├─ burstable/pod<uid>
-//!         └─ besteffort/pod<uid>
+//! /kubepods ─┬─ pod<uid>
+//!            ├─ burstable/pod<uid>
+//!            └─ besteffort/pod<uid>
 //! ```
 
 use std::fs;
@@ -100,6 +100,10 @@ impl Cgroups {
 
     pub fn new(hierarchies: Vec<Hierarchy>) -> Self {
         Self { hierarchies }
+    }
+
+    pub fn exists(&self, group: &str) -> bool {
+        self.hierarchies.iter().any(|hierarchy| below(&hierarchy.path, group).exists())
     }
 
     /// Makes the group where the runtime will look for it, and sets the pod's limits.

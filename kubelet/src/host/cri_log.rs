@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use skiff_proto::Timestamp;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-const MAX_ROTATIONS: usize = 10;
+pub const MAX_ROTATIONS: usize = 100;
 /// The logger cuts lines at 16 KiB; what has no end for so long is no log of ours.
 const LINE_MAX_BYTES: usize = 64 * 1024;
 
@@ -49,7 +49,7 @@ fn numbered(path: &Path, number: usize) -> PathBuf {
 }
 
 /// The rotations that exist, the newest first.
-fn files(path: &Path) -> Vec<PathBuf> {
+pub fn files(path: &Path) -> Vec<PathBuf> {
     let all = (0..MAX_ROTATIONS).map(|n| numbered(path, n));
     all.filter(|p| p.exists()).collect()
 }
@@ -111,14 +111,16 @@ impl Reader {
 
     /// At the end of a file that was rotated away goes on with the one after it.
     fn switch(&mut self) -> io::Result<bool> {
-        let Some(file) = &self.file else { return Ok(false) };
+        let Some(file) = &mut self.file else { return Ok(false) };
         let own = file.metadata()?.ino();
         let place = (0..MAX_ROTATIONS)
             .find(|n| std::fs::metadata(numbered(&self.path, *n)).is_ok_and(|m| m.ino() == own));
         let next = match place {
             Some(0) => return Ok(false),
+            // The logger wrote more between the last read and the rotation.
+            _ if file.stream_position()? < file.metadata()?.len() => return Ok(true),
             Some(number) => numbered(&self.path, number - 1),
-            None => self.path.clone(),
+            None => files(&self.path).pop().unwrap_or_else(|| self.path.clone()),
         };
         match File::open(&next) {
             Ok(file) => {
@@ -278,6 +280,21 @@ mod tests {
             ),
             "2024-05-01T10:00:00Z long one\n"
         );
+    }
+
+    #[test]
+    fn a_slow_reader_skips_nothing_that_is_still_on_disk() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("0.log");
+        fs::write(&path, "").expect("writes");
+        let mut reader = Reader::open(&path, &Selection::default()).expect("opens");
+        fs::write(&path, lines(0, 1)).expect("writes");
+        fs::remove_file(&path).expect("removes");
+        fs::write(numbered(&path, 1), lines(1, 2)).expect("writes");
+        fs::write(&path, lines(2, 3)).expect("writes");
+        // As if it had reached the end just before the first line was written.
+        assert!(reader.switch().expect("switches"));
+        assert_eq!(all(&mut reader), "line 0\nline 1\nline 2\n");
     }
 
     #[test]

@@ -63,5 +63,6 @@ pub fn find_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
 }
 
 pub fn pod_cgroup(config: &Config, pod: &Pod) -> String {
-    super::resources::cgroup_parent(&config.cgroup_root, &pod.spec, &pod.metadata.uid)
+    let parent = super::resources::qos_cgroup(config, super::resources::qos(&pod.spec));
+    format!("{parent}/pod{}", pod.metadata.uid)
 }

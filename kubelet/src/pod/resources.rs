@@ -193,14 +193,9 @@ pub fn qos_shares<'a>(pods: impl Iterator<Item = &'a PodSpec>) -> HashMap<Qos, u
     requests.into_iter().map(|(class, milli_cpu)| (class, shares(milli_cpu))).collect()
 }
 
-/// `/skiff/burstable`
-pub fn qos_cgroup(root: &str, qos: Qos) -> String {
-    format!("{root}/{}", qos.folder())
-}
-
-/// `/skiff/burstable/pod<uid>`
-pub fn cgroup_parent(root: &str, spec: &PodSpec, uid: &str) -> String {
-    format!("{}/pod{uid}", qos_cgroup(root, qos(spec)))
+/// `/kubepods/burstable`
+pub fn qos_cgroup(config: &crate::config::Config, qos: Qos) -> String {
+    config.cgroup_layout.parent(&config.cgroup_root, qos.folder())
 }
 
 /// What the pod may need at one time: its containers and sidecars together, or its largest init container.

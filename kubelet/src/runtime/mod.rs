@@ -38,7 +38,7 @@ mod inventory;
 mod keyed_mutex;
 pub mod keyring;
 pub(crate) mod labels;
-mod layer_inodes;
+mod layer_usage;
 mod lost_shim;
 mod namespaces;
 mod piped;
@@ -80,8 +80,8 @@ pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
 use crate::metrics::runtime_operation as timed;
 use crate::ports::{
-    ContainerConfig, ContainerState, ExecIo, Image, RegistryAuth, Resources, Runtime, RuntimeError,
-    RuntimeEvent, RuntimeHealth, SandboxConfig, SandboxState,
+    ContainerConfig, ContainerState, DiskUsage, ExecIo, Image, RegistryAuth, Resources, Runtime,
+    RuntimeError, RuntimeEvent, RuntimeHealth, SandboxConfig, SandboxState,
 };
 
 /// How skiff uses a containerd.
@@ -133,8 +133,8 @@ impl Config {
             shim: handlers::Shim::Skiff,
             is_external: false,
             handlers: handlers::Handlers::new(),
-            log_max_bytes: 10 << 20,
-            log_max_files: 5,
+            log_max_bytes: crate::config::LOG_ROTATION.0,
+            log_max_files: crate::config::LOG_ROTATION.1,
             starts_at_once: (cores * 3).div_ceil(2),
         }
     }
@@ -383,12 +383,8 @@ impl Runtime for Containerd {
         self.inner.release_images(holder).await
     }
 
-    async fn writable_layer_inodes(&self, id: &str) -> Result<u64, RuntimeError> {
-        self.inner.writable_layer_inodes(id).await
-    }
-
-    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
-        self.inner.writable_layer_bytes(id).await
+    async fn writable_layer(&self, id: &str) -> Result<DiskUsage, RuntimeError> {
+        self.inner.writable_layer(id).await
     }
 
     async fn exec(&self, id: &str, command: &[String], io: ExecIo) -> Result<i32, RuntimeError> {
@@ -412,6 +408,10 @@ impl Runtime for Containerd {
 
     async fn inventory(&self) -> Result<Vec<crate::ports::InventoryEntry>, RuntimeError> {
         self.inner.inventory().await
+    }
+
+    fn containerd(&self) -> Option<(&Path, &str)> {
+        Some((&self.inner.config.address, &self.inner.config.namespace))
     }
 
     async fn oci_spec(&self, id: &str) -> Result<serde_json::Value, RuntimeError> {

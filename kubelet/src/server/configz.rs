@@ -54,6 +54,12 @@ pub fn render(config: &Config) -> Value {
     ] {
         settings[name] = duration(value);
     }
+    let (size, files) = config.log_rotation;
+    settings["containerLogMaxSize"] = json!(Quantity::from_bytes(size.cast_signed()));
+    settings["containerLogMaxFiles"] = files.into();
+    if config.pods_cgroup() == config.cgroup_root {
+        settings["cgroupRoot"] = config.pods_cgroup().into();
+    }
     if let Some(socket) = &config.cri_socket {
         settings["containerRuntimeEndpoint"] = format!("unix://{}", socket.display()).into();
     }

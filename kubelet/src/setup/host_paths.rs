@@ -23,7 +23,7 @@ pub fn prepare(setup: &Setup) -> Option<PathBuf> {
     {
         tracing::warn!(%error, "cannot make {} a shared mount", root.display());
     }
-    if let Err(error) = std::os::unix::fs::symlink(link_target(&root), link)
+    if let Err(error) = create_link(&root, link)
         && !mounts::is_same(link, &root)
     {
         let root = root.display();
@@ -50,17 +50,32 @@ pub fn remove(setup: &Setup) -> io::Result<()> {
         }
     }
     setup.kubelet.cni_dirs.iter().try_for_each(|dirs| dirs.remove())?;
-    match fs::read_link(UPSTREAM_ROOT_DIR) {
-        Ok(target) if target.as_os_str() == link_target(&root).as_os_str() => {
-            fs::remove_file(UPSTREAM_ROOT_DIR)
-        }
-        _ => Ok(()),
-    }
+    let link = Path::new(UPSTREAM_ROOT_DIR);
+    if is_own_link(&root, link) { fs::remove_file(link) } else { Ok(()) }
 }
 
+/// Also replaces the absolute link of an earlier version.
+fn create_link(root: &Path, link: &Path) -> io::Result<()> {
+    let target = link_target(root, link);
+    if is_own_link(root, link) && fs::read_link(link)? != target {
+        fs::remove_file(link)?;
+    }
+    std::os::unix::fs::symlink(target, link)
+}
+
+fn is_own_link(root: &Path, link: &Path) -> bool {
+    let own = [link_target(root, link), root.join(".")].map(PathBuf::into_os_string);
+    fs::read_link(link).is_ok_and(|target| own.contains(&target.into_os_string()))
+}
+
+/// It is relative, so that it also works in a pod that mounts `/var/lib` or `/` at another path.
 /// The final dot distinguishes skiff's link from an administrator's link to the same directory.
-fn link_target(root: &Path) -> PathBuf {
-    root.join(".")
+fn link_target(root: &Path, link: &Path) -> PathBuf {
+    let from = skiff_host::file::parent(link);
+    let from = from.canonicalize().unwrap_or_else(|_| from.into());
+    let common = from.iter().zip(root).take_while(|(one, other)| one == other).count();
+    let up = from.iter().skip(common).map(|_| "..".as_ref());
+    up.chain(root.iter().skip(common)).collect::<PathBuf>().join(".")
 }
 
 /// Exists if skiff has mounted `dir` on itself.
@@ -85,4 +100,27 @@ fn share(dir: &Path, run_dir: &Path) -> io::Result<()> {
         mount(Some(dir), dir, none, MsFlags::MS_BIND, none)?;
     }
     Ok(mount(none, dir, none, MsFlags::MS_SHARED, none)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_skiffs_link_is_made_relative() {
+        for (root, suffix, is_own) in [
+            ("lib/skiff/kubelet", ".", true),
+            ("data/kubelet", ".", true),
+            ("data/kubelet", "", false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let [host, moved] = ["host", "moved"].map(|name| dir.path().join(name));
+            let (root, link) = (host.join(root), host.join("lib/kubelet"));
+            fs::create_dir_all(host.join("lib")).and(fs::create_dir_all(&root)).unwrap();
+            std::os::unix::fs::symlink(root.join(suffix), &link).unwrap();
+            assert_eq!([create_link(&root, &link).is_ok(), is_own_link(&root, &link)], [is_own; 2]);
+            fs::rename(host, &moved).unwrap();
+            assert_eq!(moved.join("lib/kubelet").exists(), is_own);
+        }
+    }
 }

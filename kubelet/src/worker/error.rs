@@ -15,6 +15,8 @@ pub enum SyncError {
     Sandbox(RuntimeError),
     #[error("Failed to create pod sandbox: {0}")]
     Network(NetworkError),
+    #[error("failed to remove the pod's network: {0}")]
+    NetworkRemoval(NetworkError),
     #[error("the pod waits for cluster DNS, which is unavailable on this node: {0}")]
     NoClusterDns(String),
     /// It asks for what this node does not do.

@@ -18,7 +18,8 @@ pub async fn link(config: &Config, pod: &PodRef, container: &str, id: &str, log:
     let stem = format!("{}_{}_{container}-{id}", pod.name, pod.namespace);
     let name = format!("{}.log", bounded::beginning(&stem, STEM_MAX_BYTES));
     let log = log.to_owned();
-    let link = move || create(&links, &name, &log);
+    let pod_name = pod.name.clone();
+    let link = move || create(&links, &pod_name, &name, &log);
     if let Err(why) = edge::blocking("kubelet-logs", pod.to_string(), link).await.flatten() {
         tracing::warn!(%pod, container, "failed to create the log's symlink: {why}");
     }
@@ -27,7 +28,10 @@ pub async fn link(config: &Config, pod: &PodRef, container: &str, id: &str, log:
 /// Removes the links into a pod's log directory. Blocking.
 pub fn remove(pod_logs: &Path) {
     if let Some(links) = links_dir(pod_logs) {
-        remove_where(&links, |_, target| target.starts_with(pod_logs));
+        let name = pod_logs.file_name().unwrap_or_default().to_string_lossy();
+        remove_where(&links, name.split('_').nth(1).unwrap_or_default(), |_, target| {
+            target.starts_with(pod_logs)
+        });
     }
 }
 
@@ -40,17 +44,21 @@ fn links_dir(pod_logs: &Path) -> Option<PathBuf> {
 
 /// Also removes the links to this container's deleted logs. Those of other containers are left
 /// alone, because a log is briefly missing while it is rotated.
-fn create(links: &Path, name: &str, log: &Path) -> io::Result<()> {
+fn create(links: &Path, pod: &str, name: &str, log: &Path) -> io::Result<()> {
     fs::create_dir_all(links)?;
     // A truncated name may be the same for every restart.
-    remove_where(links, |link, target| {
+    remove_where(links, pod, |link, target| {
         target.parent() == log.parent() && (link.ends_with(name) || !target.exists())
     });
     symlink(log, links.join(name))
 }
 
-fn remove_where(links: &Path, is_stale: impl Fn(&Path, &Path) -> bool) {
-    for link in fs::read_dir(links).into_iter().flatten().flatten().map(|entry| entry.path()) {
+/// Reads only the links whose names begin with `pod`, because deleted pods may have left many.
+fn remove_where(links: &Path, pod: &str, is_stale: impl Fn(&Path, &Path) -> bool) {
+    let prefix = bounded::beginning(pod, STEM_MAX_BYTES).as_bytes();
+    let names = fs::read_dir(links).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    for name in names.filter(|name| name.as_encoded_bytes().starts_with(prefix)) {
+        let link = links.join(name);
         if fs::read_link(&link).is_ok_and(|target| is_stale(&link, &target))
             && let Err(why) = fs::remove_file(&link)
             // Another pod's worker may have removed it first.

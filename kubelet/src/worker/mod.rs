@@ -10,6 +10,7 @@ mod allocation;
 mod configure;
 mod containers;
 mod csi;
+mod deleted_logs;
 mod deletion;
 mod error;
 mod handle;
@@ -28,6 +29,7 @@ mod storage_limits;
 mod sync;
 mod volumes;
 
+pub(crate) use deleted_logs::DeletedLogs;
 use std::time::SystemTime;
 
 use crate::ports::{ContainerState, Phase, SandboxState};

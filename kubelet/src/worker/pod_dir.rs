@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::error::SyncError;
-use super::log_links;
+use super::{DeletedLogs, log_links};
 use crate::config::Config;
 use crate::host::cgroup::Cgroups;
 use crate::host::edge;
@@ -48,7 +48,7 @@ pub async fn release_images(runtime: &dyn Runtime, pod_dir: &Path, uid: &str) {
     }
 }
 
-/// Removes the pod's cgroup, volumes and logs, and the directory last.
+/// Removes the pod's cgroup and volumes, and the directory last. Its logs are removed later.
 pub async fn remove(
     runtime: &dyn Runtime,
     cgroups: &Cgroups,
@@ -58,6 +58,7 @@ pub async fn remove(
 ) -> io::Result<()> {
     let (dir, logs, cgroups) = (config.pod_dir(&pod.uid), config.pod_log_dir(pod), cgroups.clone());
     release_images(runtime, &dir, &pod.uid).await;
+    let deleted_logs = DeletedLogs::of(config, &pod.uid);
     let remove = move || {
         if !cgroup.is_empty()
             && let Err(why) = cgroups.remove(&cgroup)
@@ -65,10 +66,12 @@ pub async fn remove(
             tracing::warn!(cgroup, "failed to remove the pod's cgroup: {why}");
         }
         volume::tear_down(&dir)?;
-        remove_logs(&logs)?;
+        deleted_logs.keep(&logs)?;
         volume::remove(&dir)
     };
-    edge::blocking("kubelet-volume", pod.to_string(), remove).await.flatten()
+    let removed = edge::blocking("kubelet-volume", pod.to_string(), remove).await.flatten();
+    DeletedLogs::of(config, &pod.uid).remove_later();
+    removed
 }
 
 /// Blocking.

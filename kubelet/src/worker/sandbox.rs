@@ -119,6 +119,8 @@ impl Sandbox {
         let (PodRef { namespace, name, .. }, cgroup) =
             (&self.pod_ref, pod_cgroup(&self.deps.config, pod));
         let record = serde_json::json!({"namespace": namespace, "name": name, "cgroup": cgroup});
+        // A static or restored pod has the UID of its deleted predecessor.
+        Box::pin(super::DeletedLogs::of(&self.deps.config, &self.pod_ref.uid).remove()).await;
         pod_dir::write(&self.dir(), POD_FILE, &record.to_string()).await
     }
 
@@ -274,7 +276,11 @@ impl Sandbox {
                 .await
                 .map_err(|why| SyncError::Remove { what: what(), why })?;
             let key = network_key(&self.pod_ref, sandbox.attempt);
-            self.deps.network.tear_down(&self.pod_ref, &key).await.map_err(SyncError::Network)?;
+            self.deps
+                .network
+                .tear_down(&self.pod_ref, &key)
+                .await
+                .map_err(SyncError::NetworkRemoval)?;
         }
         Ok(())
     }
@@ -289,7 +295,7 @@ impl Sandbox {
     pub async fn remove_network_except(&self, keep: Option<&str>) -> Result<(), SyncError> {
         let key = network_key_of(&self.dir(), &self.pod_ref.uid).await;
         let Some(key) = key.filter(|key| Some(key.as_str()) != keep) else { return Ok(()) };
-        self.deps.network.tear_down(&self.pod_ref, &key).await.map_err(SyncError::Network)
+        self.deps.network.tear_down(&self.pod_ref, &key).await.map_err(SyncError::NetworkRemoval)
     }
 
     /// Removes the pod's cgroup and all its files.

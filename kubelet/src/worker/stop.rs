@@ -149,8 +149,10 @@ impl Containers {
             Ok(()) | Err(RuntimeError::NotFound { .. }) => {}
             Err(why) => return Err(SyncError::Remove { what: format!("container {id}"), why }),
         }
-        // It may never have been written.
-        let _ = tokio::fs::remove_file(&container.log_path).await;
+        for file in crate::host::cri_log::files(&container.log_path) {
+            // What stays is removed with the pod.
+            let _ = tokio::fs::remove_file(file).await;
+        }
         Ok(())
     }
 

@@ -115,9 +115,9 @@ async fn resources(node: &Node) {
         let text = fs::read_to_string(node.cgroup(controller, group).join(file));
         text.unwrap_or_default().trim().to_owned()
     };
-    assert_eq!(read("memory", &format!("guaranteed/pod{}", node.uid("whole")), limit), "67108864");
-    eventually(|| ["guaranteed", "besteffort"].map(|qos| read("cpu", qos, weight)) == weights)
-        .await;
+    let group = format!("pod{}", node.uid("whole"));
+    assert_eq!(read("memory", &group, limit), "67108864");
+    eventually(|| [&group, "besteffort"].map(|qos| read("cpu", qos, weight)) == weights).await;
     let resize = |memory: &str| {
         let amounts = json!({"cpu": "500m", "memory": memory});
         let resources = json!({"requests": amounts, "limits": amounts});
@@ -130,7 +130,6 @@ async fn resources(node: &Node) {
     resize("32Mi");
     node.wait_until("whole", || status()["resources"]["limits"]["memory"] == "32Mi").await;
     assert_eq!(node.shell("whole", &format!("cat /sys/fs/cgroup/{inside}")).await, "33554432");
-    let group = format!("guaranteed/pod{}", node.uid("whole"));
     eventually(|| read("memory", &group, limit) == "33554432").await;
     assert!(status()["containerStatuses"][0]["user"]["linux"]["uid"].is_number());
     tokio::join!(node.delete("whole"), node.delete("none"));
@@ -174,7 +173,10 @@ async fn cgroup_v2(node: &Node) {
 
     node.create("privileged", json!({}), json!({"securityContext": {"privileged": true}}));
     let seen = node.shell("privileged", "cat /proc/self/attr/current /proc/self/cgroup").await;
-    assert!(seen.starts_with(&format!("unconfined 0::/{}/besteffort/", node.host.name)), "{seen}");
+    assert!(
+        seen.starts_with(&format!("unconfined 0::/{}/kubepods/besteffort/", node.host.name)),
+        "{seen}"
+    );
     let mounts = fs::read_to_string("/proc/mounts").expect("the mount table");
     assert!(mounts.contains("nsdelegate"), "the host's cgroup options changed: {mounts}");
 

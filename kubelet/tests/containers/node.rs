@@ -122,7 +122,7 @@ impl Node {
     /// The directory of a cgroup below the node's, on either cgroup version.
     pub fn cgroup(&self, controller: &str, group: &str) -> PathBuf {
         let tree = Path::new("/sys/fs/cgroup").join(if is_cgroup_v2() { "" } else { controller });
-        tree.join(&self.host.name).join(group)
+        tree.join(&self.host.name).join("kubepods").join(group)
     }
 }
 

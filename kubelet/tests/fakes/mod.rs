@@ -46,6 +46,7 @@ impl Node {
         config.root_dir = dir.path().join("kubelet");
         config.volumes_dir = dir.path().join("volumes");
         config.log_dir = dir.path().join("logs");
+        config.deleted_log_retention = Duration::ZERO;
         // The state of the host that runs the tests must not evict or reject pods.
         config.eviction.hard = Default::default();
         config.cgroup_root = format!(

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
 use skiff_client::Target;
@@ -44,6 +45,18 @@ async fn resolv_conf_is_written_once_per_sandbox() {
     node.runtime.forget_everything();
     node.start_kubelet().await;
     eventually(|| read(&file).contains("ndots:2")).await;
+}
+
+#[tokio::test]
+async fn a_pod_of_an_earlier_release_keeps_its_hosts_file() {
+    let node = Node::start().await;
+    node.bind("web", one(json!(["run"])));
+    node.until_ready("web").await;
+    let old = mount(&node, "/etc/hosts").host_path.with_file_name("hosts");
+    fs::rename(old.with_file_name("etc-hosts"), &old).expect("renames");
+    node.runtime.crash("c", 1);
+    eventually(|| node.runtime.configs("c").len() == 2).await;
+    assert!(node.runtime.configs("c")[1].mounts.iter().any(|mount| mount.host_path == old));
 }
 
 #[tokio::test]
@@ -98,4 +111,52 @@ async fn logs_are_linked_for_collectors_until_they_are_deleted() {
     eventually(|| links() == [directory.join("web_default_c-container3.log")]).await;
     node.delete("web", 1).await;
     eventually(|| links().is_empty()).await;
+}
+
+fn write_log(path: &Path) {
+    fs::create_dir_all(path.parent().expect("a parent")).expect("creates");
+    fs::write(path, "result").expect("writes");
+}
+
+#[tokio::test]
+async fn the_log_of_a_deleted_pod_stays_until_it_expires_even_across_a_restart() {
+    let mut node = Node::start().await;
+    node.stop_kubelet().await;
+    node.config.log_dir.push("pods");
+    node.config.deleted_log_retention = Duration::from_secs(3600);
+    node.start_kubelet().await;
+    node.bind("web", one(json!(["run"])));
+    node.until_ready("web").await;
+    let container = node.runtime.configs("c").remove(0);
+    let foreign = node.config.log_dir.join("default_web_of-another-kubelet/c/0.log");
+    [&container.log_path, &foreign].into_iter().for_each(|log| write_log(log));
+    node.delete("web", 1).await;
+    eventually(|| !node.pod_dir(&container.pod.uid).exists()).await;
+    let link = node.config.log_dir.with_file_name("containers/web_default_c-container2.log");
+    assert_eq!(read(&link), "result");
+
+    node.stop_kubelet().await;
+    node.config.deleted_log_retention = Duration::ZERO;
+    node.start_kubelet().await;
+    eventually(|| !link.is_symlink() && !container.log_path.exists()).await;
+    assert!(foreign.exists());
+}
+
+#[tokio::test]
+async fn rotated_logs_are_removed_with_their_container() {
+    let node = Node::start().await;
+    node.bind("web", one(json!(["run"])));
+    node.until_ready("web").await;
+    let rotated = node.runtime.configs("c")[0].log_path.with_extension("log.1");
+    write_log(&rotated);
+    for restarts in 1..=2 {
+        node.api.edit(&Target::one(&PODS, "default", "web"), |pod| {
+            pod["spec"]["containers"][0]["image"] = format!("web:{restarts}").into();
+        });
+        node.until("web", "restarted", |pod| {
+            pod.is_some_and(|p| p["status"]["containerStatuses"][0]["restartCount"] == restarts)
+        })
+        .await;
+    }
+    eventually(|| !rotated.exists()).await;
 }

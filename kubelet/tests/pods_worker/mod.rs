@@ -271,8 +271,8 @@ async fn the_longest_name_lives_and_goes() {
     node.delete(&name, 1).await;
     node.until_gone(&name).await;
     eventually(|| !node.pod_dir(&uid).exists()).await;
-    let logs = std::fs::read_dir(&node.config.log_dir).expect("the logs' folder").count();
-    assert_eq!(logs, 0);
+    eventually(|| std::fs::read_dir(&node.config.log_dir).is_ok_and(|logs| logs.count() == 0))
+        .await;
 }
 
 #[tokio::test]

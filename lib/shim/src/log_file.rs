@@ -7,6 +7,11 @@ use std::time::Duration;
 
 /// A read of many short lines is written in pieces of about this size.
 const BUFFER_BYTES: usize = 32 << 10;
+/// A file is written for at least this long, as under the kubelet, so that a collector can read a
+/// burst before rotation deletes it.
+const MIN_FILE_AGE: Duration = Duration::from_secs(10);
+/// How far a file may outgrow its maximum size in that time.
+const MAX_BURST_BYTES: u64 = 100 << 20;
 
 pub struct LogFile {
     path: String,
@@ -14,6 +19,8 @@ pub struct LogFile {
     size: u64,
     max_bytes: u64,
     max_files: u64,
+    /// The time of the file's first entry.
+    started: Duration,
     /// The file ends in the middle of a line, because a write failed.
     is_torn: bool,
     buffer: Vec<u8>,
@@ -27,7 +34,8 @@ fn open(path: &str) -> io::Result<(u64, File)> {
 impl LogFile {
     pub fn open(path: String, max_bytes: u64, max_files: u64) -> io::Result<Self> {
         let (size, file) = open(&path)?;
-        Ok(Self { path, file, size, max_bytes, max_files, is_torn: false, buffer: Vec::new() })
+        let (started, buffer) = (Duration::ZERO, Vec::new());
+        Ok(Self { path, file, size, max_bytes, max_files, started, is_torn: false, buffer })
     }
 
     /// Writes one entry for each line. Text after the last newline becomes a partial entry.
@@ -39,22 +47,24 @@ impl LogFile {
                 self.buffer.extend_from_slice(part);
             }
             if self.buffer.len() >= BUFFER_BYTES {
-                self.flush();
+                self.flush(since_epoch);
             }
         }
-        self.flush();
+        self.flush(since_epoch);
     }
 
     /// A full disk loses lines instead of blocking the container.
-    fn flush(&mut self) {
+    fn flush(&mut self, now: Duration) {
         if self.buffer.is_empty() {
             return;
         }
-        if self.max_bytes > 0
-            && self.size > 0
-            && self.size + self.buffer.len() as u64 > self.max_bytes
-        {
+        let excess = (self.size + self.buffer.len() as u64).saturating_sub(self.max_bytes);
+        let allowed = if now.abs_diff(self.started) < MIN_FILE_AGE { MAX_BURST_BYTES } else { 0 };
+        if self.max_bytes > 0 && self.size > 0 && excess > allowed {
             self.rotate();
+        }
+        if self.size == 0 {
+            self.started = now;
         }
         if self.is_torn && self.size > 0 {
             self.buffer.insert(0, b'\n');
@@ -123,12 +133,27 @@ mod tests {
     }
 
     #[test]
+    fn a_burst_stays_in_one_file_up_to_a_limit() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("0.log").display().to_string();
+        let mut log = LogFile::open(path.clone(), 50, 2).expect("opens");
+        let lines = || fs::read_to_string(&path).expect("reads").lines().count();
+        for second in 100..110 {
+            log.append(Duration::from_secs(second), "stdout", b"line\n");
+        }
+        assert_eq!(lines(), 10);
+        log.size += MAX_BURST_BYTES;
+        log.append(Duration::from_secs(109), "stdout", b"line\n");
+        assert_eq!(lines(), 1);
+    }
+
+    #[test]
     fn rotation_keeps_the_newest_files() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("0.log").display().to_string();
         let mut log = LogFile::open(path.clone(), 50, 2).expect("opens");
-        for text in ["a\n", "b\n", "c", ""] {
-            log.append(Duration::ZERO, "stdout", text.as_bytes());
+        for (number, text) in (1..).zip(["a\n", "b\n", "c", ""]) {
+            log.append(number * MIN_FILE_AGE, "stdout", text.as_bytes());
         }
         let read = |suffix| Some(fs::read_to_string(format!("{path}{suffix}")).ok()?.split_off(31));
         let files = ["", ".1", ".2"].map(read);

@@ -11,6 +11,7 @@ use skiff_cluster::directories::{Dirs, RUN_DIR};
 use skiff_cni::CniError;
 use skiff_kubelet::Config;
 use skiff_kubelet::config::TRASH_RETENTION;
+use skiff_kubelet::config::cgroups::Layout;
 use skiff_kubelet::config::shutdown::Grace;
 use skiff_kubelet::host::cni_dirs::CniDirs;
 use skiff_kubelet::network::{self, BuiltIn, Environment};
@@ -43,6 +44,7 @@ pub struct Kubelet {
 pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Kubelet {
     let Dirs { data_dir, run_dir, .. } = &common.dirs;
     let settings = runtime::checked(&args.runtime, faults);
+    let log_rotation = runtime::log_rotation(&args.runtime, faults);
     let own = own_containerd(data_dir, run_dir);
     let runtime = skiff_kubelet::runtime::Config {
         state_dir: run_dir.clone(),
@@ -51,6 +53,8 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
         default_handler: settings.default_handler,
         prefers_crun: settings.prefers_crun,
         shim: settings.shim,
+        log_max_bytes: log_rotation.0,
+        log_max_files: log_rotation.1,
         is_external: args.containerd_address.is_some(),
         data_dir: data_dir.clone(),
         ..skiff_kubelet::runtime::Config::new(
@@ -72,6 +76,12 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
     };
     let kubelet = Config {
         cni_dirs,
+        cgroup_layout: if run_dir == Path::new(RUN_DIR) {
+            Layout::Standard
+        } else {
+            Layout::Nested
+        },
+        log_rotation,
         pod_max_pids: settings.pod_max_pids,
         allowed_unsafe_sysctls: settings.allowed_unsafe_sysctls,
         ..node(args, common, faults)

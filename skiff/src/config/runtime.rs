@@ -1,7 +1,10 @@
-//! The flags for container runtimes, sysctls and PID limits.
+//! The flags for container runtimes, sysctls, PID limits and container logs.
 
 use clap::Args;
+use skiff_kubelet::config::LOG_ROTATION;
+use skiff_kubelet::host::cri_log::MAX_ROTATIONS;
 use skiff_kubelet::runtime::handlers::{Handler, Handlers, KNOWN, RUNC, Shim};
+use skiff_proto::Quantity;
 
 use super::{Faults, is_subdomain, over};
 
@@ -28,8 +31,15 @@ pub struct RuntimeArgs {
     /// Maximum number of processes and threads in each new pod. 0 and -1 mean no limit [default: -1]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub pod_max_pids: Option<i64>,
+    /// Size at which the log file of a new container is rotated [default: 10Mi]
+    #[arg(long, value_name = "SIZE")]
+    pub container_log_max_size: Option<String>,
+    /// Number of log files to keep for each new container, from 2 to 100 [default: 5]
+    #[arg(long, value_name = "NUMBER")]
+    pub container_log_max_files: Option<u32>,
 }
-over!(RuntimeArgs: runtime_handler default_runtime runtime_shim allowed_unsafe_sysctls pod_max_pids);
+over!(RuntimeArgs: runtime_handler default_runtime runtime_shim allowed_unsafe_sysctls pod_max_pids
+    container_log_max_size container_log_max_files);
 
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -39,6 +49,23 @@ pub struct Settings {
     pub shim: Shim,
     pub allowed_unsafe_sysctls: Vec<String>,
     pub pod_max_pids: Option<u32>,
+}
+
+/// The size and number of a container's log files.
+pub(super) fn log_rotation(args: &RuntimeArgs, faults: &mut Faults) -> (u64, u32) {
+    let (mut size, files) =
+        (LOG_ROTATION.0, args.container_log_max_files.unwrap_or(LOG_ROTATION.1));
+    if let Some(text) = &args.container_log_max_size {
+        // Docker's `10m` is a hundredth of a byte here.
+        match Quantity::parse(text).map(|quantity| quantity.value()) {
+            Some(bytes @ 1000..) => size = bytes.unsigned_abs(),
+            _ => faults.add("container-log-max-size", text, "must be at least 1k, such as 50Mi"),
+        }
+    }
+    if !(2..=MAX_ROTATIONS).contains(&(files as usize)) {
+        faults.add("container-log-max-files", files, &format!("must be from 2 to {MAX_ROTATIONS}"));
+    }
+    (size, files)
 }
 
 pub(super) fn checked(args: &RuntimeArgs, faults: &mut Faults) -> Settings {

@@ -168,6 +168,9 @@ fn runtime_settings_are_checked() {
         ("runtime-handler: a=/a,a=/b", "defined twice"),
         ("allowed-unsafe-sysctls: kernel.*", "namespaced"),
         ("allowed-unsafe-sysctls: net.*.a", "namespaced"),
+        ("container-log-max-size: 50Mi\ncontainer-log-max-files: 100", ""),
+        ("container-log-max-size: 10m", "such as 50Mi"),
+        ("container-log-max-files: 1", "must be from 2 to 100"),
         ("pod-max-pids: 5000000", "must be from"),
         ("kubelet-arg: pod-max-pids=9", "use the key pod-max-pids"),
     ] {
