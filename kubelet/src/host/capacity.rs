@@ -45,7 +45,7 @@ fn read(path: &str) -> String {
 }
 
 /// The number of a `Name:   123 kB` line, in bytes. Pure.
-fn meminfo(text: &str, name: &str) -> Option<i64> {
+pub fn meminfo(text: &str, name: &str) -> Option<i64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let number = line.and_then(|rest| rest.split_whitespace().next()?.parse::<i64>().ok());
     number.map(|kib| kib * 1024)

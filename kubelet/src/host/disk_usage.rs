@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -10,18 +11,42 @@ use skiff_host::tree;
 /// Files with several names are counted once, as long as there are not more of them than this.
 const LINKS_MAX: usize = 1 << 20;
 
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     pub bytes: u64,
     pub inodes: u64,
 }
 
+impl DiskUsage {
+    pub fn plus(self, other: Self) -> Self {
+        Self { bytes: self.bytes + other.bytes, inodes: self.inodes + other.inodes }
+    }
+}
+
 /// What a folder takes of its own file system. What vanishes meanwhile does not count. Blocking.
 pub fn disk_usage(root: &Path) -> DiskUsage {
-    let Ok(top) = fs::symlink_metadata(root) else { return DiskUsage::default() };
+    let (usage, walked) = measure(root);
+    if let Err(why) = walked {
+        tracing::debug!(directory = %root.display(), "disk usage of the directory is incomplete: {why}");
+    }
+    usage
+}
+
+/// Like `disk_usage`, but fails instead of returning a partial result.
+pub fn complete_disk_usage(root: &Path) -> io::Result<DiskUsage> {
+    let (usage, walked) = measure(root);
+    walked.map(|()| usage)
+}
+
+fn measure(root: &Path) -> (DiskUsage, io::Result<()>) {
+    let top = match fs::symlink_metadata(root) {
+        Ok(top) => top,
+        Err(why) if why.kind() == io::ErrorKind::NotFound => return (DiskUsage::default(), Ok(())),
+        Err(why) => return (DiskUsage::default(), Err(why)),
+    };
     let (mut bytes, mut inodes, mut links) = (top.blocks() * 512, 1, HashSet::new());
     if !top.is_dir() {
-        return DiskUsage { bytes, inodes };
+        return (DiskUsage { bytes, inodes }, Ok(()));
     }
     let walked = tree::walk(root, tree::AtMount::Skip, |_, _, metadata| {
         let is_known = metadata.nlink() > 1
@@ -34,10 +59,7 @@ pub fn disk_usage(root: &Path) -> DiskUsage {
         }
         Ok(())
     });
-    if let Err(why) = walked {
-        tracing::debug!(directory = %root.display(), "disk usage of the directory is incomplete: {why}");
-    }
-    DiskUsage { bytes, inodes }
+    (DiskUsage { bytes, inodes }, walked)
 }
 
 #[cfg(test)]
@@ -57,6 +79,7 @@ mod tests {
         let grown = disk_usage(&root).bytes - empty.bytes;
         assert_eq!(disk_usage(&root).inodes - empty.inodes, 2);
         assert!((1 << 20..2 << 20).contains(&grown), "{grown}");
+        assert!(complete_disk_usage(&other.join("below-a-file")).is_err());
         assert_eq!(disk_usage(&dir.path().join("gone")), DiskUsage::default());
     }
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::ports::{Image, RuntimeError};
+use crate::ports::{DiskUsage, Image, RuntimeError};
 
 /// An image on this node, with all of its names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,6 +88,9 @@ pub trait ImageStore: Send + Sync {
 
     /// Deletes the layers that failed pulls have kept for their next attempt.
     async fn remove_partial_pulls(&self) -> Result<(), RuntimeError>;
+
+    /// The size of all unpacked image layers.
+    async fn image_usage(&self) -> Result<DiskUsage, RuntimeError>;
 
     async fn image_disk_space(&self) -> Result<DiskSpace, RuntimeError>;
 }

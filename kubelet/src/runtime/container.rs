@@ -326,20 +326,6 @@ impl Inner {
         })
     }
 
-    pub(super) async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
-        let request =
-            snap::UsageRequest { snapshotter: self.snapshotter.clone(), key: id.to_owned() };
-        let usage = self.connection.snapshots().usage(self.connection.request(request)).await;
-        let failed = |status| {
-            self.connection.failed(format!("measure the writable layer of container {id}"), &status)
-        };
-        let layer = u64::try_from(usage.map_err(failed)?.into_inner().size).unwrap_or(0);
-        let volumes = self.anonymous_volume_bytes(id).await.map_err(|why| {
-            Inner::failed(format!("measure the anonymous volumes of container {id}"), why)
-        })?;
-        Ok(layer.saturating_add(volumes))
-    }
-
     pub(super) async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
         let known = self.created.lock().remove(id);
         let maybe_interrupted = known.is_none() && self.started(id).is_none();

@@ -71,7 +71,7 @@ impl Inner {
         Ok(views.into_iter().map(|view| view.name).collect())
     }
 
-    async fn views(&self, filter: String) -> Result<Vec<snap::Info>, Status> {
+    pub(super) async fn views(&self, filter: String) -> Result<Vec<snap::Info>, Status> {
         let request = snap::ListSnapshotsRequest {
             snapshotter: self.snapshotter.clone(),
             filters: vec![filter],

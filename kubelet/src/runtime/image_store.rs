@@ -9,7 +9,7 @@ use containerd_client::services::v1 as api;
 use super::protected_images::ProtectedImages;
 use super::{Containerd, Inner};
 use crate::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
-use crate::ports::{Image, RuntimeError};
+use crate::ports::{DiskUsage, Image, RuntimeError};
 
 impl Containerd {
     /// Pins or unpins an image under all of its names.
@@ -92,6 +92,11 @@ impl ImageStore for Containerd {
     async fn remove_partial_pulls(&self) -> Result<(), RuntimeError> {
         let deleted = self.inner.images.delete_partial_pulls().await;
         deleted.map_err(|status| self.inner.connection.failed("remove partial pulls", &status))
+    }
+
+    async fn image_usage(&self) -> Result<DiskUsage, RuntimeError> {
+        let usage = self.inner.image_usage().await;
+        usage.map_err(|status| self.inner.connection.failed("measure the images", &status))
     }
 
     async fn image_disk_space(&self) -> Result<DiskSpace, RuntimeError> {

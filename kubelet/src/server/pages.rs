@@ -60,7 +60,7 @@ impl Pages {
             _ if path == "/logs" || path.starts_with("/logs/") => {
                 log_files::answer(&self.config.log_dir, path).await
             }
-            _ => self.metrics.answer(path).await,
+            _ => self.metrics.answer(path, uri.query().unwrap_or_default()).await,
         }
     }
 }

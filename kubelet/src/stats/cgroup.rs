@@ -5,10 +5,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Counted;
+use crate::host::capacity;
 use crate::host::cgroup::{Hierarchy, hierarchies};
 
 /// Ticks a second in `/proc/stat`, on every architecture that Linux runs containers on.
 const TICKS: u64 = 100;
+/// Version 1 reports the absence of a limit as a number close to `i64::MAX`.
+pub const UNLIMITED_BYTES: u64 = 1 << 62;
 
 /// Where groups are mounted.
 pub struct Groups(pub(super) Vec<Hierarchy>);
@@ -31,13 +34,21 @@ impl Groups {
     /// By its first process; `None`: it is gone.
     pub fn of_container(&self, pid: u32, id: &str) -> Option<Counted> {
         let text = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        let folder = |controller: &str| {
+        Self::count(|controller| {
             let hierarchy = self.hierarchy(controller)?;
             let group = group_of(&text, if hierarchy.version_2 { "" } else { controller })?;
-            let group = own_group(group, id).trim_start_matches('/');
-            Some((hierarchy.path.join(group), hierarchy.version_2))
-        };
-        let (cpu, memory) = (folder("cpuacct")?, folder("memory")?);
+            self.directory(controller, own_group(group, id))
+        })
+    }
+
+    /// A cgroup's directory, and whether it is of version 2.
+    pub fn directory(&self, controller: &str, path: &str) -> Option<(PathBuf, bool)> {
+        let hierarchy = self.hierarchy(controller)?;
+        Some((hierarchy.path.join(path.trim_start_matches('/')), hierarchy.version_2))
+    }
+
+    pub fn count(directory: impl Fn(&str) -> Option<(PathBuf, bool)>) -> Option<Counted> {
+        let (cpu, memory) = (directory("cpuacct")?, directory("memory")?);
         let counted = memory_of(&memory.0, memory.1)?;
         Some(Counted { cpu_nanos: cpu_nanos(&cpu.0, cpu.1)?, ..counted })
     }
@@ -120,11 +131,7 @@ fn busy_nanos(stat: &str) -> u64 {
 
 /// Pure.
 fn memory_of_node(meminfo: &str) -> Counted {
-    let bytes = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let number = line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-        number.unwrap_or(0) * 1024
-    };
+    let bytes = |name| capacity::meminfo(meminfo, name).unwrap_or(0).unsigned_abs();
     let usage_bytes = bytes("MemTotal").saturating_sub(bytes("MemFree"));
     Counted {
         working_set_bytes: usage_bytes.saturating_sub(bytes("Inactive(file)")),

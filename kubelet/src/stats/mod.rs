@@ -9,12 +9,13 @@
 
 pub(crate) mod cadvisor;
 mod cgroup;
+pub(crate) mod details;
+pub(crate) mod disk;
 mod rates;
 pub(crate) mod render;
 pub(crate) mod surroundings;
 pub(crate) mod volumes;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -77,6 +78,7 @@ pub struct Report {
 pub struct Stats {
     /// What was seen when somebody asked last.
     last: Mutex<Last>,
+    pub(crate) disk: disk::DiskCache,
 }
 
 #[derive(Default)]
@@ -128,19 +130,8 @@ pub async fn look(runtime: &dyn Runtime) -> Result<Report, StatsError> {
 }
 
 impl Report {
-    /// Containers by their pods.
-    fn pods(&self) -> Vec<(&PodRef, Vec<&Container>)> {
-        let mut places: HashMap<&PodRef, usize> = HashMap::new();
-        let mut pods: Vec<(&PodRef, Vec<&Container>)> = Vec::new();
-        for container in &self.containers {
-            let at = *places.entry(&container.pod).or_insert(pods.len());
-            if at == pods.len() {
-                pods.push((&container.pod, Vec::new()));
-            }
-            pods[at].1.push(container);
-        }
-        pods.sort_by_key(|(pod, _)| (&pod.namespace, &pod.name));
-        pods
+    fn containers_of(&self, pod: &PodRef) -> Vec<&Container> {
+        self.containers.iter().filter(|container| container.pod.uid == pod.uid).collect()
     }
 }
 

@@ -1,17 +1,24 @@
 //! What `/stats/summary` tells beside processors and memory: the disk, networks, processes. Read for
 //! that question alone.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
 use super::Report;
-use super::volumes::{self, Filled};
+use super::details::{self, AllDetails};
+use super::disk::{Measurements, Target};
+use super::volumes::{self, Figures, Filled, of_folder};
 use crate::config::Config;
 use crate::host::capacity::Room;
+use crate::ports::{InventoryEntry, Phase, PodRef};
 
+/// The plugins whose volumes are measured file by file. The first three count as ephemeral storage.
+const PLUGINS: [&str; 5] = ["empty-dir", "configmap", "downward-api", "secret", "projected"];
 /// What most networks call a pod's way out.
 const USUAL: &str = "eth0";
 
@@ -28,38 +35,99 @@ struct Traffic {
     errors: u64,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Default)]
 pub struct Surroundings {
-    pub booted: SystemTime,
+    pub booted: Option<SystemTime>,
     pub room: Room,
     pub node: Vec<Interface>,
-    /// By the pods' uids.
-    pub pods: HashMap<String, Vec<Interface>>,
-    /// Likewise.
-    pub volumes: HashMap<String, Vec<Filled>>,
+    pub node_fs: Option<Figures>,
+    pub image_fs: Option<Figures>,
+    pub log_fs: Option<Figures>,
+    pub details: AllDetails,
+    pub pods: Vec<Pod>,
+    /// Filled in by the caller of `read_rest`.
+    pub disk: Measurements,
+}
+
+/// A pod with a running sandbox.
+#[derive(Default)]
+pub struct Pod {
+    pub reference: PodRef,
+    pub started: Option<SystemTime>,
+    pub interfaces: Option<Vec<Interface>>,
+    pub log_dir: PathBuf,
+    pub claims: Vec<Filled>,
+    /// The other volumes, each with its name and its file system.
+    pub volumes: Vec<(String, Option<Figures>, Target)>,
+    pub ephemeral_storage: Vec<Target>,
 }
 
 impl Surroundings {
-    /// Blocking.
-    pub fn read(report: &Report, config: &Config) -> Self {
-        let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-        let mut volumes = volumes::Reader::default();
-        let mut pods = HashMap::new();
-        for container in &report.containers {
-            // All containers of a pod have one network.
-            pods.entry(container.pod.uid.clone())
-                .or_insert_with(|| interfaces(&read(format!("/proc/{}/net/dev", container.pid))));
-        }
+    /// Reads only what the CPU and memory usage needs. Blocking.
+    pub fn read(inventory: &[InventoryEntry], config: &Config) -> Self {
+        let sandboxes =
+            inventory.iter().filter(|e| e.container.is_none() && e.phase == Phase::Running);
+        let sorted: BTreeMap<_, _> =
+            sandboxes.map(|e| ((&e.pod.namespace, &e.pod.name, &e.pod.uid), e)).collect();
+        let pod = |e: &InventoryEntry| Pod {
+            reference: e.pod.clone(),
+            started: e.started_at,
+            ..Pod::default()
+        };
         Self {
-            booted: booted(&read("/proc/stat".to_owned())),
-            room: Room::read(&config.volumes_dir),
-            node: interfaces(&read("/proc/self/net/dev".to_owned())),
-            pods,
-            volumes: report
-                .pods()
-                .iter()
-                .map(|(pod, _)| (pod.uid.clone(), volumes.read(&config.pod_dir(&pod.uid))))
-                .collect(),
+            booted: fs::read_to_string("/proc/stat").ok().map(|stat| booted(&stat)),
+            room: Room::read(&config.root_dir),
+            details: details::read(inventory, config.pods_cgroup()),
+            pods: sorted.into_values().map(pod).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds networks and file systems, and returns the targets to measure. Blocking.
+    pub fn read_rest(&mut self, report: &Report, config: &Config) -> HashSet<Target> {
+        let network =
+            |pid: &str| Some(interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).ok()?));
+        self.node = network("self").unwrap_or_default();
+        self.node_fs = of_folder(&config.root_dir);
+        self.image_fs = of_folder(config.eviction.image_dir.as_ref().unwrap_or(&config.root_dir));
+        self.log_fs = of_folder(&config.log_dir);
+        let (mut claims, mut targets) =
+            (volumes::Reader::default(), HashSet::from([Target::Images]));
+        for pod in &mut self.pods {
+            let dir = config.pod_dir(&pod.reference.uid);
+            pod.claims = claims.read(&dir);
+            pod.log_dir = config.pod_log_dir(&pod.reference);
+            pod.ephemeral_storage =
+                [pod.log_dir.clone(), dir.join(crate::volume::hosts_file(&dir))]
+                    .map(Target::Path)
+                    .into();
+            for container in report.containers_of(&pod.reference) {
+                // All containers of a pod have one network.
+                pod.interfaces =
+                    pod.interfaces.take().or_else(|| network(&container.pid.to_string()));
+                pod.ephemeral_storage.push(Target::WritableLayer(container.id.clone()));
+                targets.insert(Target::Path(pod.log_dir.join(&container.name)));
+            }
+            pod.find_volumes(&dir);
+            targets.extend(pod.volumes.iter().map(|(.., target)| target.clone()));
+            targets.extend(pod.ephemeral_storage.iter().cloned());
+        }
+        targets
+    }
+}
+
+impl Pod {
+    fn find_volumes(&mut self, pod_dir: &Path) {
+        let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+        for (index, plugin) in PLUGINS.iter().enumerate() {
+            let entries = fs::read_dir(pod_dir.join(format!("volumes/kubernetes.io~{plugin}")));
+            for entry in entries.into_iter().flatten().flatten() {
+                let (name, path) = (entry.file_name().display().to_string(), entry.path());
+                if index < 3 && device(&path) == device(pod_dir) {
+                    self.ephemeral_storage.push(Target::Path(path.clone()));
+                }
+                self.volumes.push((name, of_folder(&path), Target::Path(path)));
+            }
         }
     }
 }
@@ -81,7 +149,10 @@ fn interfaces(text: &str) -> Vec<Interface> {
         let name = name.trim().to_owned();
         Some(Interface { name, received: traffic(0)?, sent: traffic(8)? })
     };
-    text.lines().filter_map(one).filter(|interface| interface.name != "lo").collect()
+    text.lines()
+        .filter_map(one)
+        .filter(|one| one.name != "lo" && !one.name.starts_with("veth"))
+        .collect()
 }
 
 /// `NetworkStats`: that of the main interface, and of all. Pure.
@@ -97,15 +168,6 @@ pub fn network(interfaces: &[Interface], time: &str) -> Value {
     network
 }
 
-/// `FsStats`. Pure.
-pub fn disk(room: &Room, time: &str) -> Value {
-    json!({"time": time, "availableBytes": room.disk_available_bytes,
-        "capacityBytes": room.disk_total_bytes,
-        "usedBytes": room.disk_total_bytes - room.disk_available_bytes,
-        "inodesFree": room.inodes_free, "inodes": room.inodes_total,
-        "inodesUsed": room.inodes_total.saturating_sub(room.inodes_free)})
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,6 +176,7 @@ mod tests {
     fn reads_what_interfaces_have_counted() {
         let text = "Inter-|   Receive  |  Transmit\n face |bytes packets|bytes packets\n\
                     \x20   lo: 9 1 0 0 0 0 0 0 9 1 0 0 0 0 0 0\n\
+                    \x20 veth1: 5 1 0 0 0 0 0 0 6 1 0 0 0 0 0 0\n\
                     \x20 eth1: 5 1 0 0 0 0 0 0 6 1 0 0 0 0 0 0\n\
                     \x20 eth0:1000 10 1 0 0 0 0 0 2000 20 2 0 0 0 0 0\n";
         let told = network(&interfaces(text), "now");

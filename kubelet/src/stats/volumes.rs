@@ -68,7 +68,7 @@ impl Reader {
 }
 
 /// Devices have no file system here.
-fn of_folder(place: &Path) -> Option<Figures> {
+pub fn of_folder(place: &Path) -> Option<Figures> {
     let disk = nix::sys::statvfs::statvfs(place).ok().filter(|_| place.is_dir())?;
     let block = disk.fragment_size();
     Some(Figures {
@@ -95,15 +95,13 @@ fn of_usage(told: &[VolumeUsage]) -> Option<Figures> {
     })
 }
 
-/// As `/stats/summary` has them in a pod.
-pub fn summary(pod: &PodRef, volumes: &[Filled], time: &str) -> Value {
-    let shown = |Filled { volume, claim, figures: of }: &Filled| {
-        json!({"name": volume, "time": time, "pvcRef": {"name": claim, "namespace": pod.namespace},
-            "capacityBytes": of.bytes, "availableBytes": of.bytes_available,
-            "usedBytes": of.bytes - of.bytes_free, "inodes": of.inodes,
-            "inodesFree": of.inodes_free, "inodesUsed": of.inodes - of.inodes_free})
-    };
-    volumes.iter().map(shown).collect()
+impl Figures {
+    /// `FsStats`.
+    pub fn summary(&self, time: &str) -> Value {
+        json!({"time": time, "capacityBytes": self.bytes, "availableBytes": self.bytes_available,
+            "usedBytes": self.bytes.saturating_sub(self.bytes_free), "inodes": self.inodes,
+            "inodesFree": self.inodes_free, "inodesUsed": self.inodes.saturating_sub(self.inodes_free)})
+    }
 }
 
 /// Upstream's metrics of volumes, in Prometheus' text form.
@@ -173,9 +171,8 @@ mod tests {
         assert_eq!(of_usage(&told[1..]), None);
         let one = Filled { figures, ..found[0].clone() };
         let pod = PodRef { namespace: "shop".into(), name: "db".into(), uid: "u".into() };
-        let shown = &summary(&pod, std::slice::from_ref(&one), "now")[0];
+        let shown = figures.summary("now");
         assert_eq!((&shown["usedBytes"], &shown["inodesUsed"]), (&json!(60), &json!(3)));
-        assert_eq!(shown["pvcRef"], json!({"name": "data", "namespace": "shop"}));
         let text = metrics(&[(pod.clone(), vec![one.clone()]), (pod, vec![one])]);
         let line = r#"kubelet_volume_stats_available_bytes{namespace="shop",persistentvolumeclaim="data"} 30"#;
         assert_eq!(text.lines().filter(|known| *known == line).count(), 1, "{text}");

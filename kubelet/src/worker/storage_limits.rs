@@ -19,7 +19,7 @@ use crate::volume::MountedVolumes;
 
 const FIRST_CHECK: Duration = Duration::from_secs(10);
 /// In a pod's directory. `containers` has the termination messages.
-const MOUNTED_FILES: [&str; 4] = ["hosts", "hostname", "resolv.conf", "containers"];
+const MOUNTED_FILES: [&str; 5] = ["etc-hosts", "hosts", "hostname", "resolv.conf", "containers"];
 
 /// Never returns.
 pub async fn enforce(worker: &Worker) {
@@ -88,8 +88,8 @@ async fn measure(
     let running = |container: &ContainerState| container.phase == Phase::Running;
     for container in state.map(|(_, all)| all).unwrap_or_default().iter().filter(|c| running(c)) {
         let Some(used) = usage.containers.get_mut(&container.name) else { continue };
-        match runtime.writable_layer_bytes(&container.id).await {
-            Ok(bytes) => *used = used.saturating_add(bytes),
+        match runtime.writable_layer(&container.id).await {
+            Ok(layer) => *used = used.saturating_add(layer.bytes),
             Err(why) => tracing::debug!(
                 container = container.id,
                 "failed to measure the container's writable layer: {why}"

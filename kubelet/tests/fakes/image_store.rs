@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use skiff_kubelet::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
-use skiff_kubelet::ports::{Image, RuntimeError};
+use skiff_kubelet::ports::{DiskUsage, Image, RuntimeError};
 
 use super::runtime::FakeRuntime;
 
@@ -37,6 +37,11 @@ impl ImageStore for FakeRuntime {
 
     async fn remove_partial_pulls(&self) -> Result<(), RuntimeError> {
         Ok(())
+    }
+
+    async fn image_usage(&self) -> Result<DiskUsage, RuntimeError> {
+        let count = self.stored.lock().expect("lock").len() as u64;
+        Ok(DiskUsage { bytes: count, inodes: count })
     }
 
     async fn image_disk_space(&self) -> Result<DiskSpace, RuntimeError> {

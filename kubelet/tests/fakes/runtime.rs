@@ -328,15 +328,11 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
-    async fn writable_layer_inodes(&self, _id: &str) -> Result<u64, RuntimeError> {
-        Ok(0)
-    }
-
-    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+    async fn writable_layer(&self, _id: &str) -> Result<DiskUsage, RuntimeError> {
         if let Some(file) = self.freed_while_measuring.lock().expect("lock").take() {
             std::fs::remove_file(file).expect("the file exists");
         }
-        Ok(0)
+        Ok(DiskUsage::default())
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {

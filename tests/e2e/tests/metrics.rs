@@ -35,10 +35,12 @@ spec:
   serviceAccountName: prometheus
   terminationGracePeriodSeconds: 0
   initContainers: [{name: init, image: "skiff.local/demo-web:1", command: [cat, /dev/null]}]
+  volumes: [{name: disk, emptyDir: {}}, {name: memory, emptyDir: {medium: Memory}}]
   containers:
   - name: app
     image: skiff.local/demo-web:1
     resources: {requests: {cpu: 10m}, limits: {cpu: 500m, memory: 64Mi}}
+    volumeMounts: [{name: disk, mountPath: /disk}, {name: memory, mountPath: /memory}]
     readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}
 "#;
 
@@ -74,6 +76,7 @@ fn a_node_serves_its_metrics_to_authorized_clients() {
     a_metrics_token_reads_only_metrics(&cluster);
     a_certificate_works_until_it_is_revoked(&cluster);
     the_pages_describe_the_pod(&cluster);
+    the_summary_has_disk_usage(&cluster);
     the_cri_socket_describes_the_pod(&cluster);
 }
 
@@ -91,7 +94,9 @@ fn the_cri_socket_describes_the_pod(cluster: &Cluster) {
         curl.args(["-si", "--noproxy", "*", "--http2-prior-knowledge", "--unix-socket"])
             .arg(&socket);
         curl.args(["--data-binary", &format!("@{}", file.display())]);
-        let output = curl.arg(format!("http://localhost/runtime.v1.{method}")).output();
+        let package = if method.contains('.') { "containerd.services" } else { "runtime.v1" };
+        curl.args(["-H", "Content-Type: application/grpc", "-H", "Host: /run/skiff/cri.sock"]);
+        let output = curl.arg(format!("http://localhost/{package}.{method}")).output();
         let text = String::from_utf8_lossy(&output.expect("curl starts").stdout).into_owned();
         assert_eq!(text.contains(wanted), is_expected, "{method}: {wanted} in {text}");
     };
@@ -116,6 +121,12 @@ fn the_cri_socket_describes_the_pod(cluster: &Cluster) {
     check("RuntimeService/ListPodSandbox", "", &field(1, "web"), true);
     check("RuntimeService/ListContainerStats", "", id, true);
     check("RuntimeService/StopContainer", "", "read-only", true);
+    check("containers.v1.Containers/List", "", id, true);
+    for method in
+        ["containers.v1.Containers/Delete", "tasks.v1.Tasks/Exec", "content.v1.Content/Write"]
+    {
+        check(method, "", "read-only", true);
+    }
     check("ImageService/ListImages", "", &field(2, "skiff.local/demo-web:1"), true);
 }
 
@@ -211,7 +222,7 @@ fn the_pages_describe_the_pod(cluster: &Cluster) {
         r#"container_memory_working_set_bytes container="app" namespace="default""#,
         r#"container_memory_working_set_bytes container="" image="" pod="web""#,
         r#"container_spec_memory_limit_bytes container="app""#,
-        r#"container_network_receive_bytes_total pod="web" interface="eth0""#,
+        r#"container_network_receive_bytes_total pod="web" interface="eth0" /pause:1""#,
         "machine_cpu_cores",
     ];
     check_page(cluster, &node("/cadvisor"), &cadvisor);
@@ -220,6 +231,7 @@ fn the_pages_describe_the_pod(cluster: &Cluster) {
     let kubelet = [
         r#"kubelet_node_name node="node-1""#,
         "kubelet_running_pods",
+        r#"kubelet_container_log_filesystem_used_bytes container="app""#,
         r#"kubelet_terminated_containers_total "init_container" exit_code="0" "Completed""#,
         r#"kubelet_running_containers "running""#,
         "kubelet_pod_start_duration_seconds_count",
@@ -239,6 +251,41 @@ fn the_pages_describe_the_pod(cluster: &Cluster) {
     ];
     check_page(cluster, "/metrics", &api_server);
     check_page(cluster, "/metrics/slis", &[r#"kubernetes_healthcheck "etcd" "readyz""#]);
+}
+
+fn the_summary_has_disk_usage(cluster: &Cluster) {
+    // If one of these measured the disk, the cache would hide the files that are written next.
+    let path = "/api/v1/nodes/node-1/proxy/stats/summary";
+    for path in [&format!("{path}?only_cpu_and_memory=true"), "/apis/metrics.k8s.io/v1beta1/pods"] {
+        cluster.skiff(&["get", "--raw", path]);
+    }
+    let write =
+        "w() { dd if=/dev/urandom of=$1/f bs=1M count=$2; }; w /tmp 1 && w /disk 2 && w /memory 4";
+    cluster.skiff(&["exec", "web", "--", "sh", "-c", write]);
+    eventually("the disk usage", TIMEOUT, || {
+        let text = cluster.skiff(&["get", "--raw", path]);
+        let summary: Value = serde_json::from_str(&text).expect("JSON");
+        let (pod, app) = (&summary["pods"][0], &summary["pods"][0]["containers"][0]);
+        let volumes = pod["volume"].as_array().expect("volumes");
+        let volume = |name: &str| volumes.iter().find(|v| v["name"] == name).expect(name);
+        let used = |stats: &Value| stats["usedBytes"].as_u64().ok_or_else(|| text.clone());
+        for (stats, mib) in [
+            (&app["rootfs"], 1),
+            (volume("disk"), 2),
+            (volume("memory"), 4),
+            (&pod["ephemeral-storage"], 3),
+            (&app["logs"], 0),
+        ] {
+            assert_eq!(used(stats)? >> 20, mib, "{text}");
+        }
+        assert!(
+            (1 << 20..1 << 30).contains(&used(&summary["node"]["runtime"]["imageFs"])?),
+            "{text}"
+        );
+        let memory = |key| app["memory"][key].as_u64().expect(key);
+        assert_eq!(memory("availableBytes") + memory("workingSetBytes"), 64 << 20);
+        Ok(())
+    });
 }
 
 struct Prometheus(Child);

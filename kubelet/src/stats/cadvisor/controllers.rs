@@ -10,11 +10,10 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::Mode;
 
 use super::series::{self, Series};
-use crate::stats::cgroup::Groups;
+use crate::stats::cgroup::{Groups, UNLIMITED_BYTES};
+use crate::stats::details::{PRESSURE_FILES, pressure};
 
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// Version 1 reports the absence of a limit as a number close to `i64::MAX`.
-const UNLIMITED_BYTES: u64 = 1 << 62;
 const NANOS: f64 = 1e9;
 const MICROS: f64 = 1e6;
 /// `USER_HZ`
@@ -32,9 +31,8 @@ struct Directory {
 
 impl Directory {
     fn open(groups: &Groups, controller: &str, cgroup: &str) -> Option<Self> {
-        let hierarchy = groups.hierarchy(controller)?;
-        let file = File::open(hierarchy.path.join(cgroup.trim_start_matches('/'))).ok()?;
-        Some(Self { file, version_2: hierarchy.version_2, buffer: String::with_capacity(4096) })
+        let (path, version_2) = groups.directory(controller, cgroup)?;
+        Some(Self { file: File::open(path).ok()?, version_2, buffer: String::with_capacity(4096) })
     }
 
     /// Empty if the file is missing.
@@ -113,7 +111,18 @@ impl Cgroup<'_> {
         if self.is_container {
             series.put(series::CPU_USER, user);
             series.put(series::CPU_SYSTEM, system);
-            if let Some(dir) = self.open("cpu") {
+            series.put(series::PROCESSES, Some(dir.read("cgroup.procs").lines().count()));
+            if dir.version_2 {
+                stalls(dir, series);
+            }
+            if let Some(mut dir) = self.open("cpu") {
+                let number = dir.number(dir.by_version("cpu.shares", "cpu.weight"));
+                // The inverse of the conversion that set the weight.
+                let shares = |weight: u64| 2 + weight.saturating_sub(1) * 262_142 / 9999;
+                series.put(
+                    series::CPU_SHARES,
+                    if dir.version_2 { number.map(shares) } else { number },
+                );
                 throttling(dir, series);
             }
         }
@@ -147,6 +156,16 @@ impl Cgroup<'_> {
             .put(series::MEMORY_LIMIT, limit.filter(|bytes| *bytes < UNLIMITED_BYTES).or(Some(0)));
         let events = dir.read(dir.by_version("memory.oom_control", "memory.events"));
         series.put(series::OOM_KILLS, field(events, "oom_kill"));
+        series
+            .put(series::LIMIT_HITS, field(events, "max").or_else(|| dir.number("memory.failcnt")));
+    }
+}
+
+fn stalls(mut dir: Directory, series: &mut Series<'_>) {
+    for (index, file) in PRESSURE_FILES.into_iter().enumerate() {
+        let psi = pressure(dir.read(file)).unwrap_or_default();
+        series.put(series::WAITING[index], seconds(psi["some"]["total"].as_u64(), MICROS));
+        series.put(series::STALLED[index], seconds(psi["full"]["total"].as_u64(), MICROS));
     }
 }
 

@@ -4,7 +4,7 @@
 mod controllers;
 mod series;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::Path;
 use std::thread;
@@ -15,16 +15,21 @@ use skiff_kit::metrics::Page;
 use self::controllers::{Cgroup, Devices};
 use self::series::Series;
 use super::cgroup::{self, Groups};
+use super::volumes;
+use crate::host::capacity::meminfo;
 use crate::ports::{InventoryEntry, Phase};
 
 /// Per pod. A pod with `NET_ADMIN` can create any number.
 const MAX_INTERFACES: usize = 32;
 
 /// Blocking.
-pub fn text(inventory: &[InventoryEntry]) -> String {
+pub fn text(inventory: &[InventoryEntry], cgroup_root: &str) -> String {
     let (mut page, proc) = (Page::default(), Path::new("/proc"));
     write_node(&mut page, proc);
-    write_pods(&mut page, &Groups::of_host(), proc, inventory, SystemTime::now());
+    let (groups, mut series) = (&Groups::of_host(), Series::of_cgroup(cgroup_root));
+    Cgroup { groups, path: cgroup_root, is_container: false }.write(&mut series, &Devices::new());
+    series.write(&mut page);
+    write_pods(&mut page, groups, proc, inventory, SystemTime::now());
     page.text()
 }
 
@@ -36,18 +41,38 @@ fn write_node(page: &mut Page, proc: &Path) {
     let stat = read(proc, "stat");
     let cores = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu "));
     page.gauge("machine_cpu_cores", "Number of logical CPUs.", &[], cores.count());
-    let meminfo = read(proc, "meminfo");
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    if let Some(kib) = total.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok()) {
-        page.gauge("machine_memory_bytes", "Installed memory.", &[], kib * 1024);
+    let text = read(proc, "meminfo");
+    for (name, key) in [("machine_memory_bytes", "MemTotal"), ("machine_swap_bytes", "SwapTotal")] {
+        if let Some(bytes) = meminfo(&text, key) {
+            page.gauge(name, "Installed capacity.", &[], bytes);
+        }
     }
-    let (node, mut series) = (cgroup::of_node(), Series::of_node());
+    let (node, mut series) = (cgroup::of_node(), Series::of_cgroup("/"));
     series.put_with(series::CPU_USAGE, ("cpu", "total"), Some(node.cpu_nanos as f64 / 1e9));
     series.put(series::MEMORY_USAGE, Some(node.usage_bytes));
     series.put(series::WORKING_SET, Some(node.working_set_bytes));
     series.put(series::RSS, Some(node.rss_bytes));
     write_network(&mut series, &read(proc, "self/net/dev"));
+    write_file_systems(&mut series, &read(proc, "mounts"));
     series.write(page);
+}
+
+/// Only local disks, because a network file system could block the scrape.
+fn write_file_systems(series: &mut Series<'_>, mounts: &str) {
+    let mut seen = HashSet::new();
+    for words in mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>()) {
+        if let [device, path, "ext3" | "ext4" | "xfs" | "btrfs" | "f2fs" | "zfs", ..] = words[..]
+            && !seen.contains(device)
+            && let Some(fs) = volumes::of_folder(Path::new(path))
+        {
+            seen.insert(device);
+            let mut put = |metric, value| series.put_with(metric, ("device", device), Some(value));
+            put(series::FS_USAGE, fs.bytes.saturating_sub(fs.bytes_free));
+            put(series::FS_LIMIT, fs.bytes);
+            put(series::INODES, fs.inodes);
+            put(series::INODES_FREE, fs.inodes_free);
+        }
+    }
 }
 
 fn write_pods(
@@ -100,7 +125,9 @@ fn read_pod<'a>(
             series.put(series::LAST_SEEN, unix(now));
             pid = pid.or_else(|| cgroup.first_process());
         } else if let Some(pid) = pid {
-            write_network(&mut series, &read(proc, &format!("{pid}/net/dev")));
+            let mut network = Series::of_sandbox(entry);
+            write_network(&mut network, &read(proc, &format!("{pid}/net/dev")));
+            all.push(network);
         }
         all.push(series);
     }
@@ -140,6 +167,8 @@ mod tests {
     const VERSION_1: &[(&str, &str)] = &[
         ("cpuacct.usage", "2500000000\n"),
         ("cpuacct.stat", "user 200\nsystem 50\n"),
+        ("cpu.shares", "998\n"),
+        ("memory.failcnt", "6\n"),
         ("cpu.cfs_quota_us", "50000\n"),
         ("cpu.cfs_period_us", "100000\n"),
         ("cpu.stat", "nr_periods 40\nnr_throttled 4\nthrottled_time 500000000\n"),
@@ -161,12 +190,13 @@ mod tests {
             "usage_usec 2500000\nuser_usec 2000000\nsystem_usec 500000\nnr_periods 40\n\
              nr_throttled 4\nthrottled_usec 500000\n",
         ),
+        ("cpu.weight", "39\n"),
         ("cpu.max", "50000 100000\n"),
         ("memory.current", "9000\n"),
         ("memory.peak", "9500\n"),
         ("memory.max", "max\n"),
         ("memory.swap.current", "60\n"),
-        ("memory.events", "oom 2\noom_kill 1\n"),
+        ("memory.events", "max 6\noom 2\noom_kill 1\n"),
         ("memory.stat", "anon 5000\nfile_mapped 700\nfile 3000\ninactive_file 2000\n"),
         ("io.stat", "8:0 rbytes=4096 wbytes=512 rios=8 wios=1 dbytes=0 dios=0\n"),
     ];
@@ -184,6 +214,7 @@ container_fs_writes_total{CONTAINER,device="/dev/sda"} 1
 container_last_seen{CONTAINER} 100
 container_memory_cache{CONTAINER} 3000
 container_memory_cache{POD} 3000
+container_memory_failcnt{CONTAINER} 6
 container_memory_mapped_file{CONTAINER} 700
 container_memory_max_usage_bytes{CONTAINER} 9500
 container_memory_rss{CONTAINER} 5000
@@ -193,17 +224,19 @@ container_memory_usage_bytes{CONTAINER} 9000
 container_memory_usage_bytes{POD} 9000
 container_memory_working_set_bytes{CONTAINER} 7000
 container_memory_working_set_bytes{POD} 7000
-container_network_receive_bytes_total{POD,interface="eth0"} 10
-container_network_receive_errors_total{POD,interface="eth0"} 12
-container_network_receive_packets_dropped_total{POD,interface="eth0"} 13
-container_network_receive_packets_total{POD,interface="eth0"} 11
-container_network_transmit_bytes_total{POD,interface="eth0"} 20
-container_network_transmit_errors_total{POD,interface="eth0"} 22
-container_network_transmit_packets_dropped_total{POD,interface="eth0"} 23
-container_network_transmit_packets_total{POD,interface="eth0"} 21
+container_network_receive_bytes_total{SANDBOX,interface="eth0"} 10
+container_network_receive_errors_total{SANDBOX,interface="eth0"} 12
+container_network_receive_packets_dropped_total{SANDBOX,interface="eth0"} 13
+container_network_receive_packets_total{SANDBOX,interface="eth0"} 11
+container_network_transmit_bytes_total{SANDBOX,interface="eth0"} 20
+container_network_transmit_errors_total{SANDBOX,interface="eth0"} 22
+container_network_transmit_packets_dropped_total{SANDBOX,interface="eth0"} 23
+container_network_transmit_packets_total{SANDBOX,interface="eth0"} 21
 container_oom_events_total{CONTAINER} 1
+container_processes{CONTAINER} 2
 container_spec_cpu_period{CONTAINER} 100000
 container_spec_cpu_quota{CONTAINER} 50000
+container_spec_cpu_shares{CONTAINER} 998
 container_spec_memory_limit_bytes{CONTAINER} 0
 container_start_time_seconds{CONTAINER} 40
 container_threads{CONTAINER} 3"#;
@@ -251,6 +284,8 @@ container_threads{CONTAINER} 3"#;
             r#"container="app",id="/pod/a",image="app:1",name="a",namespace="shop",pod="web""#;
         let pod = r#"container="",id="/pod",image="",name="",namespace="shop",pod="web""#;
         let text = page.text().replace(container, "CONTAINER").replace(pod, "POD");
+        let sandbox = pod.replace(r#"image="",name="""#, r#"image="app:1",name="sandbox-2""#);
+        let text = text.replace(&sandbox, "SANDBOX");
         text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n")
     }
 
@@ -258,6 +293,22 @@ container_threads{CONTAINER} 3"#;
     fn both_cgroup_versions_give_the_same_samples() {
         assert_eq!(scrape("cgroup cpu,cpuacct,memory,blkio,pids", VERSION_1), EXPECTED);
         assert_eq!(scrape("cgroup2 rw", VERSION_2), EXPECTED);
+    }
+
+    #[test]
+    fn pressure_is_reported_in_seconds() {
+        let text =
+            scrape("cgroup2 rw", &[("io.pressure", "some total=1500000\nfull total=500000\n")]);
+        assert!(text.contains("io_waiting_seconds_total{CONTAINER} 1.5"), "{text}");
+        assert!(text.contains("io_stalled_seconds_total{CONTAINER} 0.5"), "{text}");
+    }
+
+    #[test]
+    fn each_local_disk_is_reported_once() {
+        let (mut page, mut series) = (Page::default(), Series::of_cgroup("/"));
+        write_file_systems(&mut series, "/dev/a / ext4 rw\n/dev/a /etc ext4 rw\nnas:/ / nfs4 rw\n");
+        series.write(&mut page);
+        assert_eq!(page.text().matches("container_fs_usage_bytes{").count(), 1);
     }
 
     #[test]

@@ -27,6 +27,7 @@ pub const THROTTLED_SECONDS: Metric =
     counter("container_cpu_cfs_throttled_seconds_total", "Time spent throttled.");
 pub const CPU_QUOTA: Metric = gauge("container_spec_cpu_quota", "CPU quota in microseconds.");
 pub const CPU_PERIOD: Metric = gauge("container_spec_cpu_period", "Quota period in microseconds.");
+pub const CPU_SHARES: Metric = gauge("container_spec_cpu_shares", "CPU shares.");
 
 pub const MEMORY_USAGE: Metric = gauge("container_memory_usage_bytes", "All memory in use.");
 pub const WORKING_SET: Metric =
@@ -39,7 +40,9 @@ pub const MEMORY_PEAK: Metric = gauge("container_memory_max_usage_bytes", "Peak 
 pub const MEMORY_LIMIT: Metric =
     gauge("container_spec_memory_limit_bytes", "Memory limit, or 0 without one.");
 pub const OOM_KILLS: Metric = counter("container_oom_events_total", "Processes killed for OOM.");
+pub const LIMIT_HITS: Metric = counter("container_memory_failcnt", "Times the limit was reached.");
 
+pub const PROCESSES: Metric = gauge("container_processes", "Number of processes.");
 pub const THREADS: Metric = gauge("container_threads", "Number of threads.");
 pub const START_TIME: Metric = gauge("container_start_time_seconds", "Start, in Unix time.");
 pub const LAST_SEEN: Metric = gauge("container_last_seen", "This scrape, in Unix time.");
@@ -48,6 +51,22 @@ pub const READS: Metric = counter("container_fs_reads_total", "Completed reads."
 pub const WRITES: Metric = counter("container_fs_writes_total", "Completed writes.");
 pub const READ_BYTES: Metric = counter("container_fs_reads_bytes_total", "Bytes read.");
 pub const WRITTEN_BYTES: Metric = counter("container_fs_writes_bytes_total", "Bytes written.");
+pub const FS_USAGE: Metric = gauge("container_fs_usage_bytes", "Used bytes of a file system.");
+pub const FS_LIMIT: Metric = gauge("container_fs_limit_bytes", "Size of a file system.");
+pub const INODES: Metric = gauge("container_fs_inodes_total", "Inodes of a file system.");
+pub const INODES_FREE: Metric = gauge("container_fs_inodes_free", "Free inodes of a file system.");
+
+/// These two are in the order of `PRESSURE_FILES`.
+pub const WAITING: [Metric; 3] = [
+    counter("container_pressure_cpu_waiting_seconds_total", "Time that some tasks waited."),
+    counter("container_pressure_memory_waiting_seconds_total", "Time that some tasks waited."),
+    counter("container_pressure_io_waiting_seconds_total", "Time that some tasks waited."),
+];
+pub const STALLED: [Metric; 3] = [
+    counter("container_pressure_cpu_stalled_seconds_total", "Time that all tasks waited."),
+    counter("container_pressure_memory_stalled_seconds_total", "Time that all tasks waited."),
+    counter("container_pressure_io_stalled_seconds_total", "Time that all tasks waited."),
+];
 
 /// Each with its column in `/proc/net/dev`.
 pub const NETWORK: [(usize, Metric); 8] = [
@@ -75,8 +94,8 @@ struct Sample {
 }
 
 impl<'a> Series<'a> {
-    pub fn of_node() -> Self {
-        Self::new(["", "/", "", "", "", ""])
+    pub fn of_cgroup(path: &'a str) -> Self {
+        Self::new(["", path, "", "", "", ""])
     }
 
     /// Queries tell a pod from its containers by the empty `container` and `image` labels.
@@ -86,6 +105,12 @@ impl<'a> Series<'a> {
             None => [""; 3],
         };
         Self::new([container, &entry.cgroup, image, name, &entry.pod.namespace, &entry.pod.name])
+    }
+
+    /// cAdvisor reports a pod's network on its sandbox, so queries select `image!=""` or `name!=""`.
+    pub fn of_sandbox(entry: &'a InventoryEntry) -> Self {
+        let InventoryEntry { cgroup, image, id, pod, .. } = entry;
+        Self::new(["", cgroup, image, id, &pod.namespace, &pod.name])
     }
 
     fn new(values: [&'a str; 6]) -> Self {
