@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
+use crate::proxy::Proxy;
 use crate::tunnel::Link;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -33,6 +34,7 @@ const ONLY_TURN: Duration = Duration::from_secs(9);
 /// After a dial that nobody answered, the next ones fail at once for so long. The requests of a connection wait in
 /// one line, and each would wait for a dial of its own.
 const SILENCE_HOLDS: Duration = Duration::from_secs(2);
+const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
 pub type Connection = TokioIo<TlsStream<BufReader<TcpStream>>>;
@@ -43,6 +45,7 @@ pub struct Dialer {
     given: Vec<Server>,
     servers: RwLock<Vec<Server>>,
     tls: TlsConnector,
+    proxy: Option<Arc<Proxy>>,
     /// The one that answered last.
     current: AtomicUsize,
     /// The newest connection's socket, for `pass_over`. Kept only for who learns of servers.
@@ -56,11 +59,12 @@ pub struct Dialer {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Server {
+pub(crate) struct Server {
     host: String,
     port: u16,
     /// As its certificate has it.
     name: ServerName<'static>,
+    is_plain: bool,
 }
 
 impl fmt::Debug for Dialer {
@@ -79,9 +83,17 @@ impl Dialer {
         if tls.alpn_protocols.is_empty() {
             tls.alpn_protocols = vec![b"h2".to_vec()];
         }
-        let servers = urls.split(',').map(|url| Server::parse(url.trim(), name));
-        let given: Vec<Server> = servers.collect::<Result<_, _>>()?;
-        Ok(Arc::new(Self {
+        let servers = urls.split(',').map(|url| Server::parse(url.trim(), name, false));
+        Ok(Self::of(servers.collect::<Result<_, _>>()?, tls, None))
+    }
+
+    pub(crate) fn of(
+        given: Vec<Server>,
+        tls: ClientConfig,
+        proxy: Option<Arc<Proxy>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            proxy,
             servers: RwLock::new(given.clone()),
             given,
             tls: TlsConnector::from(Arc::new(tls)),
@@ -91,7 +103,7 @@ impl Dialer {
             away: AtomicBool::new(false),
             silent_at: Mutex::default(),
             learned: watch::Sender::default(),
-        }))
+        })
     }
 
     fn known(&self) -> Vec<Server> {
@@ -110,6 +122,7 @@ impl Dialer {
             host: place.ip().to_string(),
             port: place.port(),
             name: ServerName::from(place.ip()),
+            is_plain: false,
         });
         let learned: Vec<Server> = learned.collect();
         let others = self.given.iter().filter(|given| !learned.contains(given)).cloned();
@@ -237,29 +250,55 @@ impl Dialer {
         Ok(Link::new(self.tls.connect(server.name.clone(), link).await?))
     }
 
-    async fn connect(&self, server: &Server) -> io::Result<Connection> {
-        let stream = TcpStream::connect((server.host.as_str(), server.port)).await?;
+    /// A connection without TLS. `None` unless the URL begins with `http://`.
+    pub(crate) async fn dial_plain(&self) -> Option<io::Result<TcpStream>> {
+        Some(self.connect_tcp(self.given.first().filter(|server| server.is_plain)?).await)
+    }
+
+    async fn connect_tcp(&self, server: &Server) -> io::Result<TcpStream> {
+        let direct = TcpStream::connect((server.host.as_str(), server.port));
+        let stream = match &self.proxy {
+            Some(proxy) => proxy.connect(&server.url()?, direct).await?,
+            None => direct.await?,
+        };
         stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    async fn connect(&self, server: &Server) -> io::Result<Connection> {
+        if server.is_plain {
+            return Err(io::Error::other("gRPC needs a URL that begins with https://"));
+        }
+        let stream = self.connect_tcp(server).await?;
         let stream = BufReader::with_capacity(READ_BYTES, stream);
         Ok(TokioIo::new(self.tls.connect(server.name.clone(), stream).await?))
     }
 }
 
 impl Server {
-    fn parse(url: &str, name: &str) -> Result<Self, String> {
+    fn url(&self) -> io::Result<http::Uri> {
+        let Self { host, port, is_plain, .. } = self;
+        let scheme = if *is_plain { "http" } else { "https" };
+        let host = if host.contains(':') { &format!("[{host}]") } else { host };
+        format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)
+    }
+
+    pub(crate) fn parse(url: &str, name: &str, allow_plain: bool) -> Result<Self, String> {
         let shown = url.rsplit_once('@').map_or(url.into(), |(_, host)| format!("xxxxx@{host}"));
         let fault =
             |why: &str| format!("{shown:?} is not a URL such as https://10.0.0.1:6443: {why}");
         let uri: http::Uri =
             url.parse().map_err(|e: http::uri::InvalidUri| fault(&e.to_string()))?;
-        if uri.scheme_str() != Some("https") {
+        let is_plain = allow_plain && uri.scheme_str() == Some("http");
+        if !is_plain && uri.scheme_str() != Some("https") {
             return Err(fault("it must begin with https://"));
         }
         let host = uri.host().ok_or_else(|| fault("it has no host"))?;
         let host = host.trim_matches(['[', ']']).to_owned();
         let name = if name.is_empty() { host.clone() } else { name.to_owned() };
         let name = ServerName::try_from(name).map_err(|e| fault(&e.to_string()))?;
-        Ok(Self { host, port: uri.port_u16().unwrap_or(HTTPS_PORT), name })
+        let port = uri.port_u16().unwrap_or(if is_plain { HTTP_PORT } else { HTTPS_PORT });
+        Ok(Self { host, port, name, is_plain })
     }
 }
 
@@ -330,10 +369,10 @@ mod tests {
     #[test]
     fn what_is_no_url_is_named() {
         for (url, why) in [("http://a:1", "must begin with https://"), ("a b", "is not a URL")] {
-            let error = Server::parse(url, "").expect_err("refused");
+            let error = Server::parse(url, "", false).expect_err("refused");
             assert!(error.contains(why), "{error}");
         }
-        let server = Server::parse("https://[fd00::1]", "api").expect("reads");
+        let server = Server::parse("https://[fd00::1]", "api", false).expect("reads");
         assert_eq!((server.host.as_str(), server.port), ("fd00::1", 443));
     }
 }

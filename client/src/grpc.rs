@@ -8,8 +8,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use skiff_kit::pki::Identity;
-use skiff_kit::tls::client_config;
+use skiff_kit::tls::{bundle, unverified};
 use skiff_proto::grpc::api;
 use skiff_proto::grpc::api::api_client::ApiClient;
 use skiff_proto::{Object, Status};
@@ -26,27 +27,27 @@ use crate::{rest, wire};
 
 /// A chunk of a list, or an event with the largest object the store takes.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A vanished server is noticed after one interval and one timeout, even by an idle watch. A node has to find another
 /// one before its Lease has run out, which lasts 40 seconds.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lists of thousands of objects flow without waiting for the receiver's window.
-const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Unread data counts against this window, so with a small one a few stalled streams would block
 /// all others. The streams' windows limit the memory.
-const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// A failure comes in headers, with all that is wrong: the transport's own limit is 16 KiB.
-const FAILURE_BYTES: u32 = 1 << 20;
+pub(crate) const FAILURE_BYTES: u32 = 1 << 20;
 /// A chunk of a list comes in one frame or two instead of in dozens.
-const FRAME_BYTES: u32 = 64 << 10;
+pub(crate) const FRAME_BYTES: u32 = 64 << 10;
 
 /// Where the API server is, and who calls.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Server {
     /// `https://10.0.0.1:6443`, or several servers of one cluster with commas between.
     pub url: String,
-    /// Of the CA that signed the server's certificate.
+    /// Of the CA that signed the server's certificate. If empty, the host's CAs are trusted.
     pub ca_pem: String,
     /// Empty: no certificate is shown, and the server will refuse.
     pub cert_pem: String,
@@ -61,6 +62,21 @@ impl Server {
     pub(crate) fn place(&self) -> std::result::Result<http::Uri, ConnectError> {
         let first = self.url.split(',').next().unwrap_or_default().trim();
         first.parse().map_err(|error| fault(self, &error))
+    }
+
+    pub(crate) fn tls(&self, verify: bool) -> std::result::Result<ClientConfig, ConnectError> {
+        let identity = Identity { cert_pem: self.cert_pem.clone(), key_pem: self.key_pem.clone() };
+        let identity = Some(&identity).filter(|identity| !identity.cert_pem.is_empty());
+        let tls = match self.ca_pem.as_str() {
+            _ if !verify => identity.map_or_else(unverified::client, unverified::client_as),
+            "" => bundle::host_client(None, identity),
+            ca_pem => bundle::client(ca_pem, identity),
+        };
+        tls.map_err(|error| fault(self, &error))
+    }
+
+    pub(crate) fn error(&self, why: String) -> ConnectError {
+        ConnectError { url: self.url.clone(), why }
     }
 }
 
@@ -143,7 +159,14 @@ impl GrpcApi {
         server: &Server,
         said: Said,
     ) -> std::result::Result<Arc<Self>, ConnectError> {
-        let dialer = dialer(server)?;
+        Self::connect_by(dialer(server)?, server, said).await
+    }
+
+    pub(crate) async fn connect_by(
+        dialer: Arc<Dialer>,
+        server: &Server,
+        said: Said,
+    ) -> std::result::Result<Arc<Self>, ConnectError> {
         let mut others = dialer.servers() - 1;
         loop {
             let dials = dialer.clone();
@@ -200,16 +223,7 @@ impl GrpcApi {
 
 /// A connection for any gRPC service. It is made with the first request, and again whenever it broke.
 pub fn channel(dialer: Arc<Dialer>) -> Channel {
-    later(&endpoint(), dialer)
-}
-
-/// The same for requests that say whose they are: what stands before a server may go by its name.
-pub(crate) fn channel_for(dialer: Arc<Dialer>, origin: http::Uri) -> Channel {
-    later(&endpoint().origin(origin), dialer)
-}
-
-fn later(endpoint: &Endpoint, dialer: Arc<Dialer>) -> Channel {
-    endpoint.connect_with_connector_lazy(tower::service_fn(move |_| dial(dialer.clone())))
+    endpoint().connect_with_connector_lazy(tower::service_fn(move |_| dial(dialer.clone())))
 }
 
 /// The same over what `dial` brings, which has to be secure.
@@ -238,12 +252,9 @@ pub fn dialer_speaking(
     protocol: &str,
     server: &Server,
 ) -> std::result::Result<Arc<Dialer>, ConnectError> {
-    let identity = Identity { cert_pem: server.cert_pem.clone(), key_pem: server.key_pem.clone() };
-    let identity = Some(&identity).filter(|identity| !identity.cert_pem.is_empty());
-    let mut tls = client_config(&server.ca_pem, identity).map_err(|e| fault(server, &e))?;
+    let mut tls = server.tls(true)?;
     tls.alpn_protocols = vec![protocol.as_bytes().to_vec()];
-    let dialer = Dialer::new(&server.url, tls, &server.tls_name);
-    dialer.map_err(|why| ConnectError { url: server.url.clone(), why })
+    Dialer::new(&server.url, tls, &server.tls_name).map_err(|why| server.error(why))
 }
 
 /// The dialer knows where to go and speaks TLS: the transport is told of neither.
@@ -261,8 +272,7 @@ fn endpoint() -> Endpoint {
 
 fn fault(server: &Server, error: &dyn std::error::Error) -> ConnectError {
     // The transport's own words hide the cause: say the whole chain.
-    let why = skiff_proto::status::with_causes(&error.to_string(), error.source());
-    ConnectError { url: server.url.clone(), why }
+    server.error(skiff_proto::status::with_causes(&error.to_string(), error.source()))
 }
 
 #[async_trait]

@@ -14,11 +14,13 @@ pub mod event;
 mod fuzz;
 pub mod grpc;
 pub mod kubeconfig;
+mod proxy;
 pub mod queue;
 pub mod rest;
 pub mod scan;
 #[cfg(feature = "testing")]
 pub mod testing;
+pub mod transport;
 pub mod tunnel;
 pub mod upgraded;
 pub mod warnings;

@@ -9,20 +9,21 @@ pub(crate) mod shared_image;
 mod streams;
 mod upload;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Uri};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use skiff_proto::Status;
-use skiff_proto::status::with_causes;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tower::ServiceExt;
 
 use crate::api::Result;
-use crate::grpc::{self, ConnectError, Said, Server};
+use crate::grpc::{ConnectError, Said, Server};
+use crate::transport::{Options, Transport};
 use crate::warnings::report;
 
 pub use api::RestApi;
@@ -50,10 +51,7 @@ pub(crate) fn warnings_in(headers: &http::HeaderMap) -> Vec<String> {
 /// A connection for requests; it is made with the first one.
 #[derive(Debug, Clone)]
 pub struct Rest {
-    channel: Channel,
-    said: Said,
-    /// What the server's URL has behind its host: `/k8s/clusters/c-1`.
-    prefix: String,
+    transport: Arc<Transport>,
 }
 
 /// What the server sends back, as it comes.
@@ -66,9 +64,15 @@ pub struct Answer {
 
 impl Rest {
     pub fn new(server: &Server, said: &Said) -> std::result::Result<Self, ConnectError> {
-        let place = server.place()?;
-        let channel = grpc::channel_for(grpc::dialer(server)?, place.clone());
-        Ok(Self { channel, said: said.clone(), prefix: place.path().trim_end_matches('/').into() })
+        Transport::new(server, said, Options::default()).map(Self::on)
+    }
+
+    pub fn on(transport: Arc<Transport>) -> Self {
+        Self { transport }
+    }
+
+    pub fn transport(&self) -> &Transport {
+        &self.transport
     }
 
     /// `path` with its query; an empty `content_type` goes with an empty body.
@@ -91,7 +95,7 @@ impl Rest {
         content_type: &str,
         body: Bytes,
     ) -> Result<Answer> {
-        let uri: Uri = format!("{}{path}", self.prefix).parse().map_err(|error| {
+        let uri: Uri = format!("{}{path}", self.transport.prefix()).parse().map_err(|error| {
             Status::bad_request(format!("{path:?} is not a path such as /api/v1/nodes: {error}"))
         })?;
         // A method that is none is a fault of the request, told when it is whole.
@@ -99,15 +103,9 @@ impl Rest {
         if !content_type.is_empty() {
             request = request.header(http::header::CONTENT_TYPE, content_type);
         }
-        for (name, value) in self.said.headers() {
-            request = request.header(name, value);
-        }
         let request = request.header(http::header::ACCEPT, accepted);
-        let request = request.body(Body::new(Full::new(body))).map_err(Status::internal)?;
-        let answer =
-            self.channel.clone().oneshot(request).await.map_err(|error| {
-                Status::unavailable(with_causes(&error.to_string(), Some(&error)))
-            })?;
+        let request = request.body(body).map_err(Status::internal)?;
+        let answer = self.transport.call(request).await?.map(Body::new);
         let warnings = warnings_in(answer.headers());
         Ok(Answer { code: answer.status().as_u16(), warnings, body: answer.into_body() })
     }

@@ -21,11 +21,15 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// A connection, whatever it is made of.
-pub struct Link(Box<dyn Io>);
+pub struct Link {
+    pub(crate) io: Box<dyn Io>,
+    /// TLS has negotiated HTTP/2.
+    pub(crate) is_http2: bool,
+}
 
 impl Link {
     pub fn new(io: impl Io + 'static) -> Self {
-        Self(Box::new(io))
+        Self { io: Box::new(io), is_http2: false }
     }
 
     /// What comes by `input`, and goes by `output` in messages that `wrap` makes.
@@ -55,7 +59,7 @@ impl AsyncRead for Link {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.io).poll_read(context, buffer)
     }
 }
 
@@ -65,15 +69,15 @@ impl AsyncWrite for Link {
         context: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, data)
+        Pin::new(&mut self.io).poll_write(context, data)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.io).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.io).poll_shutdown(context)
     }
 }
 

@@ -182,6 +182,11 @@ impl<R: AsyncRead + Unpin> Channels<R> {
         Ok(None)
     }
 
+    /// Sends a client's ping, unless the queue is full.
+    pub(crate) fn ping(&self) {
+        let _ = self.receiver.sender.queue.try_send(Speaker::Client.ping());
+    }
+
     pub async fn linger(self) {
         self.receiver.linger().await;
     }

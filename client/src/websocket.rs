@@ -179,6 +179,10 @@ impl Speaker {
         self.frame(OpCode::Control(Control::Pong), &[data])
     }
 
+    pub(crate) fn ping(self) -> Bytes {
+        self.frame(OpCode::Control(Control::Ping), &[])
+    }
+
     /// The end in good order.
     pub fn close(self) -> Bytes {
         self.frame(OpCode::Control(Control::Close), &[&u16::from(CloseCode::Normal).to_be_bytes()])

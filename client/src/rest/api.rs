@@ -27,8 +27,11 @@ pub struct RestApi {
 impl RestApi {
     /// Connects when the first request comes.
     pub fn new(server: &Server, said: &Said) -> std::result::Result<Arc<Self>, ConnectError> {
-        let (rest, streams) = (Rest::new(server, said)?, Streams::new(server, said)?);
-        Ok(Arc::new(Self { rest, streams }))
+        Rest::new(server, said).map(Self::on)
+    }
+
+    pub fn on(rest: Rest) -> Arc<Self> {
+        Arc::new(Self { streams: Streams(rest.transport.clone()), rest })
     }
 
     async fn write(&self, method: &str, path: &str, content: &str, body: Bytes) -> Result<Written> {

@@ -2,17 +2,17 @@
 //! given up.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
 use futures_util::{Stream, StreamExt, stream};
 use http::header::{
-    CONNECTION, HOST, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{Request, Response, StatusCode};
-use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -23,8 +23,7 @@ use tokio::task::JoinSet;
 
 use super::read;
 use crate::api::*;
-use crate::dial::Dialer;
-use crate::grpc::{self, ConnectError, Said, Server};
+use crate::transport::Transport;
 use crate::upgraded::{self, Channels, Wire};
 use crate::websocket::{self, Speaker};
 
@@ -37,15 +36,13 @@ const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 const CLOSING: &str = "v5.channel.k8s.io";
 const PLAIN: &str = "v4.channel.k8s.io";
+/// Proxies close a silent connection. kubectl has the same interval.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Of the reason for a refusal.
 const MAX_REFUSAL_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
-pub struct Streams {
-    dialer: Arc<Dialer>,
-    said: Said,
-    place: http::Uri,
-}
+pub struct Streams(pub Arc<Transport>);
 
 struct Socket {
     sender: upgraded::Sender,
@@ -55,33 +52,15 @@ struct Socket {
 }
 
 impl Streams {
-    pub fn new(server: &Server, said: &Said) -> std::result::Result<Self, ConnectError> {
-        let dialer = grpc::dialer_speaking("http/1.1", server)?;
-        Ok(Self { dialer, said: said.clone(), place: server.place()? })
-    }
-
     async fn open(&self, path: &str, protocols: &str) -> Result<Socket> {
         let key = STANDARD.encode(websocket::random::<16>());
-        let host = self.place.authority().map(http::uri::Authority::as_str).unwrap_or_default();
-        let mut request =
-            Request::get(format!("{}{path}", self.place.path().trim_end_matches('/')))
-                .header(HOST, host)
-                .header(CONNECTION, "Upgrade")
-                .header(UPGRADE, "websocket")
-                .header(SEC_WEBSOCKET_VERSION, "13")
-                .header(SEC_WEBSOCKET_KEY, &key)
-                .header(SEC_WEBSOCKET_PROTOCOL, protocols);
-        for (name, value) in self.said.headers() {
-            request = request.header(name, value);
-        }
-        let request = request.body(Empty::<Bytes>::new()).map_err(Status::internal)?;
-        let lost = |why: &(dyn std::error::Error + 'static)| {
-            Status::unavailable(skiff_proto::status::with_causes(&why.to_string(), why.source()))
-        };
-        let stream = self.dialer.dial().await.map_err(|why| lost(&why))?;
-        let mut requests =
-            skiff_kit::http::connect(stream.into_inner()).await.map_err(|why| lost(&why))?;
-        let answer = requests.send_request(request).await.map_err(|why| lost(&why))?;
+        let request = Request::get(format!("{}{path}", self.0.prefix()))
+            .header(CONNECTION, "Upgrade")
+            .header(UPGRADE, "websocket")
+            .header(SEC_WEBSOCKET_VERSION, "13")
+            .header(SEC_WEBSOCKET_KEY, &key)
+            .header(SEC_WEBSOCKET_PROTOCOL, protocols);
+        let answer = self.0.call(request.body(Bytes::new()).map_err(Status::internal)?).await?;
         if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(refusal(answer).await);
         }
@@ -95,7 +74,9 @@ impl Streams {
             ));
         }
         let protocol = header(SEC_WEBSOCKET_PROTOCOL);
-        let io = hyper::upgrade::on(answer).await.map_err(|why| lost(&why))?;
+        let io = hyper::upgrade::on(answer)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let (sender, receiver) = upgraded::open(TokioIo::new(io), Wire::WebSocket(Speaker::Client));
         Ok(Socket { sender, receiver, protocol })
     }
@@ -184,7 +165,14 @@ impl Conversation {
 
     /// `None`: the end. Of a connection that broke the caller misses the last word.
     async fn next(&mut self) -> Option<(u8, Bytes)> {
-        self.heard.next().await.ok()?
+        // Only while there is nothing to read: a server that has closed its socket responds to a ping
+        // with a reset, which discards the output that is still in transit.
+        loop {
+            match tokio::time::timeout(PING_INTERVAL, self.heard.next()).await {
+                Ok(message) => return message.ok()?,
+                Err(_) => self.heard.ping(),
+            }
+        }
     }
 }
 

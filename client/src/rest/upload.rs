@@ -9,9 +9,7 @@ use http::{Request, header};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use skiff_proto::Status;
-use skiff_proto::status::with_causes;
 use tonic::body::Body;
-use tower::ServiceExt;
 
 use super::{ANY, Answer, Rest};
 use crate::api::Result;
@@ -35,20 +33,15 @@ impl Rest {
         size_bytes: Option<u64>,
         content: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<Bytes> {
-        let mut request = Request::post(format!("{}{path}", self.prefix))
+        let mut request = Request::post(format!("{}{path}", self.transport.prefix()))
             .header(header::ACCEPT, ANY)
             .header(header::CONTENT_TYPE, "application/octet-stream");
         if let Some(size_bytes) = size_bytes {
             request = request.header(header::CONTENT_LENGTH, size_bytes);
         }
-        for (name, value) in self.said.headers() {
-            request = request.header(name, value);
-        }
         let request = request.body(Body::new(StreamBody::new(content.map_ok(Frame::data))));
         let request = request.map_err(|error| Status::bad_request(error.to_string()))?;
-        let response = self.channel.clone().oneshot(request).await;
-        let response = response
-            .map_err(|error| Status::unavailable(with_causes(&error.to_string(), Some(&error))))?;
+        let response = self.transport.send(request).await?.map(Body::new);
         let code = response.status().as_u16();
         let answer = Answer { code, warnings: Vec::new(), body: response.into_body() };
         answer.checked().await?.whole().await

@@ -120,7 +120,12 @@ fn kubeconfig(global: &Global) -> anyhow::Result<Server> {
     let named = global.kubeconfig.is_some() || std::env::var_os("KUBECONFIG").is_some();
     // Not the administrator's, which is what a client would take.
     anyhow::ensure!(named, "neither --kubeconfig nor KUBECONFIG is set");
-    let (server, _) = connect::server(global)?;
+    let caller = connect::who(global)?;
+    if !caller.options.proxy_url.is_empty() {
+        tracing::warn!("proxy-url is not supported for a component: connecting directly");
+    }
+    let server = caller.server;
+    anyhow::ensure!(!server.ca_pem.is_empty(), "the kubeconfig has no certificate authority");
     anyhow::ensure!(!server.cert_pem.is_empty(), "the kubeconfig has no client certificate");
     Ok(server)
 }

@@ -153,7 +153,7 @@ fn kubeconfigs_take_a_bare_file_name_and_report_what_they_cannot_do() {
     let (ok, error) = skiff("kubeconfig --data-dir data --user jane --group a --group b");
     assert!(!ok && error.contains("only one group"), "{error}");
     assert!(skiff("config set-cluster skiff --proxy-url http://127.0.0.1:1").0);
-    assert!(skiff("get namespaces").1.contains("proxy-url is not supported"));
+    assert!(skiff("get namespaces").1.contains("proxy: tunnel error"));
 }
 
 #[test]

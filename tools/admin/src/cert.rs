@@ -13,7 +13,6 @@ use rustls::pki_types::pem::PemObject;
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
-use skiff_client::grpc::{channel, dialer};
 use skiff_cluster::certificates::ADMIN;
 use skiff_cluster::claims;
 use skiff_cluster::directories::DATA_DIR;
@@ -139,8 +138,7 @@ fn is_authority(path: &Path) -> bool {
 }
 
 async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
-    let (server, _) = connect::server(global)?;
-    let mut servers = JoinClient::new(channel(dialer(&server)?));
+    let mut servers = JoinClient::new(connect::channel(global)?);
     let mut ask = async |step: Step, behind: Vec<String>| {
         let request = ChangeAuthoritiesRequest { step: step.into(), behind };
         let answer = servers.change_authorities(request).await;
@@ -232,8 +230,7 @@ async fn rotate(args: &CertArgs) -> anyhow::Result<()> {
 }
 
 async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {
-    let (server, _) = connect::server(global)?;
-    let mut servers = JoinClient::new(channel(dialer(&server)?));
+    let mut servers = JoinClient::new(connect::channel(global)?);
     for given in users {
         let node = given.strip_prefix("node/");
         let user = node.map_or_else(|| given.clone(), |name| format!("system:node:{name}"));

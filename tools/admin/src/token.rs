@@ -8,7 +8,6 @@ use clap::{Args, Subcommand, ValueEnum};
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
-use skiff_client::grpc::{Server, channel, dialer};
 use skiff_client::{Api, DeleteOptions, ListOptions, Target, WriteOptions};
 use skiff_cluster::token::{AGENT_GROUP, NAMESPACE, PREFIX, SERVER_GROUP, TYPE, Token, secret};
 use skiff_kit::pki::signing::key_hash;
@@ -77,8 +76,8 @@ struct Create {
 }
 
 pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
-    let (server, _) = connect::server(global)?;
-    let api = skiff_client::GrpcApi::connect(&server).await?;
+    let caller = connect::who(global)?;
+    let api = caller.transport()?.connect_grpc().await?;
     match args.verb {
         TokenVerb::Create(create) => {
             if create.print_join_command && create.role != Role::Agent {
@@ -90,9 +89,9 @@ pub async fn run(global: &Global, args: TokenArgs) -> anyhow::Result<i32> {
                      --datastore-endpoint"
                 );
             }
-            let token = Token::random(key_hash(&server.ca_pem)?)?;
+            let token = Token::random(key_hash(&caller.server.ca_pem)?)?;
             let virtual_ip =
-                if create.print_join_command { virtual_ip(&server).await? } else { None };
+                if create.print_join_command { virtual_ip(global).await? } else { None };
             create.run(&*api, &token, virtual_ip).await?;
         }
         TokenVerb::List => list(&*api).await?,
@@ -141,8 +140,8 @@ impl Create {
     }
 }
 
-async fn virtual_ip(server: &Server) -> anyhow::Result<Option<String>> {
-    let mut client = JoinClient::new(channel(dialer(server)?));
+async fn virtual_ip(global: &Global) -> anyhow::Result<Option<String>> {
+    let mut client = JoinClient::new(connect::channel(global)?);
     let Ok(response) = client.cluster(ClusterRequest::default()).await else { return Ok(None) };
     Ok(Some(response.into_inner().virtual_ip).filter(|address| !address.is_empty()))
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skiff_client::dial::Dialer;
-use skiff_client::grpc::{GrpcApi, Said, Server};
+use skiff_client::grpc::{Channel, GrpcApi, Server};
 use skiff_client::rest::{Rest, RestApi};
+use skiff_client::transport::Transport;
 use skiff_client::{Api, ResourceInfo};
 pub use skiff_inspect::errors::{Invalid, Lost, explain, is_not_found};
 use skiff_proto::Status;
@@ -17,7 +18,6 @@ use tokio::io::AsyncReadExt;
 use crate::Global;
 use crate::kubeconfig::Files;
 use crate::kubeconfig::credentials::{Caller, caller, in_pod};
-use crate::manifest::text;
 use crate::out::errln;
 use crate::resources::Catalog;
 
@@ -43,59 +43,58 @@ impl Session {
 }
 
 pub async fn connect(global: &Global) -> anyhow::Result<Session> {
-    let Caller { server, said, namespace } = who(global)?;
-    let (api, infos) = reach(&server, said).await?;
+    let caller = who(global)?;
+    let ((api, infos), namespace) = (reach(&caller).await?, caller.namespace);
     let enforced = global.namespace.is_some();
     Ok(Session { api, catalog: Catalog::new(infos), namespace, enforced })
 }
 
 /// The API with the kinds that it serves: over gRPC, which only a server of skiff's speaks, or else
 /// over the REST API that every Kubernetes has.
-async fn reach(server: &Server, said: Said) -> anyhow::Result<(Arc<dyn Api>, Vec<ResourceInfo>)> {
-    if std::env::var_os(REST).is_none_or(|value| value.is_empty()) {
-        let api = GrpcApi::connect_saying(server, said.clone()).await?;
-        match api.discover().await {
-            Ok(infos) => return Ok((api, infos)),
-            Err(refusal) => match is_skiff(&Rest::new(server, &said)?).await {
-                Ok(false) => {}
-                Ok(true) => return Err(explain(refusal)),
-                Err(refusal) => return Err(explain(with_alert(server, refusal).await)),
-            },
+async fn reach(caller: &Caller) -> anyhow::Result<(Arc<dyn Api>, Vec<ResourceInfo>)> {
+    let transport = caller.transport()?;
+    // A gRPC request has neither the URL's host nor its path, so a front proxy would misroute it.
+    let Server { url, ca_pem, .. } = &caller.server;
+    let is_direct = url.starts_with("https") && !ca_pem.is_empty() && transport.prefix().is_empty();
+    if is_direct && std::env::var_os(REST).is_none_or(|value| value.is_empty()) {
+        match transport.connect_grpc().await {
+            Ok(api) => {
+                if let Ok(infos) = api.discover().await {
+                    return Ok((api, infos));
+                }
+            }
+            // The TLS alert of a server without HTTP/2.
+            Err(error) if error.to_string().contains("NoApplicationProtocol") => {}
+            Err(error) => return Err(error.into()),
         }
     }
-    let api = RestApi::new(server, &said)?;
+    let api = RestApi::on(Rest::on(transport.clone()));
     match api.discover().await {
         Ok(infos) => Ok((api, infos)),
-        Err(refusal) => Err(explain(with_alert(server, refusal).await)),
+        Err(refusal) => Err(explain(with_alert(&transport, refusal).await)),
     }
 }
 
 /// In TLS 1.3 a server refuses a client's certificate after the handshake, and HTTP/2 mostly reports
 /// only that the connection closed. A second connection, which sends nothing, reads the alert.
-async fn with_alert(server: &Server, refusal: Status) -> Status {
-    let closed = ["connection closed", "connection error"];
+async fn with_alert(transport: &Transport, refusal: Status) -> Status {
+    let closed = ["closed", "connection error", "canceled"];
     if refusal.code != 503 || !closed.iter().any(|words| refusal.message.contains(words)) {
         return refusal;
     }
     let alert = async {
-        let connection = skiff_client::grpc::dialer(server).ok()?.dial().await.ok()?;
+        let connection = transport.dialer().dial().await.ok()?;
         let error = connection.into_inner().read(&mut [0]).await.err()?;
         (error.kind() == io::ErrorKind::InvalidData).then(|| Status::unavailable(error.to_string()))
     };
     tokio::time::timeout(ALERT_WITHIN, alert).await.ok().flatten().unwrap_or(refusal)
 }
 
-async fn is_skiff(rest: &Rest) -> Result<bool, Status> {
-    let version = rest.get("/version").await?;
-    let version: serde_json::Value = serde_json::from_slice(&version).unwrap_or_default();
-    Ok(text(&version, &["gitVersion"]).contains("skiff"))
-}
-
 /// For what needs no server, such as `create deployment --dry-run=client`: the kinds are those
 /// that every server has, and nothing is connected before something is asked.
 pub fn offline(global: &Global) -> anyhow::Result<Session> {
-    let (api, namespace) = match server(global) {
-        Ok((server, namespace)) => (GrpcApi::connect_lazy(&server)?, namespace),
+    let (api, namespace) = match who(global) {
+        Ok(caller) => (GrpcApi::on(caller.transport()?.channel()), caller.namespace),
         // Nobody listens there, and nobody will be asked.
         Err(_) => {
             let tls = skiff_kit::tls::unverified::client()?;
@@ -111,14 +110,17 @@ pub fn offline(global: &Global) -> anyhow::Result<Session> {
 /// The API of a server of skiff's alone, for what needs no kinds.
 pub async fn api(global: &Global) -> anyhow::Result<(Arc<dyn Api>, String)> {
     let caller = who(global)?;
-    let api = GrpcApi::connect_saying(&caller.server, caller.said).await?;
-    Ok((api, caller.namespace))
+    Ok((caller.transport()?.connect_grpc().await?, caller.namespace))
+}
+
+/// A channel for skiff's other gRPC services.
+pub fn channel(global: &Global) -> anyhow::Result<Channel> {
+    Ok(who(global)?.transport()?.channel())
 }
 
 /// The REST API of the same server.
 pub fn rest(global: &Global) -> anyhow::Result<Rest> {
-    let caller = who(global)?;
-    Ok(Rest::new(&caller.server, &caller.said)?)
+    who(global)?.rest()
 }
 
 /// Where the API is and who calls it, and the namespace in force.

@@ -70,7 +70,7 @@ pub struct Global {
     /// Name to expect in the server's certificate, if it differs from the host in the URL
     #[arg(long, global = true, hide = true, value_name = "NAME")]
     pub tls_server_name: Option<String>,
-    /// Not supported: the server's certificate is always verified
+    /// Do not verify the server's certificate. Anyone on the network path can then read your token
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::flags::truth)]
     pub insecure_skip_tls_verify: Option<bool>,
     /// User name for basic authentication

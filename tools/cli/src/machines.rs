@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use skiff_client::grpc::{channel, dialer};
 use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::grpc::join::join_client::JoinClient;
 use skiff_proto::grpc::join::{CheckWritesRequest, ClusterRequest, Server, ServersRequest};
@@ -14,8 +13,7 @@ use crate::connect;
 
 /// Also without a majority of them. Not of an external datastore.
 pub async fn servers(global: &Global) -> anyhow::Result<Result<Vec<Server>, Status>> {
-    let (server, _) = connect::server(global)?;
-    let answer = JoinClient::new(channel(dialer(&server)?)).servers(ServersRequest {}).await;
+    let answer = JoinClient::new(connect::channel(global)?).servers(ServersRequest {}).await;
     Ok(answer.map(|answer| answer.into_inner().servers).map_err(Status::from))
 }
 
@@ -23,9 +21,8 @@ pub async fn servers(global: &Global) -> anyhow::Result<Result<Vec<Server>, Stat
 /// run it.
 pub async fn write_error(global: &Global) -> anyhow::Result<Option<Status>> {
     use tonic::Code::{PermissionDenied, Unauthenticated, Unimplemented};
-    let (server, _) = connect::server(global)?;
     let checked =
-        JoinClient::new(channel(dialer(&server)?)).check_writes(CheckWritesRequest {}).await;
+        JoinClient::new(connect::channel(global)?).check_writes(CheckWritesRequest {}).await;
     let is_unknown = |code| matches!(code, Unimplemented | PermissionDenied | Unauthenticated);
     Ok(checked.err().filter(|error| !is_unknown(error.code())).map(Status::from))
 }
@@ -40,9 +37,8 @@ pub async fn nodes(api: &dyn Api) -> Result<Vec<Node>, Status> {
 /// The nodes that have not renewed their Lease since the cluster was restored or recovered. Their
 /// status is still the old one.
 pub async fn silent_since_restore(global: &Global, api: &dyn Api) -> anyhow::Result<Vec<String>> {
-    let (server, _) = connect::server(global)?;
     let cluster =
-        JoinClient::new(channel(dialer(&server)?)).cluster(ClusterRequest::default()).await;
+        JoinClient::new(connect::channel(global)?).cluster(ClusterRequest::default()).await;
     // Revisions continue from the epoch, unless the restore was told otherwise.
     let epoch = cluster.map_err(Status::from)?.into_inner().epoch.unwrap_or_default().number;
     if epoch == 0 {

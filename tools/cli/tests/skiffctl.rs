@@ -1,5 +1,8 @@
 //! Runs the `skiffctl` binary. These tests need no cluster.
 
+#[path = "skiffctl/servers.rs"]
+mod servers;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;

@@ -13,8 +13,8 @@ use hyper::body::Body;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
@@ -80,10 +80,11 @@ impl Service<Uri> for Dialer {
     }
 }
 
-/// Connects directly or through a proxy's `CONNECT` tunnel.
+/// Connects directly, through a proxy's `CONNECT` tunnel, or through a SOCKS5 proxy.
 pub struct Route {
     direct: HttpConnector,
     proxies: Option<Matcher>,
+    no_proxy: String,
 }
 
 impl Route {
@@ -92,27 +93,58 @@ impl Route {
         direct.enforce_http(false);
         direct.set_nodelay(true);
         direct.set_connect_timeout(timeout);
-        Self { direct, proxies: use_proxy.then(Matcher::from_env) }
+        let no_proxy = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
+        let no_proxy = no_proxy.unwrap_or_default();
+        Self { direct, proxies: use_proxy.then(Matcher::from_env), no_proxy }
+    }
+
+    /// Uses one proxy for all hosts. Check with [`has_proxy`](Self::has_proxy) that its URL is valid.
+    pub fn through(proxy_url: &str) -> Self {
+        let proxies = Some(Matcher::builder().all(proxy_url).build());
+        Self { proxies, no_proxy: String::new(), ..Self::new(false, None) }
+    }
+
+    /// Whether connections to `to` use a proxy of a supported kind.
+    pub fn has_proxy(&self, to: &Uri) -> bool {
+        let is_supported = |uri: &Uri| uri.scheme_str() == Some("http") || is_socks5(uri);
+        self.proxy(to).is_some_and(|proxy| is_supported(proxy.uri()))
+    }
+
+    fn proxy(&self, to: &Uri) -> Option<Intercept> {
+        let (host, port) = host_and_port(to);
+        self.proxies.as_ref()?.intercept(to).filter(|_| !is_exempt(&self.no_proxy, &host, port))
     }
 
     pub fn connect(&self, to: Uri) -> Connecting {
-        let direct = self.direct.clone();
-        let proxy = self.proxies.as_ref().and_then(|proxies| proxies.intercept(&to));
-        let host = to.host().unwrap_or_default().to_ascii_lowercase();
-        let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("http") { 80 } else { 443 });
-        let no_proxy = || std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy"));
-        let proxy = proxy.filter(|_| !no_proxy().is_ok_and(|list| is_exempt(&list, &host, port)));
+        let (direct, proxy) = (self.direct.clone(), self.proxy(&to));
         Box::pin(async move {
             let Some(proxy) = proxy else { return Ok(direct.oneshot(to).await?.into_inner()) };
+            // The tunnel's default port is 443 for every scheme.
+            let (host, port) = host_and_port(&to);
+            let to: Uri = format!("{host}:{port}").parse()?;
+            if is_socks5(proxy.uri()) {
+                let mut socks = SocksV5::new(proxy.uri().clone(), direct);
+                if let Some((user, password)) = proxy.raw_auth() {
+                    socks = socks.with_auth(user.into(), password.into());
+                }
+                return Ok(socks.oneshot(to).await?.into_inner());
+            }
             let mut tunnel = Tunnel::new(proxy.uri().clone(), direct);
             if let Some(login) = proxy.basic_auth() {
                 tunnel = tunnel.with_auth(login.clone());
             }
-            // The tunnel's default port is 443 for every scheme.
-            let to: Uri = format!("{host}:{port}").parse()?;
             Ok(tunnel.oneshot(to).await?.into_inner())
         })
     }
+}
+
+fn is_socks5(proxy: &Uri) -> bool {
+    matches!(proxy.scheme_str(), Some("socks5" | "socks5h"))
+}
+
+fn host_and_port(to: &Uri) -> (String, u16) {
+    let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("http") { 80 } else { 443 });
+    (to.host().unwrap_or_default().to_ascii_lowercase(), port)
 }
 
 /// Matches the `NO_PROXY` entries that Go accepts and [`Matcher`] does not: wildcards and ports.

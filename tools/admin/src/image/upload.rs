@@ -17,7 +17,6 @@ use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::{print, tell};
-use skiff_client::rest::Rest;
 use skiff_client::{Api, ListOptions, RestApi, Target};
 use skiff_kubelet::runtime::TarStream;
 use skiff_proto::{Selector, resource};
@@ -57,7 +56,7 @@ impl NodeArgs {
         if names.is_empty() {
             let selector = self.selector.as_deref().unwrap_or_default();
             let options = ListOptions { labels: Selector::parse(selector)?, ..Default::default() };
-            let api = RestApi::new(&caller.server, &caller.said)?;
+            let api = RestApi::on(caller.rest()?);
             let nodes = api.list(&Target::all(&resource::NODES, ""), &options).await;
             names.extend(nodes.map_err(explain)?.items.iter().map(|node| node.name().to_owned()));
             ensure!(!names.is_empty(), "no matching nodes found");
@@ -207,7 +206,7 @@ impl Upload<'_> {
         let (node, file_name) = (escape(node), escape(&self.file_name()));
         let path = format!("/api/v1/nodes/{node}/images?fileName={file_name}&pin={}", self.pin);
         // A connection for each node, so that a slow node does not use up the others' window.
-        let rest = Rest::new(&self.caller.server, &self.caller.said)?;
+        let rest = self.caller.rest()?;
         let response = rest.upload(&path, self.size_bytes, chunks(file, sent)).await;
         let response: NodeImages = serde_json::from_slice(&response.map_err(explain)?)
             .context("decode the server's response")?;

@@ -1,7 +1,6 @@
 //! `console`: serves the web console on loopback, and opens it in a browser.
 
 use clap::Args;
-use skiff_client::rest::Rest;
 use skiff_console::{Cluster, Settings};
 
 use crate::connect::{connect, who};
@@ -26,7 +25,7 @@ impl Console {
     pub async fn run(self, global: &Global) -> anyhow::Result<i32> {
         skiff_console::Console::check_build()?;
         let (session, caller) = (connect(global).await?, who(global)?);
-        let rest = Rest::new(&caller.server, &caller.said)?;
+        let rest = caller.rest()?;
         let settings = Settings {
             server: caller.server,
             namespace: session.namespace,

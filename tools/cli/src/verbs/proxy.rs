@@ -6,25 +6,20 @@ mod pages;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use http::header::{self, HeaderName, HeaderValue};
-use http::{Request, Response, StatusCode, Uri};
+use http::header::{self, HeaderValue};
+use http::{Request, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use skiff_client::dial::Dialer;
-use skiff_client::grpc::dialer_speaking;
+use skiff_client::transport::Transport;
 use skiff_kit::accept;
-use skiff_kit::http::SendRequest;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Mutex;
 
 use crate::duration::GoDuration;
 use crate::kubeconfig::credentials::Caller;
@@ -57,7 +52,7 @@ pub struct Proxy {
     /// Prefix each request's path with the path in the server's URL
     #[arg(long)]
     append_server_path: bool,
-    /// Keep-alive interval for connections to the API server. 0 disables it
+    /// Keep-alive interval for connections to the API server. 0 means 30s
     #[arg(long, default_value = "0s", value_name = "DURATION")]
     keepalive: GoDuration,
     #[command(flatten)]
@@ -66,13 +61,9 @@ pub struct Proxy {
 
 /// What each connection needs.
 struct Gate {
-    dialer: Arc<Dialer>,
-    /// Beside the certificate: who asks.
-    said: Vec<(HeaderName, HeaderValue)>,
-    host: HeaderValue,
+    transport: Arc<Transport>,
     /// What the server's own paths begin with.
     base: String,
-    keepalive: Option<Duration>,
     prefix: String,
     filter: Option<Filter>,
     pages: Option<Pages>,
@@ -102,21 +93,12 @@ impl Proxy {
     }
 
     fn gate(&self, caller: &Caller) -> anyhow::Result<Gate> {
-        let server = &caller.server;
-        // Streams such as exec's begin as requests of HTTP/1.1.
-        let dialer = dialer_speaking("http/1.1", server)?;
-        let said = caller.said.headers().map(|(name, value)| {
-            Ok((HeaderName::from_bytes(name.as_bytes())?, HeaderValue::from_bytes(value)?))
-        });
-        let first: Uri = server.url.split(',').next().unwrap_or_default().parse()?;
-        let host = first.authority().context("the server's URL has no host")?;
-        let base = if self.append_server_path { first.path().trim_end_matches('/') } else { "" };
+        let mut caller = caller.clone();
+        caller.options.keepalive = self.keepalive.positive().filter(|interval| !interval.is_zero());
+        let transport = caller.transport()?;
         Ok(Gate {
-            dialer,
-            said: said.collect::<anyhow::Result<_>>()?,
-            host: HeaderValue::from_str(host.as_str())?,
-            base: base.to_owned(),
-            keepalive: self.keepalive.positive().filter(|interval| !interval.is_zero()),
+            base: if self.append_server_path { transport.prefix() } else { "" }.to_owned(),
+            transport,
             prefix: prefix(&self.api_prefix),
             filter: self.filter.filter()?,
             pages: self
@@ -136,10 +118,8 @@ fn prefix(text: &str) -> String {
 }
 
 async fn serve(gate: Arc<Gate>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-    // A connection of the client has one to the server, which is made with its first request.
-    let link = Mutex::new(None);
     let answer = service_fn(|request| async {
-        Ok::<_, std::convert::Infallible>(gate.answer(&link, request).await)
+        Ok::<_, std::convert::Infallible>(gate.answer(request).await)
     });
     let connection =
         hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), answer);
@@ -147,10 +127,8 @@ async fn serve(gate: Arc<Gate>, stream: impl AsyncRead + AsyncWrite + Unpin + Se
     let _ = connection.with_upgrades().await;
 }
 
-type Link = Mutex<Option<SendRequest<Incoming>>>;
-
 impl Gate {
-    async fn answer(&self, link: &Link, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         if self.filter.as_ref().is_some_and(|filter| !filter.accepts(&request)) {
             return told(StatusCode::FORBIDDEN, "Forbidden");
         }
@@ -164,7 +142,7 @@ impl Gate {
         };
         let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
         let uri = format!("{}/{page}{query}", self.base);
-        match self.pass_on(link, request, &uri).await {
+        match self.pass_on(request, &uri).await {
             Ok(response) => response,
             Err(why) => told(StatusCode::BAD_GATEWAY, &format!("{why:#}")),
         }
@@ -172,7 +150,7 @@ impl Gate {
 
     async fn pass_on(
         &self,
-        link: &Link,
+
         mut request: Request<Incoming>,
         uri: &str,
     ) -> anyhow::Result<Response<Body>> {
@@ -182,18 +160,10 @@ impl Gate {
             .headers()
             .contains_key(header::UPGRADE)
             .then(|| hyper::upgrade::on(&mut request));
-        let headers = request.headers_mut();
-        headers.insert(header::HOST, self.host.clone());
-        for (name, value) in &self.said {
-            headers.insert(name, value.clone());
-        }
-        let mut link = link.lock().await;
-        let mut sender = match link.take().filter(|sender| !sender.is_closed()) {
-            Some(sender) => sender,
-            None => self.connect().await?,
-        };
-        sender.ready().await?;
-        let mut response = sender.send_request(request).await?;
+        request.headers_mut().remove(header::HOST);
+        let response = self.transport.send(request.map(tonic::body::Body::new)).await;
+        let mut response = response.context("the API server cannot be reached")?;
+        *response.version_mut() = http::Version::HTTP_11;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let client =
                 client.context("the server switched protocols without an upgrade request")?;
@@ -204,21 +174,8 @@ impl Gate {
                 // Whoever breaks off ends it.
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
             });
-        } else {
-            *link = Some(sender);
         }
         Ok(response.map(BodyExt::boxed))
-    }
-
-    async fn connect(&self) -> anyhow::Result<SendRequest<Incoming>> {
-        let stream = self.dialer.dial().await.context("the API server cannot be reached")?;
-        if let Some(interval) = self.keepalive {
-            let socket = stream.inner().get_ref().0.get_ref();
-            let interval = interval.max(Duration::from_secs(1));
-            let keepalive = TcpKeepalive::new().with_time(interval).with_interval(interval);
-            SockRef::from(socket).set_tcp_keepalive(&keepalive)?;
-        }
-        Ok(skiff_kit::http::connect(stream.into_inner()).await?)
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use skiff_client::grpc::{channel, dialer};
 use skiff_client::{ListOptions, ResourceInfo, Target};
 use skiff_inspect::{list, quorum};
 use skiff_proto::Status;
@@ -93,8 +92,7 @@ pub async fn send_backups(cluster: &Cluster, socket: &mut Socket) -> Result<(), 
 }
 
 pub async fn send_servers(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
-    let dialer = dialer(&cluster.settings.server).map_err(Status::internal)?;
-    let mut client = JoinClient::new(channel(dialer));
+    let mut client = JoinClient::new(cluster.rest.transport().channel());
     loop {
         let request = async { client.servers(ServersRequest {}).await.map_err(Status::from) };
         let servers = within(POLL_TIMEOUT, request).await?.into_inner().servers;

@@ -47,7 +47,7 @@ impl Migrate {
             Global { kubeconfig: Some(self.from), context: self.from_context, ..Global::default() };
         Files::load(&from)?.must_exist().context("--from")?;
         let (from, to) = (who(&from).context("--from")?, who(global)?);
-        let api = RestApi::new(&to.server, &to.said)?;
+        let api = RestApi::on(to.rest()?);
         let version = api.version().await.map_err(explain).context("cannot read the target")?;
         ensure!(
             version.version.contains("skiff"),

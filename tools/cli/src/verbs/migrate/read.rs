@@ -47,7 +47,7 @@ struct Reader {
 impl Reader {
     /// Requests each group's resources itself, because `Api::discover` omits unavailable groups.
     async fn open(caller: &Caller) -> anyhow::Result<Self> {
-        let rest = Rest::new(&caller.server, &caller.said)?;
+        let rest = caller.rest()?;
         let system = get(&rest, "/api/v1/namespaces/kube-system").await.map_err(explain)?;
         let mut cluster = Cluster { uid: uid(&system).to_owned(), ..Cluster::default() };
         let groups = get(&rest, "/apis").await.map_err(explain)?;
@@ -67,7 +67,7 @@ impl Reader {
                 Err(status) => drop(cluster.unreadable.insert(group.to_owned(), status)),
             }
         }
-        Ok(Self { api: RestApi::new(&caller.server, &caller.said)?, cluster })
+        Ok(Self { api: RestApi::on(rest), cluster })
     }
 
     /// Records the objects or the error, and returns the number of objects.
