@@ -16,6 +16,7 @@ use crate::audit;
 use crate::authn::User;
 use crate::authn::oidc::Oidc;
 use crate::authn::token::Issuer;
+use crate::authn::{ANONYMOUS_PATHS, ISSUER_PATHS};
 use crate::join;
 use crate::storage::cache::Limits;
 use crate::storage::encryption::Keyring;
@@ -76,8 +77,10 @@ pub struct Config {
     pub cluster_dns: Vec<IpAddr>,
     /// Signs the tokens of service accounts, and reads them; without it, there are none.
     pub tokens: Option<Arc<Issuer>>,
-    /// Health and version are told to who shows no identity, too. Nothing else is.
+    /// Health and version are told to who shows no identity, too.
     pub anonymous_auth: bool,
+    /// Requests for the token issuer's discovery document and keys need no credentials.
+    pub anonymous_issuer_discovery: bool,
     /// The OpenID Connect issuers whose tokens are accepted.
     pub oidc: Option<Arc<Oidc>>,
     /// Users by their bearer token.
@@ -137,6 +140,7 @@ impl Default for Config {
             trust: None,
             tokens: None,
             anonymous_auth: true,
+            anonymous_issuer_discovery: false,
             oidc: None,
             static_tokens: HashMap::new(),
             node_authorizer: true,
@@ -172,6 +176,16 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The paths for which a request without credentials reaches authorization.
+    pub(crate) fn anonymous_paths(&self) -> Vec<&'static str> {
+        let file = self.oidc.as_deref();
+        let opens_issuer =
+            self.anonymous_issuer_discovery || file.is_some_and(Oidc::lists_anonymous_paths);
+        let health = ANONYMOUS_PATHS.iter().filter(|_| self.anonymous_auth);
+        let paths = health.chain(ISSUER_PATHS.iter().filter(|_| opens_issuer)).copied();
+        paths.filter(|path| file.is_none_or(|file| file.allows_anonymous(path))).collect()
+    }
+
     /// Every fault at once.
     pub fn validate(&self) -> Result<(), Vec<String>> {
         let mut faults = Vec::new();

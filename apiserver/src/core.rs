@@ -126,7 +126,7 @@ impl Core {
                 denials: Default::default(),
                 rbac,
                 storage: storage.clone(),
-                anonymous_auth: config.anonymous_auth,
+                anonymous_paths: config.anonymous_paths(),
             };
             let registry = Arc::new(Registry::new(
                 config,

@@ -214,3 +214,16 @@ async fn others_are_refused() {
     let refused = stranger.logs(served.logs(LogOptions::default())).await.expect_err("refused");
     assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
 }
+
+#[tokio::test]
+async fn a_client_has_90_seconds_for_its_handshake() {
+    let (served, begun) = (serve().await, tokio::time::Instant::now());
+    let slow = tokio::net::TcpStream::connect(served.address.trim_start_matches("https://"));
+    let slow = slow.await.expect("connects");
+    // The server accepts connections in order, so it now has the first one.
+    served.client("other").await;
+    tokio::time::pause();
+    // Without a short timer, the clock would skip ahead while the socket is closing.
+    while tokio::time::timeout(Duration::from_secs(1), slow.peek(&mut [0])).await.is_err() {}
+    assert!(begun.elapsed() >= Duration::from_secs(90), "{:?}", begun.elapsed());
+}

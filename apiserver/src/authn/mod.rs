@@ -21,8 +21,10 @@ pub const MASTERS: &str = "system:masters";
 pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 pub const ANONYMOUS: &str = "system:anonymous";
-/// The only paths that can be requested without credentials.
+/// The paths that can be requested without credentials by default.
 pub const ANONYMOUS_PATHS: &[&str] = &["/healthz", "/livez", "/readyz", "/version"];
+/// The only other paths that can be opened to such requests.
+pub const ISSUER_PATHS: &[&str] = &["/.well-known/openid-configuration", "/openid/v1/jwks"];
 /// Of the kubelets.
 pub const NODES: &str = "system:nodes";
 /// Of the kubelets that share a process with an API server. No certificate says it.

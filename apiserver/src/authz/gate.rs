@@ -31,7 +31,7 @@ pub struct Gate {
     pub authorizers: Arc<Authorizers>,
     pub rbac: Arc<Rbac>,
     pub storage: Arc<Storage>,
-    pub anonymous_auth: bool,
+    pub anonymous_paths: Vec<&'static str>,
     pub denials: Denials,
 }
 
@@ -102,8 +102,7 @@ impl Gate {
 
     fn allows_anonymous(&self, request: &Request<'_>) -> bool {
         let Request::Path { path, .. } = request else { return false };
-        self.anonymous_auth
-            && authn::ANONYMOUS_PATHS.contains(&path.trim_end_matches('/'))
+        self.anonymous_paths.contains(&path.trim_end_matches('/'))
             && self.authenticators.oidc.as_ref().is_none_or(|oidc| oidc.allows_anonymous(path))
     }
 

@@ -97,7 +97,9 @@ impl View {
     /// The whole answer: what `list` says, and its items in the pieces that they were written to.
     pub fn enclosed(&self, list: &List, items: Pieces) -> Pieces {
         let mut metadata = list_metadata(&list.resource_version);
-        if !list.continue_token.is_empty() {
+        // Kubernetes always sends the key for custom objects, and untyped clients rely on it.
+        let is_custom = matches!((&self.kind, self.shape), (KindRef::Custom(_), Shape::Whole));
+        if is_custom || !list.continue_token.is_empty() {
             metadata["continue"] = list.continue_token.as_str().into();
         }
         if let Some(remaining) = list.remaining_item_count {

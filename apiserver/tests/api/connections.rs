@@ -85,6 +85,19 @@ async fn an_idle_connection_of_http_1_stays_for_the_next_request() {
 }
 
 #[tokio::test]
+async fn a_client_has_32_seconds_for_its_handshake() {
+    let face = TlsServer::with(Config::default()).await;
+    let begun = tokio::time::Instant::now();
+    let mut slow = TcpStream::connect(face.url.trim_start_matches("https://")).await.unwrap();
+    // The server accepts connections in order, so it now has the first one.
+    over_http_1(&face).await;
+    tokio::time::pause();
+    // Without a short timer, the clock would skip ahead while the socket is closing.
+    while tokio::time::timeout(Duration::from_secs(1), slow.read_u8()).await.is_err() {}
+    assert!(begun.elapsed() >= Duration::from_secs(32), "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
 async fn a_web_socket_ends_when_its_certificate_is_revoked() {
     let face = TlsServer::with(Config::default()).await;
     let mut stream = over_http_1(&face).await;

@@ -391,16 +391,21 @@ async fn a_reload_applies_only_a_valid_file_and_keeps_the_keys() {
 }
 
 #[tokio::test]
-async fn the_anonymous_section_narrows_the_open_paths() {
+async fn the_anonymous_section_selects_the_open_paths() {
     for (anonymous, expected) in [
-        (json!(null), [200, 200]),
-        (json!({"enabled": true}), [200, 200]),
-        (json!({"enabled": true, "conditions": [{"path": "/livez"}]}), [200, 401]),
-        (json!({"enabled": false}), [401, 401]),
+        (json!(null), [200, 200, 401]),
+        (json!({"enabled": true}), [200, 200, 401]),
+        (json!({"enabled": true, "conditions": [{"path": "/livez"}]}), [200, 401, 401]),
+        (json!({"enabled": true, "conditions": [{"path": "/openid/v1/jwks"}]}), [401, 401, 403]),
+        (json!({"enabled": false}), [401, 401, 401]),
     ] {
         let cluster = Cluster::with_file(json!({"anonymous": anonymous}), LIMITS).await;
         let rest = Rest::new(&cluster.without_certificate(), &Said::default()).unwrap();
         let code = async |path| rest.send("GET", path, "", Bytes::new()).await.unwrap().code;
-        assert_eq!([code("/livez").await, code("/version").await], expected, "{anonymous}");
+        assert_eq!(
+            [code("/livez").await, code("/version").await, code("/openid/v1/jwks").await],
+            expected,
+            "{anonymous}"
+        );
     }
 }

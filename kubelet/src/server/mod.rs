@@ -56,9 +56,9 @@ mod trash;
 pub mod volumes;
 
 /// A connection counts as a stranger until one of its requests is allowed. The API server's
-/// connections count only during their handshake.
+/// connections count only during their handshake. The timeout is upstream's for idle connections.
 const CONNECTION_LIMITS: Limits =
-    Limits { all: 256, of_one_address: 64, strangers: 64, silence: Duration::from_secs(10) };
+    Limits { all: 256, of_one_address: 64, strangers: 64, silence: Duration::from_secs(90) };
 
 /// The streams of all pods share it, so input that some do not read must not use it up.
 const API_SERVER_WINDOW_BYTES: u32 = 1 << 30;

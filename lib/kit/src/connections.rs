@@ -30,7 +30,8 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { all: 16_384, of_one_address: 2048, strangers: 512, silence: Duration::from_secs(10) }
+        // kube-apiserver also allows 32 seconds for the handshake, and again for the first headers.
+        Self { all: 16_384, of_one_address: 2048, strangers: 512, silence: Duration::from_secs(32) }
     }
 }
 

@@ -70,6 +70,7 @@ impl ApiServer {
             node_port_range: faults
                 .range(args.api.service_node_port_range.as_deref().unwrap_or("30000-32767")),
             anonymous_auth: !args.api.disable_anonymous_auth,
+            anonymous_issuer_discovery: args.api.anonymous_issuer_discovery,
             admission_config_file: args.admission.admission_control_config_file.clone(),
             use_service_account_credentials: args.admission.use_service_account_credentials,
             legacy_grpc_users: args.api.legacy_grpc_users.clone(),

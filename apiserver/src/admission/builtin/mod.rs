@@ -1,5 +1,6 @@
 //! The built-in plugins that decide from the watch caches.
 
+mod anonymous_binding;
 pub mod certificates;
 mod ingress_class;
 mod ip_address;
@@ -53,6 +54,7 @@ static PLUGINS: &[(&dyn BuiltinPlugin, Option<&str>)] = &[
     (&ingress_class::DefaultClass, Some("DefaultIngressClass")),
     (&storage_class::Claims, None),
     (&role_escalation::Escalation, None),
+    (&anonymous_binding::AnonymousBinding, None),
     (&certificates::Certificates, None),
     (&own_ports::OwnPorts, Some("ReservedPorts")),
     (&ip_address::ServiceAddresses, None),

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use skiff_kinds::path::Path;
 use skiff_kinds::validation::Errors;
 
-use crate::authn::ANONYMOUS_PATHS;
+use crate::authn::{ANONYMOUS_PATHS, ISSUER_PATHS};
 use crate::config_file::{self, ConfigError};
 
 const API_VERSIONS: [&str; 3] = [
@@ -194,10 +194,11 @@ impl Anonymous {
         if !self.enabled && !self.conditions.is_empty() {
             errors.forbidden(&list, "enabled should be set to true when conditions are defined");
         }
+        let supported = [ANONYMOUS_PATHS, ISSUER_PATHS].concat();
         for (index, condition) in self.conditions.iter().enumerate() {
-            if !ANONYMOUS_PATHS.contains(&condition.path.as_str()) {
+            if !supported.contains(&condition.path.as_str()) {
                 let item = list.index(index);
-                errors.not_supported(&item.field("path"), &condition.path, ANONYMOUS_PATHS);
+                errors.not_supported(&item.field("path"), &condition.path, &supported);
             }
         }
     }

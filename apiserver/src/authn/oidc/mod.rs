@@ -163,6 +163,11 @@ impl Oidc {
         self.anonymous.as_ref().is_some_and(|anonymous| anonymous.enabled)
     }
 
+    /// Whether the file's `anonymous` section lists the permitted paths.
+    pub fn lists_anonymous_paths(&self) -> bool {
+        self.anonymous.as_ref().is_some_and(|anonymous| !anonymous.conditions.is_empty())
+    }
+
     /// Whether the file's `anonymous` section, if there is one, permits the path.
     pub fn allows_anonymous(&self, path: &str) -> bool {
         self.anonymous.as_ref().is_none_or(|anonymous| anonymous.allows(path))

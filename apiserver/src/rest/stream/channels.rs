@@ -1,9 +1,10 @@
-//! Exec and attach over a WebSocket. A message's first byte says which stream the rest belongs to.
-//! Since `v5.channel.k8s.io` a client can end one. Pure.
+//! Exec, attach and port-forward over a WebSocket. A message's first byte says which stream the rest belongs to.
+//! Since `v5.channel.k8s.io` a client can end one.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
+use skiff_client::upgraded::{Gone, Sender};
 
 pub const STDIN: u8 = 0;
 pub const STDOUT: u8 = 1;
@@ -14,9 +15,21 @@ pub const RESIZE: u8 = 4;
 /// Followed by the number of the stream that the client has ended.
 const CLOSE: u8 = 255;
 
-/// A message of the base64 protocols.
-pub fn encode_base64(channel: u8, data: &[u8]) -> String {
-    format!("{channel}{}", STANDARD.encode(data))
+/// Sends messages on channels.
+#[derive(Clone)]
+pub struct Writer {
+    pub sender: Sender,
+    pub base64: bool,
+}
+
+impl Writer {
+    pub async fn write(&self, channel: u8, data: &[u8]) -> Result<(), Gone> {
+        if !self.base64 {
+            return self.sender.send(&[&[channel], data]).await;
+        }
+        let text = format!("{}{}", char::from(b'0'.wrapping_add(channel)), STANDARD.encode(data));
+        self.sender.send_text(text.as_bytes()).await
+    }
 }
 
 /// What a client says.
@@ -27,11 +40,13 @@ pub enum Said {
     Resize(Size),
 }
 
-/// A terminal's size, in characters.
+/// A terminal's size, in characters. Go ignores the case of keys, and the JavaScript client relies on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Size {
+    #[serde(alias = "width")]
     pub width: u16,
+    #[serde(alias = "height")]
     pub height: u16,
 }
 
@@ -50,8 +65,8 @@ impl Reader {
         Self { base64: base64.then(Vec::new), ..Self::default() }
     }
 
-    /// `first`: a message begins with this piece.
-    pub fn read(&mut self, mut data: Bytes, first: bool) -> Option<Said> {
+    /// The channel and its data. `first`: a message begins with this piece.
+    pub fn decode(&mut self, mut data: Bytes, first: bool) -> Option<(u8, Bytes)> {
         if first {
             self.channel = None;
             self.base64.iter_mut().for_each(Vec::clear);
@@ -65,10 +80,13 @@ impl Reader {
             let complete = held.drain(..held.len() / 4 * 4);
             data = STANDARD.decode(complete.as_slice()).ok()?.into();
         }
-        if data.is_empty() {
-            return None;
-        }
-        match self.channel? {
+        self.channel.filter(|_| !data.is_empty()).map(|channel| (channel, data))
+    }
+
+    /// Decodes a piece of the input of exec or attach.
+    pub fn read(&mut self, data: Bytes, first: bool) -> Option<Said> {
+        let (channel, data) = self.decode(data, first)?;
+        match channel {
             STDIN => Some(Said::Stdin(data)),
             RESIZE => self.sizes.read(&data).map(Said::Resize),
             CLOSE if data[0] == STDIN => Some(Said::CloseStdin),
@@ -130,7 +148,7 @@ mod tests {
             (b"\x04{\"Width\":80,\"Hei", true),
             (b"ght\":24}", false),
             (b"\x04nonsense", true),
-            (b"\x04{\"Width\":80,\"Height\":24}\n", true),
+            (b"\x04{\"height\":24,\"width\":80}\n", true),
             (b"\xff\x03", true),
             (b"\xff\0", true),
             (b"\x07?", true),

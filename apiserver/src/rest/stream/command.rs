@@ -19,13 +19,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tonic::body::Body;
 
-use super::channels::{self, ERROR, Reader, STDERR, STDOUT, Said, Sizes};
+use super::channels::{self, ERROR, Reader, STDERR, STDOUT, Said, Sizes, Writer};
 use super::protocol::{OVER_SPDY, OVER_WEB_SOCKET, Protocol};
-use super::query::Query;
 use super::spdy::{Input, Output, Session};
 use super::{STREAMS, WEB_SOCKET, switch, upgrade};
 use crate::core::Core;
 use crate::registry::edge::Edge;
+use crate::rest::query::Query;
 
 /// Pieces of input that wait for the container.
 const QUEUED_INPUT: usize = 16;
@@ -52,7 +52,7 @@ pub async fn answer(
     target: Target,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Status> {
-    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let query = Query::parse(request.uri().query());
     let tty = query.flag("tty");
     let wanted = Wanted {
         stdin: query.flag("stdin"),
@@ -68,7 +68,7 @@ pub async fn answer(
     let upgrade = upgrade::negotiate(request.headers(), OVER_SPDY, OVER_WEB_SOCKET)?;
     let (input, said) = mpsc::channel(QUEUED_INPUT);
     let said = Box::pin(received(said));
-    let container = query.text("container");
+    let container = query.text("container").to_owned();
     let pod = Target { subresource: String::new(), ..target.clone() };
     // Before the protocol changes a failure can still be told as one of HTTP.
     let output = if target.subresource == "attach" {
@@ -111,7 +111,7 @@ async fn over_web_socket(
     } else {
         ERROR
     };
-    let back = if protocol.base64 { Back::Base64Channels(sender) } else { Back::Channels(sender) };
+    let back = Back::Channels(Writer { sender, base64: protocol.base64 });
     if back.write(first, &[]).await.is_err() {
         return;
     }
@@ -202,18 +202,14 @@ async fn gather(
 
 /// The way back to the client.
 enum Back {
-    Channels(upgraded::Sender),
-    Base64Channels(upgraded::Sender),
+    Channels(Writer),
     Streams { error: Output, stdout: Option<Output>, stderr: Option<Output> },
 }
 
 impl Back {
     async fn write(&self, channel: u8, data: &[u8]) -> Result<(), Gone> {
         match self {
-            Self::Channels(sender) => sender.send(&[&[channel], data]).await,
-            Self::Base64Channels(sender) => {
-                sender.send_text(channels::encode_base64(channel, data).as_bytes()).await
-            }
+            Self::Channels(writer) => writer.write(channel, data).await,
             Self::Streams { error, stdout, stderr } => {
                 let stream = match channel {
                     STDOUT => stdout.as_ref(),

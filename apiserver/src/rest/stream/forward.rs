@@ -11,25 +11,27 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use skiff_client::upgraded::{self, Channels};
+use skiff_client::upgraded;
 use skiff_client::{Api, Target};
 use skiff_proto::Status;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::body::Body;
 
+use super::channels::{Reader, Writer};
 use super::command::received;
-use super::query::Query;
 use super::spdy::{Input, Session, Stream};
 use super::{STREAMS, WEB_SOCKET, switch, upgrade};
 use crate::core::Core;
 use crate::registry::edge::Edge;
+use crate::rest::query::Query;
 
 const SPDY_PROTOCOLS: &[&str] = &["portforward.k8s.io"];
-/// The first byte of a WebSocket's message says which channel the rest is of.
-const CHANNELS: &str = "v4.channel.k8s.io";
-/// SPDY's frames in the messages of a WebSocket, or channels.
-const WEB_SOCKET_PROTOCOLS: &[&str] = &["SPDY/3.1+portforward.k8s.io", CHANNELS];
+/// SPDY's frames in the messages of a WebSocket.
+const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
+const BASE64: &str = "v4.base64.channel.k8s.io";
+/// All but the tunnel have channels. A client that offers no protocol gets binary ones.
+const WEB_SOCKET_PROTOCOLS: &[&str] = &[TUNNEL, "v4.channel.k8s.io", BASE64, ""];
 /// Connections through one client.
 const MAX_CONNECTIONS: usize = 256;
 /// Ports that one WebSocket may name: their channels are numbered by one byte.
@@ -46,10 +48,11 @@ pub async fn answer(
     let upgrade = upgrade::negotiate(request.headers(), SPDY_PROTOCOLS, WEB_SOCKET_PROTOCOLS)?;
     let pod = Target { subresource: String::new(), ..target };
     caller.check_port_forward(&pod).await?;
-    if upgrade.protocol == CHANNELS {
+    if upgrade.wire == WEB_SOCKET && upgrade.protocol != TUNNEL {
+        let base64 = upgrade.protocol == BASE64;
         let ports = ports(request.uri().query().unwrap_or_default())?;
         return switch(core, &STREAMS, &upgrade, request, move |io| {
-            over_channels(io, caller, pod, ports)
+            over_channels(io, caller, pod, ports, base64)
         });
     }
     let wire = upgrade.wire;
@@ -61,7 +64,7 @@ pub async fn answer(
 
 /// `ports=80,443`, or each by itself.
 fn ports(query: &str) -> Result<Vec<u16>, Status> {
-    let query = Query::parse(query);
+    let query = Query::parse(Some(query));
     let named = query.all("ports").flat_map(|ports| ports.split(','));
     let port = |text: &str| {
         let port = text.parse().ok().filter(|port| *port > 0);
@@ -76,14 +79,20 @@ fn ports(query: &str) -> Result<Vec<u16>, Status> {
 }
 
 /// Until all connections have ended, or the client hangs up.
-async fn over_channels(io: TokioIo<Upgraded>, caller: Edge, pod: Target, ports: Vec<u16>) {
-    let (sender, receiver) = upgraded::open(io, WEB_SOCKET);
-    let mut said = Channels::new(receiver);
+async fn over_channels(
+    io: TokioIo<Upgraded>,
+    caller: Edge,
+    pod: Target,
+    ports: Vec<u16>,
+    base64: bool,
+) {
+    let (sender, mut receiver) = upgraded::open(io, WEB_SOCKET);
+    let (sender, mut reader) = (Writer { sender, base64 }, Reader::new(base64));
     let (mut inputs, mut connections) = (Vec::new(), JoinSet::new());
     for (data, port) in (0..).step_by(2).zip(ports) {
         // Both of its channels begin with the port.
         for channel in [data, data + 1] {
-            if sender.send(&[&[channel], &port.to_le_bytes()]).await.is_err() {
+            if sender.write(channel, &port.to_le_bytes()).await.is_err() {
                 return;
             }
         }
@@ -94,7 +103,8 @@ async fn over_channels(io: TokioIo<Upgraded>, caller: Edge, pod: Target, ports: 
     }
     drop(sender);
     let listen = async {
-        while let Ok(Some((channel, data))) = said.next().await {
+        while let Ok(Some(piece)) = receiver.next().await {
+            let Some((channel, data)) = reader.decode(piece.data, piece.first) else { continue };
             let input = inputs.get(usize::from(channel / 2)).filter(|_| channel % 2 == 0);
             if let Some(input) = input {
                 // A connection that has ended hears no more.
@@ -107,12 +117,12 @@ async fn over_channels(io: TokioIo<Upgraded>, caller: Edge, pod: Target, ports: 
         () = listen => return,
         () = ended => {}
     }
-    said.linger().await;
+    receiver.linger().await;
 }
 
 /// The way back from one port.
 struct Channel {
-    sender: upgraded::Sender,
+    sender: Writer,
     data: u8,
     port: u16,
 }
@@ -123,7 +133,7 @@ impl Channel {
         let answered = async {
             let mut answer = caller.port_forward(&pod, port, Box::pin(received(input))).await?;
             while let Some(piece) = answer.next().await {
-                if sender.send(&[&[data], &piece?]).await.is_err() {
+                if sender.write(data, &piece?).await.is_err() {
                     break;
                 }
             }
@@ -132,7 +142,7 @@ impl Channel {
         if let Err(status) = answered.await {
             let why = format!("error forwarding port {port} to pod {}: {status}", pod.name);
             // Who is gone needs no reason.
-            let _ = sender.send(&[&[data + 1], why.as_bytes()]).await;
+            let _ = sender.write(data + 1, why.as_bytes()).await;
         }
     }
 }

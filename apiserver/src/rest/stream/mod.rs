@@ -17,7 +17,6 @@ mod forward;
 mod fuzz;
 pub mod logs;
 mod protocol;
-mod query;
 mod spdy;
 pub mod upgrade;
 

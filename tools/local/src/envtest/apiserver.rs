@@ -78,6 +78,7 @@ fn complete(
         advertise: Some((address, flags.secure_port)),
         servers: is_local.then(|| watch::channel(Vec::new()).1),
         anonymous_auth: flags.anonymous_auth,
+        anonymous_issuer_discovery: flags.anonymous_auth,
         static_tokens: static_tokens(&tokens).context("invalid --token-auth-file")?,
         node_authorizer: flags.has_authorizer("Node"),
         always_allow: flags.has_authorizer("AlwaysAllow"),
