@@ -133,7 +133,8 @@ fn visible(payload: &Payload) -> BTreeSet<&str> {
 fn show(dir: &Path, payload: &Payload) -> io::Result<()> {
     for name in visible(payload) {
         let link = dir.join(name);
-        if fs::read_link(&link).is_err() {
+        // A mount point may have this name already.
+        if fs::symlink_metadata(&link).is_err() {
             symlink(Path::new(DATA).join(name), &link)?;
         }
     }

@@ -2,10 +2,11 @@
 //! and writes again when their sources change.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
 
 use base64::Engine;
 use bytes::Bytes;
-use skiff_proto::model::KeyToPath;
+use skiff_proto::model::{KeyToPath, VolumeMount};
 
 use super::atomic::{self, File, Payload};
 use super::error::MountError;
@@ -115,8 +116,37 @@ impl Files {
                 .map_err(MountError::io("mount tmpfs on", dir))?;
         }
         atomic::write(dir, &self.payload, group).map_err(MountError::io("write", dir))?;
+        for nested in nested_mounts(request) {
+            let mut path = dir.clone();
+            for name in nested {
+                path.push(name);
+                // Stay inside the volume, and out of the directories that an update replaces.
+                if name.as_encoded_bytes().starts_with(b"..") || path.is_symlink() {
+                    break;
+                }
+                make_dir(&path, dir_mode, group)?;
+            }
+        }
         Ok(Mounted::read_only(dir))
     }
+}
+
+/// The paths in this volume at which a container mounts something. The runtime cannot create these
+/// mount points, because the volume is read-only.
+fn nested_mounts<'a>(request: &'a Request<'_>) -> impl Iterator<Item = &'a Path> {
+    let (spec, name) = (&request.pod.spec, &request.spec.volume.name);
+    let path = |mount: &'a VolumeMount| Path::new(mount.mount_path.trim_start_matches('/'));
+    let containers = [&spec.init_containers, &spec.containers, &spec.ephemeral_containers];
+    containers.into_iter().flatten().flat_map(move |container| {
+        let all = &container.volume_mounts;
+        all.iter()
+            .filter(move |own| {
+                own.name == *name && own.sub_path.is_empty() && own.sub_path_expr.is_empty()
+            })
+            .flat_map(move |own| {
+                all.iter().flat_map(move |other| path(other).strip_prefix(path(own)))
+            })
+    })
 }
 
 fn mode(given: Option<i32>) -> Option<u32> {

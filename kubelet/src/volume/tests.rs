@@ -56,6 +56,30 @@ fn a_damaged_csi_record_does_not_block_teardown() {
     }
 }
 
+#[test]
+fn a_read_only_volume_has_mount_points_for_the_volumes_below_it() {
+    let root = tempfile::tempdir().expect("a directory");
+    let inner =
+        ["/etc/app/sub/dir", "etc/app/late/", "/etc/app/b", "/etc/app/../out", "/etc/apple"];
+    let mut mounts = inner.map(|path| json!({"name": "inner", "mountPath": path})).to_vec();
+    mounts.push(json!({"name": "outer", "mountPath": "/etc/app/"}));
+    let spec = json!({
+        "volumes": [{"name": "outer", "configMap": {"name": "m"}}, {"name": "inner", "emptyDir": {}}],
+        "initContainers": [{"volumeMounts": mounts}],
+        "containers": [{"volumeMounts": [{"name": "inner", "mountPath": "/etc/app/unrelated"}]}]});
+    let pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
+    let mut lookups = lookups();
+    for new_key in ["first", "late"] {
+        lookups.config_maps.get_mut("m").expect("exists").data.insert(new_key.into(), "x".into());
+        let outer = &set_up_in(root.path(), &pod, &lookups).expect("sets up")["outer"];
+        assert!(outer.join("sub/dir").is_dir() && outer.join("late").is_dir());
+        assert!(outer.join("b").is_file());
+        for absent in ["../out", "out", "le", "unrelated"] {
+            assert!(!outer.join(absent).exists(), "{absent}");
+        }
+    }
+}
+
 mod as_root {
     use super::*;
 
