@@ -277,6 +277,36 @@ async fn what_its_own_configuration_cannot_remove_the_mended_one_can() {
 }
 
 #[tokio::test]
+async fn a_pod_can_be_deleted_after_its_plugin_is_uninstalled() {
+    if !in_own_network() {
+        return;
+    }
+    let lab = Lab::new(Some(BRIDGE));
+    let [plugin, conf] = ["meta", "net.d/00-meta.conf"].map(|name| lab.dir.path().join(name));
+    std::fs::write(
+        &plugin,
+        r#"#!/bin/sh
+echo '{"cniVersion":"1.0.0","ips":[{"address":"10.99.0.9/24"}]}'"#,
+    )
+    .expect("a file");
+    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(&plugin, executable).expect("a mode");
+    std::fs::write(&conf, r#"{"cniVersion":"1.0.0","name":"meta","type":"meta"}"#).expect("a file");
+    let mut config = lab.config();
+    config.bin_dirs.push(lab.dir.path().into());
+    let cni = Cni::new(config);
+    let network = cni.set_up(&pod("a"), "box-a", &plain()).await.expect("a network");
+
+    std::fs::remove_file(plugin).expect("removed");
+    let second = conf.with_file_name("20-meta.conf");
+    std::fs::rename(conf, &second).expect("renamed");
+    cni.tear_down(&pod("a"), "box-a").await.expect_err("its network is still configured");
+    std::fs::remove_file(second).expect("removed");
+    cni.tear_down(&pod("a"), "box-a").await.expect("gone");
+    assert!(!network.namespace_path.exists());
+}
+
+#[tokio::test]
 async fn a_kernel_that_cannot_limit_bandwidth_is_told_apart_from_other_failures() {
     if !in_own_network() {
         return;

@@ -134,7 +134,12 @@ pub(super) fn load(dir: &Path) -> Result<Conf, ConfError> {
 
 /// The first valid configuration that has the plugin `kind`.
 pub(super) fn load_with(dir: &Path, kind: &str) -> Option<Conf> {
-    files(dir).iter().filter_map(|path| read(path).ok()).find(|conf| conf.has(kind))
+    all(dir).find(|conf| conf.has(kind))
+}
+
+/// The valid configurations, in order.
+pub(super) fn all(dir: &Path) -> impl Iterator<Item = Conf> {
+    files(dir).into_iter().filter_map(|path| read(&path).ok())
 }
 
 fn read(path: &Path) -> Result<Conf, ConfError> {

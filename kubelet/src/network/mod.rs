@@ -212,8 +212,8 @@ impl Cni {
         Ok(())
     }
 
-    /// With the configuration of its addition, and where that fails with today's of the same network: it may
-    /// have been mended.
+    /// Uses the configuration that attached the pod. If that fails, it uses the current one, provided that this
+    /// has replaced it: the network may have been fixed, or its plugin uninstalled.
     async fn detach(
         &self,
         pod: &PodRef,
@@ -227,8 +227,12 @@ impl Cni {
         let previous = (!entry.result.is_null()).then_some(&entry.result);
         let noted = Conf::parse(&entry.conf)?;
         let Err(why) = self.delete(&noted, &attachment, previous).await else { return Ok(()) };
-        let same = |today: &Conf| today.text != entry.conf && noted.name == today.name;
-        match conf::load(&self.config.conf_dir).ok().filter(same) {
+        let dir = &self.config.conf_dir;
+        let is_uninstalled = conf::all(dir).all(|conf| conf.name != noted.name);
+        let previous = previous.filter(|_| !is_uninstalled);
+        let replaces =
+            |today: &Conf| is_uninstalled || today.text != entry.conf && noted.name == today.name;
+        match conf::load(dir).ok().filter(replaces) {
             None => Err(why),
             Some(today) => self
                 .delete(&today, &attachment, previous)
