@@ -73,7 +73,9 @@ impl CniDirs {
     }
 
     /// A symbolic link would not do. Multus's daemon looks for the file in its container, and then runs it on the host.
+    /// Without `chrootDir`, it runs the file in its container, which has the host's PID namespace.
     fn script(&self) -> String {
-        format!("#!/bin/sh\nexec '{}'\n", self.plugin.to_string_lossy().replace('\'', r"'\''"))
+        let path = self.plugin.to_string_lossy().replace('\'', r"'\''");
+        format!("#!/bin/sh\n[ -e '{path}' ] || exec chroot /proc/1/root '{path}'\nexec '{path}'\n")
     }
 }

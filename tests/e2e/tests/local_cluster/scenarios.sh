@@ -43,6 +43,9 @@ END
     # The installer of a CNI plugin finds the network at the standard paths.
     prints skiff-bridge skiff exec client -- cat /cni/10-skiff.conflist
     prints supportedVersions skiff cluster shell agent-1 sh -c 'echo {} | CNI_COMMAND=VERSION /opt/cni/bin/skiff-bridge'
+    # Multus's daemon may call it in a container that lacks the data directory.
+    prints supportedVersions skiff cluster shell agent-1 unshare -m sh -c \
+        'mount -t tmpfs none /var/lib/skiff && echo {} | CNI_COMMAND=VERSION /opt/cni/bin/skiff-bridge'
     eventually prints 'Hello from' skiff exec client -- wget -qO- http://web.skiff-demo/
     busybox httpd -p 8081
     prints nobody: skiff exec client -- wget -qO- http://198.18.254.1:8081/ids
