@@ -5,6 +5,7 @@ mod builtin_dns;
 mod controllers;
 mod gateways;
 mod job_histories;
+mod load_balancer;
 mod outage;
 mod scale;
 mod sets;

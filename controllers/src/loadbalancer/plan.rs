@@ -14,6 +14,8 @@ use skiff_proto::model::{LoadBalancerIngress, Node, Service, TUNNEL_PORT, WIREGU
 const CLASS: &str = "skiff.dev/node";
 /// A node with this label, whatever its value, gets no traffic from outside.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// A Service with this annotation, whatever its value, is left to another controller.
+pub const EXTERNAL: &str = "skiff.dev/external-load-balancer";
 
 /// What there is.
 #[derive(Default)]
@@ -108,10 +110,14 @@ fn has_left(service: &Entry<Service>) -> bool {
 }
 
 pub fn is_ours(service: &Entry<Service>, has_pool: bool) -> bool {
-    let spec = &service.value.spec;
-    let class = &*spec.load_balancer_class;
-    spec.type_ == "LoadBalancer"
-        && (class == CLASS || class.is_empty() && !has_pool)
+    let class = &*service.value.spec.load_balancer_class;
+    needs_address(service) && (class == CLASS || class.is_empty() && !has_pool)
+}
+
+/// True if the built-in controller for the Service's class should assign it an address.
+pub fn needs_address(service: &Entry<Service>) -> bool {
+    service.value.spec.type_ == "LoadBalancer"
+        && !service.value.metadata.annotations.contains_key(EXTERNAL)
         && !service.object.is_terminating()
 }
 

@@ -33,6 +33,18 @@ fn services_answer_at_the_nodes_address(mode: &str) {
     }
     a_port_has_one_service(&cluster);
     the_cluster_keeps_its_ports(&cluster);
+    another_controller_takes_over(&cluster);
+}
+
+fn another_controller_takes_over(cluster: &Cluster) {
+    cluster.apply(&service("taken", PORT + 9, ""));
+    let status = r#"{"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.99"}]}}}"#;
+    for _ in 0..2 {
+        cluster.wait_field(&["service", "taken"], INGRESS, &cluster.host.address, SOON);
+        cluster.skiff(&["patch", "service", "taken", "--subresource=status", "-p", status]);
+    }
+    let fields = format!(r"{INGRESS} {{.metadata.annotations.skiff\.dev/external-load-balancer}}");
+    cluster.wait_field(&["service", "taken"], &fields, "192.0.2.99 true", SOON);
 }
 
 /// The address is nobody's own; a client on the same link finds it, also after its node has lost power.

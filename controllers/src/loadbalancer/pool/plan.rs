@@ -12,7 +12,7 @@ use skiff_proto::ObjectKey;
 use skiff_proto::model::{LoadBalancerIngress, Node, Service};
 
 use crate::config::Pool;
-use crate::loadbalancer::plan::{Action, is_local, ports, takes_traffic};
+use crate::loadbalancer::plan::{Action, is_local, needs_address, ports, takes_traffic};
 
 /// The `spec.loadBalancerClass` of this controller, which also serves those that name none.
 pub const CLASS: &str = "skiff.dev/pool";
@@ -45,10 +45,7 @@ pub struct Observed {
 pub type Announcers = BTreeMap<IpAddr, String>;
 
 pub fn is_ours(service: &Entry<Service>) -> bool {
-    let spec = &service.value.spec;
-    spec.type_ == "LoadBalancer"
-        && matches!(&*spec.load_balancer_class, "" | CLASS)
-        && !service.object.is_terminating()
+    needs_address(service) && matches!(&*service.value.spec.load_balancer_class, "" | CLASS)
 }
 
 /// What is to be done about all of them.

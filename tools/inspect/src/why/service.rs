@@ -49,6 +49,9 @@ pub fn explain(facts: Facts<'_>, service: &Value) -> Option<Finding> {
         _ if !class.is_empty() && !class.starts_with("skiff.dev/") => pending
             .evidence([format!("skiff ignores the loadBalancerClass {class}.")])
             .fix("Install the controller of that class, or create the Service again without a class."),
+        _ if service["metadata"]["annotations"]["skiff.dev/external-load-balancer"].is_string() => pending
+            .evidence(["skiff leaves it to another load balancer, such as MetalLB."])
+            .fix("Check that load balancer, or remove the annotation skiff.dev/external-load-balancer."),
         Some(reason) => pending.evidence([reason]).fix("Use another port or address, or add addresses with --load-balancer-pool."),
         None if spec["externalTrafficPolicy"] == "Local" && endpoints.is_some() => pending
             .evidence(["With externalTrafficPolicy Local, only nodes with a ready endpoint serve it."])
