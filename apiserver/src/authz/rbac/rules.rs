@@ -11,9 +11,14 @@ use crate::authz::{Attributes, Request};
 pub fn allows(rule: &PolicyRule, request: &Request<'_>) -> bool {
     match request {
         Request::Resource(Attributes { verb, group, resource, subresource, name, .. }) => {
+            // An access review may have `pods/log` as its resource, and no subresource.
+            let is_literal = |named: &str| subresource.is_empty() && named == *resource;
             has(&rule.verbs, verb)
                 && has(&rule.api_groups, group)
-                && rule.resources.iter().any(|named| is_resource(named, resource, subresource))
+                && rule
+                    .resources
+                    .iter()
+                    .any(|r| is_literal(r) || is_resource(r, resource, subresource))
                 && (rule.resource_names.is_empty() || rule.resource_names.iter().any(|n| n == name))
         }
         Request::Path { verb, path } => {
@@ -82,6 +87,17 @@ mod tests {
         let attributes =
             Attributes { verb, group, resource, subresource, name, ..Attributes::default() };
         allows(rule, &Request::Resource(attributes))
+    }
+
+    #[test]
+    fn a_review_may_name_the_subresource_as_part_of_the_resource() {
+        let review = |named: &str, subresource| {
+            let rule = rule(json!({"verbs": ["*"], "apiGroups": [""], "resources": [named]}));
+            let attributes = Attributes { resource: "pods/log", subresource, ..Default::default() };
+            allows(&rule, &Request::Resource(attributes))
+        };
+        assert!(review("pods/log", ""));
+        assert!(!review("pods", "") && !review("*/log", "") && !review("pods/log", "exec"));
     }
 
     #[test]
