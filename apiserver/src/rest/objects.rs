@@ -188,7 +188,13 @@ impl Call {
     }
 
     async fn list(&self) -> Answer {
-        let list = self.api.list(&self.target, &options::list(&self.query)?).await?;
+        let mut options = options::list(&self.query)?;
+        // kube-apiserver's cache, which has everything but Events, ignores the limit of such a list.
+        // Clients rely on getting a single page.
+        if options.resource_version == "0" && self.target.resource.plural != "events" {
+            options.limit = 0;
+        }
+        let list = self.api.list(&self.target, &options).await?;
         self.reply_list(list, self.read_warnings()).await
     }
 

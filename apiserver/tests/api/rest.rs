@@ -46,6 +46,9 @@ async fn rest_agrees_with_the_api_itself() {
     };
     assert_eq!((names(&page), page.remaining_item_count), (names(&same), Some(20)));
     assert_eq!(page.items[0].index, same.items[0].index);
+    let any = ListOptions { limit: 10, resource_version: "0".into(), ..ListOptions::default() };
+    let all = api.list(&target, &any).await.unwrap();
+    assert_eq!((all.items.len(), all.continue_token.as_str()), (30, ""));
     let missing = one(&CONFIG_MAPS, "none");
     assert_eq!(api.get(&missing).await.unwrap_err(), local.get(&missing).await.unwrap_err());
     let logs = api.logs(&one(&PODS, "none"), &Default::default()).await;
