@@ -18,6 +18,7 @@ fn main() {
     compile("shim", "../lib/shim/src/lib.rs", "lto");
     println!("cargo::rerun-if-changed=src/cri/api.proto");
     tonic_prost_build::configure()
+        .message_attribute(".", "#[derive(serde::Serialize)]")
         .emit_rerun_if_changed(false)
         .compile_protos(&["src/cri/api.proto"], &["src/cri"])
         .expect("generate the CRI messages");

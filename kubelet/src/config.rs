@@ -49,7 +49,7 @@ pub struct Config {
     pub pod_manifest_path: Option<PathBuf>,
     /// Device plugin sockets. The default is `device-plugins` in `root_dir`.
     pub device_plugin_path: Option<PathBuf>,
-    /// Where to serve the read-only CRI.
+    /// Where to serve the read-only CRI. Without it, the PodResources API is off too.
     pub cri_socket: Option<PathBuf>,
     /// `None` if the node must not use the host's standard CNI directories.
     pub cni_dirs: Option<CniDirs>,

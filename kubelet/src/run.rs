@@ -17,7 +17,7 @@ use self::components::Components;
 use crate::admission::{cgroup_layout, qos_cgroups};
 use crate::backup::{hold, transfer};
 use crate::config::{Config, ConfigError};
-use crate::cri::Cri;
+use crate::cri::{self, Cri, PodResources};
 use crate::eviction::driver::Monitor;
 use crate::host::capacity::Machine;
 use crate::host::cgroup::Cgroups;
@@ -148,16 +148,11 @@ async fn start(
     });
     let eviction = Monitor::new(eviction, &machine);
     let mut driver = Driver::new(node.clone(), machine);
-    let mut pod_resources_api = None;
     if let Some(socket) = node.config.cri_socket.clone() {
         let (runtime, network) = (node.runtime.clone(), node.network.clone());
-        let (config, devices, health) =
-            (node.config.clone(), node.devices.clone(), driver.health.clone());
-        let pod_resources = config.root_dir.join("pod-resources/kubelet.sock");
-        let cri =
-            Arc::new(Cri { config, devices, runtime, network, workers: workers.clone(), health });
-        tasks.spawn(cri.clone().serve(socket, Cri::route));
-        pod_resources_api = Some(cri.serve(pod_resources, Cri::route_pod_resources));
+        let (config, health) = (node.config.clone(), driver.health.clone());
+        let cri = Cri { config, runtime, network, workers: workers.clone(), health };
+        tasks.spawn(cri::serve(cri.into(), socket, Cri::route));
     }
     // After a reboot there may be no server, but a cache that still has the node's pods.
     let is_registered = driver.registered().await;
@@ -190,7 +185,11 @@ async fn start(
         .start(&node.shutdown);
     cache.synced().await;
     tasks.spawn(eviction.run());
-    tasks.extend(pod_resources_api);
+    if node.config.cri_socket.is_some() {
+        let socket = node.config.root_dir.join("pod-resources/kubelet.sock");
+        let service = PodResources { workers: workers.clone(), devices: node.devices.clone() };
+        tasks.spawn(cri::serve(service.into(), socket, PodResources::route));
+    }
     mirrors.api_synced();
 
     if registered.await.is_err() {
@@ -246,8 +245,10 @@ async fn caught_up(api: &dyn Api, cache: &Cache<Pod>, own: FieldSelector, news: 
 
 async fn make_folders(config: &Config) -> Result<(), KubeletError> {
     // Volumes have Secrets that any user may read, and may have setuid programs.
-    crate::host::private_dir::create(&config.root_dir, 0o750)
-        .map_err(|why| KubeletError::Folder { path: config.root_dir.display().to_string(), why })?;
+    for path in [config.root_dir.clone(), config.root_dir.join("pods")] {
+        crate::host::private_dir::create(&path, 0o750)
+            .map_err(|why| KubeletError::Folder { path: path.display().to_string(), why })?;
+    }
     let standard = crate::config::STANDARD_DIRS.map(|name| config.root_dir.join(name));
     for path in standard.into_iter().chain([config.log_dir.clone()]) {
         let made = tokio::fs::create_dir_all(&path).await;

@@ -1,15 +1,17 @@
 //! Sandboxes and containers as CRI messages.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use skiff_proto::model::{Container, Pod};
 use tonic::Status;
 
-use super::{Cri, api, unique};
+use super::{Cri, api, oci, unique};
+use crate::pod::source::SOURCE;
 use crate::ports::{ContainerState, InventoryEntry, Phase, RuntimeError, SandboxState};
 use crate::runtime::labels;
-use crate::stats;
 
 type Map = HashMap<String, String>;
 
@@ -44,7 +46,20 @@ impl Cri {
         let ips = worker.map(|worker| worker.in_api.borrow().status.pod_ips.clone());
         let mut ips = ips.into_iter().flatten().map(|entry| api::PodIp { ip: entry.ip });
         let (item, ip) = (self.sandbox(state, &entry), ips.next().unwrap_or_default().ip);
+        let (spec, pod) = (self.runtime.oci_spec(&state.id).await?, self.pod(&state.pod.uid));
+        let options = Some(oci::namespaces(&spec, pod.spec.share_process_namespace == Some(true)));
+        let config = json!({
+            "metadata": item.metadata, "labels": item.labels, "annotations": item.annotations,
+            "hostname": spec["hostname"], "log_directory": self.config.pod_log_dir(&state.pod).to_str(),
+            "port_mappings": Vec::from_iter(pod.spec.containers.iter().flat_map(|c| &c.ports).map(|port| {
+                json!({"container_port": port.container_port, "host_port": port.host_port, "host_ip": port.host_ip,
+                    "protocol": (["TCP", "UDP", "SCTP"].iter().position(|name| *name == port.protocol))})
+            })),
+            "linux": {"cgroup_parent": entry.cgroup, "security_context":
+                {"namespace_options": options, "privileged": containers(&pod).any(is_privileged)}},
+        });
         let status = Some(api::PodSandboxStatus {
+            linux: Some(api::LinuxSandbox { namespaces: Some(api::Namespaces { options }) }),
             id: item.id,
             metadata: item.metadata,
             state: item.state,
@@ -54,8 +69,7 @@ impl Cri {
             annotations: item.annotations,
             runtime_handler: item.runtime_handler,
         });
-        let spec = self.runtime.oci_spec(&state.id).await?;
-        let info = info(request.verbose, &state.id, state.pid, &spec);
+        let info = info(request.verbose, &state.id, state.pid, &spec, &config);
         Ok(api::PodSandboxStatusResponse { status, info })
     }
 
@@ -65,7 +79,8 @@ impl Cri {
     ) -> Result<api::ListContainersResponse, Status> {
         let filter = request.filter.unwrap_or_default();
         let (_, states) = self.runtime.state().await?;
-        let containers = states.iter().map(container).filter(|item| {
+        let containers = states.iter().map(|state| container(state, &self.pod(&state.pod.uid)));
+        let containers = containers.filter(|item| {
             item.id.starts_with(&filter.id)
                 && item.pod_sandbox_id.starts_with(&filter.pod_sandbox_id)
                 && filter.state.is_none_or(|wanted| wanted.state == item.state)
@@ -82,7 +97,10 @@ impl Cri {
         let (_, states) = self.runtime.pod_state(&entry.pod.uid).await?;
         let state = states.iter().find(|state| state.id == entry.id);
         let state = state.ok_or(RuntimeError::NotFound { kind: "container", id: request.id })?;
-        let (item, spec) = (container(state), self.runtime.oci_spec(&state.id).await?);
+        let (spec, pod) = (self.runtime.oci_spec(&state.id).await?, self.pod(&state.pod.uid));
+        let item = container(state, &pod);
+        let mounts: Vec<_> = oci::items(&spec["mounts"]).filter_map(oci::mount).collect();
+        let config = container_config(state, &item, &mounts, &spec, &pod);
         let reason = match state.exit_code {
             None => "",
             Some(_) if state.oom_killed => "OOMKilled",
@@ -98,62 +116,39 @@ impl Cri {
             finished_at: state.finished_at.map_or(0, nanos),
             exit_code: state.exit_code.unwrap_or(0),
             image: item.image.map(|spec| api::ImageSpec { image: state.image.clone(), ..spec }),
-            image_ref: item.image_ref,
+            image_ref: state.image_id.clone(),
             reason: reason.into(),
             labels: item.labels,
             annotations: item.annotations,
-            mounts: spec["mounts"].as_array().into_iter().flatten().filter_map(mount).collect(),
+            mounts,
+            resources: Some(api::ContainerResources { linux: Some(oci::resources(&spec)) }),
+            user: Some(api::ContainerUser { linux: Some(oci::user(&spec)) }),
             log_path: state.log_path.display().to_string(),
         });
-        let info = info(request.verbose, &state.sandbox_id, state.pid, &spec);
+        let info = info(request.verbose, &state.sandbox_id, state.pid, &spec, &config);
         Ok(api::ContainerStatusResponse { status, info })
     }
 
-    pub(super) async fn list_stats(
-        &self,
-        request: api::ListContainerStatsRequest,
-    ) -> Result<api::ListContainerStatsResponse, Status> {
-        let api::ContainerStatsFilter { id, pod_sandbox_id, label_selector } =
-            request.filter.unwrap_or_default();
-        let filter = Some(api::ContainerFilter { id, state: None, pod_sandbox_id, label_selector });
-        let listed = self.list_containers(api::ListContainersRequest { filter }).await?;
-        let report = stats::look(&*self.runtime).await;
-        let report = report.map_err(|error| Status::internal(error.to_string()))?;
-        let (timestamp, number) = (nanos(report.at), |value| Some(api::Number { value }));
-        let mut stats = Vec::new();
-        for api::Container { id, metadata, labels, annotations, .. } in listed.containers {
-            let usage = report.containers.iter().find(|one| one.id == id).map(|one| one.counted);
-            let used_bytes = self.runtime.writable_layer_bytes(&id).await.ok().and_then(number);
-            let inodes_used = self.runtime.writable_layer_inodes(&id).await.ok().and_then(number);
-            stats.push(api::ContainerStats {
-                attributes: Some(api::ContainerAttributes { id, metadata, labels, annotations }),
-                cpu: usage.map(|usage| api::CpuUsage {
-                    timestamp,
-                    usage_core_nano_seconds: number(usage.cpu_nanos),
-                }),
-                memory: usage.map(|usage| api::MemoryUsage {
-                    timestamp,
-                    working_set_bytes: number(usage.working_set_bytes),
-                    usage_bytes: number(usage.usage_bytes),
-                    rss_bytes: number(usage.rss_bytes),
-                }),
-                writable_layer: Some(api::FilesystemUsage { timestamp, used_bytes, inodes_used }),
-            });
-        }
-        Ok(api::ListContainerStatsResponse { stats })
-    }
-
     /// Finds a `sandbox` or a `container` by a prefix of its ID.
-    async fn resolve(&self, kind: &'static str, prefix: &str) -> Result<InventoryEntry, Status> {
+    pub(super) async fn resolve(
+        &self,
+        kind: &'static str,
+        prefix: &str,
+    ) -> Result<InventoryEntry, Status> {
         let mut all = self.runtime.inventory().await?;
         all.retain(|e| e.id.starts_with(prefix) && e.container.is_some() == (kind == "container"));
         Ok(unique(prefix, all)?.ok_or(RuntimeError::NotFound { kind, id: prefix.into() })?)
     }
 
+    /// It is empty if the kubelet does not know the pod yet, or no longer does.
+    fn pod(&self, uid: &str) -> Arc<Pod> {
+        self.workers.get(uid).map(|worker| worker.desired.borrow().pod.clone()).unwrap_or_default()
+    }
+
     fn sandbox(&self, state: &SandboxState, entry: &InventoryEntry) -> api::PodSandbox {
         let crate::ports::PodRef { namespace, name, uid } = state.pod.clone();
-        let pod = self.workers.get(&uid).map(|worker| worker.desired.borrow().pod.metadata.clone());
-        let (pod, attempt) = (pod.unwrap_or_default(), state.attempt);
+        let (mut pod, attempt) = (self.pod(&uid).metadata.clone(), state.attempt);
+        pod.annotations.entry(SOURCE.into()).or_insert_with(|| "api".into());
         api::PodSandbox {
             id: state.id.clone(),
             metadata: Some(api::PodSandboxMetadata { name, uid, namespace, attempt }),
@@ -167,15 +162,40 @@ impl Cri {
     }
 }
 
-fn container(state: &ContainerState) -> api::Container {
-    let digest = state.image_id.rsplit('@').next().unwrap_or_default().into();
-    let restarts = ("io.kubernetes.container.restartCount".into(), state.attempt.to_string());
+fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    let spec = &pod.spec;
+    spec.init_containers.iter().chain(&spec.containers).chain(&spec.ephemeral_containers)
+}
+
+fn is_privileged(container: &Container) -> bool {
+    container.security_context.as_ref().is_some_and(|context| context.privileged == Some(true))
+}
+
+fn container(state: &ContainerState, pod: &Pod) -> api::Container {
+    let digest = state.image_id.rsplit('@').next().unwrap_or_default();
+    let own = containers(pod).find(|container| container.name == state.name);
+    let grace = pod.spec.termination_grace_period_seconds;
+    let annotations = [
+        ("container.restartCount", Some(state.attempt.to_string())),
+        (
+            "container.ports",
+            own.filter(|c| !c.ports.is_empty()).map(|c| json!(c.ports).to_string()),
+        ),
+        ("container.terminationMessagePath", own.map(|c| c.termination_message_path.clone())),
+        ("container.terminationMessagePolicy", own.map(|c| c.termination_message_policy.clone())),
+        ("pod.terminationGracePeriod", grace.map(|seconds| seconds.to_string())),
+    ];
+    let annotations =
+        annotations.map(|(key, value)| Some((format!("io.kubernetes.{key}"), value?)));
     api::Container {
         id: state.id.clone(),
         pod_sandbox_id: state.sandbox_id.clone(),
         metadata: Some(api::ContainerMetadata { name: state.name.clone(), attempt: state.attempt }),
-        image: Some(api::ImageSpec { image: digest, user_specified_image: state.image.clone() }),
-        image_ref: state.image_id.clone(),
+        image: Some(api::ImageSpec {
+            image: digest.into(),
+            user_specified_image: state.image.clone(),
+        }),
+        image_ref: digest.into(),
         state: match state.phase {
             Phase::Created => 0,
             Phase::Running => 1,
@@ -184,26 +204,45 @@ fn container(state: &ContainerState) -> api::Container {
         },
         created_at: nanos(state.created_at),
         labels: labels::kubernetes(&state.pod, Some(&state.name)),
-        annotations: [restarts].into(),
+        annotations: annotations.into_iter().flatten().collect(),
     }
 }
 
-/// Converts a bind mount of an OCI spec.
-fn mount(mount: &Value) -> Option<api::Mount> {
-    let options = mount["options"].as_array().filter(|_| mount["type"] == "bind")?;
-    let has = |name: &str| options.iter().any(|option| option == name);
-    Some(api::Mount {
-        container_path: mount["destination"].as_str()?.into(),
-        host_path: mount["source"].as_str()?.into(),
-        readonly: has("ro") || has("rro"),
-        propagation: ["rprivate", "rslave", "rshared"].into_iter().position(has).unwrap_or(0) as _,
-        recursive_read_only: has("rro"),
+/// The `ContainerConfig` with which a kubelet would have requested this container.
+fn container_config(
+    state: &ContainerState,
+    item: &api::Container,
+    mounts: &[api::Mount],
+    spec: &Value,
+    pod: &Pod,
+) -> Value {
+    let own = containers(pod).find(|container| container.name == state.name);
+    let (process, linux) = (&spec["process"], &spec["linux"]);
+    let env = oci::items(&process["env"]).filter_map(|pair| pair.as_str()?.split_once('='));
+    let capabilities = own.and_then(|c| c.security_context.as_ref()?.capabilities.as_ref());
+    let security = json!({
+        "privileged": own.map_or(linux["maskedPaths"].is_null(), is_privileged),
+        "capabilities": capabilities.map(|c| json!({"add_capabilities": c.add, "drop_capabilities": c.drop})),
+        "namespace_options": oci::namespaces(spec, pod.spec.share_process_namespace == Some(true)),
+        "run_as_user": {"value": process["user"]["uid"]}, "run_as_group": {"value": process["user"]["gid"]},
+        "readonly_rootfs": spec["root"]["readonly"], "no_new_privs": process["noNewPrivileges"],
+        "masked_paths": linux["maskedPaths"], "readonly_paths": linux["readonlyPaths"],
+        // 1 is Unconfined.
+        "seccomp": linux["seccomp"].is_null().then(|| json!({"profile_type": 1})),
+    });
+    json!({
+        "metadata": item.metadata, "image": item.image, "labels": item.labels, "annotations": item.annotations,
+        "command": own.map(|c| &c.command), "args": own.map(|c| &c.args), "mounts": mounts,
+        "envs": Vec::from_iter(env.map(|(key, value)| json!({"key": key, "value": value}))),
+        "log_path": format!("{}/{}.log", state.name, state.attempt),
+        "linux": {"resources": oci::resources(spec), "security_context": security},
     })
 }
 
 /// The verbose part of a status, with the keys that containerd uses.
-fn info(verbose: bool, sandbox: &str, pid: Option<u32>, spec: &Value) -> Map {
-    let info = || json!({"sandboxID": sandbox, "pid": pid.unwrap_or(0), "runtimeSpec": spec});
+fn info(verbose: bool, sandbox: &str, pid: Option<u32>, spec: &Value, config: &Value) -> Map {
+    let pid = pid.unwrap_or(0);
+    let info = || json!({"sandboxID": sandbox, "pid": pid, "runtimeSpec": spec, "config": config});
     verbose.then(|| ("info".into(), info().to_string())).into_iter().collect()
 }
 
@@ -211,6 +250,6 @@ fn selects(selector: &Map, labels: &Map) -> bool {
     selector.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-fn nanos(time: SystemTime) -> i64 {
+pub(super) fn nanos(time: SystemTime) -> i64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as i64)
 }

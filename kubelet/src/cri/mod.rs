@@ -1,30 +1,32 @@
-//! A read-only CRI socket for `crictl` and node agents. It keeps no state: each request reads the
-//! runtime.
+//! Read-only sockets for `crictl` and node agents: the CRI, and the PodResources API. They keep no
+//! state: each request reads the runtime.
 
+mod containerd;
 mod containers;
 mod images;
+mod oci;
+mod pod_resources;
+mod stats;
 mod api {
     tonic::include_proto!("cri");
 }
 
-use std::convert::Infallible;
 use std::fs::{self, Permissions};
+use std::future::ready;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
-use hyper::body::Incoming;
-use hyper::server::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use prost::Message;
 use skiff_kit::backoff::Backoff;
 use tokio::net::{UnixListener, UnixStream};
 use tonic::Status;
-use tonic::body::Body;
 
+pub use self::pod_resources::PodResources;
+use crate::config::Config;
+use crate::host::rpc_server::{self, Call, Reply, unary};
 use crate::ports::{Network, Runtime, RuntimeError, RuntimeHealth};
 use crate::worker::Workers;
 
@@ -33,6 +35,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LAST_RETRY: Duration = Duration::from_secs(300);
 
 pub struct Cri {
+    pub config: Arc<Config>,
     pub runtime: Arc<dyn Runtime>,
     pub network: Arc<dyn Network>,
     pub workers: Arc<Workers>,
@@ -40,37 +43,12 @@ pub struct Cri {
 }
 
 impl Cri {
-    /// Runs until it is dropped.
-    pub async fn serve(self: &Arc<Self>, socket: &Path) {
-        let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
-        loop {
-            let Err(error) = self.listen(socket).await;
-            tracing::error!(%error, "failed to serve the CRI on {}; retrying", socket.display());
-            tokio::time::sleep(backoff.next()).await;
-        }
-    }
-
-    async fn listen(self: &Arc<Self>, socket: &Path) -> io::Result<Infallible> {
-        let _ = fs::remove_file(socket);
-        let listener = UnixListener::bind(socket)?;
-        fs::set_permissions(socket, Permissions::from_mode(0o600))?;
-        let handle = |stream, _| self.clone().serve_connection(stream);
-        Ok(skiff_kit::accept::serve("CRI", listener, MAX_CONNECTIONS, handle).await)
-    }
-
-    async fn serve_connection(self: Arc<Self>, stream: UnixStream) {
-        // Another user may have connected before the mode was set.
-        if stream.peer_cred().is_ok_and(|peer| peer.uid() == nix::unistd::geteuid().as_raw()) {
-            let service = hyper::service::service_fn(move |call| self.clone().route(call));
-            let builder = http2::Builder::new(TokioExecutor::new());
-            let _ = builder.serve_connection(TokioIo::new(stream), service).await;
-        }
-    }
-
-    async fn route(self: Arc<Self>, call: Request<Incoming>) -> Result<Response<Body>, Infallible> {
-        let (path, runtime) = (call.uri().path(), &*self.runtime);
-        let method = path.strip_prefix("/runtime.v1.RuntimeService/");
-        Ok(match method.or(path.strip_prefix("/runtime.v1.ImageService/")).unwrap_or(path) {
+    pub async fn route(self: Arc<Self>, call: Call) -> Reply {
+        let (uri, runtime) = (call.uri().clone(), &*self.runtime);
+        let (package, name) = uri.path().split_once(".v1.").unwrap_or_default();
+        let (service, method) = name.split_once('/').unwrap_or(("", uri.path()));
+        match method {
+            _ if package != "/runtime" => self.containerd(call, service, method).await,
             "Version" => unary(call, |()| self.version()).await,
             "Status" => unary(call, |()| self.status()).await,
             "ListPodSandbox" => unary(call, |r| self.list_sandboxes(r)).await,
@@ -80,18 +58,16 @@ impl Cri {
             "ListContainerStats" => unary(call, |r| self.list_stats(r)).await,
             "ListImages" => unary(call, |r| images::list(runtime, r)).await,
             "ImageStatus" => unary(call, |r| images::status(runtime, r)).await,
-            // Clients call this to test their connection.
-            "ImageFsInfo" => unary(call, |()| async { Ok(()) }).await,
-            method => {
-                let error = format!(
-                    "skiff's CRI socket is read-only and does not support {method}; \
-                     use kubectl for pods and `skiff image` for images"
-                );
-                // Reads the request first, so that no stream reset hides the error.
-                unary(call, |()| std::future::ready(Err::<(), _>(Status::unimplemented(&error))))
-                    .await
+            "ImageFsInfo" => unary(call, |()| self.image_fs_info()).await,
+            "ContainerStats" => unary(call, |r| self.container_stats(r)).await,
+            "GetContainerEvents" => self.container_events(call).await,
+            "RuntimeConfig" => {
+                let cgroup_driver = api::CgroupDriver::Cgroupfs.into();
+                let linux = Some(api::LinuxRuntimeConfig { cgroup_driver });
+                unary(call, |()| ready(Ok(api::RuntimeConfigResponse { linux }))).await
             }
-        })
+            _ => unsupported(call, method).await,
+        }
     }
 
     async fn version(&self) -> Result<api::VersionResponse, Status> {
@@ -118,20 +94,57 @@ impl Cri {
             condition("RuntimeReady", "RuntimeNotReady", runtime_error.or(health.err())),
             condition("NetworkReady", "NetworkPluginNotReady", self.network.not_ready()),
         ];
-        Ok(api::StatusResponse { status: Some(api::RuntimeStatus { conditions }) })
+        let features = Some(api::RuntimeFeatures { supplemental_groups_policy: true });
+        Ok(api::StatusResponse { status: Some(api::RuntimeStatus { conditions }), features })
     }
 }
 
-async fn unary<Q, R, F>(call: Request<Incoming>, handle: impl Fn(Q) -> F) -> Response<Body>
+/// Runs until it is dropped.
+pub async fn serve<T, F>(service: Arc<T>, socket: PathBuf, route: fn(Arc<T>, Call) -> F)
 where
-    Q: Message + Default + 'static,
-    R: Message + 'static,
-    F: Future<Output = Result<R, Status>>,
+    T: Send + Sync + 'static,
+    F: Future<Output = Reply> + Send + 'static,
 {
-    let service = tower::service_fn(|request: tonic::Request<Q>| {
-        futures_util::TryFutureExt::map_ok(handle(request.into_inner()), tonic::Response::new)
-    });
-    tonic::server::Grpc::new(tonic_prost::ProstCodec::<R, Q>::default()).unary(service, call).await
+    let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+    let listener = loop {
+        match listen(&socket) {
+            Ok(listener) => break listener,
+            Err(error) => {
+                tracing::error!(%error, "failed to serve {}; retrying", socket.display())
+            }
+        }
+        tokio::time::sleep(backoff.next()).await;
+    };
+    let handle = |stream: UnixStream, _| {
+        let service = service.clone();
+        async move {
+            // Another user may have connected before the mode was set.
+            if stream.peer_cred().is_ok_and(|peer| peer.uid() == nix::unistd::geteuid().as_raw()) {
+                rpc_server::serve(stream, move |call| route(service.clone(), call)).await;
+            }
+        }
+    };
+    skiff_kit::accept::serve("CRI", listener, MAX_CONNECTIONS, handle).await;
+}
+
+fn listen(socket: &Path) -> io::Result<UnixListener> {
+    let _ = fs::remove_file(socket);
+    let listener = UnixListener::bind(socket).or_else(|_| {
+        // A socket's path is limited to 107 bytes.
+        let dir = fs::File::open(skiff_host::file::parent(socket))?;
+        let name = socket.file_name().unwrap_or_default().display();
+        UnixListener::bind(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))
+    })?;
+    fs::set_permissions(socket, Permissions::from_mode(0o600)).and(Ok(listener))
+}
+
+async fn unsupported(call: Call, method: &str) -> Reply {
+    let error = format!(
+        "skiff's CRI socket is read-only and does not support {method}; \
+         use kubectl for pods and `skiff image` for images"
+    );
+    // Reads the request first, so that no stream reset hides the error.
+    unary(call, |()| ready(Err::<(), _>(Status::unimplemented(&error)))).await
 }
 
 /// The only match of an ID prefix.

@@ -6,12 +6,9 @@
 
 mod checkpoint;
 mod container;
-#[cfg(test)]
-mod fuzz;
 mod plan;
 mod plugin;
 mod registration;
-mod unary;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -208,6 +205,20 @@ impl Devices {
             status.capacity.insert(name.clone(), quantity(resource.capacity));
             status.allocatable.insert(name.clone(), quantity(resource.healthy.len()));
         }
+    }
+
+    /// The healthy devices of each resource that has any.
+    pub fn healthy(&self) -> Vec<(String, Ids)> {
+        let resources = &self.state.lock().resources;
+        let all = resources.iter().map(|(name, resource)| (name.clone(), resource.healthy.clone()));
+        all.filter(|(_, ids)| !ids.is_empty()).collect()
+    }
+
+    /// A container's devices of each resource.
+    pub fn allocated(&self, uid: &str, container: &str) -> Vec<(String, Ids)> {
+        let pods = &self.state.lock().pods;
+        let own = pods.get(uid).into_iter().flatten().filter(|one| one.container == container);
+        own.map(|one| (one.resource.clone(), one.ids.clone())).collect()
     }
 
     /// Allocates the devices of a new pod, or returns why the pod is rejected.

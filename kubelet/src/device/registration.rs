@@ -9,7 +9,6 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message;
 use skiff_kit::backoff::Backoff;
 use skiff_proto::grpc::deviceplugin::RegisterRequest;
 use tokio::net::{UnixListener, UnixStream};
@@ -18,8 +17,9 @@ use tonic::Status;
 
 use super::plan::is_extended_resource;
 use super::plugin::Plugin;
-use super::{DeviceError, Devices, unary};
+use super::{DeviceError, Devices};
 use crate::host::rpc::DriverError;
+use crate::host::rpc_server::{self, unary};
 
 const VERSION: &str = "v1beta1";
 const SOCKET: &str = "kubelet.sock";
@@ -73,20 +73,19 @@ async fn serve_connection(
     dir: PathBuf,
     connection: UnixStream,
 ) {
-    let served = unary::serve(connection, |message| handle(&devices, &shutdown, &dir, message));
-    if let Ok(Err(why)) = tokio::time::timeout(CONNECTION_LIFETIME, served).await {
-        tracing::debug!("device plugin registration connection failed: {why}");
-    }
+    let served = rpc_server::serve(connection, move |call| {
+        let (devices, shutdown, dir) = (devices.clone(), shutdown.clone(), dir.clone());
+        async move { unary(call, |request| handle(&devices, &shutdown, &dir, request)).await }
+    });
+    let _ = tokio::time::timeout(CONNECTION_LIFETIME, served).await;
 }
 
 async fn handle(
     devices: &Arc<Devices>,
     shutdown: &CancellationToken,
     dir: &Path,
-    message: Vec<u8>,
+    request: RegisterRequest,
 ) -> Result<(), Status> {
-    let request = RegisterRequest::decode(message.as_slice());
-    let request = request.map_err(|why| Status::invalid_argument(why.to_string()))?;
     let endpoint = Path::new(request.endpoint.trim_start_matches('/'));
     let registered = if endpoint.components().all(|part| matches!(part, Component::Normal(_))) {
         register(devices, shutdown, &request.resource_name, &[request.version], &dir.join(endpoint))

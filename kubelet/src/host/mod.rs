@@ -15,6 +15,7 @@ pub mod overlay;
 pub mod private_dir;
 pub mod rootless;
 pub mod rpc;
+pub mod rpc_server;
 pub mod start_limit;
 pub mod thread;
 pub mod upload;

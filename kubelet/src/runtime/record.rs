@@ -154,6 +154,7 @@ impl Record {
                 labels.extend(super::labels::kubernetes(&self.pod(), Some(name)));
             }
         }
+        labels.insert("io.cri-containerd.kind".to_owned(), labels[LABEL_KIND].clone());
         labels
     }
 }

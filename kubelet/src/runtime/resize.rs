@@ -66,12 +66,18 @@ impl Inner {
             self.answered(id, update).await.map_err(failed)?;
         }
         known.extend(annotations.clone());
+        // Agents read the limits from the spec.
+        let (stored, mut spec) = self.read_spec(id).await.map_err(failed)?;
+        for (name, value) in changed.as_object().into_iter().flatten() {
+            spec["linux"]["resources"][name] = value.clone();
+        }
         let container = api::Container {
+            spec: Some(Any { value: spec.to_string().into_bytes(), ..stored }),
             id: id.to_owned(),
             extensions: record.extensions(),
             ..Default::default()
         };
-        let paths = vec![format!("extensions.{EXTENSION}")];
+        let paths = vec![format!("extensions.{EXTENSION}"), "spec".into()];
         let request = api::UpdateContainerRequest {
             container: Some(container),
             update_mask: Some(FieldMask { paths }),

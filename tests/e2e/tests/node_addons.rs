@@ -99,6 +99,16 @@ fn a_pod_is_scheduled_once_a_plugin_offers_its_device() {
     cluster.wait_field(&["pod", "user"], "{.status.phase}", "Running", TIMEOUT);
     let script = "test -c /dev/widget-a && : < /dev/widget-a && test -S /var/lib/kubelet/device-plugins/kubelet.sock && echo $WIDGETS";
     assert_eq!(cluster.skiff(&["exec", "user", "--", "sh", "-c", script]), "a\n");
+
+    for method in ["List", "GetAllocatableResources"] {
+        let socket = cluster.path("data/kubelet/pod-resources/kubelet.sock");
+        let script = format!(
+            "head -c5 /dev/zero | curl -s --noproxy '*' --http2-prior-knowledge --data-binary @- \
+             --unix-socket {socket:?} http://localhost/v1.PodResourcesLister/{method}"
+        );
+        let reply = cluster.host.run("sh", &["-c", &script]);
+        assert!(reply.stdout.ends_with(b"\x0a\x12example.com/widget\x12\x01a"), "{reply:?}");
+    }
 }
 
 const CRD: &str = r#"apiVersion: apiextensions.k8s.io/v1

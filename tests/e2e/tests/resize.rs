@@ -99,6 +99,11 @@ fn a_running_container_gets_what_the_node_has() {
     assert_eq!(status["restartCount"], 0, "it went on running");
     assert_eq!(status["containerID"], before["status"]["containerStatuses"][0]["containerID"]);
     assert_eq!(status["allocatedResources"]["cpu"], "150m");
+    let id = status["containerID"].as_str().expect("an ID").trim_start_matches("containerd://");
+    let socket = format!("--address={}", cluster.path("run/cri.sock").display());
+    let info =
+        cluster.host.run("ctr", &[&socket, "--connect-timeout=2m", "containers", "info", id]);
+    assert!(String::from_utf8_lossy(&info.stdout).contains(r#""quota": 30000"#), "{info:?}");
 
     // The pod wants its container to begin anew for this.
     resize(&cluster, "web", r#"{"limits":{"memory":"96Mi"}}"#);
