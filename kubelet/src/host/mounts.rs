@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Once;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
@@ -86,8 +87,14 @@ pub fn tmpfs(
     if let Some(size) = size_bytes {
         options.push_str(&format!(",size={size}"));
     }
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-    mount(Some("tmpfs"), path, Some("tmpfs"), flags, Some(options.as_str()))?;
+    // `noswap` needs Linux 6.4 and the host's user namespace. The kernel logs each failed attempt.
+    static LACKS_NOSWAP: Once = Once::new();
+    let with =
+        |options: &str| mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(options));
+    if LACKS_NOSWAP.is_completed() || with(&format!("{options},noswap")).is_err() {
+        with(&options)?;
+        LACKS_NOSWAP.call_once(|| ());
+    }
     Ok(())
 }
 

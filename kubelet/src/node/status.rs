@@ -101,6 +101,8 @@ fn images(images: &[Image]) -> Vec<ContainerImage> {
     for image in &mut list {
         image.names.sort();
         image.names.truncate(MAX_NAMES_PER_IMAGE);
+        // As upstream, digests come before tags.
+        image.names.sort_by_key(|name| !name.contains('@'));
     }
     list.sort_by(|a, b| (b.size_bytes, &a.names).cmp(&(a.size_bytes, &b.names)));
     list.truncate(MAX_IMAGES);

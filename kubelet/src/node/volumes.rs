@@ -38,6 +38,7 @@ impl Told {
                 false => "not kept: the file system has no project quota (mount option prjquota)",
             };
             news[VOLUME_SIZES] = kept.into();
+            news["volumes.kubernetes.io/controller-managed-attach-detach"] = "true".into();
         }
         Some(news)
     }

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! <root>/pods/<uid>/
-//!   volumes/<plugin>/<name>/   content or a mount; see `dir_name`
-//!   subpaths/<volume>/<n>/     bind mounts of checked sub paths
-//!   containers/<name>/         termination messages
-//!   hosts, hostname, resolv.conf
+//!   volumes/<plugin>/<name>/                    content or a mount; see `dir_name`
+//!   volume-subpaths/<volume>/<container>/<n>    bind mounts of checked sub paths
+//!   containers/<name>/                          termination messages
+//!   etc-hosts, hostname, resolv.conf
 //! ```
 //!
 //! A kind of volume is a file here with a [`Plugin`], and one line in `PLUGINS`.
@@ -70,6 +70,13 @@ static PLUGINS: &[&dyn Plugin] = &[
     &image::Image,
     &csi::Csi,
 ];
+
+pub const SUB_PATHS_DIR: &str = "volume-subpaths";
+
+/// The name of a pod's `/etc/hosts`. A pod that an earlier release started keeps its file.
+pub fn hosts_file(pod_dir: &Path) -> &'static str {
+    if pod_dir.join("hosts").exists() { "hosts" } else { "etc-hosts" }
+}
 
 /// A pod's volumes by name.
 pub type MountedVolumes = BTreeMap<String, Mounted>;
@@ -198,7 +205,9 @@ pub fn image_is_mounted(pod_dir: &Path, volume: &str) -> bool {
 pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
     let volumes = pod_dir.join("volumes");
     let mounts = mounts::MountTable::read()?;
-    mounts.unmount_below(&pod_dir.join("subpaths"))?;
+    // Earlier releases used the second name.
+    let sub_paths = [SUB_PATHS_DIR, "subpaths"].map(|name| pod_dir.join(name));
+    sub_paths.iter().try_for_each(|dir| mounts.unmount_below(dir))?;
     for kind in children(&volumes)? {
         let is_its_folder = |plugin: &&&dyn Plugin| kind.ends_with(folder_name(**plugin));
         let plugin = PLUGINS.iter().find(is_its_folder);
@@ -216,7 +225,7 @@ pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
     }
     mounts.unmount_below(pod_dir)?;
     remove(&volumes)?;
-    remove(&pod_dir.join("subpaths"))?;
+    sub_paths.iter().try_for_each(|dir| remove(dir))?;
     iscsi::release(pod_dir).map_err(io::Error::other)?;
     skiff_host::file::remove(&pod_dir.join(claims::VOLUMES_NOTE))
 }

@@ -93,7 +93,9 @@ mod tests {
         #[test]
         fn no_option_allows_what_the_host_forbids() {
             let dir = tempfile::tempdir().expect("a folder");
-            mounts::tmpfs(dir.path(), None, 0o755, None).expect("mounts: needs root");
+            let flags = nix::mount::MsFlags::MS_NOSUID | nix::mount::MsFlags::MS_NODEV;
+            nix::mount::mount(Some("tmpfs"), dir.path(), Some("tmpfs"), flags, None::<&str>)
+                .expect("mounts: needs root");
             let found = mounted(dir.path().to_owned(), &options("ro noatime suid"));
             mounts::unmount_below(dir.path()).expect("unmounts");
             let found = found.expect("has flags");

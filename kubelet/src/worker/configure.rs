@@ -24,7 +24,7 @@ use crate::pod::history::{BACKOFF_ANNOTATION, IMAGE_ANNOTATION, MESSAGE_ANNOTATI
 use crate::pod::reference::{about_pod, full_name, pod_ref};
 use crate::pod::{etc, fields, resources};
 use crate::ports::{ContainerConfig, Image, Runtime, Seccomp};
-use crate::volume::MountedVolumes;
+use crate::volume::{MountedVolumes, hosts_file};
 
 /// A profile that names every call has some thirty kilobytes.
 const SECCOMP_MAX_BYTES: usize = 1 << 20;
@@ -217,7 +217,8 @@ impl Configurer {
             let found = bounded::read(&dir.join(name), NOTE_MAX_BYTES).ok();
             found.filter(|bytes| !bytes.ends_with(b"\n"))
         };
-        if SANDBOX_FILES.into_iter().chain(["hosts"]).all(|name| truncated(name).is_none()) {
+        if SANDBOX_FILES.into_iter().chain([hosts_file(&dir)]).all(|name| truncated(name).is_none())
+        {
             return;
         }
         for (name, _, text) in self.etc_files(pod, facts) {
@@ -252,8 +253,9 @@ impl Configurer {
         for words in left_out {
             self.recorder.warning(&about_pod(pod), "DNSConfigForming", words);
         }
+        let hosts = hosts_file(&config.pod_dir(&pod.metadata.uid));
         vec![
-            ("hosts", "/etc/hosts", etc::hosts(pod, &facts.pod_ips, &names, &host_hosts)),
+            (hosts, "/etc/hosts", etc::hosts(pod, &facts.pod_ips, &names, &host_hosts)),
             ("hostname", "/etc/hostname", format!("{}\n", kernel_name)),
             ("resolv.conf", "/etc/resolv.conf", resolv.to_string()),
         ]

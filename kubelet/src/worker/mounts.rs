@@ -12,7 +12,7 @@ use crate::pod::config_error::ContainerConfigError;
 use crate::pod::env::by_name;
 use crate::pod::sub_path;
 use crate::ports::{Device, Mount};
-use crate::volume::{Mounted, MountedVolumes};
+use crate::volume::{Mounted, MountedVolumes, SUB_PATHS_DIR};
 
 const DEFAULT_MESSAGE_PATH: &str = "/dev/termination-log";
 
@@ -136,7 +136,7 @@ impl MountBuilder {
         if sub.is_empty() {
             return Ok(source.to_path_buf());
         }
-        let target = self.pod_dir.join("subpaths").join(&mount.name);
+        let target = self.pod_dir.join(SUB_PATHS_DIR).join(&mount.name);
         let target = target.join(&self.container.name).join(place.to_string());
         let shared = mount.mount_propagation == "Bidirectional";
         mounts::bind_sub_path(source, Path::new(&sub), &target, shared).map_err(|why| {

@@ -63,7 +63,7 @@ fn another_node_leaves_a_shared_containerd_alone(cluster: &Cluster) {
 fn running_pods_keep_their_network(cluster: &mut Cluster) {
     let truncate = "find cni -type f -exec truncate -s 0 {} +
         cd kubelet; truncate -s 0 disk-reserve ../containerd/archives ../containerd/config.toml
-        for pod in pods/*; do (cd $pod; truncate -s 0 network pod.json hosts hostname resolv.conf); done";
+        for pod in pods/*; do (cd $pod; truncate -s 0 network pod.json etc-hosts hostname resolv.conf); done";
     for (number, script) in [(1, "rm -r cni runtime"), (2, truncate)] {
         let before = sleepers(cluster);
         damage(cluster, script);
