@@ -107,7 +107,7 @@ def start_kube_apiserver(port: int = 6443) -> list[int]:
         f"--tls-private-key-file={TLS}/apiserver.key", f"--client-ca-file={TLS}/cluster-ca.crt", "--authorization-mode=Node,RBAC",
         "--service-cluster-ip-range=10.43.0.0/16", "--service-account-issuer=https://kubernetes.default.svc",
         f"--service-account-key-file={TLS}/tokens.crt", f"--service-account-signing-key-file={TLS}/tokens.key",
-        "--request-timeout=10m", "--max-requests-inflight=4000", "--max-mutating-requests-inflight=2000"), etcd]
+        "--allow-privileged", "--request-timeout=10m", "--max-requests-inflight=4000", "--max-mutating-requests-inflight=2000"), etcd]
 
 
 def start_control_plane(side: str, controllers: bool = True) -> list[int]:
@@ -138,17 +138,20 @@ def simulate(nodes: int) -> None:
     wait_for("the nodes to lose their taints", lambda: not any(node["spec"].get("taints") for node in Api().items("/api/v1/nodes")), 600)
 
 
-def start_containerd() -> str:
-    """With the CRI plugin and a bridge network for upstream's kubelet. Returns its socket."""
-    for directory in ("lib", "log"):
+def start_containerd(default_paths: bool = False) -> str:
+    """With the CRI plugin and a bridge network for upstream's kubelet. Returns its socket.
+
+    `default_paths` is for a host that has its own /var and cgroup namespace."""
+    Path("cni").mkdir(exist_ok=True)
+    for directory in () if default_paths else ("lib", "log"):
         # These programs write to fixed paths there.
         upper, work = Path(f"var/{directory}").absolute(), Path(f"var/{directory}-work").absolute()
-        run("mkdir", "-p", upper, work, "cni")
+        run("mkdir", "-p", upper, work)
         run("mount", "-t", "overlay", "-o", f"lowerdir=/var/{directory},upperdir={upper},workdir={work}", "overlay", f"/var/{directory}")
     bridge = {"type": "bridge", "bridge": "bench0", "isGateway": True, "ipam": {"type": "host-local", "subnet": "10.64.0.0/24"}}
     Path("cni/bench.conflist").write_text(json.dumps({"cniVersion": "1.0.0", "name": "bench", "plugins": [bridge]}))
     Path("containerd.toml").write_text(f"""version = 2
-        root = "{Path.cwd()}/containerd"
+        root = "{'/var/lib' if default_paths else Path.cwd()}/containerd"
         disabled_plugins = ["io.containerd.internal.v1.opt"]
         [plugins."io.containerd.grpc.v1.cri"]
         sandbox_image = "{PAUSE_IMAGE}"
@@ -159,16 +162,17 @@ def start_containerd() -> str:
     return "/run/containerd/containerd.sock"
 
 
-def start_kubelet(socket: str) -> None:
+def start_kubelet(socket: str, default_paths: bool = False) -> None:
     here = Path.cwd()
+    root, cgroup = ("/var/lib/kubelet", "") if default_paths else (f"{here}/kubelet", here.name)
     for archive in write_images():
         run(program("ctr"), "--namespace=k8s.io", "images", "import", archive)
     cgroups = Path("/sys/fs/cgroup")
     for tree in [cgroups] if (cgroups / "cgroup.procs").exists() else cgroups.iterdir():
-        (tree / here.name).mkdir(exist_ok=True)
+        (tree / cgroup).mkdir(exist_ok=True)
     Path("kubelet.json").write_text(json.dumps({
         "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration", "containerRuntimeEndpoint": f"unix://{socket}",
-        "cgroupRoot": f"/{here.name}", "volumePluginDir": f"{here}/plugins", "failSwapOn": False, "failCgroupV1": False, "oomScoreAdj": 0,
+        "cgroupRoot": f"/{cgroup}", "volumePluginDir": f"{here}/plugins", "failSwapOn": False, "failCgroupV1": False, "oomScoreAdj": 0,
         "evictionHard": {"nodefs.available": "16Mi"}, "imageGCHighThresholdPercent": 100, "kubeAPIQPS": RATE_LIMIT,
         "kubeAPIBurst": RATE_LIMIT, "makeIPTablesUtilChains": False}))
     # The kubelet would change these settings for the whole machine, so it sees files that already have its values.
@@ -176,6 +180,6 @@ def start_kubelet(socket: str) -> None:
                            "kernel/keys/root_maxkeys": 1_000_000, "kernel/keys/root_maxbytes": 25_000_000}.items():
         Path(Path(setting).name).write_text(f"{value}\n")
         run("mount", "--bind", Path(setting).name, f"/proc/sys/{setting}")
-    start_upstream("kubelet", "--config=kubelet.json", "--kubeconfig=kubeconfig", f"--root-dir={here}/kubelet",
-                   f"--cert-dir={here}/kubelet/pki", "--hostname-override=bench", f"--node-ip={ADDRESS}")
+    start_upstream("kubelet", "--config=kubelet.json", "--kubeconfig=kubeconfig", f"--root-dir={root}",
+                   f"--cert-dir={root}/pki", "--hostname-override=bench", f"--node-ip={ADDRESS}")
     wait_for_node()

@@ -46,6 +46,7 @@ mod node_files;
 mod operator;
 mod panics;
 mod python;
+mod real_node;
 mod redaction;
 mod registries;
 mod released;
