@@ -62,14 +62,13 @@ impl<'a> ObjectKind<'a> {
         }
     }
 
-    /// Decodes a mutated object as if a client had sent it: checks the types, drops unknown fields
-    /// and applies defaults.
+    /// Decodes a mutated object: checks the types, drops unknown fields and applies defaults.
     pub fn normalize(self, object: &Value) -> Result<Value, Status> {
         let json = serde_json::to_vec(object).map_err(Status::internal)?;
         let validation = FieldValidation::Ignore;
         match self {
             Self::Resource(kind) => {
-                let (mut object, _) = kind.decode(&json, validation)?;
+                let (mut object, _) = kind.decode_keeping_nulls(&json, validation)?;
                 kind.apply_defaults(&mut object)?;
                 Ok(object)
             }

@@ -100,6 +100,7 @@ impl Registry {
         if !errors.is_empty() {
             return Err(kind.invalid(&name, &errors));
         }
+        kind.prune_nulls(&mut object);
         request.context.warn_all(kind.warnings(&object, None));
         self.hooks.of(kind).finish_create(&mut object);
 

@@ -55,11 +55,9 @@ impl Ownership<'_> {
         json: &[u8],
         options: &WriteOptions,
     ) -> Result<(Value, Vec<String>), Status> {
-        match (self, kind) {
-            (Self::Applied, KindRef::Custom(kind)) => {
-                kind.version().decode_applied(json, options.field_validation)
-            }
-            _ => kind.decode(json, options.field_validation),
+        match self {
+            Self::Applied => kind.decode_keeping_nulls(json, options.field_validation),
+            Self::Changes(_) => kind.decode(json, options.field_validation),
         }
     }
 

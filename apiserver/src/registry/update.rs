@@ -135,6 +135,10 @@ impl Registry {
         if !errors.is_empty() {
             return Err(kind.invalid(target.name, &errors));
         }
+        kind.prune_nulls(&mut new);
+        if subresource.is_empty() {
+            meta::bump_generation(kind, &mut new, old);
+        }
         request.context.warn_all(kind.warnings(&new, Some(old)));
         field_managers::put(&mut new, entries);
 
@@ -162,7 +166,6 @@ impl Registry {
         match subresource {
             "" => {
                 kind.prepare_for_update(new, old);
-                meta::bump_generation(kind, new, old);
                 kind.validate_update(new, old)
             }
             "status" => {

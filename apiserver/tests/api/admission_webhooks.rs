@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use skiff_apiserver::authn::User;
-use skiff_client::{Target, WriteOptions};
+use skiff_client::{Patch, Target, WriteOptions};
 use skiff_kinds::builtin::admissionregistration::webhook::{
     MUTATING_WEBHOOK_CONFIGURATIONS as MUTATING, VALIDATING_WEBHOOK_CONFIGURATIONS as VALIDATING,
 };
@@ -17,6 +17,7 @@ use skiff_proto::resource::{
 use skiff_proto::{Resource, Status};
 use tokio::sync::Barrier;
 
+use crate::custom::define;
 use crate::support::{Server, config_map, one, pod, value};
 use crate::webhook_server::{Reply, WebhookServer, allow, deny, patch};
 
@@ -168,6 +169,53 @@ async fn mutations_are_chained_defaulted_and_reinvoked_once() {
     configure(&server, &MUTATING, &[all[0].clone(), all[2].clone()]).await;
     server.pod("db").await;
     assert_eq!(hooks.take_paths(), ["count", "last"]);
+}
+
+/// Tekton's webhook restores the nulls that its CRD requires and that decoding has pruned.
+#[tokio::test]
+async fn nulls_from_a_webhook_or_an_apply_are_validated_before_they_are_pruned() {
+    const FETCHES: Resource = Resource::new("example.com", "v1", "fetches");
+    let server = Server::start().await;
+    let section = json!({"type": "object", "required": ["origin"], "properties": {
+        "origin": {"x-kubernetes-preserve-unknown-fields": true}, "note": {"type": "string"}}});
+    let schema = json!({"type": "object", "properties": {"spec": section, "status": section}});
+    let definition = json!({"metadata": {"name": "fetches.example.com"}, "spec": {
+        "group": "example.com", "scope": "Namespaced",
+        "names": {"plural": "fetches", "kind": "Fetch"},
+        "versions": [{"name": "v1", "served": true, "storage": true,
+            "subresources": {"status": {}}, "schema": {"openAPIV3Schema": schema}}]}});
+    define(&server, definition).await;
+    let fetch = |name: &str| {
+        json!({"apiVersion": "example.com/v1", "kind": "Fetch", "metadata": {"name": name},
+            "spec": {"origin": null}})
+    };
+    let create = async |name| server.create(&FETCHES, "default", fetch(name)).await;
+    let message = create("plain").await.unwrap_err().message;
+    assert!(message.ends_with("spec.origin: Required value"), "{message}");
+
+    let apply = Patch::Apply { json: fetch("applied").to_string().into(), force: false };
+    let options = WriteOptions { field_manager: "test".into(), ..WriteOptions::default() };
+    let applied = server.api.patch(&one(&FETCHES, "applied"), apply, &options).await.unwrap();
+    assert_eq!(value(&applied.object)["spec"], json!({}));
+
+    let hooks = WebhookServer::start(|path, request| {
+        let field = if request["name"] == "typed" { "note" } else { "origin" };
+        add(&format!("/{path}/{field}"), Value::Null)
+    })
+    .await;
+    let both = [("spec", "fetches"), ("status", "fetches/status")];
+    let both = both.map(|(path, resource)| webhook(&hooks, path, resource, json!({})));
+    configure(&server, &MUTATING, &both).await;
+    let message = create("typed").await.unwrap_err().message;
+    assert!(message.contains("spec.note in body must be of type string"), "{message}");
+    let created = value(&create("mutated").await.unwrap());
+    assert_eq!(created["spec"], json!({}));
+    // A null that is not stored changes neither the generation nor the resourceVersion.
+    let target = one(&FETCHES, "mutated");
+    assert_eq!(value(&server.merge(&target, json!({})).await.unwrap()), created);
+    let status = json!({"note": "failed"});
+    let written = server.merge(&target.subresource("status"), json!({"status": status})).await;
+    assert_eq!(value(&written.unwrap())["status"], status);
 }
 
 #[tokio::test]

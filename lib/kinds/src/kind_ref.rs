@@ -140,6 +140,27 @@ impl KindRef {
         }
     }
 
+    /// Like `decode`, for the result of a server-side apply or of mutating admission. As in
+    /// kube-apiserver, validation sees the nulls of a custom object. It rejects one in a field with a
+    /// type, and one in a field without a type satisfies `required`. Call `prune_nulls` after it.
+    pub fn decode_keeping_nulls(
+        &self,
+        json: &[u8],
+        validation: FieldValidation,
+    ) -> Result<(Value, Vec<String>), Status> {
+        match self {
+            Builtin(kind) => kind.decode(json, validation),
+            Custom(kind) => kind.version().decode_keeping_nulls(json, validation),
+        }
+    }
+
+    /// Drops the nulls in non-nullable fields of a custom object.
+    pub fn prune_nulls(&self, object: &mut Value) {
+        if let Custom(kind) = self {
+            crate::custom::defaults::prune_nulls(object, kind.version().type_());
+        }
+    }
+
     /// Fills in defaults. Those of a custom kind may make the object too large (413).
     pub fn apply_defaults(&self, object: &mut Value) -> Result<(), Status> {
         match self {

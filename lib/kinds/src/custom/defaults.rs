@@ -13,27 +13,18 @@ fn forbidden_null(value: &Value, type_: Option<&Type>) -> bool {
 
 /// Drops the nulls that are neither allowed nor have a default.
 pub fn prune_nulls(value: &mut Value, type_: &Type) {
-    prune_nulls_of(value, type_, |_| true);
-}
-
-/// Drops only those that validation would accept: the nulls in fields without a type.
-pub fn prune_untyped_nulls(value: &mut Value, type_: &Type) {
-    prune_nulls_of(value, type_, |field| field.shape == Shape::Any && !field.int_or_string);
-}
-
-fn prune_nulls_of(value: &mut Value, type_: &Type, selected: fn(&Type) -> bool) {
     match value {
         Value::Object(object) => object.retain(|key, value| {
             let Some(below) = type_.below(key) else { return true };
-            if forbidden_null(value, Some(below)) && below.default.is_none() && selected(below) {
+            if forbidden_null(value, Some(below)) && below.default.is_none() {
                 return false;
             }
-            prune_nulls_of(value, below, selected);
+            prune_nulls(value, below);
             true
         }),
         Value::Array(list) => {
             if let Some(items) = &type_.items {
-                list.iter_mut().for_each(|value| prune_nulls_of(value, items, selected));
+                list.iter_mut().for_each(|value| prune_nulls(value, items));
             }
         }
         _ => {}

@@ -108,14 +108,13 @@ impl Version {
         self.decode_with(bytes, validation, defaults::prune_nulls)
     }
 
-    /// Like `decode`, for the result of a server-side apply. A null in a non-nullable field stays,
-    /// so that validation rejects it as kube-apiserver does.
-    pub fn decode_applied(
+    /// Like `decode`, but a null in a non-nullable field stays.
+    pub fn decode_keeping_nulls(
         &self,
         bytes: &[u8],
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), Status> {
-        self.decode_with(bytes, validation, defaults::prune_untyped_nulls)
+        self.decode_with(bytes, validation, |_, _| ())
     }
 
     fn decode_with(
