@@ -3,6 +3,7 @@
 //! it because of the certificate that this one shows; which one that is, `kube-system/extension-apiserver-authentication`
 //! tells it.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use rustls::pki_types::ServerName;
 use serde::Deserialize;
 use serde_json::Value;
 use skiff_client::{List, ListOptions, Target};
+use skiff_kinds::custom::definition::version_order;
 use skiff_kit::pki::{Identity, Request as Names};
 use skiff_kit::tls;
 use skiff_proto::model::{ApiService, ApiServiceSpec, METRIC_LABEL_SELECTOR, ServiceReference};
@@ -65,10 +67,12 @@ impl Egress {
             .await?;
         let all = all.items.iter().filter_map(|object| object.parse::<ApiService>().ok());
         let mut all: Vec<ApiService> = all.filter(|one| one.spec.service.is_some()).collect();
-        all.sort_by(|a, b| {
-            let order =
-                |one: &ApiService| (one.spec.group_priority_minimum, one.spec.version_priority);
-            order(b).cmp(&order(a)).then_with(|| a.metadata.name.cmp(&b.metadata.name))
+        // A group has the place of its first APIService by group priority, then by name.
+        all.sort_by_key(|one| Reverse(one.spec.group_priority_minimum));
+        let groups: Vec<String> = all.iter().map(|one| one.spec.group.clone()).collect();
+        all.sort_by(|a, b| version_order::compare(&b.spec.version, &a.spec.version));
+        all.sort_by_cached_key(|ApiService { spec, .. }| {
+            (groups.iter().position(|group| *group == spec.group), Reverse(spec.version_priority))
         });
         Ok(all)
     }

@@ -9,6 +9,7 @@ use http::header::{self, HeaderValue};
 use http::{Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
+use skiff_kinds::custom::definition::version_order;
 use skiff_kinds::reviews::{self, Review};
 use skiff_kinds::{Catalog, KindRef, measured};
 use skiff_proto::Resource;
@@ -174,7 +175,7 @@ fn names(kinds: &[Served]) -> Vec<&str> {
     names
 }
 
-/// The versions of a group, the preferred one first, as the kinds are.
+/// The versions of a group, the preferred one first. Its CRDs may each have different ones.
 fn versions<'a>(kinds: impl Iterator<Item = &'a Served>) -> Vec<&'a str> {
     let mut versions: Vec<&str> = Vec::new();
     for kind in kinds {
@@ -183,6 +184,7 @@ fn versions<'a>(kinds: impl Iterator<Item = &'a Served>) -> Vec<&'a str> {
             versions.push(version);
         }
     }
+    versions.sort_by(|a, b| version_order::compare(b, a));
     versions
 }
 

@@ -280,3 +280,30 @@ async fn a_redirect_from_an_aggregated_server_becomes_bad_gateway() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_group_prefers_the_best_version_of_all_its_crds_or_api_services() {
+    let tls = TlsServer::with(Config::default()).await;
+    for (plural, kind, version) in [("ants", "Ant", "v1beta1"), ("bees", "Bee", "v1")] {
+        let definition = json!({"metadata": {"name": format!("{plural}.crd.test")}, "spec": {
+            "group": "crd.test", "scope": "Cluster", "names": {"plural": plural, "kind": kind},
+            "versions": [{"name": version, "served": true, "storage": true,
+                "schema": {"openAPIV3Schema": {"type": "object"}}}]}});
+        define(&tls.server, definition).await;
+    }
+    for (version, group_priority, priority) in [("v1", 9, 5), ("v2", 9, 5), ("v3beta1", 1, 6)] {
+        let service = json!({"metadata": {"name": format!("{version}.other.test")}, "spec": {
+            "group": "other.test", "version": version, "insecureSkipTLSVerify": true,
+            "groupPriorityMinimum": group_priority, "versionPriority": priority,
+            "service": {"name": "absent", "namespace": "default"}}});
+        tls.server.create(&API_SERVICES, "", service).await.unwrap();
+    }
+    for (name, expected) in [("crd", &["v1", "v1beta1"][..]), ("other", &["v3beta1", "v2", "v1"])] {
+        let json = content(send(&tls, "GET", &format!("/apis/{name}.test"), &[], "").await).await;
+        let group: serde_json::Value = serde_json::from_slice(&json).unwrap();
+        let versions = group["versions"].as_array().unwrap().iter();
+        let versions: Vec<_> = versions.filter_map(|one| one["version"].as_str()).collect();
+        assert_eq!(versions, expected);
+        assert_eq!(group["preferredVersion"]["version"], expected[0]);
+    }
+}
