@@ -18,6 +18,9 @@ use crate::ports::{ContainerState, Phase, SandboxState};
 
 /// Dead containers kept for each name: the last one, and the one before for `--previous`.
 const KEPT_CONTAINERS: usize = 2;
+/// How long a sidecar runs before the end of the other containers stops it. Upstream notices each
+/// start and exit up to a second late, and sidecars rely on that time to set up a signal handler.
+const MIN_SIDECAR_RUN: Duration = Duration::from_secs(2);
 
 pub struct Input<'a> {
     pub pod: &'a Pod,
@@ -219,7 +222,7 @@ impl Planner<'_> {
             return vec![Action::KillPod { why: KillPod::DeadlineExceeded }];
         }
         if self.init_failed() {
-            return self.kill_all(KillPod::InitFailed);
+            return self.finish(KillPod::InitFailed);
         }
         // The next look finds a dead sandbox and knows how its containers ended.
         if self.input.out_of_range {
@@ -232,6 +235,21 @@ impl Planner<'_> {
         };
         actions.extend(deadline.map(Action::WaitUntil));
         one_wait(actions)
+    }
+
+    /// Like `kill_all`, but first waits for sidecars that have only just started.
+    fn finish(&self, why: KillPod) -> Vec<Action> {
+        let Input { pod, containers, begun, now, .. } = *self.input;
+        let sidecars = containers
+            .iter()
+            .filter(|c| c.phase == Phase::Running && role(pod, &c.name) == Role::Sidecar);
+        let started = sidecars.filter_map(|c| c.started_at).filter(|at| *at <= now).max();
+        // The wait must not make a finished pod miss its deadline.
+        let has_time = |end| deadline(pod, begun).is_none_or(|at| end + MIN_SIDECAR_RUN < at);
+        match started.map(|at| at + MIN_SIDECAR_RUN) {
+            Some(end) if end > now && has_time(end) => vec![Action::WaitUntil(end)],
+            _ => self.kill_all(why),
+        }
     }
 
     /// Nothing to do once nothing runs.
@@ -316,7 +334,7 @@ impl Planner<'_> {
 
         let mains = self.mains(&here);
         if mains.is_empty() && !self.any_main_runs(&here) {
-            return self.kill_all(KillPod::Finished);
+            return self.finish(KillPod::Finished);
         }
         match self.init(&here, initialized) {
             Init::Pending(more) => actions.extend(more),

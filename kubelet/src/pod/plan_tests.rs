@@ -336,6 +336,27 @@ fn sidecars_end_with_the_pod() {
 }
 
 #[test]
+fn a_sidecar_that_has_just_started_gets_time_before_it_is_stopped() {
+    for (last, kill) in [("a", "kill-pod:Finished"), ("i2", "kill-pod:InitFailed")] {
+        for (started, deadline, expected) in [
+            (NOW - 1, None, "wait:1"),
+            (NOW - 1, Some(2000), "wait:1"),
+            (NOW - 2, None, kill),
+            (NOW + 60, None, kill),
+        ] {
+            let side = ContainerState { started_at: Some(at(started)), ..running("side", 0) };
+            let mut look = Look::new(with_init("Never"), vec![side, exited(last, 0, 1, 0, 0)]);
+            look.pod.spec.active_deadline_seconds = deadline;
+            look.check(&[expected]);
+        }
+    }
+    let side = ContainerState { started_at: Some(at(NOW)), ..running("side", 0) };
+    let mut look = Look::new(with_init("Never"), vec![side, exited("a", 0, 0, 0, 0)]);
+    look.pod.spec.active_deadline_seconds = Some(1001);
+    look.check(&["kill-pod:Finished", "wait:1"]);
+}
+
+#[test]
 fn a_deadline_is_waited_for_and_then_kept() {
     let mut look = Look::new(simple("Always"), vec![running("a", 0), running("b", 0)]);
     look.pod.spec.active_deadline_seconds = Some(1010);
