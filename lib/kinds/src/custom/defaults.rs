@@ -4,7 +4,7 @@
 use serde_json::Value;
 use skiff_proto::Status;
 
-use super::schema::{Shape, Type};
+use super::schema::Type;
 use crate::size::Size;
 
 fn forbidden_null(value: &Value, type_: Option<&Type>) -> bool {
