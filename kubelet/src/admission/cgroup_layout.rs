@@ -82,12 +82,12 @@ mod tests {
 
     /// A node that has the pod `own`, on a host with the cgroup `existing`.
     fn host(existing: &str) -> (tempfile::TempDir, Config, Cgroups) {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().expect("a directory");
         let mut config = Config::new("node", [10, 0, 0, 1].into());
         (config.root_dir, config.cgroup_layout) = (dir.path().join("kubelet"), Layout::Standard);
-        fs::create_dir_all(config.pod_dir("own")).unwrap();
+        fs::create_dir_all(config.pod_dir("own")).expect("creates");
         let path = dir.path().join("cgroup");
-        fs::create_dir_all(path.join(existing)).unwrap();
+        fs::create_dir_all(path.join(existing)).expect("creates");
         let hierarchy = Hierarchy { path, controllers: Vec::new(), version_2: true };
         (dir, config, Cgroups::new(vec![hierarchy]))
     }
@@ -114,12 +114,12 @@ mod tests {
     fn the_node_owns_kubepods_until_the_host_reboots() {
         let (_dir, config, cgroups) = host("");
         select_beside(&config, &cgroups, false);
-        cgroups.create(KUBEPODS, &Default::default()).unwrap();
+        cgroups.create(KUBEPODS, &Default::default()).expect("creates");
         assert_eq!(select_beside(&config, &cgroups, false), Layout::Standard);
 
-        fs::write(owner_file(&config), "an earlier boot").unwrap();
+        fs::write(owner_file(&config), "an earlier boot").expect("writes");
         assert_eq!(select_beside(&config, &cgroups, false), Layout::Nested);
-        remove(&config, &cgroups).unwrap();
+        remove(&config, &cgroups).expect("removes");
         assert!(cgroups.exists(KUBEPODS));
     }
 }

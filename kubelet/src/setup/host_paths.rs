@@ -113,13 +113,13 @@ mod tests {
             ("data/kubelet", ".", true),
             ("data/kubelet", "", false),
         ] {
-            let dir = tempfile::tempdir().unwrap();
+            let dir = tempfile::tempdir().expect("a directory");
             let [host, moved] = ["host", "moved"].map(|name| dir.path().join(name));
             let (root, link) = (host.join(root), host.join("lib/kubelet"));
-            fs::create_dir_all(host.join("lib")).and(fs::create_dir_all(&root)).unwrap();
-            std::os::unix::fs::symlink(root.join(suffix), &link).unwrap();
+            fs::create_dir_all(host.join("lib")).and(fs::create_dir_all(&root)).expect("creates");
+            std::os::unix::fs::symlink(root.join(suffix), &link).expect("creates");
             assert_eq!([create_link(&root, &link).is_ok(), is_own_link(&root, &link)], [is_own; 2]);
-            fs::rename(host, &moved).unwrap();
+            fs::rename(host, &moved).expect("renames");
             assert_eq!(moved.join("lib/kubelet").exists(), is_own);
         }
     }
