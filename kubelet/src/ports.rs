@@ -357,6 +357,15 @@ pub trait Runtime: crate::ports::image_store::ImageStore + 'static {
     /// All sandboxes and containers as last recorded. It is much cheaper than `state`, and may lag.
     async fn inventory(&self) -> Result<Vec<InventoryEntry>, RuntimeError>;
 
+    /// Like `state`, but as last recorded, so that a busy shim does not delay it. Only the sandbox
+    /// or container `pid_of` is queried, and has a PID.
+    async fn recorded_state(
+        &self,
+        _pid_of: Option<&str>,
+    ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
+        self.state().await
+    }
+
     /// containerd's socket, and our namespace in it.
     fn containerd(&self) -> Option<(&Path, &str)> {
         None

@@ -1,4 +1,5 @@
-//! Sandboxes and containers as CRI messages.
+//! Sandboxes and containers as CRI messages. They come from records, because agents such as Inspektor
+//! Gadget block a shim while they look up the container that it creates.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ impl Cri {
         request: api::ListPodSandboxRequest,
     ) -> Result<api::ListPodSandboxResponse, Status> {
         let filter = request.filter.unwrap_or_default();
-        let (states, inventory) = (self.runtime.state().await?.0, self.runtime.inventory().await?);
+        let (states, _) = self.runtime.recorded_state(None).await?;
+        let inventory = self.runtime.inventory().await?;
         let items = states.iter().filter_map(|state| {
             Some(self.sandbox(state, inventory.iter().find(|entry| entry.id == state.id)?))
         });
@@ -38,7 +40,8 @@ impl Cri {
         request: api::IdRequest,
     ) -> Result<api::PodSandboxStatusResponse, Status> {
         let entry = self.resolve("sandbox", &request.id).await?;
-        let (states, _) = self.runtime.pod_state(&entry.pod.uid).await?;
+        let (states, _) =
+            self.runtime.recorded_state(request.verbose.then_some(entry.id.as_str())).await?;
         let state = states.iter().find(|state| state.id == entry.id);
         let state = state.ok_or(RuntimeError::NotFound { kind: "sandbox", id: request.id })?;
         let has_network = state.phase == Phase::Running && state.network_namespace.is_some();
@@ -78,7 +81,7 @@ impl Cri {
         request: api::ListContainersRequest,
     ) -> Result<api::ListContainersResponse, Status> {
         let filter = request.filter.unwrap_or_default();
-        let (_, states) = self.runtime.state().await?;
+        let (_, states) = self.runtime.recorded_state(None).await?;
         let containers = states.iter().map(|state| container(state, &self.pod(&state.pod.uid)));
         let containers = containers.filter(|item| {
             item.id.starts_with(&filter.id)
@@ -94,7 +97,8 @@ impl Cri {
         request: api::IdRequest,
     ) -> Result<api::ContainerStatusResponse, Status> {
         let entry = self.resolve("container", &request.id).await?;
-        let (_, states) = self.runtime.pod_state(&entry.pod.uid).await?;
+        let (_, states) =
+            self.runtime.recorded_state(request.verbose.then_some(entry.id.as_str())).await?;
         let state = states.iter().find(|state| state.id == entry.id);
         let state = state.ok_or(RuntimeError::NotFound { kind: "container", id: request.id })?;
         let (spec, pod) = (self.runtime.oci_spec(&state.id).await?, self.pod(&state.pod.uid));

@@ -14,7 +14,7 @@ impl Inner {
         Ok(records.iter().map(|kept| self.inventory_entry(kept)).collect())
     }
 
-    fn inventory_entry(&self, kept: &Kept) -> InventoryEntry {
+    pub(super) fn inventory_entry(&self, kept: &Kept) -> InventoryEntry {
         let (container, cgroup, started_at) = match &kept.record.kind {
             Kind::Sandbox { cgroup_parent, .. } => (None, cgroup_parent, Some(kept.created_at)),
             Kind::Container { name, cgroup, .. } => (Some(name), cgroup, self.started(&kept.id)),

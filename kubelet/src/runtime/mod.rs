@@ -410,6 +410,13 @@ impl Runtime for Containerd {
         self.inner.inventory().await
     }
 
+    async fn recorded_state(
+        &self,
+        pid_of: Option<&str>,
+    ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
+        self.inner.recorded_state(pid_of).await
+    }
+
     fn containerd(&self) -> Option<(&Path, &str)> {
         Some((&self.inner.config.address, &self.inner.config.namespace))
     }

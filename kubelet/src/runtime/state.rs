@@ -89,6 +89,30 @@ impl Inner {
         Ok((sandboxes, containers))
     }
 
+    pub(super) async fn recorded_state(
+        &self,
+        pid_of: Option<&str>,
+    ) -> Result<(Vec<SandboxState>, Vec<ContainerState>), RuntimeError> {
+        let failed = |status: Status| self.connection.failed("list containers", &status);
+        let (mut sandboxes, mut containers) = (Vec::new(), Vec::new());
+        for kept in self.records().await.map_err(failed)? {
+            let task = match self.inventory_entry(&kept).phase {
+                Phase::Running if pid_of == Some(kept.id.as_str()) => {
+                    self.look_at_task(&kept.id).await.map_err(failed)?
+                }
+                Phase::Running if !kept.is_sandbox() || !kept.is_taskless => {
+                    Some(Process { status: TaskStatus::Running.into(), ..Default::default() })
+                }
+                _ => None,
+            };
+            let known = self.known(&kept, task);
+            let exit = self.exit_known(&kept.id, &kept.record, &known);
+            sandboxes.extend(kept.is_sandbox().then(|| sandbox_state(&kept, &known)));
+            containers.extend(container_state(&kept, &known, exit.as_ref(), self.up_since));
+        }
+        Ok((sandboxes, containers))
+    }
+
     /// Tasks first: an end is recorded before its task goes. Nothing is taken for known here: whoever looks at all looks
     /// for what the others have missed.
     async fn look_at_all(&self) -> Result<Vec<(Arc<Kept>, Known)>, Status> {

@@ -128,6 +128,18 @@ fn the_cri_socket_describes_the_pod(cluster: &Cluster) {
         check(method, "", "read-only", true);
     }
     check("ImageService/ListImages", "", &field(2, "skiff.local/demo-web:1"), true);
+
+    // Security agents block a shim while they look up its containers.
+    let bundle = cluster.path("run/containerd/io.containerd.runtime.v2.task/skiff").join(id);
+    let signal_shim = |name: &str| {
+        let script = format!("kill -{name} $(ps -o ppid= -p $(cat {bundle:?}/init.pid))");
+        assert!(cluster.host.run("sh", &["-c", &script]).status.success());
+    };
+    signal_shim("STOP");
+    let is_running = field(1, &field(2, "\x08\x01"));
+    check("RuntimeService/ListContainers", &is_running, id, true);
+    check("RuntimeService/ContainerStatus", &field(1, id), "/app/0.log", true);
+    signal_shim("CONT");
 }
 
 fn a_metrics_token_reads_only_metrics(cluster: &Cluster) {
