@@ -194,6 +194,9 @@ pub(super) fn container(
     });
     let mut devices: Vec<Value> = config.devices.iter().map(volume).collect();
     if let Some(rules) = linux["resources"]["devices"].as_array_mut() {
+        // VPN clients open /dev/net/tun. runc allows that by default, but crun and runc 1.2.0 do not.
+        let tun = json!({"allow": true, "type": "c", "major": 10, "minor": 200, "access": "rwm"});
+        rules.extend((!security.privileged).then_some(tun));
         rules.extend(config.devices.iter().map(rule));
     }
     if security.privileged {

@@ -196,6 +196,7 @@ fn a_volume_may_be_a_device() {
                       "fileMode": 0o660, "uid": 0, "gid": 6});
     assert_eq!(spec["linux"]["devices"], json!([node]));
     let rules = json!([{"allow": false, "access": "rwm"},
+                       {"allow": true, "type": "c", "major": 10, "minor": 200, "access": "rwm"},
                        {"allow": true, "type": "b", "major": 7, "minor": 3, "access": "r"}]);
     assert_eq!(spec["linux"]["resources"]["devices"], rules);
 }
