@@ -69,6 +69,8 @@ pub struct Config {
     pub allowed_unsafe_sysctls: Vec<String>,
     pub image_gc: image_gc::Policy,
     pub labels: BTreeMap<String, String>,
+    /// Unlike `labels`, these do not replace a value that the Node already has.
+    pub default_labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
     /// Where the ingress of this node listens, which the Node tells others.
     pub ingress_ports: Vec<u16>,
@@ -128,6 +130,7 @@ impl Config {
             allowed_unsafe_sysctls: Vec::new(),
             image_gc: image_gc::Policy::default(),
             labels: BTreeMap::new(),
+            default_labels: BTreeMap::new(),
             taints: Vec::new(),
             ingress_ports: Vec::new(),
             problems: watch::channel(Problems::new()).1,

@@ -150,10 +150,10 @@ impl Driver {
                 self.written = node.status;
                 let ingress_ports = self.ingress_ports();
                 // Labels of the configuration win; those of other people stay.
-                let patch = json!({"metadata": {"labels": self.labels(),
+                let wanted = self.labels(|key| node.metadata.labels.contains_key(key));
+                let patch = json!({"metadata": {"labels": wanted,
                     "annotations": {INGRESS_PORTS: ingress_ports}}});
                 let patch = Patch::Merge(Bytes::from(patch.to_string()));
-                let wanted = self.labels();
                 let missing = wanted.as_object().is_some_and(|labels| {
                     labels
                         .iter()
@@ -192,9 +192,11 @@ impl Driver {
         }
     }
 
-    fn labels(&self) -> Value {
+    fn labels(&self, is_set: impl Fn(&str) -> bool) -> Value {
         let config = &self.deps.config;
-        let mut labels = config.labels.clone();
+        let mut labels = config.default_labels.clone();
+        labels.retain(|key, _| !is_set(key));
+        labels.extend(config.labels.clone());
         for (key, value) in well_known_labels(&config.node_name) {
             labels.entry(key.into()).or_insert_with(|| value.into());
         }
@@ -213,7 +215,7 @@ impl Driver {
         let mut node = json!({
             "apiVersion": "v1",
             "kind": "Node",
-            "metadata": {"name": config.node_name, "labels": self.labels()},
+            "metadata": {"name": config.node_name, "labels": self.labels(|_| false)},
             "spec": {"taints": config.taints},
         });
         if let Some(key) = &config.key {

@@ -99,9 +99,11 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
 fn node(args: &PodArgs, common: &Common, faults: &mut Faults) -> Config {
     let Common { dirs, enabled, .. } = common;
     let mut defaults = Config::new(&common.node_name, common.addresses.node_ip);
-    let (mut labels, taints) = labels_and_taints(args, faults);
+    let (labels, taints) = labels_and_taints(args, faults);
     if enabled.apiserver {
-        labels.entry("node-role.kubernetes.io/control-plane".into()).or_insert("true".into());
+        defaults
+            .default_labels
+            .insert("node-role.kubernetes.io/control-plane".into(), "true".into());
     }
     if enabled.controllers {
         (defaults.lease_renew_interval, defaults.lease_duration) = (HEARTBEAT, LEASE_DURATION);

@@ -37,8 +37,7 @@ fn every_list_takes_commas() {
     }
     let config =
         from_file("tls-san: a.example, b.example,\nnode-label: ['a=b,c=d', e=]").expect("valid");
-    let mut labels = config.node.components.kubelet.expect("enabled").setup.kubelet.labels;
-    labels.remove("node-role.kubernetes.io/control-plane");
+    let labels = config.node.components.kubelet.expect("enabled").setup.kubelet.labels;
     assert_eq!(
         (config.control_plane.settings.api_names.0[6..].join(" "), labels.len()),
         ("a.example b.example".into(), 3)

@@ -61,6 +61,9 @@ fn a_static_pod_has_logs_exec_and_events_through_its_mirror_pod() {
     });
     cluster.wait_described(&pod, "Container started");
     cluster.skiff(&["exec", pod[1], "--", "sh", "-c", "echo first > /dev/shm/run"]);
+    // Charts that are written for kubeadm select the empty value.
+    let role = "node-role.kubernetes.io/control-plane=";
+    cluster.skiff(&["label", "node", "node-1", "--overwrite", role]);
 
     cluster.stop_server();
     cluster.start_server();
@@ -72,6 +75,7 @@ fn a_static_pod_has_logs_exec_and_events_through_its_mirror_pod() {
 
     std::fs::remove_file(file).expect("removes");
     wait_gone(&cluster, &pod);
+    assert!(exists(&cluster, &["nodes", "--selector", role]));
 }
 
 const DEVICE_POD: &str = r#"apiVersion: v1
