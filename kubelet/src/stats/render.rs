@@ -23,7 +23,7 @@ pub fn summary(name: &str, report: &Report, around: &Surroundings) -> Value {
     node["memory"]["availableBytes"] = room.memory_available_bytes.into();
     let rest = json!({"nodeName": name, "startTime": booted,
         "systemContainers": [merge(all_pods, json!({"name": PODS, "startTime": booted}))],
-        "network": around.node.first().map(|_| network(&around.node, time)),
+        "network": around.node.first().map(|_| network(&around.node, &around.node_interface, time)),
         "fs": around.node_fs.map(|fs| fs.summary(time)),
         "runtime": {"imageFs": images, "containerFs": images},
         "rlimit": {"time": time, "maxpid": room.pids_max, "curproc": room.pids_used}});
@@ -58,7 +58,7 @@ impl Renderer<'_> {
         let processes = containers.iter().map(|one| around.details.get(&one.id)?.processes);
         let rest = json!({"podRef": pod.reference, "startTime": pod.started.map(Timestamp::seconds),
             "containers": containers.iter().map(container).collect::<Value>(),
-            "network": pod.interfaces.as_ref().map(|all| network(all, self.time)),
+            "network": pod.interfaces.as_ref().map(|all| network(all, &around.node_interface, self.time)),
             "volume": claims.chain(volumes).collect::<Value>(),
             "ephemeral-storage": self.disk(around.node_fs, &pod.ephemeral_storage),
             "process_stats": {"process_count": processes.sum::<Option<usize>>()}});

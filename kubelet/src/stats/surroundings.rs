@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
+use skiff_host::rtnetlink::Netlink;
 
 use super::Report;
 use super::details::{self, AllDetails};
@@ -40,6 +42,8 @@ pub struct Surroundings {
     pub booted: Option<SystemTime>,
     pub room: Room,
     pub node: Vec<Interface>,
+    /// The name of the interface that has the node's address.
+    pub node_interface: String,
     pub node_fs: Option<Figures>,
     pub image_fs: Option<Figures>,
     pub log_fs: Option<Figures>,
@@ -88,6 +92,7 @@ impl Surroundings {
         let network =
             |pid: &str| Some(interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).ok()?));
         self.node = network("self").unwrap_or_default();
+        self.node_interface = interface_with(config.node_ip).unwrap_or_default();
         self.node_fs = of_folder(&config.root_dir);
         self.image_fs = of_folder(config.eviction.image_dir.as_ref().unwrap_or(&config.root_dir));
         self.log_fs = of_folder(&config.log_dir);
@@ -132,6 +137,12 @@ impl Pod {
     }
 }
 
+fn interface_with(ip: IpAddr) -> Option<String> {
+    let mut netlink = Netlink::open().ok()?;
+    let address = netlink.addresses().ok()?.into_iter().find(|own| own.cidr.addr() == ip)?;
+    Some(netlink.link_at(address.link).ok()??.name)
+}
+
 /// The line `btime 1714564800`. Pure.
 fn booted(stat: &str) -> SystemTime {
     let seconds = stat.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok());
@@ -155,13 +166,14 @@ fn interfaces(text: &str) -> Vec<Interface> {
         .collect()
 }
 
-/// `NetworkStats`: that of the main interface, and of all. Pure.
-pub fn network(interfaces: &[Interface], time: &str) -> Value {
+/// `NetworkStats`: all interfaces, and at the top level `eth0`, or else `fallback`. Pure.
+pub fn network(interfaces: &[Interface], fallback: &str, time: &str) -> Value {
     let told = |one: &Interface| {
         json!({"name": one.name, "rxBytes": one.received.bytes, "rxErrors": one.received.errors,
             "txBytes": one.sent.bytes, "txErrors": one.sent.errors})
     };
-    let main = interfaces.iter().find(|one| one.name == USUAL).or(interfaces.first());
+    let main =
+        [USUAL, fallback].iter().find_map(|name| interfaces.iter().find(|one| one.name == *name));
     let mut network = main.map_or_else(|| json!({"name": ""}), told);
     network["time"] = time.into();
     network["interfaces"] = interfaces.iter().map(told).collect();
@@ -179,7 +191,7 @@ mod tests {
                     \x20 veth1: 5 1 0 0 0 0 0 0 6 1 0 0 0 0 0 0\n\
                     \x20 eth1: 5 1 0 0 0 0 0 0 6 1 0 0 0 0 0 0\n\
                     \x20 eth0:1000 10 1 0 0 0 0 0 2000 20 2 0 0 0 0 0\n";
-        let told = network(&interfaces(text), "now");
+        let told = network(&interfaces(text), "eth1", "now");
         assert_eq!(
             (
                 &told["name"],
@@ -191,6 +203,10 @@ mod tests {
             (&json!("eth0"), &json!(1000), &json!(1), &json!(2000), &json!(2))
         );
         assert_eq!(told["interfaces"][0]["name"], "eth1");
+        let without_eth0 = interfaces(&text.replace("eth0", "ens5"));
+        for (fallback, expected) in [("ens5", "ens5"), ("", "")] {
+            assert_eq!(network(&without_eth0, fallback, "now")["name"], expected);
+        }
         let at = booted("cpu  1 2\nbtime 1714564800\n").duration_since(SystemTime::UNIX_EPOCH);
         assert_eq!(at.ok().map(|at| at.as_secs()), Some(1_714_564_800));
     }
