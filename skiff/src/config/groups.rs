@@ -239,6 +239,10 @@ pub struct PodArgs {
     /// Port of the kubelet API [default: 10250]
     #[arg(long, value_name = "PORT")]
     pub kubelet_port: Option<u16>,
+    /// Loopback port of the kubelet's `/healthz`, in plain HTTP. 0 disables it [default: 10248, but
+    /// none for `skiff kubelet`]
+    #[arg(long, value_name = "PORT")]
+    pub kubelet_health_port: Option<u16>,
     /// Use the containerd at this socket instead of starting one
     #[arg(long, value_name = "SOCKET")]
     pub containerd_address: Option<PathBuf>,
@@ -291,7 +295,7 @@ pub struct PodArgs {
     pub eviction: super::eviction::EvictionArgs,
 }
 over!(PodArgs: kubelet_port containerd_address registries cni_conf_dir pod_mtu pod_manifest_path device_plugin_dir node_label node_taint max_pods
-    eviction image_gc runtime volume_trash_retention
+    eviction image_gc runtime volume_trash_retention kubelet_health_port
     shutdown_grace_period shutdown_grace_period_critical_pods ingress_policy_namespace);
 
 // Of the service proxy.

@@ -27,6 +27,7 @@ const ADVICE: &[(&str, &str)] = &[
     ("airgap-extra-registry pause-image system-default-registry", "not needed: skiff uses no images of its own"),
     ("anonymous-auth", "use disable-anonymous-auth or anonymous-issuer-discovery. The kubelet always requires credentials"),
     ("healthz-bind-address", "for kube-proxy, use proxy-health-address, with a port"),
+    ("healthz-port", "use kubelet-health-port"),
     ("metrics-bind-address", "use proxy-metrics-address, with a port"),
     ("apiserver-bind-address", "use bind-address"),
     ("cloud-provider disable-cloud-controller", "not needed: skiff has no cloud controller"),

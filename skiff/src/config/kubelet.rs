@@ -35,6 +35,7 @@ const LEASE_DURATION: Duration = Duration::from_secs(1200);
 pub struct Kubelet {
     pub setup: Setup,
     pub listen: SocketAddr,
+    pub health_port: Option<u16>,
     pub dirs: Dirs,
     pub registries: RegistryArgs,
     /// Whether it serves the counters of the node's Service proxy.
@@ -90,6 +91,7 @@ pub(super) fn config(args: &PodArgs, common: &Common, faults: &mut Faults) -> Ku
     Kubelet {
         setup: Setup { kubelet, runtime, network, containerd },
         listen: common.ports.kubelet,
+        health_port: Some(args.kubelet_health_port.unwrap_or(10248)).filter(|port| *port != 0),
         dirs: common.dirs.clone(),
         registries: args.registries.clone(),
         has_proxy: common.enabled.proxy,

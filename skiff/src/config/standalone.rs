@@ -53,7 +53,9 @@ impl Standalone {
             Client::Kubelet(flags) => {
                 let role = of("kubelet", "system:node:NAME", &flags.health)?;
                 role.with(flags.server(), |own, args, common, faults| {
-                    own.kubelet = Some(kubelet::config(&args.pods, common, faults));
+                    let kubelet = own.kubelet.insert(kubelet::config(&args.pods, common, faults));
+                    // `--health-address` has the same default port.
+                    kubelet.health_port = args.pods.kubelet_health_port.and(kubelet.health_port);
                     own.pod_network = network::pod_network(&args.pods, common);
                     // A pod waits for its NetworkPolicies, so the process that starts it enforces them.
                     let policy = network::policy(&args.pods, common, faults);

@@ -1,9 +1,29 @@
 //! `/livez`, `/readyz` and `/metrics` of a part that runs alone: for probes and monitors, so without certificate, and
 //! on loopback unless it is told otherwise. The metrics are counts, and name no object.
 
+use std::net::Ipv4Addr;
+
 use http::{Method, Response, StatusCode};
 use skiff_kit::health::text;
 use skiff_kubelet::config::problems::Problems;
+use tokio::net::TcpListener;
+
+/// The kubelet's own health port, which node-problem-detector checks. The node works without it, so
+/// a port that is in use is only logged.
+pub async fn serve_kubelet(port: u16) {
+    let respond = |_: &Method, path: &str| match path {
+        "/healthz" => text(StatusCode::OK, "ok"),
+        _ => text(StatusCode::NOT_FOUND, "not found: the only endpoint is /healthz"),
+    };
+    match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
+        Ok(listener) => {
+            match skiff_kit::health::serve("kubelet health", listener, respond).await {}
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot listen on port {port}: free it, or set --kubelet-health-port");
+        }
+    }
+}
 
 /// `left` is how many components are not ready yet.
 pub fn respond(method: &Method, path: &str, left: usize, failing: &Problems) -> Response<String> {

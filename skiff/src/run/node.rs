@@ -234,6 +234,10 @@ async fn run_kubelet(
     skiff_kubelet::metrics::SERVING_CERTIFICATE.track(&identity.serving);
     // Kept over a second run: the first one's tasks may have theirs for a moment longer.
     let socket = port::take(dirs, config.listen, "--kubelet-port").await?.into_std()?;
+    let mut health = JoinSet::new();
+    if let Some(port) = config.health_port {
+        health.spawn(super::health::serve_kubelet(port));
+    }
     let mut run = |among_others: bool, stop: CancellationToken, ready: Ready| {
         let server = NodeServer {
             listener: TcpListener::from_std(socket.try_clone()?)?,
