@@ -137,9 +137,13 @@ fn the_cri_socket_describes_the_pod(cluster: &Cluster) {
     };
     signal_shim("STOP");
     let is_running = field(1, &field(2, "\x08\x01"));
-    check("RuntimeService/ListContainers", &is_running, id, true);
-    check("RuntimeService/ContainerStatus", &field(1, id), "/app/0.log", true);
+    let checked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        check("RuntimeService/ListContainers", &is_running, id, true);
+        check("RuntimeService/ContainerStatus", &field(1, id), "/app/0.log", true);
+    }));
+    // The cleanup needs the shim, also after a failure.
     signal_shim("CONT");
+    checked.expect("the CRI answers without the shim");
 }
 
 fn a_metrics_token_reads_only_metrics(cluster: &Cluster) {
