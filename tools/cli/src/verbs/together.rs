@@ -21,8 +21,9 @@ pub fn groups(documents: Vec<Parsed>) -> Vec<Vec<Parsed>> {
         };
         let own = Some((field(&["apiVersion"]), field(&["kind"])));
         let name = (field(&["metadata", "namespace"]), field(&["metadata", "name"]));
+        let is_ordered = own.as_ref().is_some_and(|(version, kind)| oldest_wins(version, kind));
         // One that stands twice is what the last says.
-        if own != kind || names.contains(&name) && !name.1.is_empty() {
+        if own != kind || is_ordered || names.contains(&name) && !name.1.is_empty() {
             (kind, names) = (own, HashSet::new());
             groups.push(Vec::new());
         }
@@ -32,6 +33,12 @@ pub fn groups(documents: Vec<Parsed>) -> Vec<Vec<Parsed>> {
         }
     }
     groups
+}
+
+/// True for the kinds whose conflicts go to the oldest object. Concurrent requests could make an
+/// object older than the one before it in the manifest.
+fn oldest_wins(api_version: &str, kind: &str) -> bool {
+    api_version.starts_with("gateway.networking.") || kind == "Ingress"
 }
 
 /// What became of each, in their order.
@@ -67,5 +74,21 @@ mod tests {
         check(&[("Namespace", "a"), ("Pod", "a"), ("Pod", "b"), ("Service", "a")], &[1, 2, 1]);
         check(&[("Pod", "a"), ("Pod", "b"), ("Pod", "a"), ("Pod", "c")], &[2, 2]);
         check(&[("Pod", ""), ("Pod", "")], &[2]);
+    }
+
+    #[test]
+    fn objects_whose_age_decides_conflicts_are_sent_one_by_one() {
+        for (api_version, kind, expected) in [
+            ("networking.k8s.io/v1", "Ingress", 2),
+            ("gateway.networking.k8s.io/v1", "HTTPRoute", 2),
+            ("networking.k8s.io/v1", "NetworkPolicy", 1),
+        ] {
+            let documents = ["a", "b"].map(|name| {
+                let object =
+                    json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}});
+                Ok(Document { source: String::new(), object })
+            });
+            assert_eq!(groups(documents.into()).len(), expected, "{kind}");
+        }
     }
 }
