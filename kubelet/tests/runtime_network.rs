@@ -189,6 +189,25 @@ async fn only_new_namespaces_go_to_the_shared_directory() {
 }
 
 #[tokio::test]
+async fn another_mount_of_its_namespace_does_not_block_a_pods_deletion() {
+    use nix::mount::{MntFlags, MsFlags, mount, umount2};
+    if !in_own_network() {
+        return;
+    }
+    let lab = Lab::new(Some(BRIDGE));
+    lab.cni.set_up(&pod("a"), "box-a", &plain()).await.expect("a network");
+    let ([netns, copy], none) =
+        (["netns", "copy"].map(|name| lab.dir.path().join(name)), None::<&str>);
+    std::fs::create_dir(&copy).expect("a directory");
+    mount(Some(&netns), &copy, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).expect("mounts");
+    mount(none, &copy, none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none).expect("private");
+    let result = lab.cni.tear_down(&pod("a"), "box-a").await;
+    umount2(&copy, MntFlags::MNT_DETACH).expect("unmounts");
+    result.expect("gone");
+    assert_eq!(lab.leases(), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn a_failing_chain_leaves_nothing() {
     if !in_own_network() {
         return;

@@ -68,5 +68,13 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
         Ok(()) | Err(Errno::EINVAL | Errno::ENOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
-    skiff_host::file::remove(path)
+    match skiff_host::file::remove(path) {
+        // A copy of the mount that the unmount did not reach, as after `mount --make-rprivate /`.
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+            let path = path.display();
+            tracing::warn!("{path} is also mounted elsewhere, and stays until the next reboot");
+            Ok(())
+        }
+        result => result,
+    }
 }
