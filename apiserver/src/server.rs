@@ -22,7 +22,6 @@ use skiff_kit::cork::cork;
 use skiff_kit::{panics, tls};
 use skiff_proto::Status;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -65,13 +64,13 @@ pub enum ServeError {
 pub fn serve(
     core: Arc<Core>,
     listener: TcpListener,
-    tls: Arc<rustls::ServerConfig>,
+    acceptor: tls::Acceptor,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     Box::pin(async move {
         let server = Server {
             faces: Arc::new(Faces { grpc: grpc::services(core.clone()), core: core.clone() }),
-            acceptor: TlsAcceptor::from(tls),
+            acceptor,
             shutdown: shutdown.clone(),
         };
         let tasks = TaskTracker::new();
@@ -110,7 +109,7 @@ pub fn serve(
 #[derive(Clone)]
 struct Server {
     faces: Arc<Faces>,
-    acceptor: TlsAcceptor,
+    acceptor: tls::Acceptor,
     shutdown: CancellationToken,
 }
 
@@ -124,6 +123,26 @@ struct Faces {
 enum Face {
     Grpc(Seat),
     Rest(rest::RequestInfo),
+}
+
+/// The connection's client certificate failed verification, so each request needs a token.
+struct UntrustedCertificate {
+    error: rustls::Error,
+    close: CancellationToken,
+}
+
+impl UntrustedCertificate {
+    /// Closes the connection too, so that the client's next request can use a renewed certificate.
+    fn reject(&self) -> Status {
+        self.close.cancel();
+        let message = format!(
+            "the client certificate is not accepted ({}). It may have expired, belong to another \
+             cluster, or predate `skiff cert rotate-ca`: run `skiff kubeconfig` on a server to \
+             create a new kubeconfig",
+            self.error
+        );
+        Status { message, ..authn::unauthorized() }
+    }
 }
 
 type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
@@ -147,10 +166,15 @@ impl Server {
         connection: Arc<Connection>,
     ) -> Result<(), ConnectionError> {
         stream.set_nodelay(true)?;
-        let stream = self.acceptor.accept(stream).await?;
+        let (stream, verified) = self.acceptor.accept(stream).await?;
         connection.hear();
-        let session = &stream.get_ref().1;
-        let chain = session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
+        let (chain, untrusted) = match verified {
+            Ok(chain) => (chain, None),
+            Err(error) => {
+                let close = self.shutdown.child_token();
+                (Vec::new(), Some(Arc::new(UntrustedCertificate { error, close })))
+            }
+        };
         let certificate = chain.first();
         let peer = certificate.map(tls::peer).transpose()?;
         let shown = certificate.map(Shown::read).transpose()?.map(Arc::new);
@@ -173,6 +197,7 @@ impl Server {
             .initial_connection_window_size(4 << 20)
             .max_send_buf_size(MAX_SEND_BUFFER_BYTES);
         let Self { faces, shutdown, .. } = self;
+        let shutdown = untrusted.as_ref().map_or(shutdown, |untrusted| untrusted.close.clone());
         let (revoked, checked) = (faces.core.revoked().clone(), shown.clone());
         let revocation = async {
             match &shown {
@@ -193,6 +218,9 @@ impl Server {
             detector.mark(&mut request);
             let (faces, certificate) = (faces.clone(), certificate.clone());
             request.extensions_mut().insert(connection.clone());
+            if let Some(untrusted) = &untrusted {
+                request.extensions_mut().insert(untrusted.clone());
+            }
             // Nodes are checked against its key, and an upgraded connection, which leaves this
             // function, watches for its revocation.
             if let Some(shown) = &checked {
@@ -280,6 +308,11 @@ impl Faces {
             self.core.revoked().check(shown)?;
         }
         let found = self.core.gate().authenticate(certificate, request.headers()).await?;
+        if let Some(untrusted) = request.extensions().get::<Arc<UntrustedCertificate>>()
+            && found.user.is_anonymous()
+        {
+            return Err(untrusted.reject());
+        }
         if let Some(record) = record {
             record.set_stale_token(found.stale_token);
             audit::authenticated(record, &found.user, request.uri().path());

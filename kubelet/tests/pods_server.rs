@@ -1,12 +1,11 @@
 //! The node server over real TLS: logs, exec, and who may ask.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use serde_json::json;
 use skiff_kit::pki::{Ca, Request};
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_kubelet::NodeServer;
 use skiff_proto::grpc::api::LogOptions;
 use skiff_proto::grpc::api::exec_output::Output;
@@ -34,10 +33,9 @@ async fn serve() -> Served {
         ..Default::default()
     };
     let identity = ca.issue(&request, Duration::from_secs(3600)).expect("a certificate");
-    let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("a config");
+    let tls = Acceptor::new(&identity, &ca.cert_pem).expect("a config");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("https://{}", listener.local_addr().expect("an address"));
-    let tls = Arc::new(tls);
     let server =
         NodeServer { listener, links: None, tls, tracer: None, services: None, ingress: None };
     let node = Node::start_serving(Some(server)).await;

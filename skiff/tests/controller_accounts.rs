@@ -15,7 +15,7 @@ use skiff_kinds::builtin::admissionregistration::policy::{
     MUTATING_BINDINGS, MUTATING_POLICIES, VALIDATING_BINDINGS, VALIDATING_POLICIES,
 };
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_proto::resource::*;
 use skiff_proto::{Resource, USE_SERVICE_ACCOUNT_CREDENTIALS};
 use skiff_store::Store;
@@ -41,7 +41,7 @@ impl Cluster {
             let ips = vec![[127, 0, 0, 1].into()];
             let request = Request { common_name: MANAGER.into(), ips, ..Request::default() };
             let identity = ca.issue(&request, LEAF_LIFETIME).expect("a certificate");
-            let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("TLS");
+            let tls = Acceptor::new(&identity, &ca.cert_pem).expect("TLS");
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
             let server = Server {
                 url: format!("https://{}", listener.local_addr().expect("an address")),
@@ -50,12 +50,7 @@ impl Cluster {
                 key_pem: identity.key_pem,
                 tls_name: String::new(),
             };
-            tokio::spawn(skiff_apiserver::serve(
-                core.clone(),
-                listener,
-                Arc::new(tls),
-                shutdown.clone(),
-            ));
+            tokio::spawn(skiff_apiserver::serve(core.clone(), listener, tls, shutdown.clone()));
             api = GrpcApi::connect(&server).await.expect("connects");
         }
         let cluster =

@@ -12,7 +12,7 @@ use skiff_client::grpc::Server;
 use skiff_client::kubeconfig::Kubeconfig;
 use skiff_client::{Api, Target};
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_store::Store;
 
 /// What would be `lib/kinds/src/builtin/example/widget.rs`.
@@ -163,7 +163,7 @@ impl Cluster {
             ..Request::default()
         };
         let identity = ca.issue(&request, LEAF_LIFETIME).expect("a certificate");
-        let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).expect("TLS");
+        let tls = Acceptor::new(&identity, &ca.cert_pem).expect("TLS");
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let server = Server {
             url: format!("https://{}", listener.local_addr().expect("an address")),
@@ -173,7 +173,7 @@ impl Cluster {
             tls_name: String::new(),
         };
         Kubeconfig::single("test", &server).write(&dir.path().join("kubeconfig")).expect("writes");
-        tokio::spawn(skiff_apiserver::serve(core, listener, Arc::new(tls), shutdown.clone()));
+        tokio::spawn(skiff_apiserver::serve(core, listener, tls, shutdown.clone()));
         let config = skiff_controllers::Config::default();
         tokio::spawn(skiff_controllers::run(api.clone(), config, shutdown, Box::new(|| {})));
         Self { api, dir }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use skiff_apiserver::{Config, Core, serve};
 use skiff_client::grpc::Server;
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_store::Store;
 use tempfile::TempDir;
 
@@ -126,9 +126,9 @@ async fn start(dir: &Path) -> Result<(Arc<Store>, Arc<Core>)> {
         ..Request::default()
     };
     let certificate = ca.issue(&request, LEAF_LIFETIME)?;
-    let tls = server_config(&certificate, &ca.cert_pem, ClientAuth::Optional)?;
+    let tls = Acceptor::new(&certificate, &ca.cert_pem)?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     println!("https://{}", listener.local_addr()?);
-    tokio::spawn(serve(core.clone(), listener, Arc::new(tls), core.config().shutdown.clone()));
+    tokio::spawn(serve(core.clone(), listener, tls, core.config().shutdown.clone()));
     Ok((store, core))
 }

@@ -8,7 +8,7 @@ use skiff_apiserver::{Config, serve};
 use skiff_client::grpc::{GrpcApi, Server as Endpoint};
 use skiff_client::{Api, ListOptions, Patch, Target, WatchOptions, WriteOptions};
 use skiff_kit::pki::{Ca, LEAF_LIFETIME, Request};
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_proto::resource::{CONFIG_MAPS, DEPLOYMENTS, NODES, PODS, SECRETS};
 use tokio_util::sync::CancellationToken;
 
@@ -39,11 +39,11 @@ impl TlsServer {
             ..Request::default()
         };
         let identity = ca.issue(&request, LEAF_LIFETIME).unwrap();
-        let tls = server_config(&identity, &ca.cert_pem, ClientAuth::Optional).unwrap();
+        let tls = Acceptor::new(&identity, &ca.cert_pem).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         let shutdown = server.core.config().shutdown.clone();
-        let served = serve(server.core.clone(), listener, Arc::new(tls), shutdown.clone());
+        let served = serve(server.core.clone(), listener, tls, shutdown.clone());
         let running = tokio::spawn(async move { served.await.unwrap() });
         Self { server, ca, url, shutdown, running }
     }

@@ -21,10 +21,10 @@ use hyper_util::server::conn::auto;
 use skiff_client::Api;
 use skiff_client::tunnel::Link;
 use skiff_kit::connections::{Connection, Connections, Limits};
+use skiff_kit::tls::Acceptor;
 use skiff_proto::grpc::node::node_server;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
@@ -80,7 +80,7 @@ pub struct NodeServer {
     /// Connections that come another way, as where nobody can call the node.
     pub links: Option<mpsc::Receiver<Link>>,
     /// Must verify client certificates against the cluster's CA, and should not require one.
-    pub tls: Arc<rustls::ServerConfig>,
+    pub tls: Acceptor,
     /// What the node says of the way of a packet; `None`: nothing.
     pub tracer: Option<Tracer>,
     /// How many connections there were to Services; `None`: nobody knows.
@@ -101,7 +101,7 @@ struct Server {
     runtime: Arc<dyn Runtime>,
     image_gc: Arc<ImageGc>,
     volumes: Arc<VolumeEndpoint>,
-    acceptor: TlsAcceptor,
+    acceptor: Acceptor,
     grpc: node_server::NodeServer<Service>,
     pages: Pages,
     authorizer: Authorizer,
@@ -119,7 +119,7 @@ enum Client {
 pub async fn serve(endpoints: Endpoints, node: NodeServer, shutdown: CancellationToken) {
     let Endpoints { grpc, pages, volumes, image_gc } = endpoints;
     let server = Arc::new(Server {
-        acceptor: TlsAcceptor::from(node.tls),
+        acceptor: node.tls,
         runtime: grpc.runtime.clone(),
         authorizer: Authorizer::new(grpc.api.clone(), grpc.config.node_name.clone()),
         grpc: node_server::NodeServer::new(grpc),
@@ -158,12 +158,12 @@ impl Server {
         link: Link,
         connection: Connection,
     ) -> Result<(), ConnectionError> {
-        let stream = tokio::select! {
-            stream = self.acceptor.accept(link) => stream?,
+        let (stream, chain) = tokio::select! {
+            accepted = self.acceptor.accept(link) => accepted?,
             why = connection.outstayed() => return Err(why.into()),
         };
-        let chain = stream.get_ref().1.peer_certificates();
-        let certificate = chain.and_then(<[_]>::first).and_then(ClientCertificate::read);
+        // A client with an untrusted certificate needs a token, like one without a certificate.
+        let certificate = chain.unwrap_or_default().first().and_then(ClientCertificate::read);
         // Only the common name counts: a signing request can choose its organizations.
         let allowed = &self.pages.config.allowed_clients;
         let mut builder = auto::Builder::new(TokioExecutor::new());

@@ -1,5 +1,6 @@
 //! rustls configurations from the cluster's certificates, and who a peer is.
 
+mod acceptor;
 mod algorithms;
 pub mod bundle;
 pub mod live;
@@ -12,11 +13,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+pub use self::acceptor::{Acceptor, VerifiedChain};
 pub use self::algorithms::{provider, readable};
 pub use self::live::Live;
 pub use self::trust::Trust;
@@ -67,10 +70,17 @@ pub fn live_server_config(
     clients: Arc<Trust>,
     client_auth: ClientAuth,
 ) -> Result<ServerConfig, TlsError> {
+    server_config_with(identity, clients.of_clients(client_auth))
+}
+
+fn server_config_with(
+    identity: Arc<Live>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, TlsError> {
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(config)?
-        .with_client_cert_verifier(clients.of_clients(client_auth))
+        .with_client_cert_verifier(clients)
         .with_cert_resolver(identity);
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // No sessions are resumed, so every connection's certificate is checked. Kubernetes' clients

@@ -14,7 +14,7 @@ use skiff_cluster::members::Members;
 use skiff_cluster::settings::ServerSettings;
 use skiff_cluster::{port, ranges};
 use skiff_kit::graph::Context;
-use skiff_kit::tls::{ClientAuth, live, live_server_config};
+use skiff_kit::tls::{Acceptor, live};
 use tokio::sync::watch;
 
 use super::access::{self, Access, Component, Leadership};
@@ -38,7 +38,7 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
         let Inputs { settings, certificates, .. } = inputs;
         let (identity, trust) = (certificates.apiserver.clone(), certificates.cluster.clone());
         let listener = port::take(&config.dirs, config.listen, "--https-listen-port").await?;
-        let tls = live_server_config(identity.clone(), trust.clone(), ClientAuth::Optional)?;
+        let tls = Acceptor::live(identity.clone(), trust.clone())?;
         // Weak, because the core owns the rotator. A cycle would keep the store open.
         let own = Arc::new(OnceLock::<Weak<Core>>::new());
         let started = own.clone();
@@ -82,7 +82,7 @@ pub fn component(config: ApiServer, inputs: Inputs) -> Component<(Storage, Keyri
         part.ready_with(Access::Local(core.clone(), inputs.leadership))();
         let api = core.as_user(authn::User::server());
         tokio::select! {
-            served = skiff_apiserver::serve(core, listener, Arc::new(tls), part.shutdown) => Ok(served?),
+            served = skiff_apiserver::serve(core, listener, tls, part.shutdown) => Ok(served?),
             Err(why) = ranges::check(&*api, &settings.node_name, services, pods) => Err(why),
         }
     })

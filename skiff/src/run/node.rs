@@ -12,7 +12,7 @@ use skiff_cluster::port;
 use skiff_handover::WaitRules;
 use skiff_ingress::{Inspector, LeaderApi};
 use skiff_kit::graph::Context;
-use skiff_kit::tls::{ClientAuth, Live, Trust, live_server_config};
+use skiff_kit::tls::{Acceptor, Live, Trust};
 use skiff_kubelet::NodeServer;
 use skiff_kubelet::network::Cni;
 use skiff_kubelet::setup::host_paths;
@@ -226,11 +226,7 @@ async fn run_kubelet(
     let cni = cni.with_rules_error(rules_error);
     let network = guard::network(cni, gate, address_lost.subscribe());
     let api = api.as_node(&setup.kubelet.node_name);
-    let tls = Arc::new(live_server_config(
-        identity.serving.clone(),
-        identity.trust,
-        ClientAuth::Optional,
-    )?);
+    let tls = Acceptor::live(identity.serving.clone(), identity.trust)?;
     skiff_kubelet::metrics::SERVING_CERTIFICATE.track(&identity.serving);
     // Kept over a second run: the first one's tasks may have theirs for a moment longer.
     let socket = port::take(dirs, config.listen, "--kubelet-port").await?.into_std()?;

@@ -6,6 +6,7 @@ mod matrix;
 mod mirror_pods;
 mod nodes;
 mod probes;
+mod untrusted;
 
 use std::path::Path;
 use std::time::Duration;

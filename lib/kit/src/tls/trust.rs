@@ -121,7 +121,7 @@ impl Trust {
         verifier::of_clients(is_mandatory, vec![], move |chain, now| self.verify_client(chain, now))
     }
 
-    fn verify_client(&self, chain: Chain<'_>, now: UnixTime) -> Result<(), Error> {
+    pub(super) fn verify_client(&self, chain: Chain<'_>, now: UnixTime) -> Result<(), Error> {
         /// The minute of the last warning.
         static WARNED: AtomicU64 = AtomicU64::new(0);
         let (certificate, intermediates) = chain;

@@ -117,7 +117,7 @@ fn the_cluster_gets_another_authority_while_it_works() {
         }
     });
     let said = as_alice(&machines.server, &["get", "nodes"]).expect_err("a stranger");
-    assert!(said.contains("fatal alert") && said.contains("skiff kubeconfig"), "{said}");
+    assert!(said.contains("Unauthorized") && said.contains("skiff kubeconfig"), "{said}");
     eventually("pods to trust the new one alone", SOON, || {
         let now = root_ca(&machines.server);
         if now.matches("BEGIN").count() == 1 && now != before { Ok(()) } else { Err(now) }

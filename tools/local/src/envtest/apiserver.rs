@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use skiff_apiserver::authn::User;
@@ -10,7 +9,7 @@ use skiff_apiserver::config::FlowLimits;
 use skiff_apiserver::{Config, Core};
 use skiff_kit::graph::{Context as Part, Graph};
 use skiff_kit::pki::Identity;
-use skiff_kit::tls::{ClientAuth, server_config};
+use skiff_kit::tls::Acceptor;
 use skiff_store::remote::{self, Remote};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -96,7 +95,7 @@ async fn serve(flags: Flags, config: Config, level: Level) -> anyhow::Result<()>
         cert_pem: read(&flags.tls_cert_file.unwrap_or(flags.cert_dir.join("apiserver.crt")))?,
         key_pem: read(&flags.tls_private_key_file.unwrap_or(flags.cert_dir.join("apiserver.key")))?,
     };
-    let tls = server_config(&identity, &read(&flags.client_ca_file)?, ClientAuth::Optional)
+    let tls = Acceptor::new(&identity, &read(&flags.client_ca_file)?)
         .context("invalid serving certificate or --client-ca-file")?;
     // envtest's probe waits in the backlog until all components are ready.
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
@@ -138,7 +137,7 @@ async fn serve(flags: Flags, config: Config, level: Level) -> anyhow::Result<()>
         (scheduler, nodes)
     });
     graph.add("apiserver", (controllers, nodes), |_, part: Part| async move {
-        Ok(skiff_apiserver::serve(core, listener, Arc::new(tls), part.shutdown).await?)
+        Ok(skiff_apiserver::serve(core, listener, tls, part.shutdown).await?)
     });
     graph.run(CancellationToken::new(), |_, _| {}).await
 }
