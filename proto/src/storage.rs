@@ -40,6 +40,9 @@ pub const LOCAL_NODE: &str = "skiff.dev/node";
 pub const LOCAL_FOLDER: &str = "skiff.dev/folder";
 /// On such a volume, written by its kubelet: the folder was made, so a missing one means lost data.
 pub const FOLDER_MADE: &str = "skiff.dev/folder-made";
+/// On such a volume, written by its kubelet: the ID of the move for which no pod can use it. While it is there,
+/// the volume may be given another node.
+pub const MOVE: &str = "skiff.dev/move";
 /// On a Node: how much room its disk has for such folders, as the kubelet saw it last.
 pub const VOLUMES_FREE: &str = "skiff.dev/volumes-free";
 /// On a Node: whether such folders are kept to the size of their claims.
@@ -49,9 +52,148 @@ pub const RECYCLING: &str = "skiff.dev/recycling";
 
 /// A StorageClass parameter, copied to its volumes: how long a deleted volume stays in the trash.
 pub const TRASH_RETENTION: &str = "trashRetention";
-/// Directories in `<data-dir>/volumes` that are not volumes.
+/// The entries of a volumes directory that are not volumes.
 pub const TRASH_DIR: &str = ".trash";
 pub const STAGING_DIR: &str = ".restoring";
+pub const OWNER_FILE: &str = ".owner";
+/// A StorageClass parameter: the directory that has its volumes, in [`NODE_PATH_VOLUMES`].
+pub const NODE_PATH: &str = "nodePath";
+pub const NODE_PATH_VOLUMES: &str = "skiff-volumes";
+/// On a Node: a JSON object with a [`NodePathStatus`] for each `nodePath`.
+pub const NODE_PATHS: &str = "skiff.dev/node-paths";
+/// On a volume: the volume whose files it starts with. It has them once it has [`FOLDER_MADE`].
+pub const CLONE_SOURCE: &str = "skiff.dev/clone-source";
+/// The kernel's `NAME_MAX`.
+const FILE_NAME_MAX_BYTES: usize = 255;
+
+/// Where a `skiff-local` volume is on its node. Its `volumeHandle` is `NAME`, or
+/// `NODE_PATH/skiff-volumes/NAME`, which a node without support for `nodePath` rejects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Location<'a> {
+    /// `None` for `<data-dir>/volumes`.
+    pub node_path: Option<&'a str>,
+    pub name: &'a str,
+}
+
+impl<'a> Location<'a> {
+    /// `None` if the volume's handle is invalid.
+    pub fn of(volume: &'a PersistentVolume) -> Option<Self> {
+        let handle = &*volume.spec.csi.as_ref()?.volume_handle;
+        let location = match handle.rsplit_once('/') {
+            None => Self { node_path: None, name: handle },
+            Some((dir, name)) => {
+                let path = dir.strip_suffix(NODE_PATH_VOLUMES)?.strip_suffix('/')?;
+                Self { node_path: Some(path), name }
+            }
+        };
+        location.is_valid().then_some(location)
+    }
+
+    pub fn is_valid(&self) -> bool {
+        is_file_name(self.name)
+            && ![TRASH_DIR, STAGING_DIR, OWNER_FILE].contains(&self.name)
+            && self.node_path.is_none_or(is_node_path)
+    }
+
+    pub fn handle(&self) -> String {
+        match self.node_path {
+            Some(path) => format!("{path}/{NODE_PATH_VOLUMES}/{}", self.name),
+            None => self.name.to_owned(),
+        }
+    }
+}
+
+fn is_file_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && !name.contains('/') && name.len() <= FILE_NAME_MAX_BYTES
+}
+
+fn is_node_path(path: &str) -> bool {
+    let is_step = |name| is_file_name(name) && name != NODE_PATH_VOLUMES;
+    path.strip_prefix('/').is_some_and(|path| path.split('/').all(is_step))
+        && !path.contains(char::is_control)
+}
+
+/// The `nodePath` of a class, without a final slash.
+pub fn node_path(class: &StorageClass) -> Result<Option<&str>, NodePathError> {
+    class.parameters.get(NODE_PATH).map(|text| parse_node_path(text)).transpose()
+}
+
+pub fn parse_node_path(text: &str) -> Result<&str, NodePathError> {
+    let path = Some(text.trim_end_matches('/')).filter(|path| is_node_path(path));
+    path.ok_or_else(|| NodePathError::Invalid(text.to_owned()))
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NodePathError {
+    #[error(
+        "the StorageClass's nodePath {0:?} must be an absolute path such as /mnt/disk, without . or .. or {NODE_PATH_VOLUMES} in it"
+    )]
+    Invalid(String),
+    #[error("its release of skiff does not support nodePath or clones: upgrade it")]
+    Unsupported,
+    #[error("it has not reported the nodePath {0}")]
+    NotReported(String),
+    #[error("{0}")]
+    Unusable(String),
+}
+
+/// What a node reports about one `nodePath`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NodePathStatus {
+    /// `quota` is true if the file system enforces the sizes of volumes.
+    Usable {
+        free: Quantity,
+        quota: bool,
+    },
+    Unusable {
+        error: String,
+    },
+}
+
+/// The free space that a Node reports for `skiff-local` volumes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct VolumeSpace {
+    /// In `<data-dir>/volumes`.
+    pub default_bytes: Option<i64>,
+    /// `None` for a node whose release has neither `nodePath` nor clones.
+    pub node_paths: Option<BTreeMap<String, NodePathStatus>>,
+}
+
+impl VolumeSpace {
+    pub fn read(annotations: &BTreeMap<String, String>) -> Self {
+        let node_paths =
+            annotations.get(NODE_PATHS).and_then(|json| serde_json::from_str(json).ok());
+        Self { default_bytes: volumes_free(annotations), node_paths }
+    }
+
+    /// The free bytes, if they are known. Fails if the node cannot use the directory.
+    pub fn free(&self, node_path: Option<&str>) -> Result<Option<i64>, NodePathError> {
+        let Some(path) = node_path else { return Ok(self.default_bytes) };
+        match self.node_paths.as_ref().ok_or(NodePathError::Unsupported)?.get(path) {
+            Some(NodePathStatus::Usable { free, .. }) => Ok(Some(free.value())),
+            Some(NodePathStatus::Unusable { error }) => Err(NodePathError::Unusable(error.clone())),
+            None => Err(NodePathError::NotReported(path.to_owned())),
+        }
+    }
+}
+
+/// The name of the claim, in the same namespace, that this claim is to be a clone of.
+pub fn source_claim(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let source = claim.spec.data_source_ref.as_ref().filter(|source| {
+        source.api_group.is_empty()
+            && source.kind == "PersistentVolumeClaim"
+            && (source.namespace.is_empty() || source.namespace == claim.metadata.namespace)
+    });
+    source.map(|source| &*source.name)
+}
+
+/// For a clone that does not have its files yet, the name of the volume to copy.
+pub fn pending_clone_source(volume: &PersistentVolume) -> Option<&str> {
+    let annotations = &volume.metadata.annotations;
+    let source = annotations.get(CLONE_SOURCE).filter(|_| !annotations.contains_key(FOLDER_MADE));
+    source.map(String::as_str)
+}
 
 /// A deleted `skiff-local` volume in a node's trash. Nodes store it and send it as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -63,8 +205,11 @@ pub struct TrashEntry {
     pub deleted: Timestamp,
     pub expires: Timestamp,
     pub bytes: u64,
-    /// The volume was not deleted: an undelete replaced these files.
+    /// The volume was not deleted: an undelete or a move replaced these files.
     pub replaced: bool,
+    /// A move left these files, and the volume is on another node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved: bool,
 }
 
 impl TrashEntry {
@@ -333,6 +478,23 @@ mod tests {
         let found =
             matching(&own, &volumes, Topology::WaitsForConsumer).expect("one is kept for it");
         assert_eq!(found.metadata.name, "kept");
+    }
+
+    #[test]
+    fn a_handle_names_one_entry_of_a_volumes_directory() {
+        let check = |handle: &str| {
+            let volume = volume("v", "1Gi", json!({"csi": {"volumeHandle": handle}}));
+            Location::of(&volume).map(|location| location.handle())
+        };
+        for valid in ["pvc-1", "/mnt/my disk/skiff-volumes/pvc-1"] {
+            assert_eq!(check(valid).as_deref(), Some(valid));
+        }
+        let invalid = "/etc/ssh /skiff-volumes/a mnt/skiff-volumes/a /mnt/skiff-volumes/.. \
+            /mnt/skiff-volumes/ /mnt/../skiff-volumes/a /mnt/my-skiff-volumes/a /mnt//skiff-volumes/a \
+            /mnt/skiff-volumes/a/skiff-volumes/b /mnt/skiff-volumes/.owner /a\nb/skiff-volumes/a";
+        invalid.split(' ').for_each(|handle| assert_eq!(check(handle), None, "{handle}"));
+        assert_eq!(parse_node_path("/mnt/disk/"), Ok("/mnt/disk"));
+        assert!(["", "/", "disk"].iter().all(|path| parse_node_path(path).is_err()));
     }
 
     #[test]

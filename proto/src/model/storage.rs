@@ -86,13 +86,15 @@ model! {
         /// What the volume has from the beginning.
         data_source_ref: Option<DataSource>,
     }
-    DataSource [kind: String, name: String] {}
+    DataSource [kind: String, name: String] { api_group: String, namespace: String }
     VolumeResources { requests: BTreeMap<String, Quantity> }
     PersistentVolumeClaimStatus {
         phase: String,
         access_modes: Vec<String>,
         capacity: BTreeMap<String, Quantity>,
         conditions: Vec<Condition>,
+        allocated_resources: BTreeMap<String, Quantity>,
+        allocated_resource_statuses: BTreeMap<String, String>,
     }
 
     StorageClass [provisioner: String] {

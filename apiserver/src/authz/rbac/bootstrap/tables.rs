@@ -364,6 +364,8 @@ pub const NODE: &[Rule] = &[
     on(CORE, &["persistentvolumeclaims", "persistentvolumes"], &["get"]),
     // A node follows the volumes that are its folders, and lets go of them: admission sees whose.
     on(CORE, &["persistentvolumes"], &["list", "watch", "patch"]),
+    // It reports the free space of each class's `nodePath`.
+    on(STORAGE, &["storageclasses"], READ),
     on(CORE, &["endpoints"], &["get"]),
     on(CERTIFICATES, &["certificatesigningrequests"], &["create", "get", "list", "watch"]),
     on(COORDINATION, &["leases"], &["create", "delete", "get", "patch", "update"]),
