@@ -32,6 +32,7 @@ pub mod storage;
 mod thread_safe;
 pub mod time_zone;
 pub mod timestamp;
+pub mod trial;
 pub mod vertical;
 pub mod wire_object;
 
