@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use skiff_proto::model::{Node, Taint};
-use skiff_proto::storage::volumes_free;
+use skiff_proto::storage::VolumeSpace;
 use skiff_proto::{Labels, Object};
 
 use crate::listening::{self, Server};
@@ -30,8 +30,7 @@ pub struct NodeInfo {
     pub lacks_dns: bool,
     pub allocatable: Resources,
     pub allowed_pods: i64,
-    /// Bytes that its disk has for volumes that are folders; `None`: nobody knows.
-    pub volumes_free: Option<i64>,
+    pub volume_space: VolumeSpace,
     /// Ports that the cluster itself has there.
     pub listening: Vec<HostPort>,
 }
@@ -53,7 +52,7 @@ impl NodeInfo {
             lacks_dns: conditions.any(|c| c.type_ == "DNSUnavailable" && c.status == "True"),
             allocatable: Resources::from_list(allocatable),
             allowed_pods: allocatable.get("pods").map_or(0, |q| q.value()),
-            volumes_free: volumes_free(&node.metadata.annotations),
+            volume_space: VolumeSpace::read(&node.metadata.annotations),
             listening: listening::on(node, server),
         }
     }

@@ -207,6 +207,10 @@ impl Storage {
         })
     }
 
+    pub fn claim(&self, namespace: &str, name: &str) -> Option<&Claim> {
+        self.claims.get(&ObjectKey::new(namespace, name))
+    }
+
     pub fn volume(&self, name: &str) -> Option<&Volume> {
         self.volumes.get(name)
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use skiff_proto::ObjectKey;
 use skiff_proto::csi::CONTROLLED_DRIVERS;
-use skiff_proto::storage::{BIND_COMPLETED, LOCAL, NO_PROVISIONER, SELECTED_NODE, VOLUMES_FREE};
+use skiff_proto::storage::{
+    BIND_COMPLETED, LOCAL, NO_PROVISIONER, NODE_PATHS, SELECTED_NODE, VOLUMES_FREE,
+};
 use skiff_scheduler::pod::PodInfo;
 
 use crate::fixture::*;
@@ -180,6 +182,51 @@ fn an_ephemeral_volume_has_a_claim_of_its_own() {
     let said = next(&mut scheduler, at(20));
     let others = "0/1 nodes are available: PVC default/a-v was not created for pod default/a (pod is not owner).";
     assert_eq!(said.split(" preemption: ").next(), Some(others));
+}
+
+#[test]
+fn a_local_volume_needs_its_node_path_and_a_clone_its_source() {
+    let has = |hdd: Value| json!({"metadata": {"annotations": {NODE_PATHS: json!({"/hdd": hdd}).to_string()}}});
+    let (usable, missing) = (json!({"free": "1Gi", "quota": false}), json!({"error": "missing"}));
+    let check = |class: &str, size: &str, source: Option<(&str, &str)>, expected: &str| {
+        let nodes = [("old", json!({})), ("n1", has(missing.clone())), ("n2", has(usable.clone()))];
+        let mut scheduler = scheduler(nodes.map(|(name, more)| node(name, more)));
+        let key = |name: &str| ObjectKey::new("default", name);
+        scheduler.change_storage(
+            |storage| {
+                for (name, parameters) in [("local", json!({})), ("hdd", json!({"nodePath": "/hdd"}))] {
+                    let class = json!({"metadata": {"name": name}, "provisioner": LOCAL,
+                        "volumeBindingMode": "WaitForFirstConsumer", "parameters": parameters});
+                    storage.set_class(&ObjectKey::new("", name), parse!(class));
+                }
+                let mut claim = json!({"metadata": {"name": "data", "namespace": "default"}, "spec": {
+                    "storageClassName": class, "resources": {"requests": {"storage": size}}}});
+                if let Some((name, node)) = source {
+                    claim["spec"]["dataSourceRef"] = json!({"kind": "PersistentVolumeClaim", "name": name});
+                    storage.set_claim(&key("source"), parse!(json!({"spec": {"volumeName": "v"}})));
+                    storage.set_volume(&ObjectKey::new("", "v"), parse!(volume(node, "Bound")));
+                }
+                storage.set_claim(&key("data"), parse!(claim));
+            },
+            at(20),
+        );
+        let uses = json!({"spec": {"volumes": [
+            {"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        let said = place(&mut scheduler, pod("a", uses));
+        assert!(said.contains(expected), "{said}");
+        scheduler
+    };
+    check("hdd", "1Gi", None, "n2");
+    let mut waiting =
+        check("hdd", "2Gi", None, "2 node(s) didn't have the StorageClass's nodePath");
+    waiting.set_node(node("n1", has(json!({"free": "2Gi", "quota": true}))), at(30));
+    assert_eq!(next(&mut waiting, at(30)), "n1");
+    for node in ["n1", "n2"] {
+        check("local", "1Gi", Some(("source", node)), node);
+    }
+    check("hdd", "1Gi", Some(("source", "n1")), "2 node(s) didn't have the volume to clone");
+    check("local", "1Gi", Some(("source", "old")), "1 node(s) run a release of skiff that cannot");
+    check("local", "1Gi", Some(("other", "n1")), "is a clone of \"other\", which does not exist");
 }
 
 /// A folder is made where there is room for what it may become.

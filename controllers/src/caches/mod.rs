@@ -251,6 +251,11 @@ pub mod term {
         format!("leaving/{namespace}")
     }
 
+    /// Claims without a volume that are to be clones of a claim.
+    pub fn clone_of(namespace: &str, claim: &str) -> String {
+        format!("clone-of/{namespace}/{claim}")
+    }
+
     /// Volumes whose folder has this name, which is not their own.
     pub fn folder(name: &str) -> String {
         format!("folder/{name}")
@@ -393,7 +398,9 @@ fn what_is_open(claim: &Entry<PersistentVolumeClaim>) -> Vec<String> {
     let (has, wants) = (&claim.value.status.capacity, &claim.value.spec.resources.requests);
     let grows = has.get("storage").is_some_and(|has| Some(has) < wants.get("storage"));
     let growing = grows.then(|| term::GROWING.to_owned());
-    open.into_iter().chain(driven).chain(growing).chain(leaving(&claim.object)).collect()
+    let source = skiff_proto::storage::source_claim(&claim.value).filter(|_| open.is_some());
+    let clone = source.map(|source| term::clone_of(claim.object.namespace(), source));
+    [open, driven, growing, clone, leaving(&claim.object)].into_iter().flatten().collect()
 }
 
 fn leaving(object: &Object) -> Option<String> {

@@ -8,7 +8,7 @@ use skiff_proto::storage::{
     BIND_COMPLETED, BOUND_BY_CONTROLLER, CLAIM_PROTECTION, LOCAL_FOLDER, LOCAL_NODE, RECYCLING,
     SELECTED_NODE, VOLUME_PROTECTION,
 };
-use skiff_proto::{ObjectReference, Quantity, resource};
+use skiff_proto::{ObjectReference, Quantity, Timestamp, resource};
 
 use crate::write::{add_finalizer, drop_annotation, remove_finalizer, set_meta};
 
@@ -29,6 +29,49 @@ pub enum ClaimChange {
     Unprotect,
     /// Its status; with what its volume provides, if it has one.
     Phase(&'static str, Option<Provided>),
+    /// The status of its expansion to this size.
+    Resize(Quantity, Resize),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Resize {
+    InProgress,
+    Infeasible(String),
+    Done,
+}
+
+impl Resize {
+    /// Its value in `allocatedResourceStatuses`.
+    pub fn status(&self) -> Option<&'static str> {
+        match self {
+            Self::InProgress => Some("ControllerResizeInProgress"),
+            Self::Infeasible(_) => Some("ControllerResizeInfeasible"),
+            Self::Done => None,
+        }
+    }
+
+    fn apply(&self, size: &Quantity, status: &mut Value, now: Timestamp) {
+        let [resizing, error] = ["Resizing", "ControllerResizeError"];
+        let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
+        conditions.retain(|condition| condition["type"] != resizing && condition["type"] != error);
+        let mut add = |kind: &str, message: &str| {
+            conditions.push(
+                json!({"type": kind, "status": "True", "lastTransitionTime": now, "message": message}),
+            );
+        };
+        match self {
+            Self::InProgress => add(resizing, ""),
+            Self::Infeasible(why) => {
+                add(resizing, "");
+                add(error, why);
+            }
+            Self::Done => status["capacity"]["storage"] = json!(size),
+        }
+        status["conditions"] = conditions.into();
+        status["allocatedResources"]["storage"] = json!(size);
+        status["allocatedResourceStatuses"] =
+            self.status().map_or(Value::Null, |state| json!({"storage": state}));
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -41,10 +84,10 @@ pub struct Provided {
 
 impl ClaimChange {
     pub fn is_of_status(&self) -> bool {
-        matches!(self, Self::Phase(..))
+        matches!(self, Self::Phase(..) | Self::Resize(..))
     }
 
-    pub fn apply(&self, claim: &mut Value) {
+    pub fn apply(&self, claim: &mut Value, now: Timestamp) {
         match self {
             Self::Class(name) => claim["spec"]["storageClassName"] = name.as_str().into(),
             Self::Bind(volume) => {
@@ -60,6 +103,7 @@ impl ClaimChange {
             Self::SelectNode(node) => set_meta(claim, "annotations", SELECTED_NODE, node),
             Self::GiveNodeBack => drop_annotation(claim, SELECTED_NODE),
             Self::Unprotect => remove_finalizer(claim, CLAIM_PROTECTION),
+            Self::Resize(size, resize) => resize.apply(size, &mut claim["status"], now),
             Self::Phase(phase, provided) => {
                 claim["status"]["phase"] = (*phase).into();
                 if let Some(provided) = provided {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -10,12 +11,12 @@ use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{DeleteOptions, Queue, Target};
 use skiff_proto::model::{Node, PersistentVolume, PersistentVolumeClaim, Pod, StorageClass};
-use skiff_proto::storage::{self, LOCAL, LOCAL_NODE, class_of, selected_node};
-use skiff_proto::{Object, ObjectKey, resource};
+use skiff_proto::storage::{self, LOCAL, LOCAL_NODE, VolumeSpace, class_of, selected_node};
+use skiff_proto::{Object, ObjectKey, Timestamp, resource};
 
 use super::changes::{ClaimChange, VolumeChange};
 use super::plan::{self, Action, Offer};
-use super::reclaim;
+use super::{local, reclaim};
 use crate::caches::pod::PodView;
 use crate::caches::{Caches, term};
 use crate::context::Context;
@@ -73,7 +74,7 @@ impl VolumeController {
     }
 
     fn claim_changed(&self, change: &Change<'_, PersistentVolumeClaim>) {
-        self.queue.add(Key::Claim(change.key.clone()));
+        self.wake_with_clones(change.key.clone());
         // A volume names its claim before the claim names the volume.
         if change.old.is_some_and(|claim| claim.value.spec.volume_name.is_empty()) {
             let key = change.key;
@@ -93,7 +94,7 @@ impl VolumeController {
         self.queue.add(Key::Volume(change.key.name.clone()));
         for volume in change.old.into_iter().chain(change.new) {
             if let Some(claim) = &volume.value.spec.claim_ref {
-                self.queue.add(Key::Claim(ObjectKey::new(&*claim.namespace, &*claim.name)));
+                self.wake_with_clones(ObjectKey::new(&*claim.namespace, &*claim.name));
             }
         }
         if change.new.is_some_and(|volume| volume.value.spec.claim_ref.is_none()) {
@@ -103,7 +104,8 @@ impl VolumeController {
         // Another claim may wait for the name that a `pathPattern` gave its folder.
         let gone = change.old.filter(|_| change.new.is_none());
         let csi = gone.and_then(|volume| volume.value.spec.csi.as_ref());
-        if csi.is_some_and(|csi| csi.driver == LOCAL && csi.volume_handle != change.key.name) {
+        let has_own_name = |handle: &str| handle.ends_with(&*change.key.name);
+        if csi.is_some_and(|csi| csi.driver == LOCAL && !has_own_name(&csi.volume_handle)) {
             self.wake_waiting();
         }
         let mut promised = self.promised.lock();
@@ -111,6 +113,13 @@ impl VolumeController {
         if let Some(folder) = change.new.or(change.old).and_then(|volume| folder(&volume.value)) {
             promised.remove(&folder);
         }
+    }
+
+    fn wake_with_clones(&self, claim: ObjectKey) {
+        for clone in self.caches.claims.by(&term::clone_of(&claim.namespace, &claim.name)) {
+            self.queue.add(Key::Claim(clone.object.key()));
+        }
+        self.queue.add(Key::Claim(claim));
     }
 
     fn wake_waiting(&self) {
@@ -130,9 +139,10 @@ impl VolumeController {
                 self.queue.add(Key::Claim(claim.object.key()));
             }
         }
-        // The scheduler has found no node for it, or it has just got one.
+        // The scheduler has found no node for it, or it has just got one, or it may have stopped.
         if let Some(pod) = change.new
-            && kept.map_or(!pod.value.node_name.is_empty(), |old| old.value.node_name.is_empty())
+            && (kept.map_or(!pod.value.node_name.is_empty(), |old| old.value.node_name.is_empty())
+                || pod.object.is_terminating())
         {
             for claim in &pod.value.claims {
                 self.queue.add(Key::Claim(ObjectKey::new(namespace, &**claim)));
@@ -142,7 +152,15 @@ impl VolumeController {
 
     /// Claims may wait for room to grow, and volumes for who has gone.
     fn node_changed(&self, change: &Change<'_, Node>) {
-        if change.old.and_then(free) != change.new.and_then(free) {
+        let (old, new) = (change.old.map(space), change.new.map(space));
+        let usable = |space: &VolumeSpace| {
+            let paths = space.node_paths.as_ref()?.keys();
+            Some(paths.filter(|path| space.free(Some(path)).is_ok()).cloned().collect::<Vec<_>>())
+        };
+        if old.as_ref().and_then(usable) != new.as_ref().and_then(usable) {
+            self.wake_waiting();
+        }
+        if old != new {
             for claim in self.caches.claims.by(term::GROWING) {
                 self.queue.add(Key::Claim(claim.object.key()));
             }
@@ -227,7 +245,7 @@ impl VolumeController {
         }
         let mut offered = volumes.by(&term::free(class_of(claim)));
         // A folder's name must be new among those of all volumes.
-        if let Some(folder) = class.and_then(|class| plan::named_folder(claim, class)) {
+        if let Some(folder) = class.and_then(|class| local::handle(claim, class).ok()) {
             offered.extend(volumes.by(&term::folder(&folder)));
             offered.extend(volumes.named(&folder));
         }
@@ -248,20 +266,30 @@ impl VolumeController {
         let uid = claim.object.uid();
         let node = selected_node(&claim.value);
         let node = node.and_then(|node| self.caches.nodes.named(node));
-        let node = node.as_ref().map(|node| node.object.labels());
         // Waiting pods and the room of all nodes matter only until the claim has a node or a volume.
         let is_open = node.is_none() && claim.value.spec.volume_name.is_empty();
         let (nodes, waiting) = match is_open {
             true => (self.caches.nodes.list(), waiting::pods(&self.caches, &claim.object)),
-            false => (self.home_of(&claim.value).into_iter().collect(), Vec::new()),
+            false => (Vec::from_iter(self.home_of(&claim.value).or(node.clone())), Vec::new()),
         };
-        let roomiest = roomiest(&nodes);
+        let node = node.as_ref().map(|node| node.object.labels());
+        let spaces = &Vec::from_iter(nodes.iter().map(|node| (node.object.name(), space(node))));
+        let source = storage::source_claim(&claim.value).and_then(|name| {
+            let source = self.caches.claims.get(&ObjectKey::new(claim.object.namespace(), name))?;
+            Some((self.caches.volumes.named(&source.value.spec.volume_name), source))
+        });
+        let source = source
+            .as_ref()
+            .map(|(volume, claim)| (&*claim.value, volume.as_ref().map(|volume| &*volume.value)));
+        let has_bound_pod = claim.value.spec.volume_name.is_empty()
+            && self.cached_users(claim).iter().any(|pod| !pod.value.node_name.is_empty());
         let waiting: &Vec<String> = &waiting.iter().map(|p| p.object.name().to_owned()).collect();
         let mut promised = self.promised.lock();
         let mut volumes = self.offered(&claim.value, class);
         volumes.retain(|volume| promised.get(volume.object.name()).is_none_or(|to| to == uid));
         let volumes: Vec<&PersistentVolume> = volumes.iter().map(|v| &*v.value).collect();
-        let offer = Offer { volumes: &volumes, classes: &classes, node, roomiest, waiting };
+        let (volumes, classes) = (&volumes, &classes);
+        let offer = Offer { volumes, classes, node, spaces, source, has_bound_pod, waiting };
         let actions = plan::claim(&claim.value, &offer);
         let taken = actions.iter().find_map(|action| match action {
             Action::Volume(name, VolumeChange::Reserve(_)) => Some(name.clone()),
@@ -352,7 +380,8 @@ impl VolumeController {
         match action {
             Action::Tell { .. } => {}
             Action::Claim(change) => {
-                let edit = |claim: &mut Value| change.apply(claim);
+                let now = Timestamp::seconds(SystemTime::now());
+                let edit = |claim: &mut Value| change.apply(claim, now);
                 match change.is_of_status() {
                     true => self.writer.update_status(claims, about, edit).await?,
                     false => writer.update(claims, about, edit).await?,
@@ -395,14 +424,8 @@ impl VolumeController {
     }
 }
 
-fn free(node: &Entry<Node>) -> Option<i64> {
-    storage::volumes_free(&node.value.metadata.annotations)
-}
-
-/// The node with most room for folders, and its free bytes. `None` if a node does not tell: it may have more.
-fn roomiest(nodes: &[Entry<Node>]) -> Option<(&str, i64)> {
-    let rooms = nodes.iter().map(|node| Some((node.object.name(), free(node)?)));
-    rooms.collect::<Option<Vec<_>>>()?.into_iter().max_by_key(|(_, free)| *free)
+fn space(node: &Entry<Node>) -> VolumeSpace {
+    VolumeSpace::read(&node.value.metadata.annotations)
 }
 
 /// The folder behind a volume, and its node.

@@ -194,7 +194,7 @@ impl World {
         let node = storage::selected_node(claim).map(|_| &labels);
         let classes = [&self.class];
         let (classes, waiting) = (&classes, &[]);
-        plan::claim(claim, &Offer { volumes: &volumes, classes, node, roomiest: None, waiting })
+        plan::claim(claim, &Offer { volumes: &volumes, classes, node, waiting, ..Offer::default() })
     }
 
     fn write(&mut self, claim: Option<&PersistentVolumeClaim>, actions: &[Action]) {
@@ -204,7 +204,7 @@ impl World {
             None | Some(Action::Tell { .. }) => {}
             Some(Action::Claim(change)) => {
                 let meta = &claim.expect("a claim's plan").metadata;
-                let edit = |claim: &mut Value| change.apply(claim);
+                let edit = |claim: &mut Value| change.apply(claim, Default::default());
                 self.claims.change(&meta.name, &meta.resource_version, revision, edit);
             }
             Some(Action::Volume(name, change)) => {

@@ -13,6 +13,7 @@ mod changes;
 mod driver;
 #[cfg(test)]
 mod history_tests;
+mod local;
 mod plan;
 mod reclaim;
 

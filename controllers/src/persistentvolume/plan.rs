@@ -1,28 +1,15 @@
 //! The next step for one claim. Rules, reasons and texts are upstream's. Pure.
 
-use std::collections::BTreeMap;
-
+use skiff_proto::Labels;
 use skiff_proto::csi::{MADE_BY_DRIVER, migration};
-use skiff_proto::model::{
-    CsiPersistentVolume, DataSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, StorageClass,
-    VolumeNodeAffinity,
-};
+use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, Pod, StorageClass};
 use skiff_proto::storage::{
-    self, CLAIM_PROTECTION, LOCAL, LOCAL_FOLDER, LOCAL_NODE, NO_PROVISIONER, PROVISIONED_BY,
-    STAGING_DIR, TRASH_DIR, TRASH_RETENTION, Topology, VOLUME_PROTECTION, class_of, is_kept_for,
-    requested, selected_node,
+    self, CLAIM_PROTECTION, LOCAL, NO_PROVISIONER, Topology, VolumeSpace, class_of, is_kept_for,
+    selected_node,
 };
-use skiff_proto::{Labels, ObjectMeta, Quantity};
 
 use super::changes::{ClaimChange, Provided, VolumeChange, is_asked, reference};
-use crate::volumes::{SELECTOR, has_selector};
-
-/// The kernel's `NAME_MAX`.
-const FILE_NAME_MAX_BYTES: usize = 255;
-
-/// How a class names the folders of its volumes.
-const PATH_PATTERN: &str = "pathPattern";
+use super::local::{self, is_local};
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
@@ -48,17 +35,28 @@ pub fn warn(reason: &'static str, message: impl Into<String>) -> Action {
 }
 
 /// What a claim may choose from.
+#[derive(Default)]
 pub struct Offer<'a> {
     /// Of a claim that names a volume, this one is enough.
     pub volumes: &'a [&'a PersistentVolume],
     pub classes: &'a [&'a StorageClass],
     /// Labels of the node that the scheduler has chosen for the claim, while there is such a node.
     pub node: Option<&'a Labels>,
-    /// The node whose disk has most room for folders, with the bytes; `None`: nobody knows. For a claim
-    /// that has a folder, only the folder's node counts.
-    pub roomiest: Option<(&'a str, i64)>,
+    /// The free space of the claim's node, or of all nodes until it has one.
+    pub spaces: &'a [(&'a str, VolumeSpace)],
+    /// The claim to clone, if it exists, and the volume that it names.
+    pub source: Option<(&'a PersistentVolumeClaim, Option<&'a PersistentVolume>)>,
+    /// True if a pod that uses the claim already has a node.
+    pub has_bound_pod: bool,
     /// Names of the pods that use the claim and have no node.
     pub waiting: &'a [String],
+}
+
+impl Offer<'_> {
+    pub fn space(&self, node: &str) -> VolumeSpace {
+        let found = self.spaces.iter().find(|(name, _)| *name == node);
+        found.map(|(_, space)| space.clone()).unwrap_or_default()
+    }
 }
 
 /// For a claim that is not being deleted.
@@ -66,11 +64,11 @@ pub fn claim(claim: &PersistentVolumeClaim, offer: &Offer<'_>) -> Vec<Action> {
     let name = &claim.spec.volume_name;
     let named = offer.volumes.iter().find(|v| v.metadata.name == *name).copied();
     if claim.metadata.annotations.contains_key(storage::BIND_COMPLETED) {
-        bound(claim, named, offer.roomiest)
+        bound(claim, named, offer)
     } else if name.is_empty() {
         choose(claim, offer)
     } else {
-        asked_for(claim, named)
+        asked_for(claim, named, offer)
     }
 }
 
@@ -98,14 +96,10 @@ fn phase(
     (status.phase != phase || !same).then_some(Action::Claim(ClaimChange::Phase(phase, provided)))
 }
 
-fn is_local(volume: &PersistentVolume) -> bool {
-    volume.spec.csi.as_ref().is_some_and(|csi| csi.driver == LOCAL)
-}
-
 fn bound(
     claim: &PersistentVolumeClaim,
     volume: Option<&PersistentVolume>,
-    room: Option<(&str, i64)>,
+    offer: &Offer<'_>,
 ) -> Vec<Action> {
     let lost = |reason, why: &str| {
         let phase = phase(claim, "Lost", None);
@@ -121,10 +115,17 @@ fn bound(
         return lost("ClaimLost", &why);
     };
     match &volume.spec.claim_ref {
-        Some(kept) if kept.uid == claim.metadata.uid => match phase(claim, "Bound", Some(volume)) {
-            Some(phase) => vec![phase],
-            None => grow(claim, volume, room),
-        },
+        Some(kept) if kept.uid == claim.metadata.uid => {
+            // The end of an expansion writes the new capacity together with the rest of its status.
+            let is_expanding = is_local(volume)
+                && claim.status.phase == "Bound"
+                && claim.status.allocated_resource_statuses.contains_key("storage");
+            match phase(claim, "Bound", Some(volume)).filter(|_| !is_expanding) {
+                Some(phase) => vec![phase],
+                None if is_local(volume) => local::expand(claim, volume, offer),
+                None => grow(claim, volume),
+            }
+        }
         Some(_) if !is_kept_for(volume, claim) => {
             let why = "Two claims are bound to the same volume, this one is bound incorrectly";
             lost("ClaimMisbound", why)
@@ -134,38 +135,13 @@ fn bound(
 }
 
 /// A bound claim asks for more than its volume has: the API lets it where the class says so.
-fn grow(
-    claim: &PersistentVolumeClaim,
-    volume: &PersistentVolume,
-    room: Option<(&str, i64)>,
-) -> Vec<Action> {
+fn grow(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action> {
     let wanted = claim.spec.resources.requests.get("storage");
-    let Some(wanted) = wanted.filter(|wanted| volume.spec.capacity.get("storage") < Some(*wanted))
-    else {
-        return Vec::new();
-    };
-    // The CSI controller has made the volume. It also expands it, and tells how that goes.
-    if volume.metadata.finalizers.iter().any(|f| f == MADE_BY_DRIVER) {
-        return Vec::new();
-    }
-    if !is_local(volume) {
-        let why = "waiting for an external controller to expand this PVC";
-        return vec![tell("ExternalExpanding", why)];
-    }
-    // A volume never shrinks, but a request may, as long as the volume has not followed it.
-    let has = volume.spec.capacity.get("storage").cloned().unwrap_or_default();
-    let more = wanted.value().saturating_sub(has.value());
-    if let Some((node, free)) = room.filter(|(_, free)| more > *free) {
-        let free = Quantity::from_bytes(free);
-        let why = format!(
-            "the volume cannot grow from {has} to {wanted}: node {node} has {free} free; request less, or free up disk space on that node"
-        );
-        return vec![warn("VolumeResizeFailed", why)];
-    }
-    // The kubelet raises the folder's quota when it sees the volume's new size.
-    let (meta, change) = (&claim.metadata, VolumeChange::Grow(wanted.clone()));
-    let told = format!("ExpandVolume succeeded for volume {}/{}", meta.namespace, meta.name);
-    vec![Action::Volume(volume.metadata.name.clone(), change), tell("VolumeResizeSuccessful", told)]
+    // The CSI controller expands the volumes that it has made.
+    let is_external = volume.spec.capacity.get("storage") < wanted
+        && !volume.metadata.finalizers.iter().any(|f| f == MADE_BY_DRIVER);
+    let why = "waiting for an external controller to expand this PVC";
+    is_external.then(|| tell("ExternalExpanding", why)).into_iter().collect()
 }
 
 fn reserve(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Action {
@@ -173,16 +149,27 @@ fn reserve(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Action {
 }
 
 /// The volume names the claim before the claim names the volume.
-fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Action {
+fn bind(
+    volume: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+    offer: &Offer<'_>,
+) -> Vec<Action> {
     let kept = volume.spec.claim_ref.as_ref();
     match kept.is_some_and(|kept| kept.uid == claim.metadata.uid) {
-        true => Action::Claim(ClaimChange::Bind(volume.metadata.name.clone())),
-        false => reserve(volume, claim),
+        true if storage::pending_clone_source(volume).is_some() => {
+            local::await_clone(claim, volume, offer)
+        }
+        true => vec![Action::Claim(ClaimChange::Bind(volume.metadata.name.clone()))],
+        false => vec![reserve(volume, claim)],
     }
 }
 
 /// A user has named the volume.
-fn asked_for(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -> Vec<Action> {
+fn asked_for(
+    claim: &PersistentVolumeClaim,
+    volume: Option<&PersistentVolume>,
+    offer: &Offer<'_>,
+) -> Vec<Action> {
     let pending = phase(claim, "Pending", None);
     let Some(volume) = volume else { return pending.into_iter().collect() };
     let name = &volume.metadata.name;
@@ -201,7 +188,7 @@ fn asked_for(claim: &PersistentVolumeClaim, volume: Option<&PersistentVolume>) -
     };
     match refused {
         Some(refused) => pending.into_iter().chain([refused]).collect(),
-        None => vec![bind(volume, claim)],
+        None => bind(volume, claim, offer),
     }
 }
 
@@ -214,7 +201,7 @@ fn choose(claim: &PersistentVolumeClaim, offer: &Offer<'_>) -> Vec<Action> {
         _ => Topology::Any,
     };
     if let Some(volume) = storage::matching(claim, offer.volumes.iter().copied(), topology) {
-        return vec![bind(volume, claim)];
+        return bind(volume, claim, offer);
     }
     if claim.spec.storage_class_name.is_none()
         && let Some(default) = storage::default_class(offer.classes.iter().copied())
@@ -235,17 +222,12 @@ fn choose(claim: &PersistentVolumeClaim, offer: &Offer<'_>) -> Vec<Action> {
         (Some(_), Topology::WaitsForConsumer) if node.is_some() => {
             vec![Action::Claim(ClaimChange::GiveNodeBack)]
         }
-        (Some(class), Topology::WaitsForConsumer) if is_too_large(claim, class, offer) => {
-            let (node, free) = offer.roomiest.unwrap_or_default();
-            let free = Quantity::from_bytes(free);
-            let size = claim.spec.resources.requests.get("storage").cloned().unwrap_or_default();
-            let why = format!(
-                "no node has {size} free for a volume of {LOCAL}: {node} has the most, {free}"
-            );
-            vec![warn("ProvisioningFailed", why)]
+        (Some(class), Topology::WaitsForConsumer) if class.provisioner == LOCAL => {
+            let checked = local::check_nodes(claim, class, offer);
+            vec![checked.map_or_else(Action::from, |()| wait_for(offer.waiting))]
         }
         (Some(_), Topology::WaitsForConsumer) => vec![wait_for(offer.waiting)],
-        (Some(class), _) => provide(claim, class, node, offer.volumes),
+        (Some(class), _) => provide(claim, class, node, offer),
     });
     actions
 }
@@ -262,47 +244,20 @@ fn wait_for(pods: &[String]) -> Action {
     tell("WaitForPodScheduled", format!("waiting for {pods} to be scheduled"))
 }
 
-/// The scheduler will find no node for its pods.
-fn is_too_large(claim: &PersistentVolumeClaim, class: &StorageClass, offer: &Offer<'_>) -> bool {
-    let is_local = class.provisioner == LOCAL;
-    is_local && offer.roomiest.is_some_and(|(_, free)| requested(claim) > free)
-}
-
 /// No volume is there: one has to be made.
 fn provide(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     node: Option<&str>,
-    volumes: &[&PersistentVolume],
+    offer: &Offer<'_>,
 ) -> Vec<Action> {
-    let failed = |why: &str| vec![warn("ProvisioningFailed", why)];
-    if let Some(why) = no_folder(claim).filter(|_| class.provisioner == LOCAL) {
-        return failed(&why);
-    }
     match (&*class.provisioner, node) {
         (NO_PROVISIONER, Some(_)) => vec![Action::Claim(ClaimChange::GiveNodeBack)],
         (NO_PROVISIONER, None) => vec![tell(
             "FailedBinding",
             "no persistent volumes available for this claim and no storage class is set",
         )],
-        (LOCAL, None) => failed(
-            "skiff.dev/local creates directories on the pod's node: the StorageClass's volumeBindingMode must be WaitForFirstConsumer",
-        ),
-        (LOCAL, Some(node)) => {
-            let retention = class.parameters.get(TRASH_RETENTION);
-            if let Some(text) = retention.filter(|text| storage::parse_retention(text).is_none()) {
-                return failed(&format!(
-                    "the StorageClass's {TRASH_RETENTION} {text:?} must be a duration such as 72h, or 0"
-                ));
-            }
-            let folder = match folder(claim, class, node, volumes) {
-                Ok(folder) => folder,
-                Err(why) => return failed(&why),
-            };
-            let volume = local(claim, class, node, folder);
-            let made = format!("Successfully provisioned volume {}", volume.metadata.name);
-            vec![Action::Make(Box::new(volume)), tell("ProvisioningSucceeded", made)]
-        }
+        (LOCAL, _) => local::provision(claim, class, node, offer),
         (other, _) => {
             let other = migration::provisioner(other);
             let waiting = format!(
@@ -315,118 +270,18 @@ fn provide(
     }
 }
 
-/// Why a new folder is not what a claim asks for.
-fn no_folder(claim: &PersistentVolumeClaim) -> Option<String> {
-    let spec = &claim.spec;
-    if let Some(DataSource { kind, name }) = &spec.data_source_ref {
-        return Some(format!(
-            "skiff.dev/local only creates empty directories: use another provisioner to populate a volume from {kind} {name:?}"
-        ));
-    }
-    if has_selector(claim) {
-        return Some(SELECTOR.to_owned());
-    }
-    let why = || "skiff.dev/local creates directories: volumeMode must be Filesystem".to_owned();
-    (spec.volume_mode == "Block").then(why)
-}
-
-/// What a class with a pattern calls the folder of a claim.
-pub fn named_folder(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
-    let (meta, pattern) = (&claim.metadata, class.parameters.get(PATH_PATTERN)?);
-    let name = pattern.replace("${pvc.namespace}", &meta.namespace);
-    let own = format!("pvc-{}", meta.uid);
-    Some(name.replace("${pvc.name}", &meta.name).replace("${pv.name}", &own))
-}
-
-/// The name of a claim's folder: its volume's, or what the class makes of the claim's own name.
-fn folder(
-    claim: &PersistentVolumeClaim,
-    class: &StorageClass,
-    node: &str,
-    volumes: &[&PersistentVolume],
-) -> Result<String, String> {
-    let Some(name) = named_folder(claim, class) else {
-        return Ok(format!("pvc-{}", claim.metadata.uid));
-    };
-    if name.contains('/')
-        || matches!(&*name, "" | "." | ".." | TRASH_DIR | STAGING_DIR)
-        || name.len() > FILE_NAME_MAX_BYTES
-    {
-        return Err(format!(
-            "the StorageClass's pathPattern expands to {name:?}, which is not a valid directory name in <data-dir>/volumes"
-        ));
-    }
-    let has_it = |volume: &&&PersistentVolume| {
-        let csi = volume.spec.csi.as_ref().filter(|csi| csi.driver == LOCAL);
-        csi.is_some_and(|csi| csi.volume_handle == name)
-            && volume.metadata.labels.get(LOCAL_NODE).is_some_and(|home| home == node)
-    };
-    match volumes.iter().find(has_it) {
-        None => Ok(name),
-        Some(other) => Err(format!(
-            "the directory {name} on {node} belongs to the volume {}: give the claim another name, or delete that volume first; retained data stays in the directory",
-            other.metadata.name
-        )),
-    }
-}
-
-/// A volume that is a folder of the node. Its name is the claim's uid, so that it is made once.
-fn local(
-    claim: &PersistentVolumeClaim,
-    class: &StorageClass,
-    node: &str,
-    folder: String,
-) -> PersistentVolume {
-    let name = format!("pvc-{}", claim.metadata.uid);
-    let text = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-    let on_node = NodeSelectorRequirement {
-        key: "metadata.name".into(),
-        operator: "In".into(),
-        values: vec![node.into()],
-    };
-    let term = NodeSelectorTerm { match_fields: vec![on_node], ..Default::default() };
-    let required = Some(NodeSelector { node_selector_terms: vec![term] });
-    let capacity = claim.spec.resources.requests.get("storage").cloned();
-    let access = class
-        .parameters
-        .iter()
-        .filter(|(key, _)| matches!(&***key, "mode" | "owner" | TRASH_RETENTION));
-    let access = access.map(|(key, value)| (key.clone(), value.clone()));
-    PersistentVolume {
-        metadata: ObjectMeta {
-            name,
-            labels: BTreeMap::from([text((LOCAL_NODE, node))]),
-            annotations: BTreeMap::from([text((PROVISIONED_BY, LOCAL))]),
-            finalizers: vec![VOLUME_PROTECTION.into(), LOCAL_FOLDER.into()],
-            ..Default::default()
-        },
-        spec: PersistentVolumeSpec {
-            capacity: capacity.into_iter().map(|size| ("storage".to_owned(), size)).collect(),
-            access_modes: claim.spec.access_modes.clone(),
-            claim_ref: Some(reference(claim)),
-            persistent_volume_reclaim_policy: class.reclaim_policy.clone(),
-            storage_class_name: class.metadata.name.clone(),
-            volume_mode: "Filesystem".into(),
-            mount_options: class.mount_options.clone(),
-            node_affinity: Some(VolumeNodeAffinity { required }),
-            csi: Some(CsiPersistentVolume {
-                driver: LOCAL.into(),
-                volume_handle: folder,
-                volume_attributes: access.collect(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        },
-        ..Default::default()
-    }
-}
-
 /// For a claim that is being deleted. `pods` are those of its namespace: one that has a node may
 /// be running.
 pub fn leaving(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<Action> {
     let uses = |pod: &Pod| {
-        let mut claims = pod.spec.volumes.iter().filter_map(|v| storage::claim_name(pod, v));
-        !pod.spec.node_name.is_empty() && claims.any(|name| name == claim.metadata.name)
+        let is_owner = storage::is_made_for_pod(claim, &pod.metadata.uid);
+        // A pod that is deleted in the foreground waits for the claims that it owns. Its kubelet
+        // sets the grace period to zero when it has stopped the pod.
+        let has_stopped = pod.metadata.deletion_grace_period_seconds == Some(0);
+        let volumes = pod.spec.volumes.iter().filter(|v| is_owner || v.ephemeral.is_none());
+        let mut claims = volumes.filter_map(|v| storage::claim_name(pod, v));
+        !(pod.spec.node_name.is_empty() || is_owner && has_stopped)
+            && claims.any(|name| name == claim.metadata.name)
     };
     let protected = claim.metadata.finalizers.iter().any(|f| f == CLAIM_PROTECTION);
     let goes = protected && !pods.iter().any(uses);
@@ -436,6 +291,7 @@ pub fn leaving(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<Action> {
 #[cfg(test)]
 pub mod tests {
     use serde_json::{Value, json};
+    use skiff_proto::storage::{LOCAL_FOLDER, VOLUME_PROTECTION};
 
     use super::*;
 
@@ -505,9 +361,9 @@ pub mod tests {
                 let wanted = wants(spec, annotations);
                 let volumes: Vec<&PersistentVolume> = volumes.iter().collect();
                 let node = selected_node(&wanted).filter(|node| *node == "n1").map(|_| &labels);
-                let roomiest = Some(("n1", 1 << 30));
-                let (classes, waiting) = (&classes, &[]);
-                let offer = Offer { volumes: &volumes, classes, node, roomiest, waiting };
+                let space = VolumeSpace { default_bytes: Some(1 << 30), node_paths: None };
+                let (classes, spaces) = (&classes, &[("n1", space)]);
+                let offer = Offer { volumes: &volumes, classes, node, spaces, ..Offer::default() };
                 assert_eq!(steps(&claim(&wanted, &offer)), expected, "{wanted:?}");
             };
         let none = || json!({});
@@ -557,29 +413,6 @@ pub mod tests {
     }
 
     #[test]
-    fn a_class_may_name_the_folders() {
-        let taken = json!({"csi": {"driver": LOCAL, "volumeHandle": "shop_data"}});
-        let mut taken = disk("old", taken, "Released");
-        taken.metadata.labels.insert(LOCAL_NODE.into(), "n1".into());
-        let check = |pattern: &str, volumes: &[&PersistentVolume], expected: &str| {
-            let mut class = class("local", LOCAL);
-            class.parameters.insert("pathPattern".into(), pattern.into());
-            let name = folder(&wants(json!({}), json!({})), &class, "n1", volumes);
-            let name = name.unwrap_or_else(|why| why);
-            assert!(name.starts_with(expected), "{pattern}: {name}");
-        };
-        check("${pvc.namespace}_${pvc.name}", &[], "shop_data");
-        check(
-            "${pvc.namespace}_${pvc.name}",
-            &[&taken],
-            "the directory shop_data on n1 belongs to",
-        );
-        check("${pv.name}", &[&taken], "pvc-u1");
-        check("../${pvc.name}", &[], "the StorageClass's pathPattern expands to");
-        check("..", &[], "the StorageClass's pathPattern expands to");
-    }
-
-    #[test]
     fn a_volume_grows_with_its_claim() {
         // The claim is bound with 1Gi.
         let check = |asked: &str, has: &str, driver: &str, finalizer: &str, expected: &str| {
@@ -595,14 +428,10 @@ pub mod tests {
             );
             claim.status = parse(json!({"phase": "Bound", "capacity": {"storage": "1Gi"},
                                         "accessModes": ["ReadWriteOnce"]}));
-            let (volumes, classes, waiting) = (&[&disk], &[], &[]);
-            let offer =
-                Offer { volumes, classes, node: None, roomiest: Some(("n1", 1 << 30)), waiting };
+            let offer = Offer { volumes: &[&disk], ..Offer::default() };
             assert_eq!(steps(&super::claim(&claim, &offer)), expected, "{asked} {has} {driver}");
         };
         check("1Gi", "1Gi", LOCAL, LOCAL_FOLDER, "");
-        check("2Gi", "1Gi", LOCAL, LOCAL_FOLDER, "v has 2Gi, tell VolumeResizeSuccessful");
-        check("3Gi", "1Gi", LOCAL, LOCAL_FOLDER, "tell VolumeResizeFailed");
         check("2Gi", "2Gi", LOCAL, LOCAL_FOLDER, "claim is Bound");
         check("2Gi", "1Gi", "disks.test", MADE_BY_DRIVER, "");
         check("2Gi", "1Gi", "disks.test", VOLUME_PROTECTION, "tell ExternalExpanding");
@@ -621,5 +450,28 @@ pub mod tests {
         assert_eq!(leaving(&claim, &[pod("n1", "data")]), []);
         let goes = [Action::Claim(ClaimChange::Unprotect)];
         assert_eq!(leaving(&claim, &[pod("n1", "other"), pod("", "data")]), goes);
+    }
+
+    #[test]
+    fn a_stopped_pod_does_not_protect_a_claim_that_it_owns() {
+        let claim: PersistentVolumeClaim = parse(json!({"metadata": {
+            "name": "web-data", "finalizers": [CLAIM_PROTECTION],
+            "ownerReferences": [{"uid": "owner", "controller": true}]}}));
+        let ephemeral = json!({"name": "data", "ephemeral": {}});
+        let named = json!({"name": "data", "persistentVolumeClaim": {"claimName": "web-data"}});
+        let is_protected = |uid: &str, volume: &Value, grace_seconds: Option<i64>| {
+            let pod = parse(json!({
+                "metadata": {"name": "web", "uid": uid, "deletionGracePeriodSeconds": grace_seconds},
+                "spec": {"nodeName": "n1", "volumes": [volume]}}));
+            leaving(&claim, &[pod]).is_empty()
+        };
+        for volume in [&ephemeral, &named] {
+            assert!(is_protected("owner", volume, None));
+            assert!(is_protected("owner", volume, Some(30)));
+            assert!(!is_protected("owner", volume, Some(0)));
+        }
+        assert!(is_protected("other", &named, Some(0)));
+        // A new pod with the same name cannot use the claim, and waits until it is gone.
+        assert!(!is_protected("other", &ephemeral, None));
     }
 }

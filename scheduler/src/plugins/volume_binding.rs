@@ -2,8 +2,8 @@
 
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, StorageClass};
 use skiff_proto::storage::{
-    LOCAL, Reach, class_of, fitting, is_bound, is_made_for, not_made_for_pod, rank, requested,
-    selected_node,
+    LOCAL, Reach, class_of, fitting, is_bound, is_made_for, node_path, not_made_for_pod, rank,
+    requested, selected_node, source_claim,
 };
 
 use crate::framework::{ClusterEvent, Filter, NodeFilter, Reason, Verdict};
@@ -18,6 +18,9 @@ const NO_VOLUME: &str = "node(s) unavailable due to one or more pvc(s) bound to 
 const ELSEWHERE: &str = "node(s) didn't match PersistentVolume's node affinity";
 const NO_ROOM: &str = "node(s) did not have enough free storage";
 const NONE_FREE: &str = "node(s) didn't find available persistent volumes to bind";
+const NO_NODE_PATH: &str = "node(s) didn't have the StorageClass's nodePath";
+const NO_SOURCE: &str = "node(s) didn't have the volume to clone";
+const NO_CLONES: &str = "node(s) run a release of skiff that cannot clone volumes";
 
 /// What one claim asks of a node.
 enum Need<'a> {
@@ -69,19 +72,47 @@ impl<'a> Need<'a> {
             return Verdict::Fits;
         }
         match storage.class(class_of(claim)).filter(|class| is_made_for(class, labels)) {
+            Some(class) if class.provisioner == LOCAL => judge_local(storage, class, claim, node),
             Some(class) => {
-                let told = storage.has_room(class, claim, (name, labels));
-                Verdict::required(told && has_room(class, claim, node), NO_ROOM)
+                Verdict::required(storage.has_room(class, claim, (name, labels)), NO_ROOM)
             }
             None => Verdict::required(false, NONE_FREE),
         }
     }
 }
 
-/// Of folders that are made on a node it is known how large they can be.
-fn has_room(class: &StorageClass, claim: &PersistentVolumeClaim, node: &NodeInfo) -> bool {
-    let fits = |free: i64| requested(claim) <= free;
-    class.provisioner != LOCAL || node.volumes_free.is_none_or(fits)
+/// Whether a `skiff-local` volume for the claim can be created on the node.
+fn judge_local(
+    storage: &Storage,
+    class: &StorageClass,
+    claim: &PersistentVolumeClaim,
+    node: &NodeInfo,
+) -> Verdict {
+    if let Some(source) = source_claim(claim) {
+        let source = storage.claim(&claim.metadata.namespace, source);
+        let volume = source.and_then(|source| storage.volume(&source.volume));
+        if volume.is_some_and(|volume| !volume.reach.has(&node.name, &node.labels)) {
+            return Verdict::unresolvable(NO_SOURCE);
+        }
+        if node.volume_space.node_paths.is_none() {
+            return Verdict::unresolvable(NO_CLONES);
+        }
+    }
+    match node_path(class).and_then(|path| node.volume_space.free(path)) {
+        Ok(free) => Verdict::required(free.is_none_or(|free| requested(claim) <= free), NO_ROOM),
+        Err(_) => Verdict::unresolvable(NO_NODE_PATH),
+    }
+}
+
+/// The source of a `skiff-local` clone, if it has no volume and this pod would not give it one.
+fn missing_source<'a>(storage: &Storage, pod: &PodInfo, claim: &'a Claim) -> Option<&'a str> {
+    let name = source_claim(unbound(claim)?)?;
+    let source = storage.claim(&pod.key.namespace, name);
+    let is_missing = claim.volume.is_empty()
+        && storage.class(&claim.class)?.provisioner == LOCAL
+        && source.is_none_or(|source| storage.volume(&source.volume).is_none())
+        && pod.claims.iter().all(|own| *own.name != *name);
+    is_missing.then_some(name)
 }
 
 impl Filter for VolumeBinding {
@@ -105,7 +136,12 @@ impl Filter for VolumeBinding {
                 Some(claim) if wanted.is_ephemeral && claim.owner.as_deref() != Some(&*pod.uid) => {
                     not_made_for_pod(&pod.key.namespace, name, &pod.key.name)
                 }
-                Some(_) => continue,
+                Some(claim) => match missing_source(storage, pod, claim) {
+                    Some(source) => format!(
+                        "persistentvolumeclaim {name:?} is a clone of {source:?}, which does not exist or is not bound"
+                    ),
+                    None => continue,
+                },
             };
             return Some(why.into());
         }
@@ -130,10 +166,15 @@ impl Filter for VolumeBinding {
     }
 
     fn may_help(&self, event: &ClusterEvent<'_>, _: &PodInfo) -> bool {
-        let free = |node: &NodeInfo| node.volumes_free.unwrap_or(i64::MAX);
+        let free = |node: &NodeInfo| node.volume_space.default_bytes.unwrap_or(i64::MAX);
         match event {
             ClusterEvent::StorageChanged => true,
-            ClusterEvent::NodeUpdated { old, new } if free(new) > free(old) => true,
+            ClusterEvent::NodeUpdated { old, new }
+                if free(new) > free(old)
+                    || new.volume_space.node_paths != old.volume_space.node_paths =>
+            {
+                true
+            }
             _ => event.changes_topology(),
         }
     }

@@ -155,6 +155,9 @@ fn unprovisioned(facts: Facts<'_>, claim: &Value) -> Finding {
             (facts.depth == 0).then(|| super::pod::lifecycle(facts.deeper(), pod)).flatten();
         return finding.clone().caused_by(cause).unwrap_or(finding);
     }
+    if let Some(copying) = facts.event(claim, &["Provisioning"]).filter(|_| provisioner == LOCAL) {
+        return Cause::Starting.at(claim, "waits for its files to be copied").evidence([copying]);
+    }
     let waited =
         facts.since(&user.filter(|_| is_delayed).unwrap_or(claim)["metadata"]["creationTimestamp"]);
     let is_absent = ![LOCAL, NO_PROVISIONER].contains(&provisioner)
