@@ -23,7 +23,7 @@ use crate::host::capacity::Machine;
 use crate::host::cgroup::Cgroups;
 use crate::host::edge;
 use crate::node::driver::Driver;
-use crate::node::lease;
+use crate::node::{lease, volumes};
 use crate::pod::reference::about_node;
 use crate::ports::{Network, Runtime, RuntimeError};
 use crate::server::{self, NodeServer};
@@ -165,8 +165,10 @@ async fn start(
         }
         // The receiver is gone if the kubelet is stopping.
         let _ = on_registered.send(());
+        let node_paths = driver.node_paths.clone();
         tokio::join!(
             driver.run(workers),
+            volumes::watch_node_paths(&node, &node_paths),
             lease::renew_forever(&node.api, &node.config, &node.shutdown)
         );
     });

@@ -1,12 +1,13 @@
 //! Reads and replaces the directory of a `skiff-local` volume. All of it blocks.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::io::{self, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, TryLockError};
 
+use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 use skiff_proto::storage::STAGING_DIR;
 
@@ -15,7 +16,7 @@ use crate::volume::claims::VolumesInUse;
 use crate::volume::error::FolderError;
 use crate::volume::folder_record::FolderRecord;
 use crate::volume::trash::{Trash, TrashError};
-use crate::volume::{self, node_folder, quota};
+use crate::volume::{self, node_folder, node_path, quota};
 
 /// Its holder owns `STAGING_DIR`.
 static STAGING_LOCK: Mutex<()> = Mutex::new(());
@@ -74,7 +75,7 @@ pub fn restore(
         Err(TryLockError::WouldBlock) => return Err(TransferError::Busy),
         lock => lock,
     };
-    let staging = config.volumes_dir.join(STAGING_DIR);
+    let staging = dir.with_file_name(STAGING_DIR);
     let (staged, old_project) = (staging.join("volume"), quota::project(&dir));
     let mut replace = || {
         volume::remove(&staging).map_err(failed("remove", &staging))?;
@@ -86,13 +87,12 @@ pub fn restore(
             check_unused(!pods.is_empty())?;
             skiff_archive::replace(&staged, &dir).map_err(TransferError::Archive)
         })?;
-        let synced = fs::File::open(&config.volumes_dir).and_then(|parent| parent.sync_all());
-        synced.and_then(|()| record.write()).map_err(failed("sync", &dir))
+        file::sync_entry(&dir).and_then(|()| record.write()).map_err(failed("sync", &dir))
     };
     let replaced = replace();
     let removed = volume::remove(&staging).map_err(failed("remove", &staging));
     replaced.and(removed)?;
-    quota::free(&config.volumes_dir, old_project).map_err(failed("free the old quota of", &dir))
+    quota::free(file::parent(&dir), old_project).map_err(failed("free the old quota of", &dir))
 }
 
 /// Moves an entry of the trash into the volume's directory, if `is_idle` accepts the pods that have the
@@ -139,10 +139,12 @@ fn writable_record<'a>(
 
 /// Removes what a restore left when the kubelet was killed.
 pub fn remove_staging(config: &Config) {
-    let staging = config.volumes_dir.join(STAGING_DIR);
-    if let Ok(_lock) = STAGING_LOCK.try_lock()
-        && let Err(error) = volume::remove(&staging)
-    {
-        tracing::warn!("cannot remove {}: {error}", staging.display());
+    let Ok(_lock) = STAGING_LOCK.try_lock() else { return };
+    let used = node_path::used(&config.root_dir).into_iter().filter(|used| used.is_own());
+    for dir in used.map(|used| used.volumes_dir()).chain([config.volumes_dir.clone()]) {
+        let staging = dir.join(STAGING_DIR);
+        if let Err(error) = volume::remove(&staging) {
+            tracing::warn!("cannot remove {}: {error}", staging.display());
+        }
     }
 }

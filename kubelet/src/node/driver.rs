@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::object_watch::ObjectWatch;
 use super::status::{Input, LIMITS_UNAVAILABLE, POLICY_UNAVAILABLE, beat, failures, node_status};
-use super::volumes::Told;
+use super::volumes::{NodePaths, Told};
 use crate::admission::pressure::NodePressure;
 use crate::config::Config;
 use crate::config::eviction::Pressure;
@@ -68,6 +68,7 @@ pub struct Driver {
     written: NodeStatus,
     written_at: Instant,
     volumes: Told,
+    pub node_paths: NodePaths,
     /// Of the pods' addresses, as last seen.
     ranges: Vec<Cidr>,
     pub health: watch::Receiver<RuntimeHealth>,
@@ -99,7 +100,8 @@ impl Driver {
         let (written, volumes) = (NodeStatus::default(), Told::default());
         let ranges = deps.network.ranges();
         let health = deps.runtime.health(&deps.config.node_name, &deps.config.cgroup_root);
-        Self { deps, health, machine, written, written_at: Instant::now(), volumes, ranges }
+        let (written_at, node_paths) = (Instant::now(), NodePaths::default());
+        Self { deps, health, machine, written, written_at, volumes, node_paths, ranges }
     }
 
     fn target(&self) -> Target {
@@ -265,7 +267,8 @@ impl Driver {
     }
 
     async fn tell_of_volumes(&mut self) -> Result<(), Status> {
-        let Some(news) = self.volumes.news(&self.deps.config, self.deps.trash.bytes()) else {
+        let node_paths = self.node_paths.borrow().clone();
+        let Some(news) = self.volumes.news(&self.deps, node_paths) else {
             return Ok(());
         };
         let patch = json!({"metadata": {"annotations": news}});
@@ -397,7 +400,7 @@ impl Driver {
         let own =
             ObjectWatch::follow(api.clone(), &resource::NODES, "", &config.node_name, shutdown);
         let (mut not_ready_since, mut retry) = (None, None);
-        let mut problems = config.problems.clone();
+        let (mut problems, mut node_paths) = (config.problems.clone(), self.node_paths.subscribe());
         let mut lacks_dns = problems.borrow().contains_key(DNS_UNAVAILABLE);
         let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
         loop {
@@ -430,6 +433,7 @@ impl Driver {
                 () = deps.attached_volumes.changed() => {}
                 () = deps.devices.changed() => {}
                 Ok(()) = self.health.changed() => {}
+                Ok(()) = node_paths.changed() => {}
                 () = own.unknown.notified() => always = true,
                 () = own.deleted.notified() => {
                     tracing::info!(node = config.node_name, "the Node was deleted; registering again");

@@ -6,4 +6,4 @@ pub mod lease;
 mod object_watch;
 pub mod plugins;
 pub mod status;
-mod volumes;
+pub mod volumes;

@@ -5,15 +5,17 @@
 //! | `trash=` | The entries, as JSON |
 //! | `purge=ID` | Empty |
 //! | `export=ID` | The entry's archive |
-//! | `import=` | The ID of a new entry. The request has the entry as a line of JSON, and then its archive. |
+//! | `import=`, `import=PV` | The ID of a new entry, which is on the disk of that volume. The request has the entry as a line of JSON, and then its archive. |
 //! | `undelete=ID/PV`, `undelete=ID/PV/restart` | The ID of the entry with the volume's former files, if it had any |
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use skiff_host::file;
 use skiff_proto::model::PersistentVolume;
 use tonic::body::Body;
 
@@ -23,14 +25,17 @@ use crate::backup::transfer;
 use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::ports::Phase;
+use crate::volume::claims::FENCE;
+use crate::volume::node_folder::mounted_folder;
 use crate::volume::trash::{MAX_ENTRY_BYTES, Trash};
+use crate::worker::Pause;
 
 /// How long a pod's worker may take to finish its current step.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 #[derive(Debug, thiserror::Error)]
-enum UndeleteError {
+enum StopError {
     #[error(
         "the claim is in use by {0}, so nothing was changed: add --restart-pods, or stop its pods first"
     )]
@@ -65,11 +70,20 @@ impl VolumeEndpoint {
             }
             ("import", _) => {
                 let (sender, upload) = Upload::channel();
-                tokio::join!(on_disk(trash, |trash| import(trash, upload)), forward(body, sender))
-                    .0?
+                let volume = match value {
+                    "" => None,
+                    name => Some(self.get_volume(name).await?),
+                };
+                let config = self.config.clone();
+                let imported = on_disk(trash, move |trash| {
+                    let dir = volume.map(|volume| mounted_folder(&volume, &config)).transpose()?;
+                    import(trash, dir.as_deref().map_or(&config.volumes_dir, file::parent), upload)
+                });
+                tokio::join!(imported, forward(body, sender)).0?
             }
             ("undelete", [id, volume, restart @ ..]) if matches!(restart, [] | ["restart"]) => {
-                let (volume, restart) = (self.get_volume(volume).await?, !restart.is_empty());
+                let (volume, restart) =
+                    (self.get_writable_volume(volume).await?, !restart.is_empty());
                 // In a task of its own, so that the pods stay paused if the client disconnects.
                 let undelete = self.clone().undelete((*id).to_owned(), volume, restart);
                 skiff_kit::spawn(undelete).await??.unwrap_or_default()
@@ -91,23 +105,42 @@ impl VolumeEndpoint {
     ) -> Outcome<Option<String>> {
         let entry = id.clone();
         on_disk(&self.trash, move |trash| Ok(trash.data(&entry)?)).await?;
-        let users = self.volumes_in_use.with_users(&volume.metadata.name, Clone::clone);
+        let (users, _pauses) = self.stop_users(&volume.metadata.name, restart).await?;
+        tracing::info!(entry = id, volume = volume.metadata.name, "undeleting a volume");
+        let endpoint = self.clone();
+        on_disk(&self.trash, move |trash| {
+            let Self { config, volumes_in_use, .. } = &*endpoint;
+            let is_idle = |pods: &BTreeSet<String>| pods.is_subset(&users);
+            Ok(transfer::undelete(config, volumes_in_use, &volume, (trash, &id), &is_idle)?)
+        })
+        .await
+    }
+
+    /// Stops the containers of the pods that have the volume, or without `restart` fails if any run.
+    /// Returns the UIDs of those pods, which start no container until the pauses are dropped.
+    pub(super) async fn stop_users(
+        &self,
+        volume: &str,
+        restart: bool,
+    ) -> Outcome<(BTreeSet<String>, Vec<Pause>)> {
+        let mut users = self.volumes_in_use.with_users(volume, Clone::clone);
+        users.remove(FENCE);
         let mut paused = Vec::new();
         for uid in &users {
             let handle =
-                self.workers.get(uid).ok_or_else(|| UndeleteError::Busy("a deleted pod".into()))?;
+                self.workers.get(uid).ok_or_else(|| StopError::Busy("a deleted pod".into()))?;
             let desired = handle.desired.borrow().clone();
             let pod =
                 format!("pod {}/{}", desired.pod.metadata.namespace, desired.pod.metadata.name);
             let pause = tokio::time::timeout(PAUSE_TIMEOUT, handle.pause()).await;
-            let pause = pause.map_err(|_| UndeleteError::Busy(pod.clone()))?;
+            let pause = pause.map_err(|_| StopError::Busy(pod.clone()))?;
             let (_, mut containers) = self.runtime.pod_state(uid).await?;
             containers.retain(|container| container.phase == Phase::Running);
             let restarts =
                 matches!(&*desired.pod.spec.restart_policy, "" | "Always") && !desired.is_deleted();
             match (containers.is_empty(), restart, restarts) {
-                (false, false, _) => return Err(UndeleteError::InUse(pod).into()),
-                (false, true, false) => return Err(UndeleteError::NoRestart(pod).into()),
+                (false, false, _) => return Err(StopError::InUse(pod).into()),
+                (false, true, false) => return Err(StopError::NoRestart(pod).into()),
                 _ => paused.push((pause, desired.pod, containers)),
             }
         }
@@ -119,14 +152,7 @@ impl VolumeEndpoint {
             containers.iter().map(move |container| runtime.stop_container(&container.id, grace))
         });
         try_join_all(stops.collect::<Vec<_>>()).await?;
-        tracing::info!(entry = id, volume = volume.metadata.name, "undeleting a volume");
-        let endpoint = self.clone();
-        on_disk(&self.trash, move |trash| {
-            let Self { config, volumes_in_use, .. } = &*endpoint;
-            let is_idle = |pods: &BTreeSet<String>| pods.is_subset(&users);
-            Ok(transfer::undelete(config, volumes_in_use, &volume, (trash, &id), &is_idle)?)
-        })
-        .await
+        Ok((users, paused.into_iter().map(|(pause, ..)| pause).collect()))
     }
 }
 
@@ -138,8 +164,8 @@ async fn on_disk<T: Send + 'static>(
     edge::blocking("kubelet-volume", "trash".to_owned(), move || work(&trash)).await?
 }
 
-fn import(trash: &Trash, upload: Upload) -> Outcome<String> {
+fn import(trash: &Trash, volumes_dir: &Path, upload: Upload) -> Outcome<String> {
     let (mut input, mut line) = (BufReader::new(upload), Vec::new());
     input.by_ref().take(MAX_ENTRY_BYTES as u64).read_until(b'\n', &mut line)?;
-    Ok(trash.receive(serde_json::from_slice(&line)?, &mut input)?)
+    Ok(trash.receive(volumes_dir, serde_json::from_slice(&line)?, &mut input)?)
 }

@@ -68,8 +68,10 @@ pub enum MountError {
     Publish(DriverError),
     #[error("volume attachment is not ready: {0}")]
     NotAttached(String),
-    #[error("volume mode \"Ephemeral\" not supported by driver {driver} ({why})")]
-    Lifecycle { driver: String, why: String },
+    #[error("the node has reached its volume attachment limit: {0}")]
+    AttachLimit(String),
+    #[error("volume mode {mode:?} not supported by driver {driver} ({why})")]
+    Lifecycle { mode: &'static str, driver: String, why: String },
     #[error("failed to get {what}: {why}")]
     Api { what: String, why: Status },
     #[error(transparent)]
@@ -186,6 +188,8 @@ pub enum IscsiError {
 pub enum FolderError {
     #[error("the volume is a directory on node {0:?}, not on this node")]
     OtherNode(String),
+    #[error("the volume is being moved to another node")]
+    Moving,
     #[error(transparent)]
     NotMounted(#[from] NotMounted),
     #[error(
@@ -202,6 +206,12 @@ pub enum FolderError {
     MountOption(String),
     #[error("create {path}: no space left on device: free up space on this node's disk")]
     Full { path: String, claim: Box<ObjectReference> },
+    #[error("the nodePath {0} does not exist on this node: create it")]
+    NoNodePath(String),
+    #[error("cannot use the nodePath {0}: {1}")]
+    NodePath(String, String),
+    #[error("the volume is a clone that does not have its files yet")]
+    Cloning,
     #[error("volumeHandle {0:?} is not a valid directory name")]
     Handle(String),
     #[error("the StorageClass's mode {0:?} must be octal, such as 0770")]

@@ -11,13 +11,18 @@ use std::path::{Path, PathBuf};
 
 use skiff_host::file::{self, sync_entry};
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::PROVISIONED_BY;
+use skiff_proto::storage::{Location, PROVISIONED_BY};
 
 use super::node_folder::is_marked;
 use crate::config::Config;
 
 /// On a volume, `yes`, written by a user: whatever is in its folder is its data from now on.
 pub const ADOPT: &str = "skiff.dev/adopt-folder";
+
+/// The record of a volume's directory in a `nodePath`, where names are not unique on the node.
+pub fn node_path_record(root_dir: &Path, dir: &Path) -> PathBuf {
+    root_dir.join("node-path-folders").join(dir.strip_prefix("/").unwrap_or(dir))
+}
 
 /// The record of one folder, as one volume sees it.
 pub struct FolderRecord<'a> {
@@ -42,7 +47,10 @@ impl<'a> FolderRecord<'a> {
         volume: &'a PersistentVolume,
         folder: &'a Path,
     ) -> io::Result<Self> {
-        let file = config.root_dir.join("folders").join(folder.file_name().unwrap_or_default());
+        let file = match Location::of(volume).and_then(|location| location.node_path) {
+            Some(_) => node_path_record(&config.root_dir, folder),
+            None => config.root_dir.join("folders").join(folder.file_name().unwrap_or_default()),
+        };
         let says = match fs::read(&file) {
             Ok(name) if name == volume.metadata.name.as_bytes() => Says::ThisVolume,
             Ok(name) if name.is_empty() => {

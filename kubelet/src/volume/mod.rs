@@ -29,6 +29,7 @@ use crate::pod::downward::Facts;
 
 pub mod atomic;
 pub mod claims;
+mod clone;
 mod config_map;
 pub mod csi;
 mod disk;
@@ -43,6 +44,7 @@ pub mod iscsi;
 mod mount_flags;
 pub mod nfs;
 pub mod node_folder;
+pub mod node_path;
 mod ownership;
 pub mod plugin;
 mod projected;

@@ -13,16 +13,16 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use skiff_proto::Quantity;
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE, STAGING_DIR, TRASH_DIR};
+use skiff_proto::storage::{FOLDER_MADE, LOCAL, LOCAL_NODE, Location, pending_clone_source};
+use skiff_proto::{ObjectReference, Quantity};
 
 use super::error::{FolderError, MountError};
 use super::folder_record::FolderRecord;
 use super::plugin::{Mounted, Plugin, Request, Spec};
-use super::{disk, make_dir, mount_flags, mounts, ownership, quota, shared_mode};
+use super::{disk, make_dir, mount_flags, mounts, node_path, ownership, quota, shared_mode};
 use crate::config::Config;
 
 /// Follows the volume's name in the pod, which has no dot, in the name of a disk's mount point.
@@ -46,24 +46,14 @@ impl Plugin for SkiffLocal {
     fn set_up(&self, request: &Request<'_>) -> Result<Mounted, MountError> {
         let volume = request.spec.persistent.ok_or(MountError::NoPlugin)?;
         let folder = mounted_folder(volume, request.config)?;
-        let claim = || Box::new(volume.spec.claim_ref.clone().unwrap_or_default());
         mount_flags::check(&volume.spec.mount_options)?;
-        // Looked at before the record, which another pod of this volume writes before any data.
-        let has_data = has_data(&folder)?;
-        let record = FolderRecord::read(request.config, volume, &folder);
-        let record = record.map_err(MountError::io("read the record of", &folder))?;
-        // Its disk may not be mounted, and an empty folder would be taken for the data.
-        if record.was_made() && !folder.exists() {
-            return Err(FolderError::Gone { folder, claim: claim() }.into());
+        if pending_clone_source(volume).is_some() {
+            return Err(FolderError::Cloning.into());
         }
-        if has_data && !record.is_own() {
-            let policy = volume.spec.persistent_volume_reclaim_policy.clone();
-            let volume = volume.metadata.name.clone();
-            return Err(FolderError::Occupied { folder, volume, policy, claim: claim() }.into());
-        }
+        let record = checked_record(request.config, volume, &folder)?;
         make(request, &folder, &record).map_err(|error| match error {
             MountError::Io { path, why, .. } if why.kind() == ErrorKind::StorageFull => {
-                FolderError::Full { path, claim: claim() }.into()
+                FolderError::Full { path, claim: claim(volume) }.into()
             }
             other => other,
         })?;
@@ -136,7 +126,7 @@ fn has_data(folder: &Path) -> Result<bool, MountError> {
 fn make(request: &Request<'_>, folder: &Path, record: &FolderRecord<'_>) -> Result<(), MountError> {
     let group = request.fs_group();
     // Data of all namespaces: the host's own users have no way in.
-    make_dir(&request.config.volumes_dir, 0o700, None)?;
+    make_dir(skiff_host::file::parent(folder), 0o700, None)?;
     make_dir(folder, shared_mode(group), group)?;
     record.write().map_err(MountError::io("write the record of", folder))
 }
@@ -173,29 +163,54 @@ fn prepared(spec: &Spec<'_>) -> Option<PathBuf> {
     spec.persistent?.spec.local.as_ref().map(|local| PathBuf::from(&local.path))
 }
 
-/// The folder of a volume of `skiff-local`, which is one step below the volumes directory.
+/// The directory of a `skiff-local` volume, which is an entry of a volumes directory.
 pub fn folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, FolderError> {
     let handle = volume.spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
     let home = volume.metadata.labels.get(LOCAL_NODE).map_or("", String::as_str);
     if home != config.node_name {
         return Err(FolderError::OtherNode(home.to_owned()));
     }
-    let mut steps = Path::new(handle).components();
-    match (steps.next(), steps.next()) {
-        (Some(Component::Normal(name)), None)
-            if name == handle && ![TRASH_DIR, STAGING_DIR].contains(&handle) =>
-        {
-            Ok(config.volumes_dir.join(handle))
-        }
-        _ => Err(FolderError::Handle(handle.to_owned())),
+    match Location::of(volume).ok_or_else(|| FolderError::Handle(handle.to_owned()))? {
+        Location { node_path: Some(path), name } => Ok(node_path::volumes_dir(path).join(name)),
+        Location { node_path: None, name } => Ok(config.volumes_dir.join(name)),
     }
 }
 
-/// Like [`folder`], but fails while the directory's disk is not mounted. Blocking.
+/// Like [`folder`], but fails while the disk is not mounted or the `nodePath` is unusable. Blocking.
 pub fn mounted_folder(volume: &PersistentVolume, config: &Config) -> Result<PathBuf, FolderError> {
     let dir = folder(volume, config)?;
+    if let Some(path) = Location::of(volume).and_then(|location| location.node_path) {
+        node_path::prepare(config, path)?;
+    }
     config.disks().require(&dir)?;
     Ok(dir)
+}
+
+/// Fails if the volume's directory was lost, or has the data of another volume. Blocking.
+pub fn checked_record<'a>(
+    config: &Config,
+    volume: &'a PersistentVolume,
+    dir: &'a Path,
+) -> Result<FolderRecord<'a>, MountError> {
+    // Read before the record, which another pod of this volume writes before any data.
+    let has_data = has_data(dir)?;
+    let record = FolderRecord::read(config, volume, dir);
+    let record = record.map_err(MountError::io("read the record of", dir))?;
+    let folder = dir.to_owned();
+    // Its disk may not be mounted, and an empty directory would be taken for the data.
+    if record.was_made() && !dir.exists() {
+        return Err(FolderError::Gone { folder, claim: claim(volume) }.into());
+    }
+    if has_data && !record.is_own() {
+        let policy = volume.spec.persistent_volume_reclaim_policy.clone();
+        let (claim, volume) = (claim(volume), volume.metadata.name.clone());
+        return Err(FolderError::Occupied { folder, volume, policy, claim }.into());
+    }
+    Ok(record)
+}
+
+fn claim(volume: &PersistentVolume) -> Box<ObjectReference> {
+    Box::new(volume.spec.claim_ref.clone().unwrap_or_default())
 }
 
 fn disk_dir(request: &Request<'_>) -> PathBuf {
@@ -219,21 +234,17 @@ fn mount_options<'a>(request: &Request<'a>) -> &'a [String] {
     volume.map_or(&[], |volume| &volume.spec.mount_options)
 }
 
-/// Gives the folder to the pod's group, unless another pod is using it, and then exposes it.
+/// Applies the pod's `fsGroup` to the directory, and then exposes it.
 fn hand_over(request: &Request<'_>, folder: PathBuf) -> Result<Mounted, MountError> {
     let mounted = mount_flags::mounted(folder.clone(), mount_options(request))?;
     let claim = request.lookups.claims.get(&request.spec.volume.name);
-    let context = request.pod.spec.security_context.as_ref();
-    if let Some(group) = request.fs_group()
-        && claim.is_some_and(|claim| claim.is_first && !claim.read_only)
+    if claim.is_some_and(|claim| !claim.read_only)
         && !mounted.read_only
         && folder.is_dir()
         // It exists if this was done before a reboot.
         && !exposed_path(request).exists()
     {
-        let policy = context.map_or("", |context| &context.fs_group_change_policy);
-        let given = ownership::give(&folder, group, policy == "OnRootMismatch");
-        given.map_err(MountError::io("change the group of", &folder))?;
+        ownership::apply_fs_group(request, &folder)?;
     }
     expose(&folder, &exposed_path(request)).map_err(MountError::io("bind mount", &folder))?;
     Ok(mounted)
@@ -279,6 +290,7 @@ mod tests {
             assert_eq!(found, expected.map(PathBuf::from), "{handle}");
         };
         check("n1", "pvc-1", Ok("/var/lib/skiff/volumes/pvc-1"));
+        check("n1", "/hdd/skiff-volumes/pvc-1", Ok("/hdd/skiff-volumes/pvc-1"));
         for bad in ["", ".", "..", "/", "/etc", "a/b", "../kubelet", "a/", "./a", ".trash"] {
             check("n1", bad, Err(FolderError::Handle(bad.into())));
         }

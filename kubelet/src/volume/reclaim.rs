@@ -14,12 +14,15 @@ use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Api, Cache, Patch, Queue, Target, WriteOptions};
 use skiff_proto::model::PersistentVolume;
-use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, VOLUME_PROTECTION};
+use skiff_proto::storage::{
+    FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, VOLUME_PROTECTION, pending_clone_source,
+};
 use skiff_proto::{LabelSelector, ObjectKey, Quantity, Status, resource};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::claims::VolumesInUse;
+use super::clone::{self, CloneError};
 use super::error::FolderError;
 use super::folder_record::FolderRecord;
 use super::node_folder::{self, is_local, is_marked};
@@ -31,6 +34,7 @@ use crate::volume::{self, nfs, quota};
 /// Volumes that are worked on at once; each takes a thread. Folders and NFS shares are counted apart, so that
 /// a dead server holds up no folder.
 const AT_ONCE: usize = 4;
+const CLONES_AT_ONCE: usize = 2;
 
 /// Resizes and reclaims this node's PersistentVolumes. `own_volumes` queues those to check.
 pub struct LocalVolumes {
@@ -64,7 +68,10 @@ impl LocalVolumes {
                 })
                 .start(&self.shutdown);
         let (folders, shares) = (Semaphore::new(AT_ONCE), Semaphore::new(AT_ONCE));
-        let reclaimer = Reclaimer { node: self, cache, folders, shares };
+        // A clone needs its source.
+        cache.synced().await;
+        let clones = Semaphore::new(CLONES_AT_ONCE);
+        let reclaimer = Reclaimer { node: self, cache, folders, shares, clones };
         // At most one for each volume: the queue hands a key out again only when it is done.
         let mut under_way = FuturesUnordered::new();
         loop {
@@ -85,7 +92,7 @@ impl LocalVolumes {
         let (config, own, at) = (self.config.clone(), volume.clone(), folder.clone());
         let has_folder = move || {
             // Also records the disk of a volume whose pods started under an earlier release.
-            if config.disks().require(&at).is_err() {
+            if node_folder::mounted_folder(&own, &config).is_err() {
                 return Ok(false);
             }
             let record = FolderRecord::read(&config, &own, &at)?;
@@ -160,7 +167,10 @@ impl LocalVolumes {
                 return Ok("kept".to_owned());
             }
             // The data would be back at the next mount, without a volume.
-            config.disks().check(&folder).map_err(io::Error::other)?;
+            match node_folder::mounted_folder(&own, &config) {
+                Ok(_) | Err(FolderError::NoNodePath(_)) => {}
+                Err(error) => return Err(io::Error::other(error)),
+            }
             let entry = trash.put(&own, &folder).map_err(|error| match error {
                 TrashError::Io("remove", _, cause) => cause,
                 other => io::Error::other(other),
@@ -194,6 +204,7 @@ struct Reclaimer<'a> {
     cache: Arc<Cache<PersistentVolume>>,
     folders: Semaphore,
     shares: Semaphore,
+    clones: Semaphore,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -202,6 +213,8 @@ enum ReclaimError {
     Folder(#[from] FolderError),
     #[error("{operation} {folder}: {why}")]
     Files { operation: &'static str, folder: String, why: io::Error },
+    #[error("cannot clone volume {0}: {1}")]
+    Clone(String, Box<CloneError>),
     #[error("{operation} the volume: {why}")]
     Api { operation: &'static str, why: Status },
 }
@@ -232,6 +245,13 @@ impl Reclaimer<'_> {
                 node.recorder.normal(&reference(&entry.object), "VolumeInUse", why);
                 free.notified().await;
             }
+        } else if let Some(source) = pending_clone_source(volume) {
+            // Its claim was deleted.
+            if volume.metadata.deletion_timestamp.is_some() || volume.status.phase == "Released" {
+                return Ok(());
+            }
+            let _turn = self.clones.acquire().await;
+            Box::pin(self.copy(entry, source)).await?;
         }
         let turns = if volume.spec.nfs.is_some() { &self.shares } else { &self.folders };
         let _turn = turns.acquire().await;
@@ -242,20 +262,46 @@ impl Reclaimer<'_> {
         }
     }
 
+    async fn copy(
+        &self,
+        entry: &Entry<PersistentVolume>,
+        source: &str,
+    ) -> Result<(), ReclaimError> {
+        let (node, volume, name) = (self.node, entry.value.clone(), entry.object.name());
+        let (config, trash, cache) = (node.config.clone(), node.trash.clone(), self.cache.clone());
+        let key = ObjectKey::new("", source);
+        let copy = move || {
+            // A volume's files are erased only after this cache has shown its deletion.
+            let source = || cache.get_key(&key).map(|entry| (*entry.value).clone());
+            let source = || source().filter(|source| source.metadata.deletion_timestamp.is_none());
+            Ok(clone::copy(&config, &trash, &volume, source))
+        };
+        let copied = on_disk(&entry.value, "clone", source, copy).await?;
+        copied.map_err(|error| ReclaimError::Clone(source.to_owned(), error.into()))?;
+        tracing::info!(volume = name, source, "cloned a volume");
+        if let Some(claim) = &entry.value.spec.claim_ref {
+            let message = format!("Successfully provisioned volume {name}");
+            node.recorder.normal(claim, "ProvisioningSucceeded", message);
+        }
+        Ok(())
+    }
+
     /// The reasons are upstream's.
     fn warn(&self, entry: &Entry<PersistentVolume>, why: &ReclaimError) {
         let (volume, recorder) = (&*entry.value, &self.node.recorder);
         tracing::warn!(
             volume = volume.metadata.name,
-            "failed to reclaim the volume; will retry: {why}"
+            "failed to update or reclaim the volume; will retry: {why}"
         );
         let own = reference(&entry.object);
+        let claim = volume.spec.claim_ref.as_ref().unwrap_or(&own);
         let (about, reason) = match why {
             // An Event would not get through either.
             ReclaimError::Api { .. } => return,
             _ if is_recycled(volume) => (&own, "VolumeFailedRecycle"),
             _ if is_left(volume) => (&own, "VolumeFailedDelete"),
-            _ => (volume.spec.claim_ref.as_ref().unwrap_or(&own), "VolumeResizeFailed"),
+            _ if pending_clone_source(volume).is_some() => (claim, "ProvisioningFailed"),
+            _ => (claim, "VolumeResizeFailed"),
         };
         recorder.warning(about, reason, why.to_string());
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use skiff_client::event::Recorder;
@@ -26,11 +26,14 @@ use crate::pod::status::Waiting;
 use crate::pod::sync::VolumeStage;
 use crate::ports::{PodRef, Runtime};
 use crate::volume::claims::{self, Claimed, VOLUMES_NOTE, VolumesInUse};
-use crate::volume::csi::AwaitedDrivers;
+use crate::volume::csi::CsiDrivers;
 use crate::volume::error::FolderError;
 use crate::volume::tokens::Tokens;
 use crate::volume::trash::Trash;
 use crate::volume::{self, Lookups, MountError, MountedVolumes, Sources, VolumeError, node_folder};
+
+/// Kubernetes republishes a volume at each periodic sync of its pod.
+const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);
 
 pub struct VolumeDeps {
     pub api: Arc<dyn Api>,
@@ -41,7 +44,7 @@ pub struct VolumeDeps {
     pub tokens: Arc<Tokens>,
     pub images: Arc<PodImages>,
     pub csi: CsiRequests,
-    pub awaited_drivers: Arc<AwaitedDrivers>,
+    pub csi_drivers: Arc<CsiDrivers>,
     pub volumes_in_use: Arc<VolumesInUse>,
     pub trash: Arc<Trash>,
     /// The queue of `volume::reclaim`.
@@ -70,6 +73,10 @@ struct State {
     /// The versions of the sources at the last setup.
     versions: Option<Vec<String>>,
     released: bool,
+    /// The CSI drivers of the volumes.
+    drivers: BTreeSet<String>,
+    /// The time of the last setup, whether or not it succeeded.
+    attempted_at: Option<SystemTime>,
 }
 
 impl Volumes {
@@ -82,18 +89,33 @@ impl Volumes {
     }
 
     pub fn stage(&self, pod: &Pod) -> VolumeStage {
+        let is_due = self.next_republish().is_some_and(|at| at <= SystemTime::now());
         match &*self.state.lock() {
             State { released: true, .. } => VolumeStage::Released,
             State { versions: None, .. } => VolumeStage::Unknown,
-            State { versions: Some(known), .. } if *known == self.versions(pod) => {
+            State { versions: Some(known), .. } if !is_due && *known == self.versions(pod) => {
                 VolumeStage::Current
             }
             _ => VolumeStage::Stale,
         }
     }
 
-    pub fn token_renewal(&self) -> Option<SystemTime> {
-        self.deps.tokens.renew_at(&self.pod_ref.uid)
+    /// When a token is renewed or a volume is republished.
+    pub fn next_refresh(&self) -> Option<SystemTime> {
+        self.deps.tokens.renew_at(&self.pod_ref.uid).into_iter().chain(self.next_republish()).min()
+    }
+
+    fn next_republish(&self) -> Option<SystemTime> {
+        let (state, drivers) = (self.state.lock(), &self.deps.csi_drivers);
+        let last = state.attempted_at.filter(|_| !state.drivers.is_empty())?;
+        drivers.wait(&self.wake);
+        drivers.republishing(&state.drivers).first()?;
+        // The clock may have been set back.
+        Some(if last > SystemTime::now() {
+            SystemTime::UNIX_EPOCH
+        } else {
+            last + REPUBLISH_PERIOD
+        })
     }
 
     pub fn watch_references(&self, pod: &Pod) {
@@ -111,6 +133,7 @@ impl Volumes {
     pub async fn prepare(&self, pod: &Pod, facts: Facts) -> Result<(), SyncError> {
         match self.set_up(pod, facts).await {
             Err(SyncError::Volume(why)) if why.is_of_host() => Err(SyncError::Volume(why)),
+            Err(why) if self.deps.volumes_in_use.is_blocked(&self.pod_ref.uid) => Err(why),
             // A container restarts with what is mounted, even if the source or the server is gone.
             Err(why) if self.state.lock().versions.is_some() => {
                 tracing::debug!(pod = %self.pod_ref, "failed to refresh volumes; using the existing mounts: {why}");
@@ -138,6 +161,7 @@ impl Volumes {
     }
 
     async fn set_up(&self, pod: &Pod, facts: Facts) -> Result<(), SyncError> {
+        self.state.lock().attempted_at = Some(SystemTime::now());
         let used = without_unused_volumes(pod);
         let tokens = self.deps.tokens.of(&used).await.map_err(|why| {
             let text = format!("MountVolume.SetUp failed: failed to fetch token: {why}");
@@ -168,12 +192,13 @@ impl Volumes {
             unmarked.iter().map(|v| ObjectKey::new("", &*v.metadata.name)).collect();
         let mut lookups = Lookups { config_maps, secrets, tokens, claims, ..Lookups::default() };
         lookups.image_layers = self.image_layers(&used).await.map_err(failed)?;
-        let is_refresh = self.state.lock().versions.is_some();
+        let republished = self.deps.csi_drivers.republishing(&self.state.lock().drivers);
         let waiter = Arc::new(());
         lookups.iscsi =
             self.deps.csi.iscsi_logins(&used, &lookups, &waiter).await.map_err(failed)?;
         lookups.drivers =
-            self.deps.csi.wanted_of_drivers(&used, &lookups, is_refresh).await.map_err(failed)?;
+            self.deps.csi.wanted_of_drivers(&used, &lookups, &republished).await.map_err(failed)?;
+        let drivers = super::csi::drivers(&used, &lookups);
         let config = self.deps.config.clone();
         let set_up = move || {
             volume::set_up(
@@ -186,22 +211,24 @@ impl Volumes {
         let mounted = mounted.map_err(|why| SyncError::Files { operation, what, why })?;
         let mounted = Arc::new(mounted.map_err(failed)?);
         unmarked.into_iter().for_each(|volume| self.deps.own_volumes.add(volume));
-        *self.state.lock() = State { mounted, versions: Some(versions), released: false };
+        let (versions, attempted_at) = (Some(versions), Some(SystemTime::now()));
+        *self.state.lock() = State { mounted, versions, released: false, drivers, attempted_at };
         Ok(())
     }
 
     /// The scheduler counts the trash as free space, so it must give way to new volumes. Entries of
     /// the pod's own namespace stay until the space is used: their claims may be about to get them back.
     async fn make_room(&self, new: &[&PersistentVolume]) {
-        let sizes = new.iter().filter_map(|volume| volume.spec.capacity.get("storage"));
-        let bytes = sizes.map(Quantity::value).max().unwrap_or(0).unsigned_abs();
-        let namespace = self.pod_ref.namespace.clone();
-        let make_room = move |trash: &Trash| {
-            trash.make_room(bytes, |entry| {
-                entry.claim().is_none_or(|claim| *claim.namespace != *namespace)
-            });
-        };
-        if bytes > 0 {
+        for volume in new {
+            let bytes = volume.spec.capacity.get("storage").map_or(0, Quantity::value);
+            let (config, namespace) = (self.deps.config.clone(), self.pod_ref.namespace.clone());
+            let volume = (*volume).clone();
+            let make_room = move |trash: &Trash| {
+                let Ok(dir) = node_folder::mounted_folder(&volume, &config) else { return };
+                trash.make_room(&dir, bytes.unsigned_abs(), |entry| {
+                    entry.claim().is_none_or(|claim| *claim.namespace != *namespace)
+                });
+            };
             self.deps.trash.unless_empty(make_room).await;
         }
     }
@@ -217,7 +244,8 @@ impl Volumes {
             ) => {
                 self.deps.recorder.warning(claim, "ProvisioningFailed", why.to_string());
             }
-            MountError::NoDriver(_) => self.deps.awaited_drivers.wait(&self.wake),
+            MountError::NoDriver(_) => self.deps.csi_drivers.wait(&self.wake),
+            MountError::AttachLimit(_) => self.deps.csi_drivers.limit_exceeded.notify_one(),
             _ => {}
         }
         SyncError::Volume(why)
@@ -231,9 +259,9 @@ impl Volumes {
             let persistent = claims::find(&*self.deps.api, pod, volume).await.map_err(failed)?;
             let Some(persistent) = persistent else { continue };
             let taken = self.deps.volumes_in_use.take(&persistent, &self.pod_ref.uid, &self.wake);
-            let is_first = taken.map_err(failed)?;
+            taken.map_err(failed)?;
             let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|c| c.read_only);
-            found.insert(volume.name.clone(), Claimed { volume: persistent, read_only, is_first });
+            found.insert(volume.name.clone(), Claimed { volume: persistent, read_only });
         }
         Ok(found)
     }

@@ -1,20 +1,24 @@
 //! Writes a directory to a compressed stream, and restores it. `README.md` describes the format.
 
 mod blocks;
+mod clone;
 #[cfg(test)]
 mod fuzz;
 mod pack;
 #[cfg(test)]
 mod tests;
 mod unpack;
+mod verify;
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 
 pub use blocks::copy;
+pub use clone::clone_tree;
 pub use pack::pack;
 pub use unpack::{replace, sync, unpack};
+pub use verify::{Digest, verify};
 
 /// Each level keeps a directory open.
 const MAX_DEPTH: usize = 256;
@@ -54,6 +58,8 @@ pub enum Error {
     MountPoint(PathBuf),
     #[error("the directory has more than {} files with several hard links", pack::MAX_LINKED_FILES)]
     TooManyLinks,
+    #[error("the files in {0:?} differ from what was written: check the disk")]
+    Differs(PathBuf),
     /// The error of the process that wrote the stream.
     #[error("{0}")]
     Writer(String),

@@ -69,7 +69,7 @@ impl Packer<'_> {
             return Err(Error::TooDeep(top.to_owned()));
         }
         let mut entries =
-            Dir::new(self.reopen(handle)?).map_err(Error::file("list", &self.path))?;
+            Dir::new(reopen(handle, &self.path)?).map_err(Error::file("list", &self.path))?;
         while let Some(found) = entries.read() {
             let found = found.map_err(Error::file("list", &self.path))?;
             let name = found.file_name();
@@ -83,14 +83,7 @@ impl Packer<'_> {
     }
 
     fn entry(&mut self, parent: &File, name: &CStr, depth: usize) -> Result<(), Error> {
-        // O_PATH pins the file without opening it, which a FIFO or a device would notice.
-        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let handle = match fs::openat2(parent, name, flags, Mode::empty(), ResolveFlags::NO_XDEV) {
-            Err(Errno::NOENT) => return Ok(()),
-            Err(Errno::XDEV) => return Err(Error::MountPoint(self.path.clone())),
-            opened => File::from(opened.map_err(Error::file("open", &self.path))?),
-        };
-        let metadata = handle.metadata().map_err(Error::file("stat", &self.path))?;
+        let Some((handle, metadata)) = pin_entry(parent, name, &self.path)? else { return Ok(()) };
         let (link_id, is_stored) = self.link_id(&metadata)?;
         let kind = match metadata.file_type() {
             _ if is_stored => entry::HARD_LINK,
@@ -142,16 +135,9 @@ impl Packer<'_> {
         Ok((self.last_link_id, false))
     }
 
-    /// Opens a pinned file for reading, without updating its access time if that is permitted.
-    fn reopen(&self, handle: &File) -> Result<File, Error> {
-        let open = |flags| fs::open(proc_path(handle), flags | OFlags::CLOEXEC, Mode::empty());
-        let opened = open(OFlags::RDONLY | OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY));
-        opened.map(File::from).map_err(Error::file("open", &self.path))
-    }
-
     /// Data that is appended meanwhile is left out.
     fn file(&mut self, handle: &File, metadata: &Metadata) -> Result<(), Error> {
-        let (file, mut size) = (self.reopen(handle)?, metadata.len());
+        let (file, mut size) = (reopen(handle, &self.path)?, metadata.len());
         let is_sparse = metadata.blocks().saturating_mul(512) < size;
         let (mut offset, mut data_end) = (0, if is_sparse { 0 } else { size });
         while offset < size {
@@ -186,28 +172,65 @@ impl Packer<'_> {
             self.writer.u64(seconds.cast_unsigned())?;
             self.writer.u32(nanos as u32)?;
         }
-        let path = proc_path(handle);
-        let (names, value) = self.buffer[..2 * MAX_XATTR_BYTES].split_at_mut(MAX_XATTR_BYTES);
-        // The kernel allocates a buffer of the size that it is given, so check for none first.
-        let listed = match fs::listxattr_query(&path) {
-            Ok(0) | Err(Errno::OPNOTSUPP) => Ok(0),
-            _ => fs::listxattr(&path, &mut *names),
-        };
-        let length = listed.map_err(Error::file("list the attributes of", &self.path))?;
-        for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-            let length = match fs::getxattr(&path, name, &mut *value) {
-                Err(Errno::NODATA) => continue,
-                read => read.map_err(Error::file("read an attribute of", &self.path))?,
-            };
+        xattrs(handle, &self.path, &mut self.buffer, |name, value| {
             self.writer.string(name)?;
-            self.writer.string(&value[..length])?;
-        }
+            self.writer.string(value)
+        })?;
         self.writer.string(&[])
     }
 }
 
+/// `None` if the entry is gone. In this and the next two functions, only errors use `path`.
+pub fn pin_entry(
+    parent: &File,
+    name: &CStr,
+    path: &Path,
+) -> Result<Option<(File, Metadata)>, Error> {
+    // O_PATH pins the file without opening it, which a FIFO or a device would notice.
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let handle = match fs::openat2(parent, name, flags, Mode::empty(), ResolveFlags::NO_XDEV) {
+        Err(Errno::NOENT) => return Ok(None),
+        Err(Errno::XDEV) => return Err(Error::MountPoint(path.to_owned())),
+        opened => File::from(opened.map_err(Error::file("open", path))?),
+    };
+    let metadata = handle.metadata().map_err(Error::file("stat", path))?;
+    Ok(Some((handle, metadata)))
+}
+
+/// Opens a pinned file for reading, without updating its access time if that is permitted.
+pub fn reopen(handle: &File, path: &Path) -> Result<File, Error> {
+    let open = |flags| fs::open(proc_path(handle), flags | OFlags::CLOEXEC, Mode::empty());
+    let opened = open(OFlags::RDONLY | OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY));
+    opened.map(File::from).map_err(Error::file("open", path))
+}
+
+/// Calls `visit` with the name and the value of each extended attribute of a pinned file.
+pub fn xattrs(
+    handle: &File,
+    path: &Path,
+    buffer: &mut [u8],
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let pinned = proc_path(handle);
+    let (names, value) = buffer[..2 * MAX_XATTR_BYTES].split_at_mut(MAX_XATTR_BYTES);
+    // The kernel allocates a buffer of the size that it is given, so check for none first.
+    let listed = match fs::listxattr_query(&pinned) {
+        Ok(0) | Err(Errno::OPNOTSUPP) => Ok(0),
+        _ => fs::listxattr(&pinned, &mut *names),
+    };
+    let length = listed.map_err(Error::file("list the attributes of", path))?;
+    for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        let length = match fs::getxattr(&pinned, name, &mut *value) {
+            Err(Errno::NODATA) => continue,
+            read => read.map_err(Error::file("read an attribute of", path))?,
+        };
+        visit(name, &value[..length])?;
+    }
+    Ok(())
+}
+
 /// The start and the end of the first data at or after `offset`.
-fn next_data(file: &File, offset: u64) -> Result<Option<(u64, u64)>, Errno> {
+pub fn next_data(file: &File, offset: u64) -> Result<Option<(u64, u64)>, Errno> {
     let range = fs::seek(file, SeekFrom::Data(offset))
         .and_then(|start| Ok((start, fs::seek(file, SeekFrom::Hole(start))?)));
     match range {

@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, makedev, mknodat};
 
 use crate::blocks::Writer;
-use crate::{Error, MAX_DEPTH, copy, pack, unpack};
+use crate::{Error, MAX_DEPTH, clone_tree, copy, pack, unpack, verify};
 
 fn packed(root: &Path) -> Vec<u8> {
     let mut archive = Vec::new();
@@ -72,13 +72,43 @@ fn every_kind_of_file_survives() {
     copy(&mut &archive[..], &mut copied).expect("is valid");
     assert!(copied == archive && archive.len() < 900_000, "{}", archive.len());
     let restored = dir.path().join("restored");
-    unpack(&mut &archive[..], &restored).expect("unpacks");
+    let digest = unpack(&mut &archive[..], &restored).expect("unpacks");
+    verify(&restored, digest).expect("has what was written");
 
-    assert_eq!(describe(&restored), describe(&at("")));
-    assert_eq!(describe(&dir.path().join("secret")), secret);
-    let (sparse, mut middle) = (File::open(restored.join("sparse")).expect("opens"), [0; 6]);
-    sparse.read_exact_at(&mut middle, 1 << 32).expect("reads");
-    assert!(&middle == b"middle" && sparse.metadata().expect("exists").blocks() < 10_000);
+    let cloned = dir.path().join("cloned");
+    clone_tree(&at(""), &cloned).expect("clones");
+    for restored in [restored, cloned] {
+        assert_eq!(describe(&restored), describe(&at("")));
+        assert_eq!(describe(&dir.path().join("secret")), secret);
+        let (sparse, mut middle) = (File::open(restored.join("sparse")).expect("opens"), [0; 6]);
+        sparse.read_exact_at(&mut middle, 1 << 32).expect("reads");
+        assert!(&middle == b"middle" && sparse.metadata().expect("exists").blocks() < 10_000);
+    }
+}
+
+#[test]
+fn verify_detects_each_difference_but_not_a_filled_hole() {
+    let is_accepted = |change: fn(&Path) -> io::Result<()>| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (volume, copy) = (dir.path().join("volume"), dir.path().join("copy"));
+        fs::create_dir(&volume).expect("creates");
+        symlink("file", volume.join("link")).expect("links");
+        let file = File::create(volume.join("file")).expect("creates");
+        file.write_all_at(b"start", 0).and(file.write_all_at(b"end", 1 << 20)).expect("writes");
+        let digest = unpack(&mut &packed(&volume)[..], &copy).expect("unpacks");
+        change(&copy.join("file")).expect("changes");
+        verify(&copy, digest).inspect_err(|e| assert!(matches!(e, Error::Differs(_)))).is_ok()
+    };
+    fn open(path: &Path) -> io::Result<File> {
+        File::options().write(true).open(path)
+    }
+    assert!(is_accepted(|file| fs::write(file, fs::read(file)?)));
+    assert!(!is_accepted(|file| open(file)?.write_all_at(b"S", 0)));
+    assert!(!is_accepted(|file| open(file)?.write_all_at(b"x", 1 << 19)));
+    assert!(!is_accepted(|file| open(file)?.set_len(1 << 21)));
+    assert!(!is_accepted(|file| fs::set_permissions(file, Permissions::from_mode(0o500))));
+    assert!(!is_accepted(|file| fs::rename(file, file.with_file_name("other"))));
+    assert!(!is_accepted(|file| fs::remove_file(file.with_file_name("link"))));
 }
 
 #[test]

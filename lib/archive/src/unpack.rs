@@ -3,36 +3,42 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
+use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{
-    self, AtFlags, CWD, FileType, Gid, Mode, OFlags, RenameFlags, Timespec, Timestamps, Uid,
-    XattrFlags,
+    self, Advice, AtFlags, CWD, FileType, Gid, Mode, OFlags, RenameFlags, Timespec, Timestamps,
+    Uid, XattrFlags,
 };
 use rustix::io::Errno;
 
 use crate::blocks::Reader;
+use crate::verify::{Content, Digest};
 use crate::{Error, MAX_DEPTH, MAX_EXTENT_BYTES, MAX_XATTR_BYTES, entry, proc_path};
 
 const MAX_NAME_BYTES: usize = 255;
 const MAX_TARGET_BYTES: usize = 4096;
+/// A large file goes to the disk in steps of this size, so that the final sync is short.
+const WRITE_BACK_BYTES: u64 = 8 << 20;
 
 /// Creates the directory `root` from an archive. Its parent must be a staging directory that
 /// nothing else uses, and that the caller removes after an error.
-pub fn unpack(input: &mut dyn Read, root: &Path) -> Result<(), Error> {
+pub fn unpack(input: &mut dyn Read, root: &Path) -> Result<Digest, Error> {
     let reader = Reader::new(input)?;
     // Files with several links get one more here, named by their link ID, so no paths are kept.
     let links_path = root.with_file_name(".links");
     let create = |path| create_directory(CWD, path).map_err(Error::file("create", path));
     let (directory, links) = (create(root)?, create(&links_path)?);
-    let mut unpacker = Unpacker { reader, links, path: PathBuf::from(".") };
+    let mut unpacker =
+        Unpacker { reader, links, path: PathBuf::from("."), digest: Digest::default() };
     unpacker.directory(&directory, 0)?;
     unpacker.metadata(&directory, entry::DIRECTORY)?;
     unpacker.reader.finish()?;
-    skiff_host::tree::remove(&links_path).map_err(Error::file("remove", &links_path))
+    skiff_host::tree::remove(&links_path).map_err(Error::file("remove", &links_path))?;
+    Ok(unpacker.digest)
 }
 
 /// Flushes the file system that contains `directory` to its disk.
@@ -48,12 +54,12 @@ pub fn replace(staged: &Path, directory: &Path) -> Result<(), Error> {
     fs::renameat_with(CWD, staged, CWD, directory, flags).map_err(Error::file("replace", directory))
 }
 
-fn create_directory(parent: BorrowedFd<'_>, name: &Path) -> Result<OwnedFd, Errno> {
+pub fn create_directory(parent: BorrowedFd<'_>, name: &Path) -> Result<OwnedFd, Errno> {
     fs::mkdirat(parent, name, Mode::RWXU)?;
     pin(parent, name)
 }
 
-fn pin(parent: BorrowedFd<'_>, name: &Path) -> Result<OwnedFd, Errno> {
+pub fn pin(parent: BorrowedFd<'_>, name: &Path) -> Result<OwnedFd, Errno> {
     fs::openat(parent, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
 }
 
@@ -62,6 +68,7 @@ struct Unpacker<'a> {
     links: OwnedFd,
     /// Of the current entry, within the volume. Only errors use it.
     path: PathBuf,
+    digest: Digest,
 }
 
 impl Unpacker<'_> {
@@ -79,6 +86,7 @@ impl Unpacker<'_> {
             if matches!(&bytes[..], b"" | b"." | b"..") || bytes.contains(&b'/') {
                 return Err(Error::UnsafeName(name.to_owned()));
             }
+            self.digest.add(&bytes);
             self.path.push(name);
             self.entry(directory.as_fd(), kind, name, depth)?;
             self.path.pop();
@@ -112,6 +120,7 @@ impl Unpacker<'_> {
             }
             entry::SYMLINK => {
                 let target = self.reader.string(MAX_TARGET_BYTES)?;
+                self.digest.add(&target);
                 fs::symlinkat(target, parent, name).and_then(|()| pin(parent, name))
             }
             entry::SPECIAL => {
@@ -135,13 +144,25 @@ impl Unpacker<'_> {
     }
 
     fn file(&mut self, file: File) -> Result<File, Error> {
+        let (mut content, mut written_back) = (Content::default(), 0);
         loop {
             let (offset, data) = (self.reader.u64()?, self.reader.string(MAX_EXTENT_BYTES)?);
             if data.is_empty() {
-                file.set_len(offset).map_err(Error::file("write", &self.path))?;
+                if offset != content.end {
+                    file.set_len(offset).map_err(Error::file("write", &self.path))?;
+                }
+                self.digest.add_content(content, offset);
                 return Ok(file);
             }
             file.write_all_at(&data, offset).map_err(Error::file("write", &self.path))?;
+            content.update(offset, &data);
+            let pending = content.end.saturating_sub(written_back);
+            if pending >= WRITE_BACK_BYTES {
+                // It starts the writes without waiting for them. `sync` reports their errors.
+                let _ =
+                    fs::fadvise(&file, written_back, NonZeroU64::new(pending), Advice::DontNeed);
+                written_back = content.end;
+            }
         }
     }
 
@@ -152,13 +173,18 @@ impl Unpacker<'_> {
         if uid == u32::MAX || gid == u32::MAX {
             return Err(Error::Corrupt("an entry has an invalid owner"));
         }
-        let path = proc_path(handle);
-        fs::chown(&path, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
+        self.digest.add_owner(mode, uid, gid);
+        // Only a regular file is open. The others are pinned, and some calls need the slower path.
+        let (path, mode) = (proc_path(handle), Mode::from_raw_mode(mode & 0o7777));
+        let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
+        fs::chownat(handle, c"", uid, gid, AtFlags::EMPTY_PATH)
             .map_err(Error::file("set the owner of", &self.path))?;
-        if kind != entry::SYMLINK {
-            fs::chmod(&path, Mode::from_raw_mode(mode & 0o7777))
-                .map_err(Error::file("set the mode of", &self.path))?;
+        match kind {
+            entry::SYMLINK => Ok(()),
+            entry::FILE => fs::fchmod(handle, mode),
+            _ => fs::chmod(&path, mode),
         }
+        .map_err(Error::file("set the mode of", &self.path))?;
         loop {
             let name = self.reader.string(MAX_NAME_BYTES)?;
             if name.is_empty() {
@@ -167,8 +193,11 @@ impl Unpacker<'_> {
             fs::setxattr(&path, name, &self.reader.string(MAX_XATTR_BYTES)?, XattrFlags::empty())
                 .map_err(Error::file("set an extended attribute of", &self.path))?;
         }
-        fs::utimensat(CWD, &path, &times, AtFlags::empty())
-            .map_err(Error::file("set the times of", &self.path))
+        match kind {
+            entry::FILE => fs::futimens(handle, &times),
+            _ => fs::utimensat(CWD, &path, &times, AtFlags::empty()),
+        }
+        .map_err(Error::file("set the times of", &self.path))
     }
 
     fn time(&mut self) -> Result<Timespec, Error> {

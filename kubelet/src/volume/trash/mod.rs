@@ -1,22 +1,24 @@
-//! Deleted `skiff-local` volumes, which stay on their disk for a while. The methods block, unless
-//! they are async or say otherwise.
+//! Deleted `skiff-local` volumes, which stay on their disk for a while. Each volumes directory has its
+//! own entries, and those on one file system give way together. The methods block, unless they are
+//! async or say otherwise.
 //!
 //! ```text
 //! <volumes>/.trash/ID/entry.json    a `TrashEntry`, written first
 //! <volumes>/.trash/ID/data/         the volume's directory, moved here with one rename
-//! <volumes>/.trash/ID.incomplete/   an entry that is being erased or received
+//! <volumes>/.trash/ID.incomplete/   an entry that is being erased, or a staging directory
 //! ```
 
 mod plan;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -29,7 +31,7 @@ use skiff_proto::{ObjectMeta, Timestamp};
 use tokio::sync::Notify;
 
 use self::plan::Space;
-use super::quota;
+use super::{node_path, quota};
 use crate::config::Config;
 use crate::config::eviction::{Resource, Signal, Threshold};
 use crate::host::disk_usage::disk_usage;
@@ -70,19 +72,32 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Tra
 
 struct Stored {
     entry: TrashEntry,
+    volumes_dir: PathBuf,
+    device: u64,
     /// For an entry of this process, so that a step of the clock cannot make it expire early.
     stays_until: Option<Instant>,
 }
 
 impl Stored {
-    fn new(entry: TrashEntry) -> Self {
-        Self { stays_until: Instant::now().checked_add(retention_of(&entry)), entry }
+    fn new(volumes_dir: &Path, entry: TrashEntry) -> Self {
+        let stays_until = Instant::now().checked_add(retention_of(&entry));
+        Self {
+            entry,
+            volumes_dir: volumes_dir.to_owned(),
+            device: device(volumes_dir),
+            stays_until,
+        }
+    }
+
+    fn dir(&self) -> PathBuf {
+        entry_dir(&self.volumes_dir, &self.entry.id)
     }
 }
 
 #[derive(Default)]
 struct State {
-    is_loaded: bool,
+    /// The volumes directories whose trash has been read.
+    loaded: BTreeSet<PathBuf>,
     /// The oldest first.
     entries: Vec<Stored>,
     /// The directories of former entries, which are still to be erased.
@@ -95,48 +110,77 @@ pub struct Trash {
     erasing: Mutex<()>,
     /// Held while entries are added, moved or discarded.
     state: Mutex<State>,
-    /// Copies from `state`, for callers that must not wait for it.
-    bytes: AtomicU64,
+    /// Copies from `state`, for callers that must not wait for it. For each device with entries, this
+    /// has one of its volumes directories and their total size.
+    disks: Mutex<BTreeMap<u64, (PathBuf, u64)>>,
     has_entries: AtomicBool,
     changed: Notify,
 }
 
 impl Trash {
     pub fn new(config: Arc<Config>) -> Self {
-        let (erasing, state, bytes, has_entries, changed) = Default::default();
-        Self { config, erasing, state, bytes, has_entries, changed }
+        let (erasing, state, disks, has_entries, changed) = Default::default();
+        Self { config, erasing, state, disks, has_entries, changed }
     }
 
-    /// What purging everything would free. Does not block.
-    pub fn bytes(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+    /// What purging everything would free on the file system of `dir`. Does not wait for other calls.
+    pub fn bytes(&self, dir: &Path) -> u64 {
+        let device = device(dir);
+        self.disks.lock().get(&device).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Reads the disk again, because an administrator may have changed it.
+    /// Reads the disks again, because an administrator may have changed them. A disk that cannot be
+    /// read hides no other disk's entries, but the trash is never called empty without it.
     pub fn list(&self) -> Result<Vec<TrashEntry>, TrashError> {
-        let mut state = self.lock()?;
-        self.load(&mut state)?;
-        Ok(state.entries.iter().map(|stored| stored.entry.clone()).collect())
+        let (mut state, mut unread) = (self.state.lock(), BTreeMap::new());
+        for dir in self.volumes_dirs() {
+            unread.extend(self.load(&mut state, &dir).err().map(|error| (dir, error)));
+        }
+        let stored =
+            state.entries.iter().filter(|stored| !unread.contains_key(&stored.volumes_dir));
+        let entries: Vec<_> = stored.map(|stored| stored.entry.clone()).collect();
+        for error in unread.into_values() {
+            if entries.is_empty() {
+                return Err(error);
+            }
+            warn(error);
+        }
+        Ok(entries)
     }
 
     /// The directory with the files of an entry.
     pub fn data(&self, id: &str) -> Result<PathBuf, TrashError> {
-        let state = self.lock()?;
-        find(&state, id)?;
-        Ok(self.data_dir(id))
+        let state = self.lock();
+        Ok(state.entries[find(&state, id)?].dir().join(DATA_DIR))
     }
 
     /// Takes the directory of a deleted volume. It is erased instead if it is empty, if the trash is
     /// off for it, or if the disk is too full to record it. Returns the ID of the new entry.
     pub fn put(&self, volume: &PersistentVolume, dir: &Path) -> Result<Option<String>, TrashError> {
+        self.put_as(volume, dir, false)
+    }
+
+    /// Like [`Self::put`], for the directory of a volume that is on another node.
+    pub fn put_moved(&self, volume: &PersistentVolume, dir: &Path) -> Result<(), TrashError> {
+        self.put_as(volume, dir, true).map(drop)
+    }
+
+    fn put_as(
+        &self,
+        volume: &PersistentVolume,
+        dir: &Path,
+        moved: bool,
+    ) -> Result<Option<String>, TrashError> {
         let retention = self.retention(volume);
         if !retention.is_zero() && !dir.is_symlink() && has_files(dir)? {
             let bytes = disk_usage(dir).bytes;
             loop {
-                let added = self.add(new_entry(volume, bytes, retention)?, dir);
+                let entry = new_entry(volume, bytes, retention)?;
+                let entry = TrashEntry { replaced: moved, moved, ..entry };
+                let added = self.add(file::parent(dir), entry, dir);
                 match added {
                     Err(error)
-                        if error.is_disk_full() && self.erase_oldest(&|| true, &|_| true) => {}
+                        if error.is_disk_full() && self.erase_oldest(dir, &|| true, &|_| true) => {}
                     Err(error) if error.is_disk_full() => {
                         tracing::warn!("erasing a deleted volume at once: {error}");
                         break;
@@ -145,7 +189,7 @@ impl Trash {
                 }
             }
         }
-        self.erase_dir(dir, dir).map(|()| None)
+        erase_dir(dir, dir).map(|()| None)
     }
 
     /// Moves an entry's data to `dir`, the directory of `volume`. Files that are already there become
@@ -158,19 +202,63 @@ impl Trash {
         (volume, dir): (&PersistentVolume, &Path),
         guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
-        let bytes = disk_usage(dir).bytes;
-        let (mut state, mut replaced) = (self.lock()?, None);
+        let (bytes, volumes_dir) = (disk_usage(dir).bytes, file::parent(dir));
+        let Some(copy) = self.bring(id, volumes_dir)? else {
+            return self.exchange(id, (volume, dir), bytes, guard);
+        };
+        let replaced = self.exchange(&copy, (volume, dir), bytes, guard);
+        self.purge(if replaced.is_ok() { id } else { &copy }).unwrap_or_else(warn);
+        replaced
+    }
+
+    /// Moves an entry to the trash of `volumes_dir`. If that is on another mount, it adds a copy
+    /// instead, and returns its ID.
+    fn bring(&self, id: &str, volumes_dir: &Path) -> Result<Option<String>, TrashError> {
+        let mut state = self.lock_loaded(volumes_dir)?;
+        let at = find(&state, id)?;
+        let (stored, target) = (&mut state.entries[at], entry_dir(volumes_dir, id));
+        if stored.volumes_dir == volumes_dir {
+            return Ok(None);
+        }
+        let (entry, source) = (stored.entry.clone(), stored.dir());
+        create_private(file::parent(&target))?;
+        match fs::rename(&source, &target) {
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => drop(state),
+            renamed => {
+                renamed.map_err(failed("move the data to", &target))?;
+                volumes_dir.clone_into(&mut stored.volumes_dir);
+                return Ok(None);
+            }
+        }
+        let copy = self.add_copy(volumes_dir, entry, |data| {
+            skiff_archive::clone_tree(&source.join(DATA_DIR), data)?;
+            // An entry that was erased meanwhile has lost files.
+            self.data(id).map(drop)
+        });
+        copy.map(Some)
+    }
+
+    /// `bytes` is the size of the files in `dir`.
+    fn exchange<E: From<TrashError>>(
+        &self,
+        id: &str,
+        (volume, dir): (&PersistentVolume, &Path),
+        bytes: u64,
+        guard: impl FnOnce(&dyn Fn() -> Result<(), TrashError>) -> Result<(), E>,
+    ) -> Result<Option<String>, E> {
+        let (mut state, mut replaced, volumes_dir) = (self.lock(), None, file::parent(dir));
         let taken = &state.entries[find(&state, id)?].entry;
         if has_files(dir)? {
             // The current files are kept even if the trash is off for their volume.
             let retention = self.retention(volume).max(retention_of(taken));
             let entry = TrashEntry { replaced: true, ..new_entry(volume, bytes, retention)? };
-            self.write_entry(&entry, dir)?;
+            write_entry(volumes_dir, &entry, dir)?;
             replaced = Some(entry.id.clone());
-            state.entries.push(Stored::new(entry));
+            state.entries.push(Stored::new(volumes_dir, entry));
         }
-        let (data, project) = (self.data_dir(id), quota::project(dir));
-        let aside = replaced.as_ref().map(|id| self.data_dir(id));
+        let data_dir = |id: &str| entry_dir(volumes_dir, id).join(DATA_DIR);
+        let (data, project) = (data_dir(id), quota::project(dir));
+        let aside = replaced.as_deref().map(data_dir);
         guard(&|| {
             if let Some(aside) = &aside {
                 fs::rename(dir, aside).map_err(failed("move the data to", aside))?;
@@ -183,82 +271,117 @@ impl Trash {
             }
             moved
         })
-        .inspect_err(|_| drop(self.load(&mut state)))?;
+        .inspect_err(|_| drop(self.load(&mut state, volumes_dir)))?;
         file::sync_entry(dir).map_err(failed("sync", dir))?;
         match &aside {
             Some(aside) => file::sync_entry(aside).map_err(failed("sync", aside))?,
-            None => self.free_quota(project)?,
+            None => free_quota(volumes_dir, project)?,
         }
         // This removes the entry, which has no data now.
-        self.load(&mut state)?;
+        self.load(&mut state, volumes_dir)?;
         Ok(replaced)
     }
 
     /// Adds a copy of another node's entry from its archive, and returns the new ID.
-    pub fn receive(&self, from: TrashEntry, archive: &mut dyn Read) -> Result<String, TrashError> {
+    pub fn receive(
+        &self,
+        volumes_dir: &Path,
+        from: TrashEntry,
+        archive: &mut dyn Read,
+    ) -> Result<String, TrashError> {
+        self.add_copy(volumes_dir, from, |data| Ok(skiff_archive::unpack(archive, data).map(drop)?))
+    }
+
+    /// `create` creates the directory with the entry's files.
+    fn add_copy(
+        &self,
+        volumes_dir: &Path,
+        from: TrashEntry,
+        create: impl FnOnce(&Path) -> Result<(), TrashError>,
+    ) -> Result<String, TrashError> {
         let entry = new_entry(&from.volume, from.bytes, retention_of(&from))?;
-        let entry = TrashEntry { replaced: from.replaced, ..entry };
-        // With less, the copy would be erased for space as soon as it is complete.
-        let capacity = self.space(Resource::Storage).capacity;
-        let reserve = plan::reserve(Resource::Storage, capacity, &self.thresholds());
-        drop(self.lock()?);
-        if capacity > 0
-            && !self.make_room(entry.bytes.saturating_add(reserve.unsigned_abs()), |_| true)
-        {
-            return Err(TrashError::NoSpace(self.config.volumes_dir.clone(), entry.bytes));
+        self.reserve_except(volumes_dir, from.bytes, &from.id)?;
+        let entry = TrashEntry { replaced: from.replaced, moved: from.moved, ..entry };
+        self.with_staging(volumes_dir, |staging| {
+            let data = staging.join(DATA_DIR);
+            create(&data)?;
+            skiff_archive::sync(staging)?;
+            self.add(volumes_dir, entry, &data)
+        })
+    }
+
+    /// Calls `work` with a new directory on the disk of `volumes_dir`. The directory is erased
+    /// afterwards, or at the next start.
+    pub fn with_staging<T, E: From<TrashError>>(
+        &self,
+        volumes_dir: &Path,
+        work: impl FnOnce(&Path) -> Result<T, E>,
+    ) -> Result<T, E> {
+        drop(self.lock_loaded(volumes_dir)?);
+        let staging = entry_dir(volumes_dir, &new_id()?).with_extension(INCOMPLETE);
+        create_private(&staging)?;
+        let result = work(&staging);
+        tree::remove(&staging).map_err(failed("remove", &staging)).unwrap_or_else(warn);
+        result
+    }
+
+    /// Makes room for `bytes` on the disk of `volumes_dir`, without leaving it short of space.
+    pub fn reserve(&self, volumes_dir: &Path, bytes: u64) -> Result<(), TrashError> {
+        self.reserve_except(volumes_dir, bytes, "")
+    }
+
+    fn reserve_except(&self, dir: &Path, bytes: u64, kept_id: &str) -> Result<(), TrashError> {
+        drop(self.lock_loaded(dir)?);
+        let capacity = space(dir, Resource::Storage).capacity;
+        let reserve = plan::reserve(Resource::Storage, capacity, &self.thresholds(dir));
+        let needed = bytes.saturating_add(reserve.unsigned_abs());
+        match capacity == 0 || self.make_room(dir, needed, |entry| entry.id != kept_id) {
+            true => Ok(()),
+            false => Err(TrashError::NoSpace(dir.to_owned(), bytes)),
         }
-        let staging = self.entry_dir(&entry.id).with_extension(INCOMPLETE);
-        let unpacked = staging.join(DATA_DIR);
-        let receive = || {
-            create_private(&staging)?;
-            skiff_archive::unpack(archive, &unpacked)?;
-            skiff_archive::sync(&staging)?;
-            self.add(entry, &unpacked)
-        };
-        let received = receive();
-        let removed = tree::remove(&staging).map_err(failed("remove", &staging));
-        received.and_then(|id| removed.map(|()| id))
     }
 
     pub fn purge(&self, id: &str) -> Result<(), TrashError> {
-        let erasing = self.lock_erasing();
-        self.lock().and_then(|mut state| {
-            let at = find(&state, id)?;
-            self.discard(&mut state, at)
-        })?;
+        let (erasing, mut state) = (self.lock_erasing(), self.lock());
+        let at = find(&state, id)?;
+        self.discard(&mut state, at)?;
+        drop(state);
         self.erase_discarded(&erasing).map(drop)
     }
 
-    /// Erases the oldest entries that `may_go` accepts, until the disk has `bytes` available. If all
-    /// of them together are too small for that, it erases none and returns false.
-    pub fn make_room(&self, bytes: u64, may_go: impl Fn(&TrashEntry) -> bool) -> bool {
-        let missing = || bytes.saturating_sub(self.available_bytes());
+    /// Erases the oldest entries that `may_go` accepts, until the disk of `dir` has `bytes` available.
+    /// If all of them together are too small for that, it erases none and returns false.
+    pub fn make_room(&self, dir: &Path, bytes: u64, may_go: impl Fn(&TrashEntry) -> bool) -> bool {
+        let (missing, device) = (|| bytes.saturating_sub(available_bytes(dir)), device(dir));
         let would_help = || {
-            let Ok(state) = self.lock() else { return false };
-            let entries = state.entries.iter().map(|stored| &stored.entry);
-            let sizes = entries.filter(|entry| may_go(entry)).map(|entry| entry.bytes);
-            (1..=sizes.fold(0, u64::saturating_add)).contains(&missing())
+            let state = self.lock();
+            let stored = state.entries.iter().filter(|stored| stored.device == device);
+            let entries = stored.map(|stored| &stored.entry).filter(|entry| may_go(entry));
+            let total = entries.map(|entry| entry.bytes).fold(0, u64::saturating_add);
+            (1..=total).contains(&missing())
         };
-        while missing() > 0 && self.erase_oldest(&would_help, &may_go) {}
+        while missing() > 0 && self.erase_oldest(dir, &would_help, &may_go) {}
         missing() == 0
     }
 
-    /// Frees `bytes` more, if the trash is on the same file system as the images.
+    /// Frees `bytes` more on the file system of the images.
     pub fn make_room_for_images(&self, bytes: u64) {
-        if self.config.eviction.image_dir.as_ref().is_some_and(|dir| self.shares_disk(dir)) {
-            self.make_room(self.available_bytes().saturating_add(bytes), |_| true);
+        if let Some(dir) = &self.config.eviction.image_dir {
+            self.make_room(dir, available_bytes(dir).saturating_add(bytes), |_| true);
         }
     }
 
-    /// Erases the oldest entries while the disk is short of space. It is quick if the disk is not.
+    /// Erases the oldest entries of each disk that is short of space. It is quick if none is.
     /// Afterwards, [`Self::bytes`] includes the entries from before a restart.
     pub fn relieve_disk(&self) {
         if !self.has_entries.load(Ordering::Relaxed) {
             // `collect` retries a trash that cannot be read.
             drop(self.lock());
         }
-        let is_short = || self.is_short_of_space();
-        while is_short() && self.erase_oldest(&is_short, &|_| true) {}
+        for dir in self.watched_dirs() {
+            let is_short = || self.is_short_of_space(&dir);
+            while is_short() && self.erase_oldest(&dir, &is_short, &|_| true) {}
+        }
     }
 
     /// Runs `work` on another thread, unless the trash is empty.
@@ -272,7 +395,8 @@ impl Trash {
     /// to do that again, which is never for an empty trash.
     pub fn collect(&self) -> Option<Duration> {
         let erasing = self.lock_erasing();
-        let Ok(mut state) = self.lock() else { return Some(LOAD_RETRY) };
+        let mut state = self.lock();
+        let retry = (!self.volumes_dirs().is_subset(&state.loaded)).then_some(LOAD_RETRY);
         let (now, steady_now) = (SystemTime::now(), Instant::now());
         let has_expired = |stored: &Stored| {
             stored.entry.expires.system_time() <= now
@@ -286,8 +410,9 @@ impl Trash {
         self.erase_discarded(&erasing).map_or_else(warn, drop);
         drop(erasing);
         self.relieve_disk();
-        let available = || self.space(Resource::Storage).available;
-        self.has_entries.load(Ordering::Relaxed).then(|| plan::check_interval(available()))
+        let available = self.watched_dirs().into_iter().map(|dir| space(&dir, Resource::Storage));
+        let interval = available.map(|space| plan::check_interval(space.available)).min();
+        interval.filter(|_| self.has_entries.load(Ordering::Relaxed)).or(retry)
     }
 
     /// Collects for as long as the kubelet runs.
@@ -309,16 +434,22 @@ impl Trash {
         edge::blocking("kubelet-volume", "trash".into(), move || work(&trash)).await.ok()
     }
 
-    fn dir(&self) -> PathBuf {
-        self.config.volumes_dir.join(TRASH_DIR)
+    fn volumes_dirs(&self) -> BTreeSet<PathBuf> {
+        let used = node_path::used(&self.config.root_dir);
+        used.iter()
+            .map(|used| used.volumes_dir())
+            .chain([self.config.volumes_dir.clone()])
+            .collect()
     }
 
-    fn entry_dir(&self, id: &str) -> PathBuf {
-        self.dir().join(id)
-    }
-
-    fn data_dir(&self, id: &str) -> PathBuf {
-        self.entry_dir(id).join(DATA_DIR)
+    /// The default volumes directory, and one on each disk that has entries.
+    fn watched_dirs(&self) -> BTreeSet<PathBuf> {
+        let disks = self.disks.lock();
+        disks
+            .values()
+            .map(|(dir, _)| dir.clone())
+            .chain([self.config.volumes_dir.clone()])
+            .collect()
     }
 
     fn retention(&self, volume: &PersistentVolume) -> Duration {
@@ -331,26 +462,40 @@ impl Trash {
         self.erasing.lock()
     }
 
-    /// The first call that finds the disk mounted reads it.
-    fn lock(&self) -> Result<MutexGuard<'_, State>, TrashError> {
+    /// The first call that finds a disk mounted reads it.
+    fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
-        if !state.is_loaded {
-            self.load(&mut state)?;
-            state.is_loaded = true;
+        for dir in &(&self.volumes_dirs() - &state.loaded) {
+            // The callers that need this directory report the error.
+            let _ = self.load(&mut state, dir);
+        }
+        state
+    }
+
+    /// Fails unless the trash of `volumes_dir` has been read.
+    fn lock_loaded(&self, volumes_dir: &Path) -> Result<MutexGuard<'_, State>, TrashError> {
+        let mut state = self.lock();
+        if !state.loaded.contains(volumes_dir) {
+            self.load(&mut state, volumes_dir)?;
         }
         Ok(state)
     }
 
-    fn load(&self, state: &mut State) -> Result<(), TrashError> {
-        let dir = self.dir();
-        self.config.disks().require(&self.config.volumes_dir)?;
+    fn load(&self, state: &mut State, volumes_dir: &Path) -> Result<(), TrashError> {
+        let (dir, device) = (volumes_dir.join(TRASH_DIR), device(volumes_dir));
+        self.config.disks().require(volumes_dir)?;
+        let is_own = volumes_dir == self.config.volumes_dir
+            || node_path::used(&self.config.root_dir)
+                .iter()
+                .any(|used| used.volumes_dir() == volumes_dir && used.is_own());
+        let paths = if is_own { super::children(&dir) } else { Ok(Vec::new()) };
         let mut entries = Vec::new();
-        for path in super::children(&dir).map_err(failed("list", &dir))? {
+        for path in paths.map_err(failed("list", &dir))? {
             let id = path.file_stem().and_then(|id| id.to_str()).filter(|id| is_id(id));
             let Some(id) = id else { continue };
             if let Some(extension) = path.extension() {
                 // Later, this process may be working on it.
-                if extension == INCOMPLETE && !state.is_loaded {
+                if extension == INCOMPLETE && !state.loaded.contains(volumes_dir) {
                     state.discarded.push(path);
                 }
             } else if path.join(DATA_DIR).try_exists().is_ok_and(|exists| !exists) {
@@ -358,28 +503,31 @@ impl Trash {
             } else {
                 let known = state.entries.iter().find(|stored| stored.entry.id == id);
                 let stays_until = known.and_then(|stored| stored.stays_until);
-                entries.push(Stored { entry: self.read_entry(id), stays_until });
+                let (entry, volumes_dir) = (self.read_entry(&path, id), volumes_dir.to_owned());
+                entries.push(Stored { entry, volumes_dir, device, stays_until });
             }
         }
-        entries.sort_by_key(|stored| (stored.entry.deleted.unix(), stored.stays_until));
-        state.entries = entries;
+        state.entries.retain(|stored| stored.volumes_dir != volumes_dir);
+        state.entries.extend(entries);
+        state.entries.sort_by_key(|stored| (stored.entry.deleted.unix(), stored.stays_until));
+        state.loaded.insert(volumes_dir.to_owned());
         self.publish(state);
         Ok(())
     }
 
     /// A damaged record is no reason to erase the data. It gets an entry without a claim.
-    fn read_entry(&self, id: &str) -> TrashEntry {
-        let path = self.entry_dir(id).join(ENTRY_FILE);
+    fn read_entry(&self, dir: &Path, id: &str) -> TrashEntry {
+        let path = dir.join(ENTRY_FILE);
         let read = bounded::read(&path, MAX_ENTRY_BYTES)
             .and_then(|json| Ok(serde_json::from_slice(&json)?));
         let entry = read.unwrap_or_else(|error| {
             tracing::warn!("cannot read {}: {error}", path.display());
-            let moved = fs::metadata(self.entry_dir(id)).and_then(|dir| dir.modified());
+            let moved = fs::metadata(dir).and_then(|dir| dir.modified());
             let deleted = moved.unwrap_or_else(|_| SystemTime::now());
             TrashEntry {
                 deleted: Timestamp::seconds(deleted),
                 expires: Timestamp::seconds(deleted + self.config.trash_retention),
-                bytes: disk_usage(&self.data_dir(id)).bytes,
+                bytes: disk_usage(&dir.join(DATA_DIR)).bytes,
                 ..TrashEntry::default()
             }
         });
@@ -387,9 +535,12 @@ impl Trash {
     }
 
     fn publish(&self, state: &State) {
-        let bytes =
-            state.entries.iter().map(|stored| stored.entry.bytes).fold(0, u64::saturating_add);
-        self.bytes.store(bytes, Ordering::Relaxed);
+        let mut disks = BTreeMap::new();
+        for Stored { entry, volumes_dir, device, .. } in &state.entries {
+            let (_, bytes) = disks.entry(*device).or_insert_with(|| (volumes_dir.clone(), 0));
+            *bytes = entry.bytes.saturating_add(*bytes);
+        }
+        *self.disks.lock() = disks;
         let has_entries = !state.entries.is_empty() || !state.discarded.is_empty();
         self.has_entries.store(has_entries, Ordering::Relaxed);
         if has_entries {
@@ -397,36 +548,15 @@ impl Trash {
         }
     }
 
-    /// Writes the record of an entry whose data will come from `dir`.
-    fn write_entry(&self, entry: &TrashEntry, dir: &Path) -> Result<(), TrashError> {
-        // A rename would take the mount along, and its entry could never be erased.
-        let table = mounts::MountTable::read().map_err(failed("remove", dir))?;
-        if let Some(mounted) =
-            table.first_inside(dir).or_else(|| table.has(dir).then(|| dir.to_owned()))
-        {
-            let why = format!("{} is mounted there: unmount it first", mounted.display());
-            return Err(failed("remove", dir)(io::Error::other(why)));
-        }
-        let home = self.entry_dir(&entry.id);
-        let record = home.join(ENTRY_FILE);
-        let written = create_private(&home).and_then(|()| {
-            let json = serde_json::to_vec(entry).map_err(io::Error::from);
-            json.and_then(|json| file::replace(&record, &json, 0o600, Survives::PowerCut))
-                .and_then(|()| file::sync_entry(&home))
-                .map_err(failed("write", &record))
-        });
-        written.inspect_err(|_| drop(tree::remove(&home)))
-    }
-
-    /// Moves `dir` into the trash. After an error, it is where it was.
-    fn add(&self, entry: TrashEntry, dir: &Path) -> Result<String, TrashError> {
-        let (mut state, id) = (self.lock()?, entry.id.clone());
-        let data = self.data_dir(&id);
-        self.write_entry(&entry, dir)?;
+    /// Moves `dir` into the trash of `volumes_dir`. After an error, it is where it was.
+    fn add(&self, volumes_dir: &Path, entry: TrashEntry, dir: &Path) -> Result<String, TrashError> {
+        let (mut state, id) = (self.lock_loaded(volumes_dir)?, entry.id.clone());
+        let data = entry_dir(volumes_dir, &id).join(DATA_DIR);
+        write_entry(volumes_dir, &entry, dir)?;
         fs::rename(dir, &data)
             .map_err(failed("move the data to", &data))
-            .inspect_err(|_| drop(tree::remove(&self.entry_dir(&id))))?;
-        state.entries.push(Stored::new(entry));
+            .inspect_err(|_| drop(tree::remove(file::parent(&data))))?;
+        state.entries.push(Stored::new(volumes_dir, entry));
         self.publish(&state);
         file::sync_entry(&data)
             .and_then(|()| file::sync_entry(dir))
@@ -434,21 +564,21 @@ impl Trash {
         Ok(id)
     }
 
-    /// Erases what is already discarded, or else one entry. `is_needed` decides after other threads
-    /// have freed their space. Returns false if it did nothing.
+    /// Erases what is already discarded, or else one entry on the disk of `dir`. `is_needed` decides
+    /// after other threads have freed their space. Returns false if it did nothing.
     fn erase_oldest(
         &self,
+        dir: &Path,
         is_needed: &dyn Fn() -> bool,
         may_go: &dyn Fn(&TrashEntry) -> bool,
     ) -> bool {
-        let erasing = self.lock_erasing();
+        let (erasing, device) = (self.lock_erasing(), device(dir));
         if self.erase_discarded(&erasing).map_err(warn) == Ok(true) {
             return true;
         }
-        let Some(Ok(mut state)) = is_needed().then(|| self.lock()) else { return false };
-        let Some(at) = state.entries.iter().position(|stored| may_go(&stored.entry)) else {
-            return false;
-        };
+        let Some(mut state) = is_needed().then(|| self.lock()) else { return false };
+        let is_next = |stored: &Stored| stored.device == device && may_go(&stored.entry);
+        let Some(at) = state.entries.iter().position(is_next) else { return false };
         let entry = &state.entries[at].entry;
         tracing::warn!("erasing {entry} early, because the disk is short of space");
         self.discard(&mut state, at).unwrap_or_else(warn);
@@ -459,7 +589,7 @@ impl Trash {
 
     /// Renames an entry, so that a half-erased volume can never be undeleted.
     fn discard(&self, state: &mut State, at: usize) -> Result<(), TrashError> {
-        let home = self.entry_dir(&state.entries.remove(at).entry.id);
+        let home = state.entries.remove(at).dir();
         let doomed = home.with_extension(INCOMPLETE);
         let renamed = fs::rename(&home, &doomed).or_else(|error| match error.kind() {
             // The new name may need a block. Without its record, an entry names no claim.
@@ -476,67 +606,92 @@ impl Trash {
 
     /// Returns false if nothing was discarded. The next start retries what fails.
     fn erase_discarded(&self, _erasing: &MutexGuard<'_, ()>) -> Result<bool, TrashError> {
-        let Ok(dirs) = self.lock().map(|state| state.discarded.clone()) else { return Ok(false) };
+        let dirs = self.lock().discarded.clone();
         if dirs.is_empty() {
             return Ok(false);
         }
-        let erased = dirs.iter().map(|dir| self.erase_dir(dir, &dir.join(DATA_DIR)));
-        let erased: Vec<_> = erased.collect();
-        let mut state = self.lock()?;
-        state.discarded.clear();
+        let erased: Vec<_> = dirs.iter().map(|dir| erase_dir(dir, &dir.join(DATA_DIR))).collect();
+        let mut state = self.lock();
+        state.discarded.retain(|dir| !dirs.contains(dir));
         self.publish(&state);
         erased.into_iter().collect::<Result<(), _>>().map(|()| true)
     }
 
-    /// `data` is the volume's directory, which is `dir` or inside it.
-    fn erase_dir(&self, dir: &Path, data: &Path) -> Result<(), TrashError> {
-        let project = quota::project(data);
-        tree::remove(dir).map_err(failed("remove", dir))?;
-        self.free_quota(project)
-    }
-
-    fn free_quota(&self, project: u32) -> Result<(), TrashError> {
-        let dir = &self.config.volumes_dir;
-        quota::free(dir, project).map_err(failed("free a quota in", dir))
-    }
-
-    fn space(&self, resource: Resource) -> Space {
-        let Ok(disk) = nix::sys::statvfs::statvfs(&self.config.volumes_dir) else {
-            return Space::default();
-        };
-        let (available, capacity, unit) = match resource {
-            Resource::Inodes => (disk.files_available(), disk.files(), 1),
-            _ => (disk.blocks_available(), disk.blocks(), disk.fragment_size()),
-        };
-        let amount = |count: u64| i64::try_from(count.saturating_mul(unit)).unwrap_or(i64::MAX);
-        Space { available: amount(available), capacity: amount(capacity) }
-    }
-
-    fn shares_disk(&self, dir: &Path) -> bool {
-        let device = |dir: &Path| fs::metadata(dir).ok().map(|dir| dir.dev());
-        device(dir) == device(&self.config.volumes_dir)
-    }
-
-    fn available_bytes(&self) -> u64 {
-        self.space(Resource::Storage).available.unsigned_abs()
-    }
-
-    /// The eviction thresholds that watch the disk of the trash.
-    fn thresholds(&self) -> Vec<Threshold> {
+    /// The eviction thresholds that watch the disk of `dir`.
+    fn thresholds(&self, dir: &Path) -> Vec<Threshold> {
         let Config { eviction, root_dir, .. } = &*self.config;
         let mut thresholds = eviction.thresholds();
         thresholds.retain(|threshold| match (threshold.signal, &eviction.image_dir) {
-            (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => self.shares_disk(images),
-            _ => self.shares_disk(root_dir),
+            (Signal::ImageFs | Signal::ImageFsInodes, Some(images)) => {
+                device(images) == device(dir)
+            }
+            _ => device(root_dir) == device(dir),
         });
         thresholds
     }
 
-    fn is_short_of_space(&self) -> bool {
-        let thresholds = self.thresholds();
-        let is_short = |resource| plan::is_short(resource, self.space(resource), &thresholds);
+    fn is_short_of_space(&self, dir: &Path) -> bool {
+        let thresholds = self.thresholds(dir);
+        let is_short = |resource| plan::is_short(resource, space(dir, resource), &thresholds);
         is_short(Resource::Storage) || is_short(Resource::Inodes)
     }
+}
+
+fn entry_dir(volumes_dir: &Path, id: &str) -> PathBuf {
+    volumes_dir.join(TRASH_DIR).join(id)
+}
+
+/// Writes the record of an entry whose data will come from `dir`.
+fn write_entry(volumes_dir: &Path, entry: &TrashEntry, dir: &Path) -> Result<(), TrashError> {
+    // A rename would take the mount along, and its entry could never be erased.
+    let table = mounts::MountTable::read().map_err(failed("remove", dir))?;
+    if let Some(mounted) =
+        table.first_inside(dir).or_else(|| table.has(dir).then(|| dir.to_owned()))
+    {
+        let why = format!("{} is mounted there: unmount it first", mounted.display());
+        return Err(failed("remove", dir)(io::Error::other(why)));
+    }
+    let home = entry_dir(volumes_dir, &entry.id);
+    let record = home.join(ENTRY_FILE);
+    let written = create_private(&home).and_then(|()| {
+        let json = serde_json::to_vec(entry).map_err(io::Error::from);
+        json.and_then(|json| file::replace(&record, &json, 0o600, Survives::PowerCut))
+            .and_then(|()| file::sync_entry(&home))
+            .map_err(failed("write", &record))
+    });
+    written.inspect_err(|_| drop(tree::remove(&home)))
+}
+
+/// `data` is the volume's directory, which is `dir` or inside it.
+fn erase_dir(dir: &Path, data: &Path) -> Result<(), TrashError> {
+    let project = quota::project(data);
+    tree::remove(dir).map_err(failed("remove", dir))?;
+    free_quota(file::parent(dir), project)
+}
+
+fn free_quota(beside: &Path, project: u32) -> Result<(), TrashError> {
+    quota::free(beside, project).map_err(failed("free a quota in", beside))
+}
+
+/// The file system that has `dir`, or would have it.
+fn device(dir: &Path) -> u64 {
+    dir.ancestors().find_map(|dir| fs::metadata(dir).ok()).map_or(0, |found| found.dev())
+}
+
+fn space(dir: &Path, resource: Resource) -> Space {
+    let Some(disk) = dir.ancestors().find_map(|dir| nix::sys::statvfs::statvfs(dir).ok()) else {
+        return Space::default();
+    };
+    let (available, capacity, unit) = match resource {
+        Resource::Inodes => (disk.files_available(), disk.files(), 1),
+        _ => (disk.blocks_available(), disk.blocks(), disk.fragment_size()),
+    };
+    let amount = |count: u64| i64::try_from(count.saturating_mul(unit)).unwrap_or(i64::MAX);
+    Space { available: amount(available), capacity: amount(capacity) }
+}
+
+fn available_bytes(dir: &Path) -> u64 {
+    space(dir, Resource::Storage).available.unsigned_abs()
 }
 
 fn warn(error: TrashError) {
@@ -571,20 +726,25 @@ fn retention_of(entry: &TrashEntry) -> Duration {
     Duration::from_secs(seconds.max(0).unsigned_abs())
 }
 
+fn new_id() -> Result<String, TrashError> {
+    let id = skiff_kit::tls::random_text(ID_CHARS).map_err(io::Error::other);
+    id.map_err(failed("name an entry in", Path::new(TRASH_DIR)))
+}
+
 fn new_entry(
     volume: &PersistentVolume,
     bytes: u64,
     retention: Duration,
 ) -> Result<TrashEntry, TrashError> {
-    let id = skiff_kit::tls::random_text(ID_CHARS).map_err(io::Error::other);
     let metadata = ObjectMeta { name: volume.metadata.name.clone(), ..ObjectMeta::default() };
     let now = SystemTime::now();
     Ok(TrashEntry {
-        id: id.map_err(failed("name an entry in", Path::new(TRASH_DIR)))?,
+        id: new_id()?,
         volume: PersistentVolume { metadata, spec: volume.spec.clone(), ..Default::default() },
         deleted: Timestamp::seconds(now),
         expires: Timestamp::seconds(now + retention),
         bytes,
         replaced: false,
+        moved: false,
     })
 }

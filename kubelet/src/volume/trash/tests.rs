@@ -22,6 +22,10 @@ impl Node {
         Self { trash: Trash::new(config.clone()), config, _dir: dir }
     }
 
+    fn dir(&self) -> PathBuf {
+        self.config.volumes_dir.join(TRASH_DIR)
+    }
+
     fn restart(&mut self) {
         self.trash = Trash::new(self.config.clone());
     }
@@ -72,7 +76,7 @@ fn the_size_is_known_before_the_first_node_status_after_a_restart() {
     node.delete("db", vec![1; MIB]);
     node.restart();
     node.trash.relieve_disk();
-    assert!(node.trash.bytes() >= MIB as u64);
+    assert!(node.trash.bytes(&node.config.volumes_dir) >= MIB as u64);
 }
 
 #[test]
@@ -87,7 +91,7 @@ fn an_undelete_keeps_the_files_that_it_replaces() {
     assert_eq!(node.undelete(&replaced, "other").expect("moves"), None);
     assert_eq!(node.read("other"), "new");
     assert!(matches!(node.undelete("../db", "db"), Err(TrashError::NoEntry(_))));
-    assert_eq!(fs::read_dir(node.trash.dir()).expect("lists").count(), 0);
+    assert_eq!(fs::read_dir(node.dir()).expect("lists").count(), 0);
 }
 
 #[test]
@@ -108,16 +112,16 @@ fn an_empty_trash_has_no_timer_and_no_directory() {
 fn a_crash_or_a_damaged_record_erases_only_what_was_being_erased() {
     let mut node = Node::new();
     let [damaged, erased, unmoved] =
-        ["a", "b", "c"].map(|claim| node.trash.entry_dir(&node.delete(claim, claim)));
+        ["a", "b", "c"].map(|claim| node.dir().join(node.delete(claim, claim)));
     fs::write(damaged.join(ENTRY_FILE), "").expect("truncates");
     fs::rename(&erased, erased.with_extension(INCOMPLETE)).expect("renames");
     fs::rename(unmoved.join(DATA_DIR), node.config.volumes_dir.join("c")).expect("renames");
-    fs::create_dir(node.trash.dir().join("administrator")).expect("a directory");
+    fs::create_dir(node.dir().join("administrator")).expect("a directory");
     node.restart();
     let entries = node.trash.list().expect("lists");
     node.trash.erase_discarded(&node.trash.lock_erasing()).expect("erases");
     assert_eq!(
-        (node.claims(), fs::read_dir(node.trash.dir()).expect("lists").count()),
+        (node.claims(), fs::read_dir(node.dir()).expect("lists").count()),
         (vec![String::new()], 2)
     );
     node.undelete(&entries[0].id, "a").expect("moves");
@@ -138,9 +142,12 @@ fn a_transfer_that_is_cut_off_leaves_nothing() {
     let id = from.delete("db", "rows");
     skiff_archive::pack(&from.trash.data(&id).expect("exists"), &mut archive).expect("packs");
     let entry = || from.trash.list().expect("lists").remove(0);
-    to.trash.receive(entry(), &mut &archive[..archive.len() - 1]).expect_err("is truncated");
-    assert_eq!(fs::read_dir(to.trash.dir()).expect("lists").count(), 0);
-    let copy = to.trash.receive(entry(), &mut &archive[..]).expect("receives");
+    to.trash
+        .receive(&to.config.volumes_dir, entry(), &mut &archive[..archive.len() - 1])
+        .expect_err("is truncated");
+    assert_eq!(fs::read_dir(to.dir()).expect("lists").count(), 0);
+    let copy =
+        to.trash.receive(&to.config.volumes_dir, entry(), &mut &archive[..]).expect("receives");
     to.undelete(&copy, "db").expect("moves");
     assert_eq!(to.read("db"), "rows");
 }
@@ -172,7 +179,7 @@ mod as_root {
     #[test]
     fn an_entry_expires_by_its_record_but_not_by_a_step_of_the_clock() {
         on_small_disk(|node| {
-            let record = node.trash.entry_dir(&node.delete("old", "x")).join(ENTRY_FILE);
+            let record = node.dir().join(node.delete("old", "x")).join(ENTRY_FILE);
             let mut entry = node.trash.list().expect("lists").remove(0);
             entry.expires = Timestamp::from_unix(1).expect("a time");
             fs::write(record, json!(entry).to_string()).expect("writes");
@@ -193,18 +200,66 @@ mod as_root {
                 node.delete(claim, vec![1; 5 * MIB]);
             }
             node.trash.collect();
-            assert_eq!((node.claims().len(), node.trash.bytes() >> 20), (3, 15));
+            assert_eq!(
+                (node.claims().len(), node.trash.bytes(&node.config.volumes_dir) >> 20),
+                (3, 15)
+            );
             node.fill("growing", vec![1; 4 * MIB]);
             node.trash.collect();
             assert_eq!(node.claims(), ["b", "c"]);
             let may_go = |entry: &TrashEntry| entry.volume.metadata.name != "b";
-            assert!(!node.trash.make_room(12 << 20, may_go));
+            assert!(!node.trash.make_room(&node.config.volumes_dir, 12 << 20, may_go));
             let large = TrashEntry { bytes: 15 << 20, ..TrashEntry::default() };
-            let received = node.trash.receive(large, &mut io::empty());
+            let received = node.trash.receive(&node.config.volumes_dir, large, &mut io::empty());
             assert!(matches!(received, Err(TrashError::NoSpace(..))), "{received:?}");
             assert_eq!(node.claims(), ["b", "c"], "erasing them would not have helped");
-            assert!(node.trash.make_room(10 << 20, may_go));
+            assert!(node.trash.make_room(&node.config.volumes_dir, 10 << 20, may_go));
             assert_eq!(node.claims(), ["b"]);
+        });
+    }
+
+    #[test]
+    fn each_node_path_has_a_trash_and_only_its_disk_gives_way() {
+        use nix::mount::{MntFlags, MsFlags, mount, umount2};
+        struct Disk(tempfile::TempDir);
+        impl Drop for Disk {
+            fn drop(&mut self) {
+                let _ = umount2(self.0.path(), MntFlags::MNT_DETACH);
+            }
+        }
+        on_small_disk(|node| {
+            let (disk, tmpfs) = (Disk(tempfile::tempdir().expect("a directory")), Some("tmpfs"));
+            mount(tmpfs, disk.0.path(), tmpfs, MsFlags::empty(), Some("size=20m")).expect("mounts");
+            let [one, two] = ["one", "two"].map(|name| {
+                let path = disk.0.path().join(name).display().to_string();
+                fs::create_dir(&path).expect("a directory");
+                node_path::prepare(&node.config, &path).expect("is usable");
+                node_path::volumes_dir(&path)
+            });
+            let delete = |dir: &Path, claim: &str| {
+                let dir = node.fill(&dir.join(claim).display().to_string(), vec![1; 5 * MIB]);
+                node.trash.put(&volume(claim, None), &dir).expect("moves").expect("an entry")
+            };
+            node.delete("oldest", vec![1; 5 * MIB]);
+            let [_, b, c] =
+                [(&two, "a"), (&one, "b"), (&two, "c")].map(|(d, name)| delete(d, name));
+            assert_eq!([&one, &two].map(|dir| node.trash.bytes(dir) >> 20), [15, 15]);
+            fs::write(one.join("growing"), vec![1; 4 * MIB]).expect("writes");
+            node.trash.collect();
+            assert_eq!(node.claims(), ["oldest", "b", "c"]);
+
+            // To another directory on the same disk, which has no space for a copy, and to another disk.
+            node.restart();
+            node.undelete(&b, &two.join("b").display().to_string()).expect("renames");
+            node.undelete(&c, "c").expect("copies");
+            assert_eq!((node.read("c").len(), node.claims()), (5 * MIB, vec!["oldest".into()]));
+            assert!(two.join("b/file").exists());
+
+            node.trash.put(&volume("b", None), &two.join("b")).expect("moves");
+            drop(disk);
+            assert_eq!(node.claims(), ["oldest"]);
+            node.trash.purge(&node.trash.list().expect("lists")[0].id).expect("purges");
+            assert!(matches!(node.trash.list(), Err(TrashError::NotMounted(_))));
         });
     }
 

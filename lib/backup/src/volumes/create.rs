@@ -144,8 +144,8 @@ impl Job<'_> {
         // Reading this server's own volumes directly saves two TLS connections.
         let is_here =
             volume.node() == self.request.node && meta.annotations.contains_key(FOLDER_MADE);
-        let path =
-            volume.directory().map(|name| self.request.source.data_dir.join("volumes").join(name));
+        let location = volume.location().ok().filter(|location| location.node_path.is_none());
+        let path = location.map(|at| self.request.source.data_dir.join("volumes").join(at.name));
         // The kubelet records which volume a directory was made for, and handles all other cases.
         let is_own = |path: &std::path::Path| {
             let records = self.request.source.data_dir.join("kubelet/folders");
@@ -153,7 +153,7 @@ impl Job<'_> {
             owner.is_ok_and(|owner| owner == meta.name.as_bytes())
                 && Disks::of(&self.request.source.data_dir).check(path).is_ok()
         };
-        if let Some(path) = path.ok().filter(|path| is_here && path.is_dir() && is_own(path)) {
+        if let Some(path) = path.filter(|path| is_here && path.is_dir() && is_own(path)) {
             return self.store(&part, estimate, |output| skiff_archive::pack(&path, output));
         }
         match self.cluster.read(volume.node(), &meta.name)? {

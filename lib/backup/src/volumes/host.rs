@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use skiff_host::disk::Disks;
 use skiff_host::tree;
 use skiff_kit::pki::write_private;
-use skiff_proto::storage::STAGING_DIR;
+use skiff_proto::storage::{Location, STAGING_DIR};
 use skiff_store::Config;
 
-use super::plan::{Data, Index};
+use super::plan::{Data, Index, Volume};
 use super::repository::{Backup, MANIFESTS, volume_part};
 use super::{BackupError, Progress, Repository, format_bytes, rename};
 use crate::snapshot::{RestoreRequest, SnapshotError};
@@ -71,8 +71,6 @@ pub fn directories(
     let has_files = |path: &Path| path.read_dir().is_ok_and(|mut files| files.next().is_some());
     let mut directories = Vec::new();
     for (number, volume) in index.volumes.iter().enumerate() {
-        let name =
-            volume.directory().map_err(|handle| BackupError::UnsafeHandle(handle.to_owned()));
         let (label, node) = (volume.label(), volume.node());
         match &volume.data {
             Data::Unused => {}
@@ -80,7 +78,7 @@ pub fn directories(
             Data::Archive { .. } if node != index.node => progress.warn(&format!(
                 "{label} is on node {node}, which keeps its current data. To restore it, use --claim once the cluster runs"
             )),
-            Data::Archive { bytes } => match request.data_dir.join("volumes").join(name?) {
+            Data::Archive { bytes } => match destination(volume, &request.data_dir)? {
                 path if !has_files(&path) => {
                     let label = format!("{label} ({})", format_bytes(*bytes));
                     directories.push(Directory { part: volume_part(number), label, path });
@@ -101,6 +99,16 @@ pub fn directories(
         });
     }
     Ok(directories)
+}
+
+fn destination(volume: &Volume, data_dir: &Path) -> Result<PathBuf, BackupError> {
+    match volume.location().map_err(|handle| BackupError::UnsafeHandle(handle.to_owned()))? {
+        Location { node_path: None, name } => Ok(data_dir.join("volumes").join(name)),
+        Location { node_path: Some(path), .. } if !Path::new(path).is_dir() => {
+            Err(BackupError::NoNodePath(volume.label(), path.to_owned()))
+        }
+        location => Ok(location.handle().into()),
+    }
 }
 
 /// Unpacked directories, each on the file system of its destination. Dropping this removes them.

@@ -6,6 +6,7 @@ mod claim;
 mod cluster;
 mod create;
 mod host;
+pub mod moves;
 mod plan;
 mod progress;
 pub mod rename;
@@ -17,6 +18,8 @@ mod verify;
 
 use std::io;
 use std::path::{Path, PathBuf};
+
+use skiff_proto::{ObjectKey, Status};
 
 pub use self::claim::restore_claim;
 pub use self::cluster::Cluster;
@@ -55,6 +58,12 @@ pub enum BackupError {
     Restore(String, Box<Self>),
     #[error("verify {0}: {1}")]
     Verify(String, Box<Self>),
+    #[error("claim {0} was not moved: {1}")]
+    NotMoved(ObjectKey, Box<Self>),
+    #[error(
+        "the move of claim {0} was not confirmed: {1}. The claim has all of its data on one of the two nodes: run the command again"
+    )]
+    Commit(ObjectKey, Status),
     #[error("node {0}: {1}")]
     Node(String, String),
     #[error("pod {0}: {1}")]
@@ -68,6 +77,8 @@ pub enum BackupError {
     NodeExists(String),
     #[error("the volume's directory {0:?} would be outside the volumes directory")]
     UnsafeHandle(String),
+    #[error("{0} is in the nodePath {1}, which does not exist: mount its disk, or create it")]
+    NoNodePath(String, String),
     #[error("cannot connect to the server of {dir}: {1}. Run this command as root on a running server", dir = .0.display())]
     Connect(PathBuf, String),
     #[error("interrupted")]
@@ -75,9 +86,11 @@ pub enum BackupError {
     #[error("{0} {path}: {2}", path = .1.display())]
     File(&'static str, PathBuf, io::Error),
     #[error(transparent)]
-    Api(#[from] skiff_proto::Status),
+    Api(#[from] Status),
     #[error(transparent)]
     Claim(#[from] plan::ClaimError),
+    #[error(transparent)]
+    Move(#[from] moves::MoveError),
     #[error(transparent)]
     Trash(#[from] trash::TrashError),
     #[error(transparent)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec, Pod};
-use skiff_proto::storage::{self, FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE};
+use skiff_proto::storage::{self, FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, Location};
 
 /// The kubelet reads the annotations with this prefix.
 const POD_ANNOTATION_PREFIX: &str = "skiff.dev/backup-";
@@ -53,6 +53,12 @@ pub fn node_of(volume: &PersistentVolume) -> &str {
     volume.metadata.labels.get(LOCAL_NODE).map_or("", String::as_str)
 }
 
+/// The `nodeAffinity` of a volume on this node.
+pub fn node_affinity(node: &str) -> Value {
+    let on_node = json!({"key": "metadata.name", "operator": "In", "values": [node]});
+    json!({"required": {"nodeSelectorTerms": [{"matchFields": [on_node]}]}})
+}
+
 impl Volume {
     /// `NAMESPACE/NAME` of the claim that has or had the volume.
     pub fn claim_key(&self) -> Option<String> {
@@ -74,14 +80,10 @@ impl Volume {
         node_of(&self.volume)
     }
 
-    /// The name of its directory, or as an error a handle that is not a single name.
-    pub fn directory(&self) -> Result<&str, &str> {
+    /// Where its directory is, or as an error its invalid handle.
+    pub fn location(&self) -> Result<Location<'_>, &str> {
         let handle = self.volume.spec.csi.as_ref().map_or("", |csi| &csi.volume_handle);
-        if matches!(handle, "" | "." | "..") || handle.contains('/') {
-            Err(handle)
-        } else {
-            Ok(handle)
-        }
+        Location::of(&self.volume).ok_or(handle)
     }
 
     pub fn skipped(&self) -> Option<&str> {
@@ -234,11 +236,11 @@ fn new_volume(
     node: &str,
     name: &str,
 ) -> Value {
-    let on_node = json!({"key": "metadata.name", "operator": "In", "values": [node]});
     let mut spec = json!(saved.spec);
     spec["claimRef"] = json!({"namespace": claim.metadata.namespace, "name": claim.metadata.name});
-    spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchFields": [on_node]}]}});
-    spec["csi"]["volumeHandle"] = json!(name);
+    spec["nodeAffinity"] = node_affinity(node);
+    let node_path = Location::of(saved).and_then(|location| location.node_path);
+    spec["csi"]["volumeHandle"] = json!(Location { node_path, name }.handle());
     spec["accessModes"] = json!(claim.spec.access_modes);
     let sizes = [saved.spec.capacity.get("storage"), claim.spec.resources.requests.get("storage")];
     spec["capacity"] = json!({"storage": sizes.into_iter().max()});

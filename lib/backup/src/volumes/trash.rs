@@ -74,7 +74,7 @@ pub fn list(
 }
 
 /// The entry that `name` stands for: an ID, `NAMESPACE/CLAIM`, or a claim in `namespace`. Files that an
-/// undelete has replaced need their ID, so that repeating the command does not undo it.
+/// undelete or a move has replaced need their ID, because the claim has newer data.
 pub fn select<'a>(
     all: &'a [Trashed],
     name: &str,
@@ -98,7 +98,8 @@ pub fn select<'a>(
     }
 }
 
-fn claim_key(name: &str, namespace: &str) -> ObjectKey {
+/// `name` is `[NAMESPACE/]NAME`.
+pub fn claim_key(name: &str, namespace: &str) -> ObjectKey {
     let (namespace, name) = name.split_once('/').unwrap_or((namespace, name));
     ObjectKey::new(namespace, name)
 }
@@ -155,9 +156,8 @@ pub fn undelete(
     )?;
     bind(cluster, &key, &plan)?;
 
-    let copy = (plan.node != source.node)
-        .then(|| copy(cluster, source, &plan.node, progress))
-        .transpose()?;
+    let copy =
+        (plan.node != source.node).then(|| copy(cluster, source, &plan, progress)).transpose()?;
     progress.begin(format!("Moving the data into claim {key}"));
     let restart = if restart_pods { "/restart" } else { "" };
     let query =
@@ -236,11 +236,11 @@ fn bind(cluster: &Cluster, key: &ObjectKey, plan: &ClaimPlan) -> Result<(), Back
     })
 }
 
-/// Copies an entry into the trash of another node.
+/// Copies an entry into the trash that is beside the volume, on another node.
 fn copy(
     cluster: &Cluster,
     source: &Trashed,
-    node: &str,
+    ClaimPlan { node, volume, .. }: &ClaimPlan,
     progress: &Progress,
 ) -> Result<Trashed, BackupError> {
     let Trashed { node: from, entry } = source;
@@ -248,7 +248,8 @@ fn copy(
     let mut line = serde_json::to_vec(entry).map_err(std::io::Error::from)?;
     line.push(b'\n');
     let archive = cluster.download(from, &format!("export={}", entry.id))?;
-    let id = cluster.upload(node, "import=", &mut line.chain(progress.track(archive)), None)?;
+    let query = format!("import={volume}");
+    let id = cluster.upload(node, &query, &mut line.chain(progress.track(archive)), None)?;
     progress.finish();
     let copy = Trashed { node: node.to_owned(), entry: TrashEntry { id, ..entry.clone() } };
     // The archive of an entry that was erased meanwhile may lack files.

@@ -10,8 +10,11 @@ use skiff_cluster::directories::{self, CLEANUP_MARKER, KUBECONFIG, LOCK_FILE, en
 use skiff_host::disk::Disks;
 use skiff_host::{file, tree};
 use skiff_kubelet::host::mounts::MountTable;
+use skiff_kubelet::volume::folder_record::node_path_record;
+use skiff_kubelet::volume::node_path;
+use skiff_proto::storage::OWNER_FILE;
 
-use super::removal::{Removal, removal};
+use super::removal::{Removal, has_volume_name, removal};
 use super::say;
 
 fn keep(path: &Path, why: &str) {
@@ -107,10 +110,29 @@ pub fn check_data_dir(dir: &Path, kubeconfig: &Path) -> anyhow::Result<()> {
     check_unmounted(dir, &own)
 }
 
+/// Removes the node's volumes from the `nodePath` of each StorageClass.
+fn remove_node_paths(data_dir: &Path) -> anyhow::Result<()> {
+    let root_dir = data_dir.join("kubelet");
+    for used in node_path::used(&root_dir) {
+        let dir = used.volumes_dir();
+        if let Err(missing) = Disks::of(data_dir).check(&dir) {
+            keep(&missing.mount_point, "this disk is not mounted, so its data stays on it");
+        } else if used.is_own() && !dir.is_symlink() {
+            let mut own = entries(&dir);
+            own.retain(|path| has_volume_name(path) || node_path_record(&root_dir, path).is_file());
+            check_unmounted(&dir, &own)?;
+            own.iter().chain([&dir.join(OWNER_FILE)]).try_for_each(|path| remove(path))?;
+            remove_if_empty(&dir)?;
+        }
+    }
+    Ok(())
+}
+
 pub fn remove_data_dir(dir: &Path) -> anyhow::Result<()> {
     if is_link(dir) {
         return remove(dir.components().as_path());
     }
+    remove_node_paths(dir)?;
     let mut removals = Vec::new();
     for path in entries(dir) {
         if let Err(missing) = Disks::of(dir).check(&path) {
@@ -190,6 +212,31 @@ pub fn remove_kubeconfig(path: &Path, data_dir: &Path) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_this_nodes_volumes_are_removed_from_a_node_path() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let at = |path: &str| dir.path().join(path);
+        let write = |path: &Path, text: &str| {
+            fs::create_dir_all(file::parent(path))
+                .and_then(|()| fs::write(path, text))
+                .expect("writes");
+        };
+        let owner = |node: &str, disk: &str| format!("{node} {}\n", at(disk).display());
+        let record = ["a", "b", "c"].map(|disk| owner("n1", disk)).concat();
+        write(&at("data/kubelet/node-paths"), &record);
+        for (node, disk) in [("n1", "a"), ("n1", "b"), ("n2", "c")] {
+            write(&at(disk).join("skiff-volumes/.owner"), &owner(node, disk));
+        }
+        write(&node_path_record(&at("data/kubelet"), &at("a/skiff-volumes/named")), "pvc-2");
+        let removed =
+            ["pvc-1/file", "named/file", ".trash/id"].map(|p| at("a/skiff-volumes").join(p));
+        let kept =
+            ["a/pvc-k3s/file", "b/skiff-volumes/named/file", "c/skiff-volumes/pvc-3/file"].map(at);
+        removed.iter().chain(&kept).for_each(|path| write(path, ""));
+        remove_data_dir(&at("data")).expect("removes");
+        assert!(!at("a/skiff-volumes").exists() && kept.iter().all(|path| path.exists()));
+    }
 
     #[test]
     fn directories_may_be_deeper_than_files_can_be_open() {

@@ -61,13 +61,17 @@ pub fn removal(path: &Path) -> Removal {
 
 /// A `pathPattern` allows any name, so the kubelet's record counts too.
 fn is_volume(path: &Path) -> bool {
-    let name = name(path);
     let record =
-        path.ancestors().nth(2).map(|data_dir| data_dir.join("kubelet/folders").join(name));
+        path.ancestors().nth(2).map(|data_dir| data_dir.join("kubelet/folders").join(name(path)));
+    has_volume_name(path) || record.is_some_and(|record| record.is_file())
+}
+
+/// True for the names that skiff chooses in a volumes directory.
+pub fn has_volume_name(path: &Path) -> bool {
+    let name = name(path);
     [TRASH_DIR, STAGING_DIR].contains(&name)
         || name.starts_with("pvc-")
         || name.starts_with("restored-")
-        || record.is_some_and(|record| record.is_file())
 }
 
 fn is_snapshot(path: &Path) -> bool {

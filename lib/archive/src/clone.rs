@@ -1,0 +1,134 @@
+//! Copies a directory that pods may be changing, without an archive in between.
+
+use std::ffi::{CStr, OsStr};
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{
+    self, AtFlags, CWD, Dir, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags,
+};
+use rustix::io::Errno;
+
+use crate::pack::{next_data, pin_entry, reopen, xattrs};
+use crate::unpack::{create_directory, pin};
+use crate::{Error, MAX_DEPTH, MAX_XATTR_BYTES, proc_path};
+
+/// Creates the directory `to` with all that an archive of `from` would have. Files share their blocks
+/// if the file system has reflinks. The parent of `to` must be a staging directory, as for `unpack`.
+pub fn clone_tree(from: &Path, to: &Path) -> Result<(), Error> {
+    let source = fs::open(from, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+    let source = File::from(source.map_err(Error::file("open", from))?);
+    let metadata = source.metadata().map_err(Error::file("stat", from))?;
+    let links_path = to.with_file_name(".links");
+    let create = |path| create_directory(CWD, path).map_err(Error::file("create", path));
+    let (target, links) = (create(to)?, create(&links_path)?);
+    let mut cloner = Cloner { links, path: from.to_owned(), buffer: vec![0; 2 * MAX_XATTR_BYTES] };
+    cloner.directory(&source, &target, 0)?;
+    cloner.metadata(&source, &metadata, &target)?;
+    skiff_host::tree::remove(&links_path).map_err(Error::file("remove", &links_path))
+}
+
+struct Cloner {
+    /// Has one more link to the copy of each file with several links, named after the original.
+    links: OwnedFd,
+    /// Of the current entry. Only errors use it.
+    path: PathBuf,
+    buffer: Vec<u8>,
+}
+
+impl Cloner {
+    fn directory(&mut self, source: &File, target: &OwnedFd, depth: usize) -> Result<(), Error> {
+        if depth > MAX_DEPTH {
+            let top = self.path.ancestors().nth(MAX_DEPTH).unwrap_or(&self.path);
+            return Err(Error::TooDeep(top.to_owned()));
+        }
+        let entries = Dir::new(reopen(source, &self.path)?);
+        for found in entries.map_err(Error::file("list", &self.path))? {
+            let found = found.map_err(Error::file("list", &self.path))?;
+            let name = found.file_name();
+            if name != c"." && name != c".." {
+                self.path.push(OsStr::from_bytes(name.to_bytes()));
+                self.entry(source, target, name, depth)?;
+                self.path.pop();
+            }
+        }
+        Ok(())
+    }
+
+    fn entry(&mut self, from: &File, to: &OwnedFd, name: &CStr, depth: usize) -> Result<(), Error> {
+        let Some((source, metadata)) = pin_entry(from, name, &self.path)? else { return Ok(()) };
+        let (to, name) = (to.as_fd(), Path::new(OsStr::from_bytes(name.to_bytes())));
+        // The change time tells the file from a later one that reuses its inode.
+        let link = (!metadata.is_dir() && metadata.nlink() > 1).then(|| {
+            let (device, inode) = (metadata.dev(), metadata.ino());
+            format!("{device}-{inode}-{}-{}", metadata.ctime(), metadata.ctime_nsec())
+        });
+        match link.as_ref().map(|link| fs::linkat(&self.links, link, to, name, AtFlags::empty())) {
+            None | Some(Err(Errno::NOENT)) => {}
+            Some(linked) => return linked.map_err(Error::file("copy", &self.path)),
+        }
+        let kind = FileType::from_raw_mode(metadata.mode());
+        let created = match kind {
+            FileType::Directory => create_directory(to, name),
+            FileType::RegularFile => {
+                let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+                fs::openat(to, name, flags, Mode::RUSR | Mode::WUSR)
+            }
+            FileType::Symlink => fs::readlinkat(&source, c"", Vec::new())
+                .and_then(|target| fs::symlinkat(target, to, name))
+                .and_then(|()| pin(to, name)),
+            _ => fs::mknodat(to, name, kind, Mode::empty(), metadata.rdev())
+                .and_then(|()| pin(to, name)),
+        };
+        let mut target = created.map_err(Error::file("copy", &self.path))?;
+        if kind == FileType::Directory {
+            self.directory(&source, &target, depth + 1)?;
+        } else if kind == FileType::RegularFile {
+            let (source, copy) = (reopen(&source, &self.path)?, File::from(target));
+            copy_data(&source, &copy, metadata.len()).map_err(Error::file("copy", &self.path))?;
+            target = copy.into();
+        }
+        if let Some(link) = link {
+            fs::linkat(to, name, &self.links, link, AtFlags::empty())
+                .map_err(Error::file("link", &self.path))?;
+        }
+        self.metadata(&source, &metadata, &target)
+    }
+
+    /// The owner comes first, because changing it clears setuid bits and capabilities.
+    fn metadata(&mut self, source: &File, found: &Metadata, target: &OwnedFd) -> Result<(), Error> {
+        let (path, failed) = (proc_path(target), Error::file("copy the attributes of", &self.path));
+        let (uid, gid) = (Uid::from_raw(found.uid()), Gid::from_raw(found.gid()));
+        fs::chown(&path, Some(uid), Some(gid)).map_err(&failed)?;
+        if !found.is_symlink() {
+            fs::chmod(&path, Mode::from_raw_mode(found.mode() & 0o7777)).map_err(&failed)?;
+        }
+        xattrs(source, &self.path, &mut self.buffer, |name, value| {
+            fs::setxattr(&path, name, value, XattrFlags::empty()).map_err(&failed)
+        })?;
+        let times = Timestamps {
+            last_access: Timespec { tv_sec: found.atime(), tv_nsec: found.atime_nsec() },
+            last_modification: Timespec { tv_sec: found.mtime(), tv_nsec: found.mtime_nsec() },
+        };
+        fs::utimensat(CWD, &path, &times, AtFlags::empty()).map_err(&failed)
+    }
+}
+
+/// Without a reflink, data that is appended meanwhile is left out.
+fn copy_data(mut source: &File, mut target: &File, size: u64) -> io::Result<()> {
+    if size == 0 || fs::ioctl_ficlone(target, source).is_ok() {
+        return Ok(());
+    }
+    let mut offset = 0;
+    while let Some((start, end)) = next_data(source, offset)?.filter(|(start, _)| *start < size) {
+        source.seek(SeekFrom::Start(start))?;
+        target.seek(SeekFrom::Start(start))?;
+        io::copy(&mut source.take(end.min(size).saturating_sub(start)), &mut target)?;
+        offset = end.max(start + 1);
+    }
+    target.set_len(size)
+}
