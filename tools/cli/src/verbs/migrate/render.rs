@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use skiff_proto::storage::NODE_PATH_VOLUMES;
+
 use super::plan::{Action, Plan, Task};
 use crate::table;
 
@@ -44,16 +46,18 @@ pub fn next_steps(plan: &Plan<'_>, title: &str) -> String {
     for step in &plan.steps {
         let (namespace, name) = (&step.id.namespace, &step.id.name);
         lines.extend(step.task.as_ref().map(|task| match task {
-            Task::CopyData { claim, from, path, to } => (
+            Task::CopyData { claim, from, path, to, node_path } => (
                 format!(
                     "Copy these volumes as root on node {to}, after stopping their pods in the source.\n\
                      Volumes that are already there are skipped. Adjust the paths if the node has another --data-dir"
                 ),
                 format!(
-                    "# {claim}\n  mkdir -p -m 700 {VOLUMES} && cd {VOLUMES} && [ ! -e {name} ] &&\n    \
+                    "# {claim}\n  {}mkdir -p -m 700 {dir} && cd {dir} && [ ! -e {name} ] &&\n    \
                      rsync -aHAXSs --numeric-ids --delete {} {name}.partial &&\n    \
                      mv -T {name}.partial {name}",
-                    quote(&format!("{from}:{path}/"))
+                    node_path.as_ref().map_or(String::new(), |path| format!("cd {} && ", quote(path))),
+                    quote(&format!("{from}:{path}/")),
+                    dir = if node_path.is_some() { NODE_PATH_VOLUMES } else { VOLUMES },
                 ),
             ),
             Task::Bind { claim } => (

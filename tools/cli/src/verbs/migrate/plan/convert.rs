@@ -1,17 +1,23 @@
 //! Changes objects for the target. Classes keep their names and get skiff's controllers, so that
 //! claims, Ingresses and pod templates still match their charts.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use skiff_inspect::fields::{condition, is_terminating, items, name, text};
 use skiff_proto::FieldValidation;
 use skiff_proto::model::networking::INGRESS_CONTROLLER;
+use skiff_proto::resource::{CONFIG_MAPS, STORAGE_CLASSES};
 use skiff_proto::storage::{
-    FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, PROVISIONED_BY, SELECTED_NODE, VOLUME_PROTECTION,
+    FOLDER_MADE, LOCAL, LOCAL_FOLDER, LOCAL_NODE, Location, NODE_PATH, PROVISIONED_BY,
+    SELECTED_NODE, VOLUME_PROTECTION, parse_node_path,
 };
 
-use super::{Id, Inputs, Options, Problem, Step, Task, annotation, select};
+use super::{Cluster, Id, Inputs, Options, Problem, Step, Task, annotation, select};
 
 const LOCAL_PATH: &str = "rancher.io/local-path";
+/// The default directories of local-path-provisioner, which correspond to `<data-dir>/volumes`.
+const DEFAULT_PATHS: [&str; 2] = ["/var/lib/rancher/k3s/storage", "/opt/local-path-provisioner"];
 /// A volume that is reserved for this claim, which does not exist, cannot be bound or mounted.
 const PLACEHOLDER_CLAIM: &str = "held-by-skiff-migrate";
 const NODE_EXPRESSION: &str = "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0";
@@ -71,7 +77,7 @@ pub fn new_controller(id: &Id, class: &Value, options: &Options) -> Option<[&'st
 pub fn convert(step: &mut Step<'_>, inputs: Inputs<'_>) -> Result<(), Problem> {
     let (id, source) = (step.id, step.source);
     if let Some([field, controller]) = new_controller(id, source, inputs.options) {
-        class(step, field, controller);
+        class(step, field, controller, inputs.source);
         return Ok(());
     }
     step.warnings.extend(warning(id, source));
@@ -144,7 +150,7 @@ fn warning(id: &Id, object: &Value) -> Option<&'static str> {
     })
 }
 
-fn class(step: &mut Step<'_>, field: &str, controller: &str) {
+fn class(step: &mut Step<'_>, field: &str, controller: &str, source: &Cluster) {
     let class = &mut step.object;
     if let Some(field) = class.pointer_mut(field) {
         *field = controller.into();
@@ -157,10 +163,43 @@ fn class(step: &mut Step<'_>, field: &str, controller: &str) {
     for parent in ["", "/spec"] {
         remove(class, parent, |key| key.starts_with("parameters"));
     }
-    if *class != with_parameters {
+    let is_changed = *class != with_parameters;
+    let others =
+        with_parameters["parameters"].as_object().map(|all| all.keys().any(|key| key != NODE_PATH));
+    match (controller == LOCAL).then(|| node_path(source, &step.id.name)) {
+        Some(Ok(Some(path))) => {
+            class["parameters"] = json!({NODE_PATH: path});
+            step.warnings.push("keeps its directory as nodePath: create it on the nodes");
+        }
+        Some(Err(warning)) => step.warnings.push(warning),
+        _ => {}
+    }
+    if is_changed && (controller != LOCAL || others == Some(true)) {
         step.warnings.push("loses its parameters, which were for the old controller");
     }
     step.conversion = Some("keeps its name, and skiff serves it");
+}
+
+/// The directory of a local-path class, unless it is the default one. An error is a warning.
+fn node_path(source: &Cluster, class: &str) -> Result<Option<String>, &'static str> {
+    let config_maps = source.objects.iter().filter(|(id, _)| id.resource == CONFIG_MAPS);
+    let mut configs = config_maps.filter_map(|(_, map)| {
+        let config: Value = serde_json::from_str(map["data"]["config.json"].as_str()?).ok()?;
+        config["storageClassConfigs"].get(class).cloned()
+    });
+    let class = source.objects.get(&Id::new(&STORAGE_CLASSES, "", class));
+    let parameter = class.and_then(|class| class["parameters"].get(NODE_PATH));
+    let config = match parameter {
+        Some(path) => Some(json!({"nodePathMap": [{"paths": [path]}]})),
+        None => configs.next(),
+    };
+    let Some(config) = config else { return Ok(None) };
+    let paths = items(&config["nodePathMap"]).iter().flat_map(|node| items(&node["paths"]));
+    let paths: BTreeSet<_> = paths.map(|path| parse_node_path(text(path, &[])).ok()).collect();
+    match paths.into_iter().collect::<Vec<_>>()[..] {
+        [Some(path)] => Ok((!DEFAULT_PATHS.contains(&path)).then(|| path.to_owned())),
+        _ => Err("has no single directory on the nodes, so its volumes go to <data-dir>/volumes"),
+    }
 }
 
 /// A revision's template as skiff stores it in a workload, without Go's zero values. The server
@@ -269,13 +308,19 @@ fn volume(step: &mut Step<'_>, inputs: Inputs<'_>) -> Result<(), Problem> {
     if let (LOCAL_PATH, Some(path), Some((from, to))) =
         (annotation(source, PROVISIONED_BY), path, nodes)
     {
-        into_local(volume, &id.name, to);
+        let node_path = node_path(inputs.source, text(spec, &["storageClassName"])).ok().flatten();
+        into_local(
+            volume,
+            &Location { node_path: node_path.as_deref(), name: &id.name }.handle(),
+            to,
+        );
         // The policy now applies to a copy of the data.
         if is_bound(source) && spec["persistentVolumeReclaimPolicy"] == "Delete" {
             volume["spec"]["persistentVolumeReclaimPolicy"] = "Delete".into();
         }
         let [from, path, to] = [from, path, to].map(str::to_owned);
-        step.task = Some(Task::CopyData { claim: format!("{namespace}/{claim}"), from, path, to });
+        let claim = format!("{namespace}/{claim}");
+        step.task = Some(Task::CopyData { claim, from, path, to, node_path });
         step.conversion = Some("becomes a skiff volume that waits for its data");
         return Ok(());
     }

@@ -156,7 +156,7 @@ pub enum Action {
 /// What the user has to do for an object after the copy.
 #[derive(Debug, PartialEq)]
 pub enum Task {
-    CopyData { claim: String, from: String, path: String, to: String },
+    CopyData { claim: String, from: String, path: String, to: String, node_path: Option<String> },
     Bind { claim: String },
     Resume,
 }

@@ -146,6 +146,41 @@ fn a_local_path_volume_waits_for_its_data_on_a_known_node() {
 }
 
 #[test]
+fn a_local_path_class_keeps_its_directory() {
+    let expect = |parameters: Value, config: Value, path: Option<&str>, warning: &str| {
+        let mut source = bound_volume("rancher.io/local-path");
+        source[0].1["spec"]["storageClassName"] = "slow".into();
+        let class = json!({"provisioner": "rancher.io/local-path", "parameters": parameters});
+        let config = json!({"storageClassConfigs": config}).to_string();
+        source.push(object("storageclasses.storage.k8s.io/slow", class));
+        source.push(object(
+            "configmaps/a/local-path-config",
+            json!({"data": {"config.json": config}}),
+        ));
+        check(source, vec![plain("nodes/x")], Options::default(), |plan| {
+            let step = |name: &str| plan.steps.iter().find(|s| s.id.name == name).expect("a step");
+            assert_eq!(step("slow").object["parameters"]["nodePath"].as_str(), path);
+            let warnings = step("slow").warnings.join("\n");
+            assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty());
+            let handle = path.map_or("v".into(), |path| format!("{path}/skiff-volumes/v"));
+            assert_eq!(step("v").object["spec"]["csi"]["volumeHandle"], handle);
+            let command = "cd '/hdd' && mkdir -p -m 700 skiff-volumes && cd skiff-volumes";
+            assert_eq!(render::next_steps(plan, "").contains(command), path.is_some());
+        });
+    };
+    let paths =
+        |paths: &[&str]| json!({"slow": {"nodePathMap": [{"paths": []}, {"paths": paths}]}});
+    let (none, hdd) = (|| json!({}), Some("/hdd"));
+    expect(none(), none(), None, "");
+    expect(json!({"nodePath": "/hdd/"}), paths(&["/ssd", "/hdd"]), hdd, "create it");
+    expect(json!({"nodePath": "/hdd", "pathPattern": "a"}), none(), hdd, "loses its parameters");
+    expect(json!({"nodePath": "/var/lib/rancher/k3s/storage"}), none(), None, "");
+    expect(none(), paths(&["/hdd"]), hdd, "create it");
+    expect(none(), paths(&["/ssd", "/hdd"]), None, "no single directory");
+    expect(none(), json!({"slow": {"sharedFileSystemPath": "/nfs"}}), None, "no single directory");
+}
+
+#[test]
 fn other_volumes_are_retained_and_held() {
     check(bound_volume("example.com/disks"), vec![plain("nodes/x")], Options::default(), |plan| {
         let step = &plan.steps[0];
