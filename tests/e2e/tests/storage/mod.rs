@@ -3,6 +3,7 @@
 
 mod kube_scheduler;
 mod mounts;
+mod node_path;
 mod persistent;
 mod pods;
 mod power_cut;
@@ -69,6 +70,7 @@ fn ephemeral_volumes_images_and_mount_options() {
     pods::an_image_is_a_volume(&cluster);
     mounts::mounts_propagate_or_are_refused(&cluster);
     mounts::a_class_says_how_its_folders_are_mounted(&cluster);
+    node_path::a_class_has_its_own_disk_and_claims_are_cloned(&cluster);
 }
 
 #[test]

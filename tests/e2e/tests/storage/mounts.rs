@@ -9,17 +9,17 @@ use super::persistent::{MOUNTED, claim, uses};
 use super::{pod, running};
 
 /// A tmpfs of the host, unmounted with all that is below it when dropped.
-struct Tmpfs(PathBuf);
+pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    fn new(path: PathBuf, options: &str) -> Self {
+    pub fn new(path: PathBuf, options: &str) -> Self {
         std::fs::create_dir_all(&path).expect("a folder");
         let this = Self(path);
         this.mount(&["-t", "tmpfs", "-o", options, "tmpfs"]);
         this
     }
 
-    fn mount(&self, args: &[&str]) {
+    pub fn mount(&self, args: &[&str]) {
         let done = Command::new("mount").args(args).arg(&self.0).output().expect("mount starts");
         assert!(done.status.success(), "{done:?}");
     }

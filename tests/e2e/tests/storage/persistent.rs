@@ -60,9 +60,13 @@ pub fn a_claim_grows(cluster: &Cluster) {
     };
     ask_for("900Ti");
     cluster.wait_described(&["pvc", "grows"], "cannot grow from 1Mi to 900Ti: node node-1 has");
+    let status = "{.status.allocatedResources.storage},{.status.allocatedResourceStatuses.storage},{.status.conditions[*].type}";
+    let failed = "900Ti,ControllerResizeInfeasible,Resizing ControllerResizeError";
+    cluster.wait_field(&["pvc", "grows"], status, failed, SOON);
     let grow_to = |size: &str, used_by: &str| {
         ask_for(size);
         cluster.wait_field(&["pvc", "grows"], "{.status.capacity.storage}", size, SOON);
+        cluster.wait_field(&["pvc", "grows"], status, &format!("{size},,"), SOON);
         let described = cluster.skiff(&["describe", "pvc", "grows"]);
         let users = described.lines().find_map(|line| line.strip_prefix("Used By:"));
         assert_eq!(users.map(str::trim), Some(used_by), "{described}");
