@@ -52,8 +52,11 @@ mod volumes;
 mod worker;
 mod write;
 
+/// For the benchmark.
+#[doc(hidden)]
+pub use clusterautoscaler::plan as autoscaler_plan;
 pub use clusterautoscaler::{
-    Exec, Group as NodeGroup, Provider, Settings as Autoscaling, Simulator, Trial, run as autoscale,
+    Exec, Group as NodeGroup, Provider, Settings as Autoscaling, run as autoscale,
 };
 pub use config::acme::{Challenge as AcmeChallenge, ExternalAccount, Settings as Acme};
 pub use config::{Config, ConfigError, Pool, Range, longest_share};

@@ -2,6 +2,7 @@
 
 mod acme;
 mod builtin_dns;
+mod cluster_autoscaler;
 mod controllers;
 mod gateways;
 mod job_histories;

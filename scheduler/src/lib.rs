@@ -21,7 +21,7 @@ pub mod queue;
 pub mod random;
 pub mod resources;
 pub mod scheduler;
-pub mod simulation;
+mod simulation;
 pub mod storage;
 pub mod terms;
 
@@ -29,4 +29,4 @@ pub use config::Config;
 pub use driver::{SchedulerError, run};
 pub use listening::Server;
 pub use scheduler::{Decision, Scheduler};
-pub use simulation::Simulation;
+pub use simulation::simulate;

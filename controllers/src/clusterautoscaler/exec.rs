@@ -1,30 +1,30 @@
-//! The provider that calls a command, bounded in time and in what it says:
-//!
-//! ```text
-//! COMMAND grow GROUP SIZE      the group shall have so many nodes; they join with the label
-//!                              skiff.dev/node-group=GROUP
-//! COMMAND remove GROUP NODE    end the machine of this node, which is empty
-//! COMMAND template GROUP       print a Node, as JSON, as the group's are: asked while it has none
-//! ```
+//! The provider that runs the node group command, with limits on its time and output.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::unistd::Pid;
+use parking_lot::Mutex;
 use skiff_proto::Model;
 use skiff_proto::model::Node;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::ports::Provider;
 
-/// Machines may take long; the command need not wait for them.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Of each stream; what comes after is read and thrown away, so that nobody waits.
-const OUTPUT_MAX_BYTES: u64 = 256 << 10;
-/// Of an error, for an Event.
-const TOLD_CHARS: usize = 500;
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// How long to wait for output after the exit. A background process may keep the pipes open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// For each stream. The rest is read and discarded, so that the program does not block.
+const OUTPUT_MAX_BYTES: usize = 256 << 10;
+const ERROR_MAX_CHARS: usize = 500;
 
 pub struct Exec {
     command: PathBuf,
@@ -36,35 +36,87 @@ impl Exec {
     }
 
     async fn call(&self, arguments: &[&str]) -> Result<Vec<u8>, String> {
-        let what = format!("{} {}", self.command.display(), arguments.join(" "));
+        let call = format!("{} {}", self.command.display(), arguments.join(" "));
         let mut command = Command::new(&self.command);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|why| format!("{what}: {why}; --node-group-command must name a program"))?;
-        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let done = async { tokio::join!(read(stdout), read(stderr), child.wait()) };
-        let (output, errors, status) = tokio::time::timeout(PATIENCE, done)
-            .await
-            .map_err(|_| format!("{what}: timed out after {PATIENCE:?}"))?;
-        let status = status.map_err(|why| format!("{what}: {why}"))?;
-        if status.success() {
-            return Ok(output);
-        }
-        let told: String =
-            String::from_utf8_lossy(&errors).trim().chars().take(TOLD_CHARS).collect();
-        Err(format!("{what}: {status}: {told}"))
+        let child = command.process_group(0).spawn();
+        let mut tree = ProcessTree(child.map_err(|error| format!("{call}: {error}"))?);
+        let (stdout, stderr) =
+            (Output::read(tree.0.stdout.take()), Output::read(tree.0.stderr.take()));
+        let failure = match timeout(TIMEOUT, tree.0.wait()).await {
+            Ok(Ok(status)) if status.success() => return Ok(stdout.finish().await),
+            Ok(Ok(status)) => status.to_string(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("killed after {TIMEOUT:?}"),
+        };
+        drop(tree);
+        let stderr = stderr.finish().await;
+        let stderr: String =
+            String::from_utf8_lossy(&stderr).trim().chars().take(ERROR_MAX_CHARS).collect();
+        Err(format!("{call}: {failure}: {stderr}").trim_end_matches([':', ' ']).to_owned())
     }
 }
 
-/// The beginning of a stream, once it has ended.
-async fn read(stream: Option<impl AsyncRead + Unpin>) -> Vec<u8> {
-    let mut begin = Vec::new();
-    let Some(mut stream) = stream else { return begin };
-    let _ = (&mut stream).take(OUTPUT_MAX_BYTES).read_to_end(&mut begin).await;
-    let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
-    begin
+/// When dropped while the program runs, kills its process group and its descendants.
+struct ProcessTree(Child);
+
+impl Drop for ProcessTree {
+    fn drop(&mut self) {
+        let Some(root) = self.0.id().map(|id| Pid::from_raw(id as i32)) else { return };
+        // Stopped processes start no others, and keep their children.
+        let mut tree = BTreeSet::new();
+        let mut found = vec![root];
+        while !found.is_empty() {
+            for pid in found {
+                let _ = kill(pid, Signal::SIGSTOP);
+                tree.insert(pid);
+            }
+            let children =
+                parents().filter(|(pid, parent)| tree.contains(parent) && !tree.contains(pid));
+            found = children.map(|(pid, _)| pid).collect();
+        }
+        let _ = killpg(root, Signal::SIGKILL);
+        for pid in tree {
+            let _ = kill(pid, Signal::SIGKILL);
+        }
+    }
+}
+
+/// Each process with its parent.
+fn parents() -> impl Iterator<Item = (Pid, Pid)> {
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
+        let parent = stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()?;
+        Some((Pid::from_raw(pid), Pid::from_raw(parent)))
+    })
+}
+
+/// The start of a stream. It is read to its end, so that a background process gets no SIGPIPE.
+struct Output {
+    bytes: Arc<Mutex<Vec<u8>>>,
+    reader: JoinHandle<()>,
+}
+
+impl Output {
+    fn read(stream: Option<impl AsyncRead + Unpin + Send + 'static>) -> Self {
+        let bytes = Arc::new(Mutex::new(Vec::new()));
+        let shared = bytes.clone();
+        let reader = skiff_kit::spawn(async move {
+            let (Some(mut stream), mut chunk) = (stream, [0; 4096]) else { return };
+            while let Ok(length @ 1..) = stream.read(&mut chunk).await {
+                let mut bytes = shared.lock();
+                let kept = length.min(OUTPUT_MAX_BYTES - bytes.len());
+                bytes.extend_from_slice(&chunk[..kept]);
+            }
+        });
+        Self { bytes, reader }
+    }
+
+    async fn finish(self) -> Vec<u8> {
+        let _ = timeout(OUTPUT_TIMEOUT, self.reader).await;
+        self.bytes.lock().clone()
+    }
 }
 
 impl Provider for Exec {
@@ -78,12 +130,9 @@ impl Provider for Exec {
 
     fn template<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<Node, String>> {
         Box::pin(async move {
-            let printed = self.call(&["template", group]).await?;
-            Node::from_json(&printed).map_err(|why| {
-                format!(
-                    "{} template {group} did not print a valid Node: {why}",
-                    self.command.display()
-                )
+            Node::from_json(&self.call(&["template", group]).await?).map_err(|error| {
+                let command = self.command.display();
+                format!("{command} template {group} did not print a valid Node: {error}")
             })
         })
     }
@@ -91,31 +140,69 @@ impl Provider for Exec {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
-    /// A program of these lines.
-    fn program(name: &str, lines: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("skiff-{name}-{}", std::process::id()));
-        std::fs::write(&path, format!("#!/bin/sh\n{lines}\n")).expect("writes");
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).expect("may run");
-        path
+    /// Runs a script with `sh`. A file that was just written could fail to run with ETXTBSY.
+    async fn shell(script: &str) -> Result<Vec<u8>, String> {
+        Exec::new("/bin/sh".into()).call(&["-c", script]).await
     }
 
     #[tokio::test]
-    async fn it_is_told_what_is_wanted_and_its_errors_are_told() {
-        let path = program(
-            "nodes",
-            r#"[ "$1" = template ] && { echo '{"metadata": {"name": "a"}}'; exit; }
-               head -c 1000000 /dev/zero; echo "no $2 of $3 for $1" >&2; exit 3"#,
+    async fn errors_name_the_call_and_quote_the_standard_error() {
+        let error = shell("head -c 1000000 /dev/zero; echo no quota >&2; exit 3").await;
+        let error = error.expect_err("it fails");
+        assert!(error.ends_with("exit status: 3: no quota"), "{error}");
+        let error = Exec::new("/nonexistent".into()).grow("workers", 7).await.expect_err("fails");
+        assert!(error.starts_with("/nonexistent grow workers 7: No such file"), "{error}");
+        let error = Exec::new("echo".into()).template("workers").await.expect_err("not JSON");
+        assert!(error.contains("did not print a valid Node"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn output_is_limited() {
+        let output = shell("head -c 1000000 /dev/zero").await.expect("succeeds");
+        assert_eq!(output.len(), OUTPUT_MAX_BYTES);
+    }
+
+    fn is_running(pid: &str) -> bool {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
+        stat.is_ok_and(|stat| !stat.contains(") Z "))
+    }
+
+    #[tokio::test]
+    async fn a_background_process_outlives_a_successful_call_and_does_not_delay_it() {
+        let output = shell("sleep 400 & echo $!").await.expect("succeeds");
+        let pid = String::from_utf8(output).expect("text").trim().to_owned();
+        assert!(is_running(&pid));
+        kill(Pid::from_raw(pid.parse().expect("a number")), Signal::SIGKILL).expect("kills");
+    }
+
+    #[tokio::test]
+    async fn the_timeout_kills_orphans_and_children_in_other_process_groups() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let script = format!(
+            "cd {}; (sleep 400 & echo $! >orphan); echo waiting for the cloud >&2
+             setsid sh -c 'echo $$ $PPID $(cat orphan) >new; mv new pids; exec sleep 400' & wait",
+            dir.path().display()
         );
-        let exec = Exec::new(path.clone());
-        assert_eq!(exec.template("workers").await.expect("a node").metadata.name, "a");
-        let told = exec.grow("workers", 7).await.expect_err("it fails");
-        assert!(told.contains("exit status: 3: no workers of 7 for grow"), "{told}");
-        std::fs::remove_file(path).expect("removes");
-        let told = exec.remove("workers", "a").await.expect_err("it is gone");
-        assert!(told.contains("--node-group-command"), "{told}");
+        let call = tokio::spawn(async move { shell(&script).await });
+        let pids = loop {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            if let Ok(pids) = std::fs::read_to_string(dir.path().join("pids")) {
+                break pids;
+            }
+        };
+        assert_eq!(pids.split_whitespace().filter(|pid| is_running(pid)).count(), 3);
+        tokio::time::pause();
+        tokio::time::advance(TIMEOUT).await;
+        tokio::time::resume();
+        let error = call.await.expect("no panic").expect_err("it times out");
+        assert!(error.ends_with("killed after 300s: waiting for the cloud"), "{error}");
+        let killed = async {
+            while pids.split_whitespace().any(is_running) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), killed).await.expect("all processes end");
     }
 }

@@ -1,27 +1,17 @@
-//! Makes nodes where pods find no room, and removes those that are not needed. Rules, times and Events are
-//! those of upstream's cluster autoscaler. It is a part of its own, which runs only where groups of nodes
-//! are configured.
+//! Adds nodes for pending pods, and removes nodes that are not needed. The rules, times and Events
+//! are those of Kubernetes' cluster autoscaler. It is a component of its own, which runs only if
+//! node groups are configured.
 //!
-//! ```text
-//! pods without a node ─▶ grow ─▶ which group would help? ─▶ provider: the group's new size ─▶ nodes join
-//! nodes of groups ─────▶ shrink ─▶ do its pods fit elsewhere? ─▶ taint, evict ─▶ provider: end the machine
-//!                          └────── both ask `Trial`: the scheduler's own filters on a copy of the cluster
-//! ```
-//!
-//! `grow`, `shrink` and `template` are pure. A node belongs to the group that its label
-//! `skiff.dev/node-group` names.
+//! `plan` makes every decision. `driver` lists the objects for it and executes its actions, and
+//! `exec` calls the node group command.
 
 mod driver;
 mod exec;
-mod grow;
+pub mod plan;
 mod ports;
 mod settings;
-mod shrink;
-mod template;
-#[cfg(test)]
-mod testing;
 
 pub use driver::run;
 pub use exec::Exec;
-pub use ports::{Provider, Simulator, Trial};
+pub use ports::Provider;
 pub use settings::{Group, Settings};

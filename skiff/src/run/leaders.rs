@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use skiff_cluster::leadership::Work;
-use skiff_controllers::{Autoscaling, Exec, Provider, Simulator, Trial};
+use skiff_controllers::{Autoscaling, Exec, Provider};
 use skiff_kit::tls::Trust;
-use skiff_proto::Object;
-use skiff_proto::model::Node;
-use skiff_scheduler::Simulation;
+use skiff_scheduler::simulate;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -63,37 +61,16 @@ pub fn autoscaler(
 ) -> Component<Access> {
     let problem = conditions.sender(conditions::AUTOSCALER);
     let provider: Arc<dyn Provider> = Arc::new(Exec::new(command));
-    let simulator: Simulator = Arc::new(|objects| Box::new(Copy(Simulation::of(objects))));
     let work: Work = Box::new(move |api, stop, ready| {
-        let (config, provider, simulator) = (config.clone(), provider.clone(), simulator.clone());
+        let (config, provider) = (config.clone(), provider.clone());
         let (problem, ready) =
             (problem.clone(), conditions.watch_start(conditions::AUTOSCALER, ready));
         Box::pin(
-            skiff_controllers::autoscale(api, config, provider, simulator, problem, stop, ready)
+            skiff_controllers::autoscale(api, config, provider, simulate, problem, stop, ready)
                 .map(Ok),
         )
     });
     component(|api: Access, part| {
         api.while_leading("cluster-autoscaler", CONTROLLER_MANAGER, part, work)
     })
-}
-
-struct Copy(Simulation);
-
-impl Trial for Copy {
-    fn add_node(&mut self, node: &Node) {
-        self.0.add_node(node);
-    }
-
-    fn remove_node(&mut self, name: &str) {
-        self.0.remove_node(name);
-    }
-
-    fn place(&mut self, pod: &Object, node: &str) -> Result<(), String> {
-        self.0.place(pod, node)
-    }
-
-    fn take_away(&mut self, pod: &Object) {
-        self.0.take_away(pod);
-    }
 }
