@@ -34,7 +34,7 @@ pub enum Command {
     Snapshot(skiff_admin::snapshot::SnapshotArgs),
     /// Back up the cluster with its local volumes, or restore them
     Backup(skiff_admin::backup::BackupArgs),
-    /// List, undelete and purge deleted local volumes
+    /// Move local volumes, or list, undelete and purge deleted ones
     Volume(skiff_admin::volume::VolumeArgs),
     /// Show the health of servers and nodes, even without quorum
     Status(skiff_admin::status::StatusArgs),

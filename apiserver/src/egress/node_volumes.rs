@@ -1,9 +1,11 @@
 //! `nodes/NAME/volumes`: passes a request of `skiff backup` to a node's kubelet, and streams both bodies.
 
+use futures_util::StreamExt;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, BodyStream, Limited, StreamBody};
 use skiff_proto::Status;
 use skiff_proto::status::with_causes;
+use tokio::sync::oneshot;
 use tonic::body::Body;
 use tower::ServiceExt;
 
@@ -40,5 +42,23 @@ impl Egress {
         let response = Response::builder().status(code);
         let response = response.header(http::header::CONTENT_TYPE, "application/octet-stream");
         response.body(body).map_err(Status::internal)
+    }
+
+    /// Sends the archive of a volume on `source` to `target`, until the response is dropped.
+    pub async fn relay_volume(
+        &self,
+        (source, volume): (&str, &str),
+        target: &str,
+        query: &str,
+    ) -> Result<Response<Body>, Status> {
+        let archive = self.node_volumes(source, &format!("read={volume}"), Body::empty()).await?;
+        let (client, disconnected) = oneshot::channel::<()>();
+        let frames = BodyStream::new(archive.into_body()).take_until(disconnected);
+        let response = self.node_volumes(target, query, Body::new(StreamBody::new(frames))).await?;
+        let keep_relaying = move |frame| {
+            let _client = &client;
+            frame
+        };
+        Ok(response.map(|body| Body::new(body.map_frame(keep_relaying))))
     }
 }

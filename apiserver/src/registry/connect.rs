@@ -83,7 +83,8 @@ impl Caller {
         Ok(images)
     }
 
-    /// Passes a request of `skiff backup` to a node.
+    /// Passes a request of `skiff backup` or `skiff volume` to a node. With the query `from=NODE/PV&QUERY`,
+    /// the request's body is the archive of that volume, which then does not pass through the client.
     pub async fn node_volumes(
         &self,
         target: &Target,
@@ -91,7 +92,16 @@ impl Caller {
         body: Body,
     ) -> Result<Response<Body>> {
         self.authorize("create", target, &FieldSelector::default()).await?;
-        self.registry.egress.node_volumes(&target.name, query, body).await
+        let egress = &self.registry.egress;
+        let Some(relayed) = query.strip_prefix("from=") else {
+            return egress.node_volumes(&target.name, query, body).await;
+        };
+        let parts = relayed.split_once('&').and_then(|(from, q)| Some((from.split_once('/')?, q)));
+        let ((node, volume), query) =
+            parts.ok_or_else(|| Status::bad_request("expected from=NODE/PV&QUERY"))?;
+        let source = Target { name: node.to_owned(), ..target.clone() };
+        self.authorize("create", &source, &FieldSelector::default()).await?;
+        egress.relay_volume((node, volume), &target.name, query).await
     }
 
     async fn admit_stream(

@@ -1,6 +1,7 @@
-//! The node's side of `skiff backup`. `server::volumes` serves it to the API server.
+//! The node's side of `skiff backup` and `skiff volume`. `server::volumes` serves it to the API server.
 
 mod freezer;
 pub mod hold;
+pub mod moves;
 mod settings;
 pub mod transfer;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::admission::pressure::NodePressure;
 use crate::admission::{Admission, Capacity};
 use crate::backup::hold::Holds;
+use crate::backup::moves::Moves;
 use crate::config::Config;
 use crate::config::eviction::Resources;
 use crate::device::Devices;
@@ -34,7 +35,7 @@ use crate::server::{self, Endpoints, NodeServer};
 use crate::static_pod::{StaticPodManager, StaticPods};
 use crate::stats::Stats;
 use crate::volume::claims::VolumesInUse;
-use crate::volume::csi::{AttachedVolumes, AwaitedDrivers};
+use crate::volume::csi::{AttachedVolumes, CsiDrivers};
 use crate::volume::reclaim::LocalVolumes;
 use crate::volume::tokens::Tokens;
 use crate::volume::trash::Trash;
@@ -81,8 +82,15 @@ pub fn build(
     let volumes_in_use = Arc::<VolumesInUse>::default();
     volumes_in_use.restore(&config.root_dir.join("pods"));
     let trash = Arc::new(Trash::new(config.clone()));
+    let moves = Moves::restore(
+        api.clone(),
+        config.clone(),
+        volumes_in_use.clone(),
+        trash.clone(),
+        shutdown.clone(),
+    );
     let attached_volumes = Arc::<AttachedVolumes>::default();
-    let awaited_drivers = Arc::<AwaitedDrivers>::default();
+    let csi_drivers = Arc::<CsiDrivers>::default();
     let (admission, pressure) = (Arc::<Admission>::default(), Arc::<NodePressure>::default());
     let (stats, probes) = (Arc::<Stats>::default(), Arc::<ProbeMetrics>::default());
     let (static_pods, own_volumes) = (Arc::<StaticPods>::default(), Queue::new());
@@ -115,7 +123,7 @@ pub fn build(
         }))
     }));
     let volumes = Arc::new(with_clones!(VolumeDeps {
-        api, runtime, config, recorder, objects, tokens, images, awaited_drivers, volumes_in_use,
+        api, runtime, config, recorder, objects, tokens, images, csi_drivers, volumes_in_use,
         own_volumes, trash;
         csi: with_clones!(CsiRequests { api, config, tokens, attached_volumes })
     }));
@@ -145,7 +153,7 @@ pub fn build(
             })
         }),
         volumes: Arc::new(with_clones!(VolumeEndpoint {
-            api, runtime, config, holds, volumes_in_use, trash, workers
+            api, runtime, config, holds, moves, volumes_in_use, trash, workers
         }))
     });
     with_clones!(Components {
@@ -162,12 +170,12 @@ pub fn build(
             api, config, recorder, static_pods, workers, shutdown;
             orphans: Arc::new(with_clones!(Orphans {
                 runtime, network, config, cgroups, devices, volumes_in_use, attached_volumes,
-                awaited_drivers
+                csi_drivers
             }))
         }),
         local_volumes: with_clones!(LocalVolumes {
             api, config, recorder, volumes_in_use, own_volumes, trash, shutdown
         }),
-        plugins: with_clones!(PluginWatcher { api, config, devices, awaited_drivers, shutdown })
+        plugins: with_clones!(PluginWatcher { api, config, devices, csi_drivers, shutdown })
     })
 }

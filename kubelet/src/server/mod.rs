@@ -49,6 +49,7 @@ mod images;
 mod log_files;
 pub mod logs;
 pub mod metrics;
+mod moves;
 pub mod pages;
 pub mod port_forward;
 pub mod trace;

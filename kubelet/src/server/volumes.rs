@@ -8,7 +8,7 @@
 //! | `hold=NAMESPACE/POD/ID` | The line `held`, and later `released`. An error replaces either. |
 //! | `release=ID` | Empty |
 //!
-//! `trash.rs` has the other queries.
+//! `trash.rs` and `moves.rs` have the other queries.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -30,12 +30,14 @@ use tonic::body::Body;
 
 use super::pages::{TEXT, failure, page, with_body};
 use crate::backup::hold::Holds;
+use crate::backup::moves::Moves;
 use crate::backup::transfer::{self, TransferError};
 use crate::config::Config;
 use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::ports::{Phase, Runtime};
 use crate::volume::claims::VolumesInUse;
+use crate::volume::error::FolderError;
 use crate::volume::node_folder::is_local;
 use crate::volume::trash::Trash;
 use crate::worker::Workers;
@@ -55,6 +57,7 @@ pub struct VolumeEndpoint {
     pub runtime: Arc<dyn Runtime>,
     pub config: Arc<Config>,
     pub holds: Arc<Holds>,
+    pub moves: Arc<Moves>,
     pub volumes_in_use: Arc<VolumesInUse>,
     pub trash: Arc<Trash>,
     pub workers: Arc<Workers>,
@@ -71,6 +74,9 @@ impl VolumeEndpoint {
                 self.holds.release(id);
                 Ok(page(TEXT, ""))
             }
+            Some((verb, value)) if verb.starts_with("move-") => {
+                self.respond_for_move(verb, value, body).await
+            }
             Some((verb, value)) => self.respond_for_trash(verb, value, body).await,
             None => Err("expected a parameter, such as read=PV".into()),
         };
@@ -80,6 +86,14 @@ impl VolumeEndpoint {
     pub(super) async fn get_volume(&self, name: &str) -> Outcome<PersistentVolume> {
         let volume = self.api.get(&Target::one(&PERSISTENT_VOLUMES, "", name)).await?.parse()?;
         if is_local(&volume) { Ok(volume) } else { Err("it is not a skiff-local volume".into()) }
+    }
+
+    /// For a request that replaces the volume's files.
+    pub(super) async fn get_writable_volume(&self, name: &str) -> Outcome<PersistentVolume> {
+        match self.volumes_in_use.is_fenced(name) {
+            true => Err(FolderError::Moving.into()),
+            false => self.get_volume(name).await,
+        }
     }
 
     async fn read(self: Arc<Self>, name: &str) -> Outcome {
@@ -92,7 +106,7 @@ impl VolumeEndpoint {
     }
 
     async fn write(self: Arc<Self>, name: &str, body: Body) -> Outcome {
-        let volume = self.get_volume(name).await?;
+        let volume = self.get_writable_volume(name).await?;
         // A container keeps running when its directory is deleted.
         for uid in self.volumes_in_use.with_users(name, Clone::clone) {
             let (_, containers) = self.runtime.pod_state(&uid).await?;
@@ -141,7 +155,7 @@ pub(super) fn send_archive(dir: PathBuf) -> Outcome {
 }
 
 /// The sender closes when the client disconnects.
-fn stream(content_type: &'static str) -> (mpsc::Sender<Bytes>, Response<Body>) {
+pub(super) fn stream(content_type: &'static str) -> (mpsc::Sender<Bytes>, Response<Body>) {
     let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let frames = ReceiverStream::new(chunks).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
     (sender, with_body(content_type, Body::new(StreamBody::new(frames))))

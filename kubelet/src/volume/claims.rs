@@ -13,19 +13,20 @@ use skiff_proto::storage::{
 };
 use tokio::sync::Notify;
 
-use super::error::{ClaimError, MountError};
+use super::error::{ClaimError, FolderError, MountError};
 
 /// In a pod's folder: the persistent volumes that it uses, one a line, with its own name for each and
 /// the claim.
 pub const VOLUMES_NOTE: &str = "persistent-volumes";
+
+/// Stands for a move among the users of a volume.
+pub const FENCE: &str = "move";
 
 /// What a pod gets for a claim.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Claimed {
     pub volume: PersistentVolume,
     pub read_only: bool,
-    /// No other pod of this node was using the volume.
-    pub is_first: bool,
 }
 
 /// The volume that a claim of the pod is bound to; `None` for a volume without a claim.
@@ -108,7 +109,8 @@ impl VolumesInUse {
         let (name, mut users) = (&volume.metadata.name, self.lock());
         let pods = users.pods.entry(name.clone()).or_default();
         let is_first = !pods.iter().any(|pod| pod != pod_uid);
-        if is_first || !is_for_one_pod(&volume.spec.access_modes) {
+        let is_fenced = pods.contains(FENCE);
+        if !is_fenced && (is_first || !is_for_one_pod(&volume.spec.access_modes)) {
             pods.insert(pod_uid.to_owned());
             return Ok(is_first);
         }
@@ -116,7 +118,29 @@ impl VolumesInUse {
         if !waiting.iter().any(|known| Arc::ptr_eq(known, wake)) {
             waiting.push(wake.clone());
         }
-        Err(MountError::InUse)
+        Err(if is_fenced { FolderError::Moving.into() } else { MountError::InUse })
+    }
+
+    /// Until `unfence`, no pod gets the volume, and it counts as being in use.
+    pub fn fence(&self, volume: &str) {
+        self.lock().pods.entry(volume.to_owned()).or_default().insert(FENCE.to_owned());
+    }
+
+    pub fn unfence(&self, volume: &str) {
+        let Users { pods, waiting, .. } = &mut *self.lock();
+        if pods.get_mut(volume).is_some_and(|users| users.remove(FENCE) && users.is_empty()) {
+            pods.remove(volume);
+        }
+        waiting.remove(volume).into_iter().flatten().for_each(|waits| waits.notify_one());
+    }
+
+    pub fn is_fenced(&self, volume: &str) -> bool {
+        self.lock().pods.get(volume).is_some_and(|users| users.contains(FENCE))
+    }
+
+    /// True if the pod has a fenced volume, so that none of its containers may start.
+    pub fn is_blocked(&self, pod_uid: &str) -> bool {
+        self.lock().pods.values().any(|users| users.contains(FENCE) && users.contains(pod_uid))
     }
 
     /// If a pod has the volume: what is notified once no pod has it any more.
@@ -210,6 +234,21 @@ mod tests {
         in_use.release("a");
         take("a").expect("free again");
         assert_eq!(in_use.with_users("v", BTreeSet::len), 1);
+    }
+
+    #[tokio::test]
+    async fn a_fence_blocks_old_and_new_users() {
+        let (in_use, wake) = (VolumesInUse::default(), Arc::new(Notify::new()));
+        let take = |pod| in_use.take(&volume("v", "ReadWriteOnce"), pod, &wake);
+        take("a").expect("free");
+        in_use.fence("v");
+        assert!(take("a").is_err() && take("b").is_err());
+        assert!(in_use.is_blocked("a") && !in_use.is_blocked("b"));
+        in_use.release("a");
+        assert!(in_use.when_free("v").is_some());
+        in_use.unfence("v");
+        wake.notified().await;
+        assert!(in_use.when_free("v").is_none() && take("b").is_ok());
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub use allocation::AllocationDeps;
 pub use configure::Configurer;
 pub use containers::ContainerDeps;
 pub use csi::CsiRequests;
-pub use handle::WorkerHandle;
+pub use handle::{Pause, WorkerHandle};
 pub use images::PodImages;
 pub use objects::Objects;
 pub use registry::Workers;

@@ -85,6 +85,7 @@ const EXAMPLES: &[Example] = &[
     ("backup", "Back up the cluster and its volumes", "create nightly --dir /mnt/backup"),
     ("backup", "Restore both before the first start of a new server", "restore nightly --dir /mnt/backup"),
     ("backup", "Restore one claim in a running cluster", "restore nightly --dir /mnt/backup --claim shop/data-db-0"),
+    ("volume", "Move a claim and its pods to another node", "move shop/data-db-0 --to node-2 --restart-pods"),
     ("volume", "List the deleted volumes that can be brought back", "trash"),
     ("volume", "Give a claim its data back, after its namespace was applied again", "undelete shop/data-db-0 --restart-pods"),
     ("volume", "Erase a deleted volume now", "purge shop/data-db-0"),

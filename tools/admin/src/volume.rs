@@ -1,11 +1,13 @@
-//! `skiff volume`: the trash of deleted `skiff-local` volumes.
+//! `skiff volume`: moves `skiff-local` volumes, and manages the trash of deleted ones.
 
 #![allow(clippy::result_large_err)]
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use skiff_backup::volumes::moves::{self, Request};
 use skiff_backup::volumes::trash::{self, Trashed, Undeleted};
 use skiff_backup::volumes::{BackupError, Cluster, Progress, format_bytes};
 use skiff_cli::out::{print, tell};
@@ -25,6 +27,27 @@ pub struct VolumeArgs {
 
 #[derive(Debug, Subcommand)]
 enum VolumeCommand {
+    /// Move claims with their data to another node
+    Move(MoveArgs),
+    #[command(flatten)]
+    InTrash(TrashCommand),
+}
+
+#[derive(Debug, Args)]
+struct MoveArgs {
+    /// The claims as [NAMESPACE/]NAME. Give all local claims of a pod together
+    #[arg(required = true, value_name = "CLAIM")]
+    names: Vec<String>,
+    /// The node to move them to
+    #[arg(long, value_name = "NODE")]
+    to: String,
+    /// If pods use a claim, stop them during the copy and replace them afterwards, instead of failing
+    #[arg(long)]
+    restart_pods: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum TrashCommand {
     /// List the deleted volumes that can be brought back, in all namespaces unless one is set
     Trash,
     /// Bring a deleted volume back, and create its claim if that does not exist
@@ -56,9 +79,38 @@ struct PurgeArgs {
     all: bool,
 }
 
-/// Returns 1 if the result may be incomplete, because a node's trash could not be read.
 pub async fn run(global: &Global, VolumeArgs { node, command }: VolumeArgs) -> anyhow::Result<i32> {
-    if let VolumeCommand::Undelete(UndeleteArgs { names, to: Some(_), .. }) = &command {
+    match command {
+        VolumeCommand::Move(args) => {
+            ensure!(node.is_none(), "--node does not apply to move: set the target with --to");
+            move_claims(global, args).await.map(|()| 0)
+        }
+        VolumeCommand::InTrash(command) => in_trash(global, node, command).await,
+    }
+}
+
+async fn move_claims(global: &Global, args: MoveArgs) -> anyhow::Result<()> {
+    let ((api, namespace), rest) = (connect::api(global).await?, connect::rest(global)?);
+    let claims = args.names.iter().map(|name| trash::claim_key(name, &namespace));
+    let claims = Vec::from_iter(claims.collect::<BTreeSet<_>>());
+    with_progress(move |progress| {
+        let (cluster, node) = (Cluster::new(api, rest, progress.interrupt.clone()), &args.to);
+        let request = Request { claims: &claims, node, restart_pods: args.restart_pods };
+        moves::move_claims(&cluster, &request, progress, |claim, source| match source {
+            Some(source) => say(&format!("Moved claim {claim} from node {source} to node {node}")),
+            None => say(&format!("Claim {claim} is already on node {node}")),
+        })
+    })
+    .await
+}
+
+/// Returns 1 if the result may be incomplete, because a node's trash could not be read.
+async fn in_trash(
+    global: &Global,
+    node: Option<String>,
+    command: TrashCommand,
+) -> anyhow::Result<i32> {
+    if let TrashCommand::Undelete(UndeleteArgs { names, to: Some(_), .. }) = &command {
         ensure!(names.len() == 1, "--to needs exactly one volume");
     }
     let ((api, namespace), rest) = (connect::api(global).await?, connect::rest(global)?);
@@ -83,12 +135,10 @@ pub async fn run(global: &Global, VolumeArgs { node, command }: VolumeArgs) -> a
         };
         let listed: Vec<_> = all.iter().filter(is_listed).collect();
         match command {
-            VolumeCommand::Trash => show(&listed, errors.is_empty()),
-            VolumeCommand::Purge(PurgeArgs { all: true, .. }) => {
-                purge(&cluster, &listed, progress)?
-            }
-            VolumeCommand::Purge(args) => purge(&cluster, &select(&args.names)?, progress)?,
-            VolumeCommand::Undelete(args) => {
+            TrashCommand::Trash => show(&listed, errors.is_empty()),
+            TrashCommand::Purge(PurgeArgs { all: true, .. }) => purge(&cluster, &listed, progress)?,
+            TrashCommand::Purge(args) => purge(&cluster, &select(&args.names)?, progress)?,
+            TrashCommand::Undelete(args) => {
                 return undelete(&cluster, &select(&args.names)?, &args, progress).map(|()| 0);
             }
         }
@@ -107,12 +157,17 @@ fn show(listed: &[&Trashed], is_complete: bool) {
     let now = SystemTime::now();
     let row = |Trashed { node, entry }: &&Trashed| {
         let left = entry.expires.system_time().duration_since(now).unwrap_or_default();
+        let reason = match (entry.moved, entry.replaced) {
+            (true, _) => "Moved",
+            (_, true) => "Replaced",
+            _ => "Deleted",
+        };
         let cells = [
             entry.id.clone(),
             entry.claim().map_or("<unknown>".to_owned(), |claim| claim.to_string()),
             node.clone(),
             format_bytes(entry.bytes),
-            if entry.replaced { "Replaced" } else { "Deleted" }.to_owned(),
+            reason.to_owned(),
             entry.deleted.to_string(),
             duration::human(left),
         ];

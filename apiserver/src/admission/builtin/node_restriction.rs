@@ -13,7 +13,7 @@ use skiff_proto::resource::{
     CSI_DRIVERS, CSI_NODES, INGRESS_CLASSES, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS,
     PERSISTENT_VOLUMES, PODS, SERVICE_ACCOUNTS,
 };
-use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, RECYCLING, claim_name};
+use skiff_proto::storage::{FOLDER_MADE, LOCAL_FOLDER, LOCAL_NODE, MOVE, RECYCLING, claim_name};
 use skiff_proto::{Model, Resource, Status, static_pod};
 
 use super::{BuiltinPlugin, Env};
@@ -331,13 +331,15 @@ fn driver_of(env: &Env, pod: &Pod, volume: &Volume) -> Option<CsiDriver> {
     env.look(&CSI_DRIVERS, "", &name)?.object.parse().ok()
 }
 
-/// A node may say two things about a volume of its own: that it has made the folder, and that it has
-/// dealt with the folder of a volume that is going away.
+/// A node may record three things on a volume of its own: that it has created the directory, that it
+/// holds the volume for a move, and that it has handled the directory of a volume that is going away.
 fn volume(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Verdict {
     let comparable = |volume: &Value| {
         let mut metadata = volume["metadata"].clone();
         // The server writes them itself, with each change.
         metadata["managedFields"] = Value::Null;
+        // The node may set and remove it.
+        metadata["annotations"][MOVE] = Value::Null;
         (metadata, volume["spec"].clone())
     };
     let marked = |old: &Value| {
@@ -360,7 +362,7 @@ fn volume(node: &str, request: &AdmissionRequest<'_>, object: &Value) -> Verdict
     let allowed = request.old.is_some_and(|old| {
         let releases = || is_done_with(old) && without_folder(old) == without_folder(object);
         old["metadata"]["labels"][LOCAL_NODE] == node
-            && (marked(old) == comparable(object) || releases())
+            && ([marked(old), comparable(old)].contains(&comparable(object)) || releases())
     });
     only_if(allowed && request.operation == Operation::Update, || {
         format!(
@@ -521,6 +523,14 @@ mod tests {
         assert!(!check("n1", &marked, &bound), "the mark stays");
         marked["metadata"]["annotations"][RECYCLING] = "yes".into();
         assert!(!check("n1", &bound, &marked), "nothing else comes with the mark");
+
+        let mut held = bound.clone();
+        held["metadata"]["annotations"] = json!({MOVE: "id"});
+        assert!(check("n1", &bound, &held) && check("n1", &held, &bound));
+        assert!(!check("n2", &bound, &held) && !check("n2", &held, &bound));
+        let mut moved = bound.clone();
+        moved["metadata"]["labels"][LOCAL_NODE] = "n2".into();
+        assert!(!check("n1", &held, &moved), "a node cannot commit a move");
     }
 
     #[test]

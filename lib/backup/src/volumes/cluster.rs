@@ -19,15 +19,19 @@ use skiff_proto::{Resource, Status, resource};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::BackupError;
 
 const DEFAULT_API_PORT: u16 = 6443;
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Erasing a large volume takes long, and so may the grace period of a pod.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The error of a kubelet of release 7d97b04 for a query that it does not know.
 const UNKNOWN_PARAMETER: &str = "expected one of the parameters read,";
+/// The error of later releases.
+const UNSUPPORTED_MOVE: &str = "does not support the parameter move-";
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_CHUNKS: usize = 8;
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -42,8 +46,13 @@ pub struct Cluster {
 /// A pod whose pre-hook has run, and which is frozen if it asked for that. Dropping this resumes it.
 pub struct Hold {
     pod: String,
-    node: String,
     id: String,
+    lines: Lines,
+}
+
+/// A node's response that consists of lines.
+pub struct Lines {
+    node: String,
     response: Answer,
     received: Vec<u8>,
 }
@@ -135,8 +144,10 @@ impl Cluster {
             tokio::time::timeout(timeout, self.rest.ask("POST", &path, "", Bytes::new())).await;
         let timed_out = |_| Status::unavailable(format!("no response within {timeout:?}"));
         response.map_err(timed_out).flatten().map_err(|status| match status.to_string() {
-            text if text.contains(UNKNOWN_PARAMETER) => {
-                BackupError::Node(node.to_owned(), "its release has no trash: upgrade it".into())
+            text if text.contains(UNKNOWN_PARAMETER) || text.contains(UNSUPPORTED_MOVE) => {
+                let lacks =
+                    if query.starts_with("move-") { "cannot move volumes" } else { "has no trash" };
+                BackupError::Node(node.to_owned(), format!("its release {lacks}: upgrade it"))
             }
             _ => on_node(node)(status),
         })
@@ -146,6 +157,22 @@ impl Cluster {
     pub(super) fn request(&self, node: &str, query: &str) -> Result<String, BackupError> {
         let response = self.finish(self.call(node, query, CHANGE_TIMEOUT))?;
         Ok(printable(&String::from_utf8_lossy(&response)))
+    }
+
+    pub(super) fn lines(&self, node: &str, query: &str) -> Result<Lines, BackupError> {
+        Ok(Lines { node: node.to_owned(), response: self.post(node, query)?, received: Vec::new() })
+    }
+
+    /// Sends a request periodically until the result is dropped, and ignores its errors.
+    pub(super) fn repeat(&self, node: &str, query: &str) -> AbortOnDropHandle<()> {
+        let (rest, path) = (self.rest.clone(), path(node, query));
+        AbortOnDropHandle::new(self.runtime.spawn(async move {
+            loop {
+                tokio::time::sleep(REPEAT_INTERVAL).await;
+                let request = rest.ask("POST", &path, "", Bytes::new());
+                let _ = tokio::time::timeout(REPEAT_INTERVAL, request).await;
+            }
+        }))
     }
 
     /// The archive of a volume, or `None` if it has no directory yet.
@@ -202,17 +229,17 @@ impl Cluster {
     }
 
     pub(super) fn hold(&self, pod: &Pod, backup_id: &str) -> Result<Hold, BackupError> {
-        let (meta, node) = (&pod.metadata, pod.spec.node_name.clone());
+        let (meta, node) = (&pod.metadata, &pod.spec.node_name);
         let (pod, id) =
             (format!("{}/{}", meta.namespace, meta.name), format!("{backup_id}{}", meta.uid));
-        let response = self.post(&node, &format!("hold={pod}/{id}"))?;
-        let mut hold = Hold { pod, node, id, response, received: Vec::new() };
+        let lines = self.lines(node, &format!("hold={pod}/{id}"))?;
+        let mut hold = Hold { pod, id, lines };
         self.wait(hold.expect("held"))?.map(|()| hold)
     }
 
     /// Fails if the pod was not held until now, or if its post-hook fails.
     pub(super) fn release(&self, mut hold: Hold) -> Result<(), BackupError> {
-        self.post(&hold.node, &format!("release={}", hold.id))?;
+        self.post(&hold.lines.node, &format!("release={}", hold.id))?;
         self.wait(hold.expect("released"))?
     }
 }
@@ -238,6 +265,15 @@ async fn unless_stalled<T>(work: impl Future<Output = Result<T, Status>>) -> Res
 impl Hold {
     /// Any other line is an error.
     async fn expect(&mut self, expected: &str) -> Result<(), BackupError> {
+        match self.lines.next().await? {
+            line if line == expected => Ok(()),
+            line => Err(BackupError::Pod(self.pod.clone(), line)),
+        }
+    }
+}
+
+impl Lines {
+    pub(super) async fn next(&mut self) -> Result<String, BackupError> {
         while !self.received.contains(&b'\n') && self.received.len() < MAX_LINE_BYTES {
             let closed = || Err(Status::unavailable("the connection was closed"));
             let chunk = self.response.chunk().await.unwrap_or_else(closed);
@@ -246,10 +282,7 @@ impl Hold {
         let length =
             self.received.split_inclusive(|byte| *byte == b'\n').next().map_or(0, <[u8]>::len);
         let line: Vec<u8> = self.received.drain(..length).collect();
-        match printable(&String::from_utf8_lossy(&line)) {
-            line if line == expected => Ok(()),
-            line => Err(BackupError::Pod(self.pod.clone(), line)),
-        }
+        Ok(printable(&String::from_utf8_lossy(&line)))
     }
 }
 

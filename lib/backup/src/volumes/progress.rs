@@ -35,7 +35,12 @@ impl Progress {
 
     pub fn begin(&self, step: String) {
         *self.step.lock() = step;
-        self.bytes.store(0, Ordering::Relaxed);
+        self.set_bytes(0);
+    }
+
+    /// For a transfer that does not pass through this process.
+    pub(super) fn set_bytes(&self, bytes: u64) {
+        self.bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Reports the current step as finished, and returns its bytes.

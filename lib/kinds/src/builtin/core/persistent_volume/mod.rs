@@ -3,6 +3,7 @@
 pub(crate) mod sources;
 
 use serde_json::{Map, Value, json};
+use skiff_proto::storage;
 
 use self::sources::{
     AZURE_FILE_PERSISTENT, CEPH_FS_PERSISTENT, CINDER_PERSISTENT, CSI_PERSISTENT, FLEX_PERSISTENT,
@@ -132,7 +133,7 @@ tables! {
             .or("Filesystem"),
         /// Nodes that can access the volume. Pods that use it are scheduled only there.
         9: object("nodeAffinity", &VOLUME_NODE_AFFINITY),
-        /// VolumeAttributesClass of the volume. Has no effect in skiff.
+        /// VolumeAttributesClass of the volume.
         10: string("volumeAttributesClassName").pointer(),
     }
 
@@ -267,17 +268,26 @@ fn validate_change(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let root = Path::ROOT;
     let path = root.field("spec");
+    let is_moved = is_moved(new, old);
     let (new, old) = (&new["spec"], &old["spec"]);
     if source_of(new) != source_of(old) {
         let why = "spec.persistentvolumesource is immutable after creation";
         errors.forbidden(&path.field("persistentvolumesource"), why);
     }
     errors.immutable(&path.field("volumeMode"), new.get("volumeMode"), old.get("volumeMode"));
-    if old.get("nodeAffinity").is_some() {
+    if old.get("nodeAffinity").is_some() && !is_moved {
         let affinity = path.field("nodeAffinity");
         errors.immutable(&affinity, new.get("nodeAffinity"), old.get("nodeAffinity"));
     }
     errors.into_vec()
+}
+
+/// True for the write that commits `skiff volume move`.
+fn is_moved(new: &Value, old: &Value) -> bool {
+    let (new_meta, old_meta) = (&new["metadata"], &old["metadata"]);
+    old["spec"]["csi"]["driver"] == storage::LOCAL
+        && old_meta["annotations"][storage::MOVE].is_string()
+        && new_meta["labels"][storage::LOCAL_NODE] != old_meta["labels"][storage::LOCAL_NODE]
 }
 
 static COLUMNS: Columns = Columns {
