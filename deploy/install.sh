@@ -326,7 +326,7 @@ for arg in "$@"; do
         --demo) wanted+=("${build[@]}" "${page[@]}" busybox-static curl python3) ;;
         --dist) wanted+=("${build[@]}" "${dist[@]}") ;;
         --test) wanted+=("${build[@]}" "${test[@]}") programs+=(etcd) ;;
-        --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" lz4) programs+=(qemu kubectl kube-apiserver) ;;
+        --bench) wanted+=("${build[@]}" "${test[@]}" "${peers[@]}" lz4 rsync) programs+=(qemu kubectl kube-apiserver) ;;
         *) echo "install.sh: unknown argument $arg; see the usage at the top of this file" >&2; exit 2 ;;
     esac
 done

@@ -7,14 +7,15 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import backup, compare, console, envtest, local, machines, memory, node, peers, publish, python_clients, restarts, routes, why
+from . import backup, compare, console, envtest, local, machines, memory, move, node, peers, publish, python_clients, restarts, routes, why
 from .host import Figures, require
 from .programs import program
 from .report import show
 from .rest import Size
 
 COMMANDS: dict[str, Callable[..., None]] = {"compare": compare.main, "build": peers.clean_build, "pull": peers.pull, "store": peers.store,
-                                            "backup": backup.main, "envtest": envtest.main, "memory": memory.main, "publish": publish.main}
+                                            "backup": backup.main, "envtest": envtest.main, "memory": memory.main, "publish": publish.main,
+                                            "move": move.main}
 # These run on a temporary host.
 MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
@@ -26,7 +27,7 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
 def main(verb: str = "all", *arguments: str) -> None:
     verbs = [*COMMANDS, *MEASUREMENTS, "api", "all"]
     require(verb in verbs, f"unknown benchmark {verb}; choose one of {', '.join(verbs)}")
-    takes_number = verb in ("churn", "pull", "backup", "memory", "restarts")
+    takes_number = verb in ("churn", "pull", "backup", "move", "memory", "restarts")
     numbers = arguments[1:] if verb == "machines" or arguments[:1] == ("rest",) else arguments * takes_number
     require(all(map(str.isdigit, numbers)), f"{verb}: expected a number, not {' '.join(numbers)}")
     try:
