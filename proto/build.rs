@@ -27,6 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".skiff.api.v1.Object", "crate::WireObject")
         // Controllers send them through the API server, in JSON.
         .type_attribute(".csi.v1", "#[derive(serde::Serialize, serde::Deserialize)]")
+        .field_attribute(".csi.v1.CreateVolumeRequest.mutable_parameters", "#[serde(default)]")
         .file_descriptor_set_path(out.join("descriptors.bin"))
         .compile_protos(&files, &[root.to_path_buf()])?;
     Ok(())

@@ -21,7 +21,7 @@ use crate::ports::{Network, NetworkError, PodRef, Runtime, RuntimeError, Sandbox
 use crate::volume;
 use crate::volume::claims::VolumesInUse;
 use crate::volume::csi;
-use crate::volume::csi::{AttachedVolumes, AwaitedDrivers};
+use crate::volume::csi::{AttachedVolumes, CsiDrivers};
 use crate::worker::DeletedLogs;
 use crate::worker::pod_dir::{self, POD_FILE, network_key_of};
 
@@ -49,7 +49,7 @@ pub struct Orphans {
     pub devices: Arc<Devices>,
     pub volumes_in_use: Arc<VolumesInUse>,
     pub attached_volumes: Arc<AttachedVolumes>,
-    pub awaited_drivers: Arc<AwaitedDrivers>,
+    pub csi_drivers: Arc<CsiDrivers>,
 }
 
 impl Orphans {
@@ -63,7 +63,7 @@ impl Orphans {
         let mut pause = backoff.next();
         loop {
             // A driver that is away has volumes of pods that have gone.
-            self.awaited_drivers.wait(wake);
+            self.csi_drivers.wait(wake);
             let clean = self.sweep(known).await;
             if clean {
                 backoff.reset();

@@ -80,7 +80,7 @@ fn set_up(dir: &Path, volume: Value, claim: Option<Value>) -> Result<MountedVolu
     let pod: Pod = serde_json::from_value(pod).expect("a pod");
     let claimed = claim.map(|volume| {
         let volume = serde_json::from_value(volume).expect("a volume");
-        ("share".to_owned(), Claimed { volume, read_only: false, is_first: true })
+        ("share".to_owned(), Claimed { volume, read_only: false })
     });
     let claims: BTreeMap<_, _> = claimed.into_iter().collect();
     let lookups = Lookups { claims, ..Default::default() };

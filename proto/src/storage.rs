@@ -376,6 +376,8 @@ pub fn fitting<'a>(
         volume.spec.claim_ref.is_none()
             && volume.status.phase == "Available"
             && volume.spec.storage_class_name == class_of(claim)
+            && volume.spec.volume_attributes_class_name.as_deref().unwrap_or_default()
+                == claim.spec.volume_attributes_class_name
             && selected(&volume.metadata.labels)
     };
     // Nearly all are somebody's: that is seen first.
@@ -471,6 +473,7 @@ mod tests {
         check(json!({}), Topology::WaitsForConsumer, "");
         check(json!({"storageClassName": "fast"}), Topology::Any, "fast");
         check(json!({"accessModes": ["ReadWriteMany"]}), Topology::Any, "");
+        check(json!({"volumeAttributesClassName": "gold"}), Topology::Any, "");
         check(json!({"volumeMode": "Block"}), Topology::Any, "");
         check(json!({"selector": {"matchLabels": {"disk": "large"}}}), Topology::Any, "large");
         let mut own = claim(json!({"accessModes": ["ReadWriteOnce"]}));

@@ -1,33 +1,46 @@
 //! Which claims and volumes may need a call to a CSI driver.
 
 use skiff_proto::Quantity;
-use skiff_proto::csi::{MADE_BY_DRIVER, RESIZE_PENDING};
+use skiff_proto::csi::{ATTACHED_BY_DRIVER, MADE_BY_DRIVER, awaits_node_expansion};
 use skiff_proto::model::{PersistentVolume, PersistentVolumeClaim};
 use skiff_proto::storage::{VOLUME_PROTECTION, is_bound, requested};
 
 pub const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 
-pub fn is_growing(claim: &PersistentVolumeClaim) -> bool {
-    claim.status.conditions.iter().any(|c| c.type_ == RESIZE_PENDING && c.status == "True")
+pub fn needs_volume(claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.deletion_timestamp.is_none()
+        && claim.spec.volume_name.is_empty()
+        && claim.metadata.annotations.contains_key(PROVISIONER)
+}
+
+fn is_usable(claim: &PersistentVolumeClaim) -> bool {
+    claim.metadata.deletion_timestamp.is_none() && is_bound(claim) && claim.status.phase == "Bound"
+}
+
+pub fn needs_resize(claim: &PersistentVolumeClaim) -> bool {
+    let capacity = claim.status.capacity.get("storage").map_or(0, Quantity::value);
+    is_usable(claim) && (awaits_node_expansion(claim) || requested(claim) > capacity)
+}
+
+pub fn needs_modify(claim: &PersistentVolumeClaim) -> bool {
+    let (wanted, status) = (&claim.spec.volume_attributes_class_name, &claim.status);
+    let differs = !wanted.is_empty() && *wanted != status.current_volume_attributes_class_name;
+    is_usable(claim) && (differs || status.modify_volume_status.is_some())
 }
 
 /// Whether a driver may have something to do for the claim.
 pub fn concerns(claim: &PersistentVolumeClaim) -> bool {
-    if claim.metadata.deletion_timestamp.is_some() {
-        return false;
-    }
-    if !is_bound(claim) {
-        let asked = claim.metadata.annotations.contains_key(PROVISIONER);
-        return claim.spec.volume_name.is_empty() && asked;
-    }
-    let has = claim.status.capacity.get("storage").map_or(0, Quantity::value);
-    is_growing(claim) || requested(claim) > has
+    needs_volume(claim) || needs_resize(claim) || needs_modify(claim)
+}
+
+pub fn has_finalizer(volume: &PersistentVolume, finalizer: &str) -> bool {
+    volume.metadata.finalizers.iter().any(|known| known == finalizer)
 }
 
 /// Whether a volume waits for its driver alone.
 pub fn is_going(volume: &PersistentVolume) -> bool {
-    let holds = |finalizer: &str| volume.metadata.finalizers.iter().any(|f| f == finalizer);
+    let holds = |finalizer| has_finalizer(volume, finalizer);
     volume.metadata.deletion_timestamp.is_some()
-        && holds(MADE_BY_DRIVER)
+        && (holds(MADE_BY_DRIVER) || holds(ATTACHED_BY_DRIVER))
         && !holds(VOLUME_PROTECTION)
 }

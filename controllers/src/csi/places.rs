@@ -1,8 +1,11 @@
 //! On which node a driver is asked. Pure.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use skiff_proto::Labels;
 use skiff_proto::csi::CONTROLLED_DRIVERS;
-use skiff_proto::model::{CsiNode, CsiNodeDriver, PersistentVolume};
+use skiff_proto::grpc::csi::v1::{Topology, TopologyRequirement};
+use skiff_proto::model::{CsiNode, CsiNodeDriver, PersistentVolume, StorageClass};
 use skiff_proto::storage::reaches;
 
 /// The driver as a node has it, if the cluster's controllers are to call it there.
@@ -28,6 +31,40 @@ pub fn place<'a>(
         })
     });
     fitting.min()
+}
+
+/// A node's labels with the driver's topology keys.
+pub type Segments = BTreeMap<String, String>;
+
+/// The topologies that a class allows, or else `all`, with the one of `chosen` preferred.
+pub fn requirement(
+    class: &StorageClass,
+    mut all: BTreeSet<Segments>,
+    chosen: &Segments,
+) -> Option<TopologyRequirement> {
+    if !class.allowed_topologies.is_empty() {
+        all.clear();
+    }
+    for term in &class.allowed_topologies {
+        let mut combinations = vec![Segments::new()];
+        for wanted in &term.match_label_expressions {
+            let with = |(mut segments, value): (Segments, &String)| {
+                segments.insert(wanted.key.clone(), value.clone());
+                segments
+            };
+            let pairs =
+                |segments: Segments| wanted.values.iter().map(move |v| (segments.clone(), v));
+            combinations = combinations.into_iter().flat_map(pairs).map(with).collect();
+        }
+        all.extend(combinations);
+    }
+    let has_chosen = |one: &Segments| one.iter().all(|(key, value)| chosen.get(key) == Some(value));
+    let first = all.iter().position(has_chosen).unwrap_or(0);
+    let topology = |one: Segments| Topology { segments: one.into_iter().collect() };
+    let requisite: Vec<_> = all.into_iter().map(topology).collect();
+    let mut preferred = requisite.clone();
+    preferred.rotate_left(first);
+    (!chosen.is_empty()).then_some(TopologyRequirement { requisite, preferred })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The gRPC errors of CSI drivers.
 
+pub const INVALID_ARGUMENT: i32 = 3;
 pub const NOT_FOUND: i32 = 5;
 pub const RESOURCE_EXHAUSTED: i32 = 8;
 pub const FAILED_PRECONDITION: i32 = 9;
@@ -11,6 +12,21 @@ pub const UNAVAILABLE: i32 = 14;
 pub struct RpcError {
     pub code: i32,
     pub message: String,
+}
+
+impl RpcError {
+    /// False if the driver may have done the work, or may still be doing it.
+    pub fn is_final(&self) -> bool {
+        !matches!(
+            name(self.code),
+            "Canceled" | "DeadlineExceeded" | "ResourceExhausted" | "Aborted" | "Unavailable"
+        )
+    }
+
+    /// True if the driver is not expected to ever accept the request.
+    pub fn is_infeasible(&self) -> bool {
+        matches!(name(self.code), "InvalidArgument" | "NotFound" | "OutOfRange")
+    }
 }
 
 fn name(code: i32) -> &'static str {

@@ -9,16 +9,15 @@ use skiff_proto::{Status, resource};
 use crate::config::Config;
 use crate::volume::csi::Driver;
 
+const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+
 /// Says what is there now.
 pub async fn write(api: &dyn Api, config: &Config) -> Result<(), Status> {
     let drivers = Driver::all(&config.root_dir);
     let (name, options) = (&config.node_name, WriteOptions::default());
     let node = Target::one(&resource::NODES, "", name);
-    let labels = labels(&drivers);
-    if !labels.as_object().is_none_or(serde_json::Map::is_empty) {
-        let patch = json!({"metadata": {"labels": labels}});
-        api.patch(&node, Patch::Merge(Bytes::from(patch.to_string())), &options).await?;
-    }
+    let patch = Bytes::from(node_patch(&drivers).to_string());
+    api.patch(&node, Patch::Merge(patch), &options).await?;
     let mut object = object(&drivers);
     let target = Target::one(&resource::CSI_NODES, "", name);
     let patch = Patch::Merge(Bytes::from(object.to_string()));
@@ -40,9 +39,13 @@ pub async fn write(api: &dyn Api, config: &Config) -> Result<(), Status> {
     api.create(&all, Bytes::from(object.to_string()), &options).await.map(drop)
 }
 
-/// Where the node is: volumes are bound to nodes by these labels.
-fn labels(drivers: &[Driver]) -> Value {
-    drivers.iter().flat_map(|driver| &driver.topology).map(|(k, v)| (k.clone(), json!(v))).collect()
+/// Sets the topology labels, and the annotation in which some drivers look up a node's ID.
+fn node_patch(drivers: &[Driver]) -> Value {
+    let topology = drivers.iter().flat_map(|driver| &driver.topology);
+    let labels: Value = topology.map(|(key, value)| (key.clone(), json!(value))).collect();
+    let ids: Value = drivers.iter().map(|d| (d.name.clone(), json!(d.node_id))).collect();
+    let ids = (!drivers.is_empty()).then(|| ids.to_string());
+    json!({"metadata": {"labels": labels, "annotations": {NODE_IDS: ids}}})
 }
 
 fn object(drivers: &[Driver]) -> Value {
@@ -81,6 +84,7 @@ mod tests {
             expands: true,
             tells_usage: false,
             mounts_for_group: false,
+            counts_writers: false,
             is_controlled,
             uses_upstream_root: false,
         };
@@ -94,7 +98,9 @@ mod tests {
             json!({"metadata": {"annotations": {CONTROLLED_DRIVERS: "b"}},
                    "spec": {"drivers": [shown("a"), shown("b")]}})
         );
-        assert_eq!(labels(&drivers), json!({"zone": "a"}));
+        let annotations = json!({NODE_IDS: r#"{"a":"id-1","b":"id-1"}"#});
+        let metadata = json!({"labels": {"zone": "a"}, "annotations": annotations});
+        assert_eq!(node_patch(&drivers)["metadata"], metadata);
         assert_eq!(object(&[])["metadata"]["annotations"][CONTROLLED_DRIVERS], Value::Null);
     }
 }

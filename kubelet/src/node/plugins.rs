@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skiff_client::Api;
+use skiff_client::{Api, Cache};
 use skiff_kit::clock::sleep_until_or_forever;
 use skiff_proto::grpc::csi::v1 as csi;
 use skiff_proto::grpc::csi::v1::identity_client::IdentityClient;
@@ -22,7 +22,9 @@ use skiff_proto::grpc::csi::v1::node_service_capability::rpc::Type as NodeCall;
 use skiff_proto::grpc::csi::v1::{node_service_capability, plugin_capability};
 use skiff_proto::grpc::pluginregistration::registration_client::RegistrationClient;
 use skiff_proto::grpc::pluginregistration::{InfoRequest, PluginInfo, RegistrationStatus};
+use skiff_proto::model::CsiDriver;
 use skiff_proto::resource;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
@@ -35,7 +37,7 @@ use crate::device::Devices;
 use crate::host::inotify::FolderWatch;
 use crate::host::mounts;
 use crate::host::rpc::{DriverError, call, connect};
-use crate::volume::csi::{AwaitedDrivers, Driver, is_name};
+use crate::volume::csi::{CsiDrivers, Driver, is_name};
 
 /// A socket is there a moment before somebody answers at it.
 const FIRST_RETRY: Duration = Duration::from_millis(50);
@@ -82,7 +84,7 @@ pub struct PluginWatcher {
     pub api: Arc<dyn Api>,
     pub config: Arc<Config>,
     pub devices: Arc<Devices>,
-    pub awaited_drivers: Arc<AwaitedDrivers>,
+    pub csi_drivers: Arc<CsiDrivers>,
     pub shutdown: CancellationToken,
 }
 
@@ -101,18 +103,23 @@ impl PluginWatcher {
             }
         };
         let mut sockets = BTreeMap::new();
-        let mut own = None;
+        let (mut own, mut limits_read) = (None, BTreeMap::new());
+        let drivers_changed = Arc::new(Notify::new());
         loop {
             self.look(&folder, &mut sockets).await;
             if own.is_none() && sockets.values().any(|socket: &Socket| socket.driver.is_some()) {
                 let (api, node) = (self.api.clone(), &self.config.node_name);
-                own =
-                    Some(ObjectWatch::follow(api, &resource::CSI_NODES, "", node, &self.shutdown));
+                let watch =
+                    ObjectWatch::follow(api, &resource::CSI_NODES, "", node, &self.shutdown);
+                own = Some((watch, self.watch_specs()));
             }
-            let next = sockets.values().filter_map(|socket| socket.retry).map(|(at, _)| at).min();
+            self.csi_drivers.wait(&drivers_changed);
+            let next_limit = self.refresh_limits(&mut limits_read).await;
+            let retries = sockets.values().filter_map(|socket| socket.retry).map(|(at, _)| at);
+            let next = retries.chain(next_limit).min();
             let deleted = async {
                 match &own {
-                    Some(own) => own.deleted.notified().await,
+                    Some((own, _)) => own.deleted.notified().await,
                     None => std::future::pending().await,
                 }
             };
@@ -122,8 +129,51 @@ impl PluginWatcher {
                 },
                 () = sleep_until_or_forever(next) => {}
                 () = deleted => self.tell().await,
+                () = drivers_changed.notified() => {}
+                () = self.csi_drivers.limit_exceeded.notified() => limits_read.clear(),
             }
         }
+    }
+
+    fn watch_specs(&self) -> Arc<Cache<CsiDriver>> {
+        let drivers = self.csi_drivers.clone();
+        Cache::<CsiDriver>::typed(self.api.clone(), &resource::CSI_DRIVERS)
+            .on_change(move |change| {
+                drivers.set_spec(&change.key.name, change.new.map(|new| new.value.spec.clone()));
+            })
+            .start(&self.shutdown)
+    }
+
+    /// Reads the volume limits that are due, and returns when the next one is.
+    async fn refresh_limits(&self, read_at: &mut BTreeMap<String, Instant>) -> Option<Instant> {
+        let periods = self.csi_drivers.limit_periods();
+        read_at.retain(|name, at| periods.get(name).is_some_and(|period| at.elapsed() < *period));
+        for name in periods.keys() {
+            if !read_at.contains_key(name)
+                && let Some(driver) = Driver::find(&self.config.root_dir, name)
+            {
+                if let Err(why) = self.refresh_limit(driver).await {
+                    tracing::warn!(driver = name, "failed to update the volume limit: {why}");
+                }
+                read_at.insert(name.clone(), Instant::now());
+            }
+        }
+        read_at.iter().map(|(name, at)| *at + periods[name]).min()
+    }
+
+    async fn refresh_limit(&self, driver: Driver) -> Result<(), RegistrationError> {
+        let info = call(driver.node().await?.node_get_info(csi::NodeGetInfoRequest {})).await?;
+        let (max_volumes, root) = (info.max_volumes_per_node, &self.config.root_dir);
+        if max_volumes == driver.max_volumes {
+            return Ok(());
+        }
+        Driver { max_volumes, ..driver.clone() }.register(root).map_err(RegistrationError::Keep)?;
+        let written = csi_node::write(&*self.api, &self.config).await;
+        if written.is_err() {
+            // The next period then finds the same difference.
+            driver.register(root).map_err(RegistrationError::Keep)?;
+        }
+        written.map_err(RegistrationError::Tell)
     }
 
     async fn look(&self, folder: &Path, sockets: &mut BTreeMap<PathBuf, Socket>) {
@@ -157,7 +207,7 @@ impl PluginWatcher {
                 Ok(Some(name)) => {
                     tracing::info!(driver = name, "CSI driver registered");
                     (socket.driver, socket.retry) = (Some(name), None);
-                    self.awaited_drivers.wake();
+                    self.csi_drivers.wake();
                 }
                 Err(why) => {
                     let is_ours =
@@ -338,6 +388,7 @@ async fn ask(
         expands: can(NodeCall::ExpandVolume),
         tells_usage: can(NodeCall::GetVolumeStats),
         mounts_for_group: can(NodeCall::VolumeMountGroup),
+        counts_writers: can(NodeCall::SingleNodeMultiWriter),
         node_id: info.node_id,
         max_volumes: info.max_volumes_per_node,
         topology: topology.into_iter().collect(),

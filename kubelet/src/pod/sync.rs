@@ -33,7 +33,7 @@ pub struct Input<'a> {
     pub resize: &'a Resize,
     pub protected_images: &'a [String],
     pub volumes: VolumeStage,
-    pub token_renewal: Option<SystemTime>,
+    pub volume_refresh: Option<SystemTime>,
     /// Why containers do not start, by name.
     pub waiting: &'a BTreeMap<String, Waiting>,
     /// The last attempt of each container that has a `BackOff` Event.
@@ -53,7 +53,7 @@ pub enum VolumeStage {
     /// This worker has not set them up. An earlier kubelet may have.
     Unknown,
     Current,
-    /// A ConfigMap, Secret, token or field of the pod has changed.
+    /// A ConfigMap, Secret, token or field of the pod has changed, or a republish is due.
     Stale,
     Released,
 }
@@ -171,7 +171,7 @@ pub fn plan(input: &Input<'_>) -> Vec<Step> {
         }
         steps.push(Step::ConfirmStop);
     }
-    steps.extend(settle(input, vec![wait, input.token_renewal.filter(|_| has_sandbox)]));
+    steps.extend(settle(input, vec![wait, input.volume_refresh.filter(|_| has_sandbox)]));
     steps
 }
 

@@ -13,8 +13,18 @@ use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
 use nix::unistd::{Gid, fchownat};
 use skiff_host::tree;
 
+use super::{MountError, Request};
+
 const FILE_MODE: u32 = 0o660;
 const FOLDER_MODE: u32 = 0o2770;
+
+/// Applies the pod's `fsGroup`, if it has one. Other pods may be using the volume.
+pub fn apply_fs_group(request: &Request<'_>, dir: &Path) -> Result<(), MountError> {
+    let Some(group) = request.fs_group() else { return Ok(()) };
+    let context = request.pod.spec.security_context.as_ref();
+    let on_mismatch = context.is_some_and(|c| c.fs_group_change_policy == "OnRootMismatch");
+    give(dir, group, on_mismatch).map_err(MountError::io("change the group of", dir))
+}
 
 /// With `only_if_root_differs`, a volume whose top folder is right is taken to be right as a whole.
 pub fn give(root: &Path, group: u32, only_if_root_differs: bool) -> io::Result<()> {

@@ -184,7 +184,6 @@ mod as_root {
             )
             .expect("a volume"),
             read_only: false,
-            is_first: true,
         };
         let claim =
             |name: &str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});

@@ -11,14 +11,16 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use skiff_client::{Api, Target, WatchEvent, WatchOptions};
 use skiff_proto::csi::{
-    ISCSI_ATTACHER, attachment_name, capability, iscsi_handle, migration, unique_name,
+    ISCSI_ATTACHER, attachment_name, awaits_node_expansion, capability, count_writers,
+    iscsi_handle, migration, unique_name,
 };
 use skiff_proto::grpc::csi::v1::volume_capability::AccessType;
+use skiff_proto::grpc::csi::v1::{CapacityRange, NodeExpandVolumeRequest};
 use skiff_proto::model::{
-    CsiDriver, CsiDriverSpec, CsiPersistentVolume, PersistentVolume, Pod, Secret, SecretReference,
-    Volume, VolumeAttachment,
+    CsiDriver, CsiDriverSpec, CsiPersistentVolume, PersistentVolume, PersistentVolumeClaim, Pod,
+    Secret, SecretReference, Volume, VolumeAttachment,
 };
-use skiff_proto::storage::LOCAL;
+use skiff_proto::storage::{LOCAL, is_for_one_pod};
 use skiff_proto::{Timestamp, resource};
 
 use crate::config::Config;
@@ -72,6 +74,12 @@ impl<'a> Source<'a> {
     }
 }
 
+/// The CSI drivers of a pod's volumes.
+pub fn drivers(pod: &Pod, lookups: &Lookups) -> BTreeSet<String> {
+    let sources = pod.spec.volumes.iter().filter_map(|volume| Source::of(pod, volume, lookups));
+    sources.map(|source| source.csi.driver.clone()).collect()
+}
+
 pub struct CsiRequests {
     pub api: Arc<dyn Api>,
     pub config: Arc<Config>,
@@ -81,18 +89,18 @@ pub struct CsiRequests {
 
 impl CsiRequests {
     /// What is to be mounted by drivers, by the name of the volume. What is mounted already is left
-    /// out, unless its driver wants to be asked again.
+    /// out, unless its driver is in `republished`.
     pub async fn wanted_of_drivers(
         &self,
         pod: &Pod,
         lookups: &Lookups,
-        is_refresh: bool,
+        republished: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, Wanted>, VolumeError> {
         let mut all = BTreeMap::new();
         for volume in &pod.spec.volumes {
             let Some(source) = Source::of(pod, volume, lookups) else { continue };
             let failed = |why| VolumeError { volume: volume.name.clone(), why };
-            let wanted = self.wanted_of_driver(pod, volume, &source, lookups, is_refresh).await;
+            let wanted = self.wanted_of_driver(pod, volume, &source, lookups, republished).await;
             all.extend(wanted.map_err(failed)?.map(|wanted| (volume.name.clone(), wanted)));
         }
         Ok(all)
@@ -122,7 +130,9 @@ impl CsiRequests {
             }
             let secret = self.driver_secrets(secret.as_ref()).await.map_err(failed)?;
             let attached = match persistent {
-                Some(_) => self.attached(&iscsi_handle(source), false).await.map_err(failed)?,
+                Some(_) => {
+                    self.attached(&iscsi_handle(source), false, false).await.map_err(failed)?
+                }
                 None => Attached::default(),
             };
             let waiter = Arc::downgrade(waiter);
@@ -138,51 +148,54 @@ impl CsiRequests {
         volume: &Volume,
         source: &Source<'_>,
         lookups: &Lookups,
-        is_refresh: bool,
+        republished: &BTreeSet<String>,
     ) -> Result<Option<Wanted>, MountError> {
         let config = &self.config;
         let dir_name = crate::volume::dir_name(pod, lookups, &volume.name);
         let dir = csi::volume_dir(&config.pod_dir(&pod.metadata.uid), &volume.name, dir_name);
         let is_published = csi::is_published(&dir);
-        // After a restart of the kubelet it is not touched.
-        if is_published && !is_refresh {
+        if is_published && !republished.contains(&source.csi.driver) {
             return Ok(None);
         }
         let wishes = self.wishes(&source.csi.driver).await?;
-        if is_published && !wishes.as_ref().is_some_and(|wishes| wishes.requires_republish) {
-            return Ok(None);
-        }
         let Some(driver) = Driver::find(&config.root_dir, &source.csi.driver) else {
             return Err(MountError::NoDriver(source.csi.driver.clone()));
         };
         let (is_ephemeral, claim) = (source.persistent.is_none(), lookups.claims.get(&volume.name));
-        if is_ephemeral {
-            check_lifecycle(&source.csi.driver, wishes.as_ref())?;
-        }
+        let mode = if is_ephemeral { "Ephemeral" } else { "Persistent" };
+        check_lifecycle(mode, &source.csi.driver, wishes.as_ref())?;
         let wishes = wishes.unwrap_or_default();
         let attaches = !is_ephemeral && wishes.attach_required.unwrap_or(true);
         if attaches && claim.is_none() {
             return Err(MountError::Unserved(IN_POD));
         }
+        let has_mutable_limit = wishes.node_allocatable_update_period_seconds.is_some();
         let attached = match attaches {
-            true => self.attached(&source.csi, csi::is_begun(&dir)).await?,
+            true => self.attached(&source.csi, csi::is_begun(&dir), has_mutable_limit).await?,
             false => Attached::default(),
         };
-        let publish_secrets = match (&volume.csi, &source.csi.node_publish_secret_ref) {
-            (Some(inline), _) => {
-                let secret = inline.node_publish_secret_ref.as_ref();
-                let secret = secret.map(|secret| lookups.secrets.get(&secret.name).ok_or(secret));
-                let missing = |name: &str| MountError::NoSecret(name.to_owned());
-                let secret = secret.transpose().map_err(|secret| missing(&secret.name))?;
-                secret.map(|secret| texts(secret).into_iter().collect()).unwrap_or_default()
-            }
-            (None, secret) => self.driver_secrets(secret.as_ref()).await?,
-        };
+        let mut publish_secrets: HashMap<_, _> =
+            match (&volume.csi, &source.csi.node_publish_secret_ref) {
+                (Some(inline), _) => {
+                    let secret = inline.node_publish_secret_ref.as_ref();
+                    let secret =
+                        secret.map(|secret| lookups.secrets.get(&secret.name).ok_or(secret));
+                    let missing = |name: &str| MountError::NoSecret(name.to_owned());
+                    let secret = secret.transpose().map_err(|secret| missing(&secret.name))?;
+                    secret.map(|secret| texts(secret).into_iter().collect()).unwrap_or_default()
+                }
+                (None, secret) => self.driver_secrets(secret.as_ref()).await?,
+            };
         let spec = source.persistent.as_ref().map(|persistent| &persistent.spec);
         let modes = spec.map_or(&[][..], |spec| &spec.access_modes);
         let is_block = spec.is_some_and(|spec| spec.volume_mode == "Block");
         let options = spec.map_or(&[][..], |spec| &spec.mount_options);
-        let mut capability = capability(modes, is_block, &source.csi.fs_type, options);
+        // Kubernetes' kubelet sends only the first access mode.
+        let first = modes.get(..1).unwrap_or_default();
+        let mut capability = capability(first, is_block, &source.csi.fs_type, options);
+        if driver.counts_writers {
+            count_writers(&mut capability, is_for_one_pod(first));
+        }
         let group = pod.spec.security_context.as_ref().and_then(|context| context.fs_group);
         let mounts_for_group = driver.mounts_for_group && group.is_some();
         if let (Some(AccessType::Mount(mount)), Some(group), true) =
@@ -192,19 +205,57 @@ impl CsiRequests {
         }
         let read_only = source.csi.read_only || claim.is_some_and(|claim| claim.read_only);
         let gives = gives_group(&wishes.fs_group_policy, &source.csi.fs_type, modes);
+        let mut pod_context = pod_info(pod, &wishes, is_ephemeral);
+        let tokens = self.driver_tokens(pod, &wishes).await?;
+        match wishes.service_account_token_in_secrets {
+            true => publish_secrets.extend(tokens),
+            false => pod_context.extend(tokens),
+        }
+        let stage_secret = source.csi.node_stage_secret_ref.as_ref();
+        let stage_secret = stage_secret.filter(|_| driver.stages && !is_published);
+        let expansion = match claim.filter(|_| driver.expands && !read_only && !is_published) {
+            Some(claimed) => self.expansion(&claimed.volume, &source.csi).await?,
+            None => None,
+        };
+        // A driver may reject a republish with other arguments.
+        let published = is_published.then(|| csi::published_capability(&dir)).flatten();
         Ok(Some(Wanted {
             handle: source.csi.volume_handle.clone(),
-            capability,
+            capability: published.unwrap_or(capability),
             context: source.csi.volume_attributes.clone().into_iter().collect(),
             publish_context: attached.publish_context,
-            pod_context: self.pod_context(pod, &wishes, is_ephemeral).await?,
-            stage_secrets: self.driver_secrets(source.csi.node_stage_secret_ref.as_ref()).await?,
+            pod_context,
+            stage_secrets: self.driver_secrets(stage_secret).await?,
+            expansion,
             publish_secrets,
             read_only,
             is_ephemeral,
             is_for_group: gives && !read_only && !is_block && !mounts_for_group,
             driver,
             _announcement: attached.announcement,
+        }))
+    }
+
+    /// The size and the secrets for `NodeExpandVolume`, if the volume's claim waits for that call.
+    async fn expansion(
+        &self,
+        volume: &PersistentVolume,
+        csi: &CsiPersistentVolume,
+    ) -> Result<Option<NodeExpandVolumeRequest>, MountError> {
+        let Some(owner) = &volume.spec.claim_ref else { return Ok(None) };
+        let target =
+            Target::one(&resource::PERSISTENT_VOLUME_CLAIMS, &owner.namespace, &owner.name);
+        let failed = |why| MountError::Api { what: format!("PVC {:?}", owner.name), why };
+        let claim = self.api.get(&target).await.map_err(failed)?;
+        let claim: PersistentVolumeClaim =
+            claim.parse().map_err(skiff_proto::Status::internal).map_err(failed)?;
+        let size = claim.status.allocated_resources.get("storage");
+        let size = size.or(volume.spec.capacity.get("storage"));
+        let Some(size) = size.filter(|_| awaits_node_expansion(&claim)) else { return Ok(None) };
+        Ok(Some(NodeExpandVolumeRequest {
+            capacity_range: Some(CapacityRange { required_bytes: size.value(), limit_bytes: 0 }),
+            secrets: self.driver_secrets(csi.node_expand_secret_ref.as_ref()).await?,
+            ..Default::default()
         }))
     }
 
@@ -227,6 +278,7 @@ impl CsiRequests {
         &self,
         csi: &CsiPersistentVolume,
         is_in_use: bool,
+        has_mutable_limit: bool,
     ) -> Result<Attached, MountError> {
         let name = attachment_name(csi, &self.config.node_name);
         let target = Target::one(&resource::VOLUME_ATTACHMENTS, "", &name);
@@ -248,7 +300,11 @@ impl CsiRequests {
                 let VolumeAttachment { status, .. } = found.map_err(failed)?;
                 if !status.attached {
                     let Some(why) = status.attach_error else { continue };
-                    return Err(MountError::NotAttached(why.message));
+                    let is_full = why.error_code == Some(tonic::Code::ResourceExhausted.into());
+                    return Err(match is_full && has_mutable_limit {
+                        true => MountError::AttachLimit(why.message),
+                        false => MountError::NotAttached(why.message),
+                    });
                 }
                 let publish_context = status.attachment_metadata.into_iter().collect();
                 if is_in_use {
@@ -291,52 +347,55 @@ impl CsiRequests {
         Ok(texts(&found).into_iter().collect())
     }
 
-    async fn pod_context(
+    /// The entry with the tokens that the driver requests.
+    async fn driver_tokens(
         &self,
         pod: &Pod,
-        wishes: &CsiDriverSpec,
-        is_ephemeral: bool,
-    ) -> Result<HashMap<String, String>, MountError> {
-        let (meta, mut context) = (&pod.metadata, HashMap::new());
-        let mut tell = |key: &str, value: &str| {
-            context.insert(format!("csi.storage.k8s.io/{key}"), value.to_owned());
+        spec: &CsiDriverSpec,
+    ) -> Result<Option<(String, String)>, MountError> {
+        if spec.token_requests.is_empty() {
+            return Ok(None);
+        }
+        let request = |token: &skiff_proto::model::DriverToken| TokenRequest {
+            audience: token.audience.clone(),
+            seconds: token.expiration_seconds.unwrap_or(3600),
         };
-        if wishes.pod_info_on_mount {
-            tell("pod.name", &meta.name);
-            tell("pod.namespace", &meta.namespace);
-            tell("pod.uid", &meta.uid);
-            tell("serviceAccount.name", &pod.spec.service_account_name);
-            tell("ephemeral", if is_ephemeral { "true" } else { "false" });
-        }
-        if !wishes.token_requests.is_empty() {
-            let request = |token: &skiff_proto::model::DriverToken| TokenRequest {
-                audience: token.audience.clone(),
-                seconds: token.expiration_seconds.unwrap_or(3600),
-            };
-            let wanted: BTreeSet<_> = wishes.token_requests.iter().map(request).collect();
-            let held = self.tokens.these(pod, wanted).await;
-            let held =
-                held.map_err(|why| MountError::Api { what: "a token for the driver".into(), why })?;
-            let shown = held.into_iter().map(|(request, held)| {
-                let end = Timestamp::seconds(held.expires_at);
-                (request.audience, json!({"token": held.token, "expirationTimestamp": end}))
-            });
-            let shown: Value = shown.collect();
-            tell("serviceAccount.tokens", &shown.to_string());
-        }
-        Ok(context)
+        let held = self.tokens.these(pod, spec.token_requests.iter().map(request).collect()).await;
+        let held =
+            held.map_err(|why| MountError::Api { what: "a token for the driver".into(), why })?;
+        let tokens = held.into_iter().map(|(request, held)| {
+            let end = Timestamp::seconds(held.expires_at);
+            (request.audience, json!({"token": held.token, "expirationTimestamp": end}))
+        });
+        let key = "csi.storage.k8s.io/serviceAccount.tokens".to_owned();
+        Ok(Some((key, tokens.collect::<Value>().to_string())))
     }
 }
 
-fn check_lifecycle(driver: &str, wishes: Option<&CsiDriverSpec>) -> Result<(), MountError> {
-    let why = match wishes {
-        Some(wishes) if wishes.volume_lifecycle_modes.iter().any(|mode| mode == "Ephemeral") => {
-            return Ok(());
-        }
-        Some(wishes) => format!("only supports {:?}", wishes.volume_lifecycle_modes),
+fn pod_info(pod: &Pod, spec: &CsiDriverSpec, is_ephemeral: bool) -> HashMap<String, String> {
+    let info = [
+        ("pod.name", pod.metadata.name.as_str()),
+        ("pod.namespace", &pod.metadata.namespace),
+        ("pod.uid", &pod.metadata.uid),
+        ("serviceAccount.name", &pod.spec.service_account_name),
+        ("ephemeral", if is_ephemeral { "true" } else { "false" }),
+    ];
+    let info = info.into_iter().filter(|_| spec.pod_info_on_mount);
+    info.map(|(key, value)| (format!("csi.storage.k8s.io/{key}"), value.to_owned())).collect()
+}
+
+fn check_lifecycle(
+    mode: &'static str,
+    driver: &str,
+    spec: Option<&CsiDriverSpec>,
+) -> Result<(), MountError> {
+    let why = match spec.map(|spec| &spec.volume_lifecycle_modes) {
+        Some(modes) if modes.iter().any(|known| known == mode) => return Ok(()),
+        Some(modes) => format!("only supports {modes:?}"),
+        None if mode == "Persistent" => return Ok(()),
         None => "no CSIDriver object".to_owned(),
     };
-    Err(MountError::Lifecycle { driver: driver.to_owned(), why })
+    Err(MountError::Lifecycle { mode, driver: driver.to_owned(), why })
 }
 
 /// Whether files are given to the pod's group, by the driver's `fsGroupPolicy`.
@@ -346,7 +405,8 @@ fn gives_group(policy: &str, fs_type: &str, access_modes: &[String]) -> bool {
         "None" => false,
         _ => {
             let alone = |mode: &String| matches!(&**mode, "ReadWriteOnce" | "ReadWriteOncePod");
-            !fs_type.is_empty() && access_modes.iter().any(alone)
+            // An inline volume has no access modes.
+            !fs_type.is_empty() && (access_modes.is_empty() || access_modes.iter().any(alone))
         }
     }
 }
@@ -369,6 +429,7 @@ mod tests {
         check("ReadWriteOnceWithFSType", "ext4", "ReadWriteOnce", true);
         check("ReadWriteOnceWithFSType", "", "ReadWriteOnce", false);
         check("", "ext4", "ReadWriteMany", false);
+        assert!(gives_group("", "ext4", &[]) && !gives_group("", "", &[]));
     }
 
     #[test]
@@ -377,13 +438,16 @@ mod tests {
             volume_lifecycle_modes: vec![mode.to_owned()],
             ..Default::default()
         };
-        assert!(check_lifecycle("d", Some(&wishes("Ephemeral"))).is_ok());
-        let why = check_lifecycle("d", Some(&wishes("Persistent"))).expect_err("it does not");
+        assert!(check_lifecycle("Ephemeral", "d", Some(&wishes("Ephemeral"))).is_ok());
+        assert!(check_lifecycle("Persistent", "d", Some(&wishes("Ephemeral"))).is_err());
+        assert!(check_lifecycle("Persistent", "d", None).is_ok());
+        let why = check_lifecycle("Ephemeral", "d", Some(&wishes("Persistent")))
+            .expect_err("it does not");
         assert_eq!(
             why.to_string(),
             "volume mode \"Ephemeral\" not supported by driver d (only supports [\"Persistent\"])"
         );
-        let why = check_lifecycle("d", None).expect_err("nobody knows").to_string();
+        let why = check_lifecycle("Ephemeral", "d", None).expect_err("nobody knows").to_string();
         assert!(why.ends_with("(no CSIDriver object)"), "{why}");
     }
 }

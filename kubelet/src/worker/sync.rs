@@ -221,7 +221,7 @@ impl Worker {
             resize: &allocation.resize,
             protected_images: &state.protected_images,
             volumes: self.volumes.stage(pod),
-            token_renewal: self.volumes.token_renewal(),
+            volume_refresh: self.volumes.next_refresh(),
             waiting: &containers.waiting,
             reported_back_offs: &containers.reported_back_offs,
         })
@@ -273,7 +273,15 @@ impl Worker {
                 self.handle.unless_removed(self.status.flush()).await.unwrap_or(())
             }
             Step::RemoveLogs => self.containers.remove_logs(&self.pod_ref).await,
-            Step::Run(actions) => self.run_actions(pod, observed, actions).await?,
+            Step::Run(actions) => {
+                let result = self.run_actions(pod, observed, actions).await;
+                if let Err(SyncError::Volume(error)) = &result
+                    && matches!(error.why, crate::volume::MountError::AttachLimit(_))
+                {
+                    reject(Waiting::new("VolumeAttachmentLimitExceeded", error.why.to_string()));
+                }
+                result?
+            }
             Step::ConfirmStop => self.handle.confirm_stop(),
             Step::ReportBackOff { name, attempt } => {
                 self.containers.report_back_off(pod, name, *attempt)

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use crate::grpc::csi::v1::volume_capability::access_mode::Mode;
 use crate::grpc::csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
 use crate::grpc::csi::v1::*;
-use crate::model::{CsiPersistentVolume, IscsiVolume};
+use crate::model::{CsiPersistentVolume, IscsiVolume, PersistentVolumeClaim};
 
 /// On a CSINode: the drivers of the node whose controller service the cluster's controllers call,
 /// separated by commas. Others bring programs of their own for that.
@@ -18,7 +18,7 @@ pub const CONTROLLED_DRIVERS: &str = "skiff.dev/controlled-csi-drivers";
 
 /// On a volume that the cluster's controllers made with its driver: they take it away there, too.
 pub const MADE_BY_DRIVER: &str = "skiff.dev/csi-volume";
-/// On a VolumeAttachment: the driver may have attached something.
+/// On a VolumeAttachment and its volume: the driver may have attached something.
 pub const ATTACHED_BY_DRIVER: &str = "skiff.dev/csi-attached";
 /// On a claim: its volume has grown, and the file system on it has not.
 pub const RESIZE_PENDING: &str = "FileSystemResizePending";
@@ -52,12 +52,18 @@ pub fn attachment_name(csi: &CsiPersistentVolume, node: &str) -> String {
 pub struct DriverCall {
     pub driver: String,
     pub call: Call,
+    /// The volume is ReadWriteOncePod. The kubelet applies this with [`count_writers`].
+    #[serde(default)]
+    pub is_for_one_pod: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Call {
     Create(CreateVolumeRequest),
+    /// `Create` with `mutable_parameters`. An older kubelet rejects this instead of ignoring them.
+    CreateWithAttributes(CreateVolumeRequest),
     Delete(DeleteVolumeRequest),
+    Modify(ControllerModifyVolumeRequest),
     Publish(ControllerPublishVolumeRequest),
     Unpublish(ControllerUnpublishVolumeRequest),
     Expand(ControllerExpandVolumeRequest),
@@ -71,7 +77,7 @@ pub enum DriverAnswer {
     Publish(ControllerPublishVolumeResponse),
     Expand(ControllerExpandVolumeResponse),
     Done,
-    /// The driver has no such call, and needs none.
+    /// The driver lacks the capability. For `ExpandOnNode`: the volume is not mounted for writing.
     Unsupported,
     /// A gRPC status of the driver.
     Failed {
@@ -97,6 +103,36 @@ pub fn capability(
     };
     let mode = access_mode(access_modes).into();
     VolumeCapability { access_type: Some(access_type), access_mode: Some(AccessMode { mode }) }
+}
+
+/// Distinguishes one writer from several, for a driver that has `SINGLE_NODE_MULTI_WRITER`.
+pub fn count_writers(capability: &mut VolumeCapability, is_for_one_pod: bool) {
+    if let Some(mode) = &mut capability.access_mode
+        && mode.mode() == Mode::SingleNodeWriter
+    {
+        mode.set_mode(match is_for_one_pod {
+            true => Mode::SingleNodeSingleWriter,
+            false => Mode::SingleNodeMultiWriter,
+        });
+    }
+}
+
+/// The step that the claim's expansion is at, such as `NodeResizePending`. Empty if there is none.
+pub fn resize_status(claim: &PersistentVolumeClaim) -> &str {
+    claim.status.allocated_resource_statuses.get("storage").map_or("", String::as_str)
+}
+
+pub fn has_condition(claim: &PersistentVolumeClaim, kind: &str) -> bool {
+    claim.status.conditions.iter().any(|c| c.type_ == kind && c.status == "True")
+}
+
+/// True if the claim's volume has grown, and its nodes have yet to expand it.
+pub fn awaits_node_expansion(claim: &PersistentVolumeClaim) -> bool {
+    match resize_status(claim) {
+        // An older resizer sets only the condition.
+        "" => has_condition(claim, RESIZE_PENDING),
+        status => matches!(status, "NodeResizePending" | "NodeResizeInProgress"),
+    }
 }
 
 fn access_mode(modes: &[String]) -> Mode {
@@ -132,8 +168,14 @@ mod tests {
         let volume_capabilities = vec![capability(&["ReadWriteOnce".into()], false, "ext4", &[])];
         let request =
             CreateVolumeRequest { name: "pvc-1".into(), volume_capabilities, ..Default::default() };
-        let call = DriverCall { driver: "disks.example.com".into(), call: Call::Create(request) };
+        let (driver, call) = ("disks.example.com".into(), Call::Create(request));
+        let call = DriverCall { driver, call, is_for_one_pod: false };
         let json = serde_json::to_string(&call).expect("is written");
         assert_eq!(serde_json::from_str::<DriverCall>(&json).expect("is read"), call);
+
+        let older = json.replace(r#","mutable_parameters":{}"#, "");
+        let older = older.replace(r#","is_for_one_pod":false"#, "");
+        assert!(!older.contains("mutable") && !older.contains("one_pod"), "{older}");
+        assert_eq!(serde_json::from_str::<DriverCall>(&older).expect("is read"), call);
     }
 }

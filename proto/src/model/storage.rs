@@ -82,6 +82,7 @@ model! {
         volume_name: String,
         /// `None`: the default class, once there is one. Empty: none.
         storage_class_name: Option<String>,
+        volume_attributes_class_name: String,
         volume_mode: String,
         /// What the volume has from the beginning.
         data_source_ref: Option<DataSource>,
@@ -95,7 +96,11 @@ model! {
         conditions: Vec<Condition>,
         allocated_resources: BTreeMap<String, Quantity>,
         allocated_resource_statuses: BTreeMap<String, String>,
+        current_volume_attributes_class_name: String,
+        modify_volume_status: Option<ModifyVolumeStatus>,
     }
+    ModifyVolumeStatus [status: String] { target_volume_attributes_class_name: String }
+    VolumeAttributesClass [driver_name: String] { parameters: BTreeMap<String, String> }
 
     StorageClass [provisioner: String] {
         metadata: ObjectMeta,
@@ -121,6 +126,8 @@ model! {
         storage_capacity: bool,
         requires_republish: bool,
         token_requests: Vec<DriverToken>,
+        service_account_token_in_secrets: bool,
+        node_allocatable_update_period_seconds: Option<i64>,
     }
     DriverToken [audience: String] { expiration_seconds: Option<i64> }
 
@@ -157,5 +164,5 @@ model! {
         attach_error: Option<AttachmentError>,
         detach_error: Option<AttachmentError>,
     }
-    AttachmentError { time: Option<Timestamp>, message: String }
+    AttachmentError { time: Option<Timestamp>, message: String, error_code: Option<i32> }
 }

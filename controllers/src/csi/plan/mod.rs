@@ -4,37 +4,39 @@
 //! actions. The result is added to `Observed`, and the plan is made again.
 
 mod attachment;
+mod modify;
 mod provision;
 mod resize;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use skiff_client::cache::Entry;
-use skiff_proto::Quantity;
 use skiff_proto::csi::{Call, DriverAnswer, DriverCall, capability, migration};
 use skiff_proto::grpc::csi::v1::VolumeCapability;
 use skiff_proto::model::{
     CsiNode, CsiPersistentVolume, Node, PersistentVolume, PersistentVolumeClaim, SecretReference,
-    StorageClass,
+    StorageClass, VolumeAttributesClass,
 };
-use skiff_proto::storage::is_bound;
+use skiff_proto::storage::{is_bound, is_for_one_pod};
 
 pub use attachment::attachment;
-pub use provision::delete;
+pub use modify::modify;
+pub use provision::{Attempt, create, delete, resume};
+pub use resize::resize;
 
 use super::edit::Edit;
 use super::places;
 use super::rpc::RpcError;
 use crate::caches::Pod;
-use crate::caches::csi::is_growing;
 
 /// The state around the object of a plan.
 #[derive(Default)]
 pub struct Observed {
     pub csi_nodes: Vec<Entry<CsiNode>>,
-    /// By name, the nodes on which the controller may call some driver.
+    /// By name, the nodes on which the controller may call some driver, and those of `pods`.
     pub nodes: HashMap<String, Entry<Node>>,
     /// The volume that the claim or attachment names.
     pub volume: Option<Entry<PersistentVolume>>,
@@ -46,14 +48,20 @@ pub struct Observed {
     pub pods: Vec<Pod>,
     /// True if the volume has a VolumeAttachment.
     pub is_attached: bool,
-    /// The result of `Query::Secret`.
-    pub secret: Option<HashMap<String, String>>,
+    /// True if the volume may be the source of a running clone.
+    pub is_being_cloned: bool,
+    /// The claim's `CreateVolume` call, if its outcome is not recorded yet.
+    pub attempt: Option<Attempt>,
+    /// The result of `Query::Secret`. The inner `None` means that it does not exist.
+    pub secret: Option<Option<HashMap<String, String>>>,
+    /// The result of `Query::AttributesClass`, likewise.
+    pub attributes_class: Option<Option<VolumeAttributesClass>>,
     /// The result of `Query::Volume`.
     pub live_volume: Option<PersistentVolume>,
     /// The result of `Query::Mounted`.
     pub is_mounted: Option<bool>,
-    /// The result of `Query::Call`.
-    pub response: Option<Response>,
+    /// The result of each `Query::Call` so far.
+    pub responses: Vec<Response>,
 }
 
 pub type Response = Result<DriverAnswer, RpcError>;
@@ -62,6 +70,9 @@ pub type Plan = Result<Vec<Action>, Query>;
 #[derive(Debug, PartialEq)]
 pub enum Query {
     Secret(SecretReference),
+    AttributesClass(String),
+    /// Remember this until `Action::EndAttempt`, and set `Observed::attempt`.
+    BeginAttempt(Box<Attempt>),
     /// Read this volume from the server.
     Volume(String),
     /// Read from the server whether this node has the volume mounted.
@@ -76,8 +87,10 @@ pub enum Action {
     /// Update the object of the plan.
     Edit(Edit),
     CreateVolume(Box<PersistentVolume>),
-    /// Set the capacity of `Observed::volume`.
-    ResizeVolume(Quantity),
+    /// Update `Observed::volume`.
+    EditVolume(Edit),
+    /// Forget `Observed::attempt`.
+    EndAttempt,
     /// An Event about the object of the plan, with its reason and message.
     Normal(&'static str, String),
     Warning(&'static str, String),
@@ -87,19 +100,22 @@ pub enum Action {
     Retry(String),
 }
 
-/// Provisions a volume for a claim, or expands the one that it has.
-pub fn claim(claim: &Entry<PersistentVolumeClaim>, observed: &Observed) -> Plan {
-    if !is_bound(&claim.value) {
-        return provision::create(claim, observed);
-    }
-    let volume = observed.volume.as_ref().map(|volume| &*volume.value);
-    let volume = volume.filter(|volume| is_bound_to(&claim.value, volume));
-    match volume.zip(volume.and_then(migration::of_volume)) {
-        Some((volume, csi)) if is_growing(&claim.value) => resize::on_node(volume, &csi, observed),
-        Some((volume, csi)) => resize::in_controller(claim, volume, &csi, observed),
-        None => Ok(Vec::new()),
-    }
+/// Returns early from a plan with the actions of a failure.
+macro_rules! or_actions {
+    ($result:expr, $actions:expr) => {
+        match $result {
+            Ok(value) => value,
+            Err(why) => return Ok($actions(why.to_string())),
+        }
+    };
 }
+use or_actions;
+
+#[derive(Debug, thiserror::Error)]
+#[error("secret {}/{} not found", .0.namespace, .0.name)]
+struct NoSecret(SecretReference);
+
+type Secrets = Result<HashMap<String, String>, NoSecret>;
 
 /// Any user can write a claim that looks bound, so the volume must name it too (CVE-2019-11255).
 fn is_bound_to(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> bool {
@@ -126,13 +142,52 @@ impl Observed {
         self.csi_nodes.iter().find(|node| node.object.name() == name).map(|node| &*node.value)
     }
 
-    fn secrets(&self, secret: Option<&SecretReference>) -> Result<HashMap<String, String>, Query> {
-        let Some(secret) = secret else { return Ok(HashMap::new()) };
-        self.secret.clone().ok_or_else(|| Query::Secret(secret.clone()))
+    /// The volume that a claim is bound to.
+    fn bound_volume(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Option<(&PersistentVolume, Cow<'_, CsiPersistentVolume>)> {
+        let volume = self.volume.as_ref().filter(|volume| is_bound_to(claim, &volume.value))?;
+        Some((&volume.value, migration::of_volume(&volume.value)?))
     }
 
-    fn call(&self, node: &str, driver: &str, call: Call) -> Result<Response, Query> {
-        let call = DriverCall { driver: driver.to_owned(), call };
-        self.response.clone().ok_or_else(|| Query::Call(node.to_owned(), Box::new(call)))
+    fn secrets(&self, secret: Option<&SecretReference>) -> Result<Secrets, Query> {
+        let Some(secret) = secret else { return Ok(Ok(HashMap::new())) };
+        let found = self.secret.clone().ok_or_else(|| Query::Secret(secret.clone()))?;
+        Ok(found.ok_or_else(|| NoSecret(secret.clone())))
+    }
+
+    /// The parameters of a VolumeAttributesClass, or why the driver cannot have them.
+    fn attributes(
+        &self,
+        name: &str,
+        driver: &str,
+    ) -> Result<Result<HashMap<String, String>, String>, Query> {
+        let query = || Query::AttributesClass(name.to_owned());
+        Ok(match self.attributes_class.as_ref().ok_or_else(query)? {
+            Some(class) if class.driver_name == driver => {
+                Ok(class.parameters.clone().into_iter().collect())
+            }
+            Some(_) => {
+                Err(format!("VolumeAttributesClass {name:?} is not for the driver {driver}"))
+            }
+            None => Err(format!("VolumeAttributesClass {name:?} does not exist")),
+        })
+    }
+
+    /// The response to the plan's call number `index`, which is about `volume`.
+    fn call(
+        &self,
+        index: usize,
+        node: &str,
+        volume: &PersistentVolume,
+        call: Call,
+    ) -> Result<Response, Query> {
+        self.responses.get(index).cloned().ok_or_else(|| {
+            let driver = migration::of_volume(volume).map(|csi| csi.driver.clone());
+            let is_for_one_pod = is_for_one_pod(&volume.spec.access_modes);
+            let call = DriverCall { driver: driver.unwrap_or_default(), call, is_for_one_pod };
+            Query::Call(node.to_owned(), Box::new(call))
+        })
     }
 }

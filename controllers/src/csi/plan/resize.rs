@@ -1,79 +1,132 @@
-//! Expands volumes, as external-resizer does, and then their file systems.
+//! Expands a volume as external-resizer does, and then on each node that has it mounted.
 
-use skiff_client::cache::Entry;
+use std::collections::BTreeSet;
+
 use skiff_proto::Quantity;
-use skiff_proto::csi::{Call, DriverAnswer};
+use skiff_proto::csi::{Call, DriverAnswer, awaits_node_expansion, has_condition, resize_status};
 use skiff_proto::grpc::csi::v1::{
     CapacityRange, ControllerExpandVolumeRequest, NodeExpandVolumeRequest,
 };
 use skiff_proto::model::{CsiPersistentVolume, PersistentVolume, PersistentVolumeClaim};
 use skiff_proto::storage::requested;
 
-use super::{Action, Edit, Observed, Plan, Query, capability_of};
-use crate::caches::pod::Phase;
+use super::{Action, Edit, Observed, Plan, Query, capability_of, or_actions};
+use crate::csi::edit::{CONTROLLER_RESIZE_ERROR, NODE_RESIZE_ERROR};
+use crate::csi::rpc::RpcError;
 
-pub fn in_controller(
-    claim: &Entry<PersistentVolumeClaim>,
+pub fn resize(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
+    let Some((volume, csi)) = observed.bound_volume(claim) else { return Ok(Vec::new()) };
+    let place = observed.place(&csi.driver, Some(volume));
+    let (status, wanted) = (resize_status(claim), requested(claim));
+    let allocated = claim.status.allocated_resources.get("storage").map(Quantity::value);
+    let repeats = status == "NodeResizeInfeasible" && allocated == Some(wanted) && place.is_some();
+    if awaits_node_expansion(claim) || repeats {
+        return on_nodes(claim, volume, &csi, observed);
+    }
+    let Some(node) = place else { return Ok(Vec::new()) };
+    // The request can change the size only after a final error, so that quota covers every outcome.
+    let is_failed = has_condition(claim, CONTROLLER_RESIZE_ERROR);
+    let is_begun = status.starts_with("ControllerResize");
+    let Some(size) = allocated.filter(|size| is_begun && (*size == wanted || !is_failed)) else {
+        let message = format!("Resizing volume {}", volume.metadata.name);
+        let start = Edit::ResizeStarted(Quantity::from_bytes(wanted));
+        return Ok(vec![Action::Edit(start), Action::Normal("Resizing", message)]);
+    };
+    let secrets = observed.secrets(csi.controller_expand_secret_ref.as_ref())?;
+    let request = ControllerExpandVolumeRequest {
+        volume_id: csi.volume_handle.clone(),
+        capacity_range: Some(CapacityRange { required_bytes: size, limit_bytes: 0 }),
+        secrets: or_actions!(secrets, retry),
+        volume_capability: Some(capability_of(volume, &csi)),
+    };
+    let (size, needs_node) = match observed.call(0, node, volume, Call::Expand(request))? {
+        Ok(DriverAnswer::Expand(response)) => {
+            (response.capacity_bytes.max(size), response.node_expansion_required)
+        }
+        // The driver expands volumes only on nodes.
+        Ok(_) => (size, true),
+        Err(error) => {
+            let statuses = ["ControllerResizeInProgress", "ControllerResizeInfeasible"];
+            let why = format!("resize volume {:?} failed: {error}", volume.metadata.name);
+            return Ok(failed(CONTROLLER_RESIZE_ERROR, statuses, &error, why));
+        }
+    };
+    let size = Quantity::from_bytes(size);
+    let (edit, reason, message) = match needs_node {
+        true => (
+            Edit::ResizePending,
+            "FileSystemResizeRequired",
+            "Require file system resize of volume on node",
+        ),
+        false => (Edit::Resized(size.clone()), "VolumeResizeSuccessful", "Resize volume succeeded"),
+    };
+    let event = Action::Normal(reason, message.into());
+    Ok(vec![Action::EditVolume(Edit::VolumeResized(size)), Action::Edit(edit), event])
+}
+
+/// A pod's phase does not matter: its volumes are mounted before its init containers run.
+fn on_nodes(
+    claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,
     csi: &CsiPersistentVolume,
     observed: &Observed,
 ) -> Plan {
-    let Some(node) = observed.place(&csi.driver, Some(volume)) else { return Ok(Vec::new()) };
-    let wanted = requested(&claim.value);
-    let capacity = volume.spec.capacity.get("storage").map_or(0, Quantity::value);
-    if wanted <= capacity {
-        // Only the claim's status is behind.
-        return Ok(vec![Action::Edit(Edit::Resized(Quantity::from_bytes(capacity)))]);
+    let pods = observed.pods.iter().filter(|pod| !pod.value.phase.is_terminal());
+    let nodes: BTreeSet<&str> =
+        pods.map(|pod| &*pod.value.node_name).filter(|n| !n.is_empty()).collect();
+    if nodes.is_empty() {
+        return Ok(Vec::new());
     }
-    let request = ControllerExpandVolumeRequest {
-        volume_id: csi.volume_handle.clone(),
-        capacity_range: Some(CapacityRange { required_bytes: wanted, limit_bytes: 0 }),
-        secrets: observed.secrets(csi.controller_expand_secret_ref.as_ref())?,
-        volume_capability: Some(capability_of(volume, csi)),
-    };
-    let (size, needs_node) = match observed.call(node, &csi.driver, Call::Expand(request))? {
-        Ok(DriverAnswer::Expand(response)) => {
-            (response.capacity_bytes.max(wanted), response.node_expansion_required)
-        }
-        // The driver expands volumes only on nodes.
-        Ok(_) => (wanted, true),
-        Err(error) => {
-            return failed(format!("resize volume {:?} failed: {error}", volume.metadata.name));
+    let name = &volume.metadata.name;
+    let size = match claim.status.allocated_resources.get("storage") {
+        Some(size) => size.clone(),
+        // The cache may still have the old size, and the file system would stay as it is.
+        None => {
+            let live = observed.live_volume.as_ref().ok_or_else(|| Query::Volume(name.clone()))?;
+            live.spec.capacity.get("storage").cloned().unwrap_or_default()
         }
     };
-    let size = Quantity::from_bytes(size);
-    if needs_node {
-        let message = "Require file system resize of volume on node".into();
-        let event = Action::Normal("FileSystemResizeRequired", message);
-        return Ok(vec![Action::Edit(Edit::ResizePending), event, Action::ResizeVolume(size)]);
-    }
-    let message = format!("ExpandVolume succeeded for volume {}", claim.object.key());
-    let event = Action::Normal("VolumeResizeSuccessful", message);
-    Ok(vec![Action::ResizeVolume(size.clone()), Action::Edit(Edit::Resized(size)), event])
-}
-
-/// Expands the file system on a node where a pod runs with it.
-pub fn on_node(volume: &PersistentVolume, csi: &CsiPersistentVolume, observed: &Observed) -> Plan {
-    let pod = observed.pods.iter().find(|pod| pod.value.phase == Phase::Running);
-    let Some(pod) = pod else { return Ok(Vec::new()) };
-    let (name, node) = (&volume.metadata.name, &pod.value.node_name);
-    // The cache may still have the old size, and the file system would stay as it is.
-    let live = observed.live_volume.as_ref().ok_or_else(|| Query::Volume(name.clone()))?;
-    let size = live.spec.capacity.get("storage").cloned().unwrap_or_default();
     let request = NodeExpandVolumeRequest {
         volume_id: csi.volume_handle.clone(),
         capacity_range: Some(CapacityRange { required_bytes: size.value(), limit_bytes: 0 }),
-        secrets: observed.secrets(csi.node_expand_secret_ref.as_ref())?,
+        secrets: or_actions!(observed.secrets(csi.node_expand_secret_ref.as_ref())?, retry),
         ..Default::default()
     };
-    if let Err(error) = observed.call(node, &csi.driver, Call::ExpandOnNode(request))? {
-        return failed(format!("NodeExpandVolume failed for volume {name:?}: {error}"));
+    let is_ready =
+        |node: &&str| observed.nodes.get(*node).is_some_and(|node| node.value.is_ready());
+    let mut events = Vec::new();
+    for (index, node) in nodes.into_iter().filter(is_ready).enumerate() {
+        match observed.call(index, node, volume, Call::ExpandOnNode(request.clone()))? {
+            Ok(DriverAnswer::Unsupported) => {}
+            Ok(_) => {
+                let message =
+                    format!("MountVolume.NodeExpandVolume succeeded for volume {name:?} {node}");
+                events.push(Action::Normal("FileSystemResizeSuccessful", message));
+            }
+            Err(error) => {
+                let statuses = ["NodeResizeInProgress", "NodeResizeInfeasible"];
+                let why = format!("NodeExpandVolume failed for volume {name:?}: {error}");
+                return Ok(failed(NODE_RESIZE_ERROR, statuses, &error, why));
+            }
+        }
     }
-    let message = format!("MountVolume.NodeExpandVolume succeeded for volume {name:?} {node}");
-    let event = Action::Normal("FileSystemResizeSuccessful", message);
-    Ok(vec![Action::Edit(Edit::Resized(size)), event])
+    if events.is_empty() {
+        return Ok(vec![Action::Retry("a node to mount the volume for writing".into())]);
+    }
+    Ok([Action::Edit(Edit::Resized(size))].into_iter().chain(events).collect())
 }
 
-fn failed(why: String) -> Plan {
-    Ok(vec![Action::Warning("VolumeResizeFailed", why.clone()), Action::Retry(why)])
+fn retry(why: String) -> Vec<Action> {
+    vec![Action::Warning("VolumeResizeFailed", why.clone()), Action::Retry(why)]
+}
+
+fn failed(
+    condition: &'static str,
+    [in_progress, infeasible]: [&'static str; 2],
+    error: &RpcError,
+    why: String,
+) -> Vec<Action> {
+    let status = if error.is_infeasible() { infeasible } else { in_progress };
+    let edit = Edit::ResizeFailed { condition, status, message: why.clone() };
+    error.is_final().then_some(Action::Edit(edit)).into_iter().chain(retry(why)).collect()
 }

@@ -35,7 +35,7 @@ fn check(change: impl FnOnce(&mut Input<'static>), expected: &[Step]) {
         resize: leak(Resize::default()),
         protected_images: leak(["i".to_owned()]),
         volumes: VolumeStage::Current,
-        token_renewal: None,
+        volume_refresh: None,
         waiting: leak(BTreeMap::new()),
         reported_back_offs: leak(BTreeMap::new()),
     };
@@ -145,11 +145,11 @@ fn images_and_volumes_follow_the_pod() {
         check(|i| i.volumes = stage, &[WatchReferences, RefreshVolumes, ReportStatus, Sleep(None)]);
     }
     let renewal = Some(at(NOW + 60));
-    check(|i| i.token_renewal = renewal, &[WatchReferences, ReportStatus, Sleep(renewal)]);
+    check(|i| i.volume_refresh = renewal, &[WatchReferences, ReportStatus, Sleep(renewal)]);
     check(
         |i| {
             finish(i);
-            i.token_renewal = renewal
+            i.volume_refresh = renewal
         },
         &IDLE,
     );

@@ -45,6 +45,9 @@ pub struct Driver {
     pub tells_usage: bool,
     /// It gives volumes to the pod's group itself.
     pub mounts_for_group: bool,
+    /// It has the capability `SINGLE_NODE_MULTI_WRITER`.
+    #[serde(default)]
+    pub counts_writers: bool,
     /// The cluster's controllers call its controller service: it brings no programs for that.
     pub is_controlled: bool,
     /// Its container has the kubelet's directory at upstream's path.
@@ -127,6 +130,7 @@ mod tests {
             expands: false,
             tells_usage: false,
             mounts_for_group: false,
+            counts_writers: false,
             is_controlled: true,
             uses_upstream_root: true,
         };

@@ -4,15 +4,15 @@
 //! ```text
 //! <root>/pods/<uid>/volumes/kubernetes.io~csi/<name>/
 //!   vol_data.json   whose it is and where it is staged: written first, removed last
-//!   published       all was done
+//!   published       all was done; has the size that the volume was expanded to, or 0
 //!   mount           where the driver mounts it, or puts the device
 //! ```
 //!
 //! Every call may be repeated, by the specification. So whoever is killed half way begins again.
 
-mod awaited;
 mod controller;
 mod driver;
+mod drivers;
 mod in_use;
 mod note;
 mod staging;
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use skiff_proto::csi::{migration, unique_name};
+use skiff_proto::csi::{DriverAnswer, migration, unique_name};
 use skiff_proto::grpc::csi::v1::{
     NodeExpandVolumeRequest, NodeGetVolumeStatsRequest, NodePublishVolumeRequest,
     NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest, VolumeCapability,
@@ -38,9 +38,9 @@ use super::mounts::MountTable;
 use super::plugin::{Mounted, Plugin, Request, Spec};
 use super::{make_dir, ownership};
 pub use crate::host::rpc::{DriverError, blocking_call, call};
-pub use awaited::AwaitedDrivers;
 pub use controller::answer;
 pub use driver::{Driver, is_name, volumes_dir};
+pub use drivers::CsiDrivers;
 pub use in_use::{Announcement, AttachedVolumes};
 use note::Note;
 pub use note::target;
@@ -70,6 +70,8 @@ pub struct Wanted {
     pub is_ephemeral: bool,
     /// Its files are given to the pod's group here.
     pub is_for_group: bool,
+    /// The size and the secrets, if the volume has to be expanded once it is mounted.
+    pub expansion: Option<NodeExpandVolumeRequest>,
     /// Keeps the volume attached until its folder is written.
     pub _announcement: Option<Arc<Announcement>>,
 }
@@ -99,6 +101,11 @@ impl Plugin for Csi {
         make_dir(&request.dir, 0o750, None)?;
         let staging = (wanted.driver.stages && !wanted.is_ephemeral)
             .then(|| Staging::of(root, &wanted.driver.name, &wanted.handle));
+        if is_published(&request.dir) {
+            publish(request, wanted, staging.as_ref())?;
+            let target = note::target(&request.dir);
+            return Ok(Mounted { read_only: wanted.read_only, ..Mounted::at(target) });
+        }
         let note = Note {
             root: root.clone(),
             driver: wanted.driver.name.clone(),
@@ -107,21 +114,33 @@ impl Plugin for Csi {
             is_staged: staging.is_some(),
             is_persistent: !wanted.is_ephemeral,
             capability: wanted.capability.clone(),
+            read_only: wanted.read_only,
         };
         note.write(&request.dir).map_err(MountError::io("write to", &request.dir))?;
         if let Some(staging) = &staging {
             // Nobody takes it down meanwhile.
             let lock = staging.lock();
             staging.enter(&note.user).map_err(MountError::io("create", staging.path()))?;
-            stage(root, wanted, staging)?;
+            if !mounts_of(root, &note.driver, &note.handle).any(|(dir, _)| is_published(&dir)) {
+                stage(root, wanted, staging)?;
+            }
             publish(request, wanted, Some(staging))?;
             drop(lock);
         } else {
             publish(request, wanted, None)?;
         }
         let target = note::target(&request.dir);
-        give_to_group(request, wanted, &target)?;
-        note::set_published(&request.dir).map_err(MountError::io("write to", &request.dir))?;
+        if wanted.is_for_group {
+            ownership::apply_fs_group(request, &target)?;
+        }
+        let expanded = wanted.expansion.clone().and_then(|expansion| {
+            let size = expansion.capacity_range?.required_bytes;
+            // The controller repeats a failed call, and reports the error on the claim.
+            let expanding = expand_mount(&wanted.driver, &request.dir, &note, expansion);
+            blocking_call(expanding).ok().map(|()| size)
+        });
+        let recorded = note::set_published(&request.dir, expanded.unwrap_or(0));
+        recorded.map_err(MountError::io("write to", &request.dir))?;
         Ok(Mounted { read_only: wanted.read_only, ..Mounted::at(target) })
     }
 
@@ -178,6 +197,11 @@ pub fn in_use(root: &Path) -> Vec<String> {
 /// Whether mounting has begun in this folder. From then on the volume counts for [`in_use`].
 pub fn is_begun(dir: &Path) -> bool {
     matches!(Note::read(dir), Ok(Some(_)))
+}
+
+/// The capability that the volume in this directory was published with.
+pub fn published_capability(dir: &Path) -> Option<VolumeCapability> {
+    Note::read(dir).ok()?.map(|note| note.capability)
 }
 
 /// Whether the volume in this folder is mounted completely.
@@ -257,19 +281,6 @@ fn publish(
         call(node.node_publish_volume(request)).await
     };
     blocking_call(published).map(drop).map_err(MountError::Publish)
-}
-
-fn give_to_group(request: &Request<'_>, wanted: &Wanted, target: &Path) -> Result<(), MountError> {
-    let claim = request.lookups.claims.get(&request.spec.volume.name);
-    // Another pod may be at its files.
-    let is_first = claim.is_none_or(|claim| claim.is_first);
-    let Some(group) = request.fs_group().filter(|_| wanted.is_for_group && is_first) else {
-        return Ok(());
-    };
-    let context = request.pod.spec.security_context.as_ref();
-    let policy = context.map_or("", |context| &context.fs_group_change_policy);
-    let given = ownership::give(target, group, policy == "OnRootMismatch");
-    given.map_err(MountError::io("change the group of", target))
 }
 
 fn unpublish(driver: &Driver, note: &Note, dir: &Path) -> Result<(), DriverError> {
@@ -361,25 +372,42 @@ pub fn usage(dir: &Path, silent: &mut BTreeSet<String>) -> Option<Vec<VolumeUsag
     Some(told)
 }
 
-/// Lets the driver make use of the room that a volume has got. `None`: it needs not, or the volume is
-/// in use by no pod here, whose next one finds it larger.
-pub async fn expand(
+/// The directories in which pods have a volume.
+fn mounts_of(root: &Path, driver: &str, handle: &str) -> impl Iterator<Item = (PathBuf, Note)> {
+    let notes = note::all(root).into_iter().filter(|(dir, _)| note::is_published(dir));
+    notes.filter(move |(_, note)| note.driver == driver && note.handle == handle)
+}
+
+/// Expands a volume through one of its writable mounts.
+async fn expand(
     root: &Path,
     driver: &Driver,
     request: NodeExpandVolumeRequest,
-) -> Result<Option<()>, DriverError> {
-    let is_it = |note: &Note| note.driver == driver.name && note.handle == request.volume_id;
-    let mut used = note::all(root).into_iter().filter(|(dir, _)| note::is_published(dir));
-    let used = used.find(|(_, note)| is_it(note));
-    let Some((dir, note)) = used.filter(|_| driver.expands) else { return Ok(None) };
-    let staging = Staging::of(root, &note.driver, &note.handle);
+) -> Result<DriverAnswer, DriverError> {
+    let mounts = mounts_of(root, &driver.name, &request.volume_id);
+    let mounts: Vec<_> = mounts.filter(|(_, note)| !note.read_only).collect();
+    let Some((dir, note)) = mounts.first() else { return Ok(DriverAnswer::Unsupported) };
+    let size = request.capacity_range.map_or(0, |range| range.required_bytes);
+    if !mounts.iter().any(|(dir, _)| note::expanded_bytes(dir) >= Some(size)) {
+        expand_mount(driver, dir, note, request).await?;
+    }
+    Ok(DriverAnswer::Done)
+}
+
+async fn expand_mount(
+    driver: &Driver,
+    dir: &Path,
+    note: &Note,
+    request: NodeExpandVolumeRequest,
+) -> Result<(), DriverError> {
+    let staging = Staging::of(&note.root, &note.driver, &note.handle);
     let staging_path = || driver.path(&note.root, staging.path());
     let request = NodeExpandVolumeRequest {
-        volume_path: driver.path(&note.root, &note::target(&dir)),
+        volume_id: note.handle.clone(),
+        volume_path: driver.path(&note.root, &note::target(dir)),
         staging_target_path: if note.is_staged { staging_path() } else { String::new() },
-        volume_capability: Some(note.capability),
+        volume_capability: Some(note.capability.clone()),
         ..request
     };
-    call(driver.node().await?.node_expand_volume(request)).await?;
-    Ok(Some(()))
+    call(driver.node().await?.node_expand_volume(request)).await.map(drop)
 }

@@ -29,6 +29,8 @@ pub struct Note {
     /// Not of this pod alone.
     pub is_persistent: bool,
     pub capability: VolumeCapability,
+    #[serde(default)]
+    pub read_only: bool,
 }
 
 impl Note {
@@ -55,8 +57,13 @@ pub fn is_published(dir: &Path) -> bool {
     dir.join(PUBLISHED).exists()
 }
 
-pub fn set_published(dir: &Path) -> io::Result<()> {
-    fs::write(dir.join(PUBLISHED), "")
+/// `expanded_bytes` is the size that the volume was expanded to while it was mounted, or 0.
+pub fn set_published(dir: &Path, expanded_bytes: i64) -> io::Result<()> {
+    fs::write(dir.join(PUBLISHED), expanded_bytes.to_string())
+}
+
+pub fn expanded_bytes(dir: &Path) -> Option<i64> {
+    fs::read_to_string(dir.join(PUBLISHED)).ok()?.parse().ok()
 }
 
 pub fn unset_published(dir: &Path) -> io::Result<()> {

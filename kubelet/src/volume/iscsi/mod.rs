@@ -117,11 +117,8 @@ impl Plugin for Iscsi {
         }
         let mounted = mounted(request)?;
         let is_writable = !mounted.read_only && !is_claim_read_only(request) && !spec.is_block();
-        if let Some(group) = request.fs_group().filter(|_| is_writable) {
-            let context = pod.spec.security_context.as_ref();
-            let on_mismatch = context.is_some_and(|c| c.fs_group_change_policy == "OnRootMismatch");
-            let given = ownership::give(dir, group, on_mismatch);
-            given.map_err(MountError::io("change the group of", dir))?;
+        if is_writable {
+            ownership::apply_fs_group(request, dir)?;
         }
         Record { is_ready: true, ..record }.write(&path).map_err(IscsiError::from)?;
         Ok(mounted)

@@ -4,6 +4,7 @@
 mod driver;
 
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use driver::Driver;
@@ -37,6 +38,9 @@ fn a_driver_without_sidecars_serves_pods() {
     a_claim_is_served(&cluster, &driver);
     a_pod_waits_for_a_volume_that_is_being_detached(&cluster, &driver);
     a_disk_is_a_device(&cluster, &driver);
+    a_pending_pod_gets_its_volume_expanded(&cluster, &driver);
+    fs_group_applies_beside_another_pod(&cluster, &driver);
+    a_timeout_leaks_no_volume(&cluster, &driver);
     a_volume_is_for_one_pod(&cluster, &driver);
     whoever_is_killed_goes_on(&mut cluster, &driver);
     a_registered_driver_has_sidecars(&cluster, &registry);
@@ -44,6 +48,35 @@ fn a_driver_without_sidecars_serves_pods() {
     let driver = a_driver_that_was_away_takes_its_volumes_back(&cluster, driver, &registry);
     drop(driver);
     cluster.wait_field(&["csinode", "node-1"], "{.spec.drivers}", "[]", SOON);
+}
+
+/// A test of its own, because it is idle for a minute.
+#[test]
+fn a_driver_is_called_periodically_if_it_asks_for_that() {
+    let cluster = Cluster::with_images("csi-periodic");
+    let registry = cluster.path("data/kubelet/plugins_registry");
+    let driver = Driver::start(NAME, &registry, &cluster.path("disks"));
+    let tokens = "tokenRequests: [{audience: vault}], serviceAccountTokenInSecrets: true, podInfo";
+    cluster.apply(&CLASS.replace("podInfo", tokens));
+    cluster.apply(&pod("inline", MOUNTED, "csi: {driver: folders.test}"));
+    running(&cluster, "inline");
+    assert!(
+        driver.state.only_volume().secrets.contains("csi.storage.k8s.io/serviceAccount.tokens")
+    );
+
+    // As when a driver is upgraded under running pods.
+    let spec = r#"{"spec": {"requiresRepublish": true, "nodeAllocatableUpdatePeriodSeconds": 10}}"#;
+    cluster.skiff(&["patch", "csidriver", NAME, "-p", spec]);
+    for count in [7, 8] {
+        driver.state.max_volumes.store(count, Relaxed);
+        let limit = "{.spec.drivers[0].allocatable.count}";
+        cluster.wait_field(&["csinode", "node-1"], limit, &count.to_string(), SOON);
+    }
+    eventually("the volume is published again", SOON, || {
+        (driver.state.calls("NodePublishVolume") > 1).then_some(()).ok_or_else(String::new)
+    });
+    cluster.skiff(&["delete", "pod", "inline"]);
+    assert_eq!(driver.state.faults(), Vec::<String>::new());
 }
 
 fn a_node_tells_of_its_driver(cluster: &Cluster) {
@@ -84,6 +117,8 @@ spec:
     )
 }
 
+const RESIZE: &str = "{.status.capacity.storage},{.status.allocatedResources.storage},\
+                      {.status.conditions[*].type},{.status.allocatedResourceStatuses.storage}";
 const MOUNTED: &str = "volumeMounts: [{name: v, mountPath: /data}]";
 
 fn uses(claim: &str) -> String {
@@ -168,19 +203,62 @@ fn a_file_system_grows_with_the_next_pod(cluster: &Cluster) {
         "5Mi",
         SOON,
     );
-    // As external-resizer leaves it.
-    let pending = r#"{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}"#;
-    cluster.skiff(&["patch", "pvc", "data", "--subresource=status", "--type=merge", "-p", pending]);
-    let state = "{.status.capacity.storage},{.status.conditions[*].type},{.status.allocatedResourceStatuses.storage}";
     cluster.wait_field(
         &["pvc", "data"],
-        state,
-        "3Mi,FileSystemResizePending,NodeResizePending",
+        RESIZE,
+        "3Mi,5Mi,Resizing FileSystemResizePending,NodeResizePending",
         SOON,
     );
     cluster.apply(&pod("next", MOUNTED, &uses("data")));
-    cluster.wait_field(&["pvc", "data"], state, "5Mi,,", SOON);
+    cluster.wait_field(&["pvc", "data"], RESIZE, "5Mi,5Mi,,", SOON);
     cluster.skiff(&["delete", "pod", "next"]);
+}
+
+/// Its init container waits for the space. The first request is too large, and is lowered.
+fn a_pending_pod_gets_its_volume_expanded(cluster: &Cluster, driver: &Driver) {
+    let wait = "[sh, -c, 'until test -e /data/expanded; do sleep 1; done']";
+    let init = format!(
+        "  initContainers: [{{name: i, image: 'skiff.local/demo-web:1', command: {wait}, {MOUNTED}}}]\n  containers:"
+    );
+    let waiting = pod("db", MOUNTED, &uses("data")).replace("  containers:", &init);
+    cluster.apply(&(claim("data", "") + &waiting));
+    cluster.wait_field(&["pod", "db"], "{.status.initContainerStatuses[0].started}", "true", SOON);
+    ask_for(cluster, "data", "2Ti");
+    let failed = "1Mi,2Ti,Resizing ControllerResizeError,ControllerResizeInfeasible";
+    cluster.wait_field(&["pvc", "data"], RESIZE, failed, SOON);
+    ask_for(cluster, "data", "2Mi");
+    cluster.wait_field(&["pvc", "data"], RESIZE, "2Mi,2Mi,,", SOON);
+    running(cluster, "db");
+    cluster.skiff(&["delete", "pod/db", "pvc/data"]);
+    nothing_is_left(cluster, driver);
+}
+
+/// As in a rolling update that adds `fsGroup`.
+fn fs_group_applies_beside_another_pod(cluster: &Cluster, driver: &Driver) {
+    for class in ["folders", "skiff-local"] {
+        let old = pod("old", MOUNTED, &uses(class)).replace("fsGroup: 1234", "");
+        cluster.apply(
+            &(claim(class, "").replace("ClassName: folders", &format!("ClassName: {class}"))
+                + &old),
+        );
+        running(cluster, "old");
+        sh(cluster, "old", "umask 077; echo rows > /data/db");
+        cluster.apply(&pod("new", MOUNTED, &uses(class)));
+        running(cluster, "new");
+        assert_eq!(sh(cluster, "new", "stat -c '%g %a' /data/db"), "1234 660", "{class}");
+        cluster.skiff(&["delete", "pod/old", "pod/new", &format!("pvc/{class}")]);
+    }
+    nothing_is_left(cluster, driver);
+}
+
+/// The claim is deleted while the outcome of `CreateVolume` is unknown.
+fn a_timeout_leaks_no_volume(cluster: &Cluster, driver: &Driver) {
+    driver.state.times_out.store(true, Relaxed);
+    cluster.apply(&(claim("slow", "") + &pod("slow", MOUNTED, &uses("slow"))));
+    cluster.wait_described(&["pvc", "slow"], "the storage system is slow");
+    cluster.skiff(&["delete", "pod/slow", "pvc/slow"]);
+    driver.state.times_out.store(false, Relaxed);
+    nothing_is_left(cluster, driver);
 }
 
 /// The attachment of the first pod still says "attached" when the second pod comes.
@@ -230,8 +308,24 @@ fn a_forged_claim_is_not_copied(cluster: &Cluster) {
 
 fn a_disk_is_a_device(cluster: &Cluster, driver: &Driver) {
     let devices = "volumeDevices: [{name: v, devicePath: /dev/disk}]";
-    cluster.apply(&(claim("raw", "volumeMode: Block") + &pod("raw", devices, &uses("raw"))));
+    for name in ["silver", "gold"] {
+        cluster.apply(&format!(
+            "{{apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, metadata: {{name: {name}}}, \
+              driverName: {NAME}, parameters: {{tier: {name}}}}}"
+        ));
+    }
+    let raw = claim("raw", "volumeMode: Block\n  volumeAttributesClassName: silver");
+    cluster.apply(&(raw + &pod("raw", devices, &uses("raw"))));
     running(cluster, "raw");
+    assert_eq!(driver.state.only_volume().attributes["tier"], "silver");
+    cluster.skiff(&[
+        "patch",
+        "pvc/raw",
+        "-p",
+        r#"{"spec": {"volumeAttributesClassName": "gold"}}"#,
+    ]);
+    cluster.wait_field(&["pvc", "raw"], "{.status.currentVolumeAttributesClassName}", "gold", SOON);
+    assert_eq!(driver.state.only_volume().attributes["tier"], "gold");
     let script = "echo raw | dd of=/dev/disk 2>/dev/null; dd if=/dev/disk bs=3 count=1 2>/dev/null";
     assert_eq!(sh(cluster, "raw", script), "raw");
     ask_for(cluster, "raw", "2Mi");

@@ -121,7 +121,7 @@ tables! {
         7: object("dataSource", &TYPED_LOCAL_OBJECT_REFERENCE),
         /// Like dataSource, but can also name a custom resource that a volume populator handles.
         8: object("dataSourceRef", &TYPED_OBJECT_REFERENCE),
-        /// VolumeAttributesClass for the volume. Has no effect in skiff.
+        /// VolumeAttributesClass for the volume. It needs a CSI driver that can modify volumes.
         9: string("volumeAttributesClassName").pointer(),
     }
 

@@ -66,9 +66,9 @@ tables! {
         7: boolean("requiresRepublish").pointer().or_bool(false),
         /// Whether the driver supports SELinux context mount options. Ignored by skiff.
         8: boolean("seLinuxMount").pointer().or_bool(false),
-        /// Seconds between refreshes of a node's volume limit. Ignored by skiff.
+        /// Seconds between refreshes of a node's volume limit.
         9: int64("nodeAllocatableUpdatePeriodSeconds").pointer(),
-        /// Pass tokens to the driver as secrets instead of in the volume context. Ignored by skiff.
+        /// Pass tokens to the driver as secrets instead of in the volume context.
         10: boolean("serviceAccountTokenInSecrets").pointer(),
         /// Keep the driver's pods off nodes where it is not registered. Ignored by skiff.
         11: boolean("preventPodSchedulingIfMissing").pointer(),
@@ -115,6 +115,15 @@ fn validate(driver: &Value) -> Vec<FieldError> {
     errors.one_of(&path.field("fsGroupPolicy"), text(spec, "fsGroupPolicy"), &policies);
     for mode in list(spec, "volumeLifecycleModes").iter().filter_map(Value::as_str) {
         errors.one_of(&path.field("volumeLifecycleModes"), mode, &["Ephemeral", "Persistent"]);
+    }
+    let key = "nodeAllocatableUpdatePeriodSeconds";
+    if let Some(seconds) = number(spec, key).filter(|seconds| *seconds < 10) {
+        errors.invalid(&path.field(key), seconds, "must be greater than or equal to 10 seconds");
+    }
+    let key = "serviceAccountTokenInSecrets";
+    if spec[key].is_boolean() && list(spec, "tokenRequests").is_empty() {
+        let why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+        errors.invalid(&path.field(key), spec[key].clone(), why);
     }
     let (mut audiences, path) = (BTreeSet::new(), path.field("tokenRequests"));
     for (at, token) in list(spec, "tokenRequests").iter().enumerate() {

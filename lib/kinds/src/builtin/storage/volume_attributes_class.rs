@@ -27,8 +27,7 @@ pub(crate) static KIND: Kind = Kind {
 static RULES: Rules = Rules { validate, validate_change, ..Rules::DEFAULT };
 
 tables! {
-    /// CSI parameters that can be changed on an existing volume, such as throughput. skiff stores
-    /// it, but it has no effect.
+    /// CSI parameters that can be changed on an existing volume, such as throughput.
     static VOLUME_ATTRIBUTES_CLASS = "VolumeAttributesClass" {
         string("apiVersion"),
         string("kind"),

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 use skiff_proto::grpc::csi::v1::controller_server::Controller;
 use skiff_proto::grpc::csi::v1::controller_service_capability::rpc::Type as ControllerCall;
@@ -9,6 +10,7 @@ use skiff_proto::grpc::csi::v1::identity_server::Identity;
 use skiff_proto::grpc::csi::v1::node_server::Node;
 use skiff_proto::grpc::csi::v1::node_service_capability::rpc::Type as NodeCall;
 use skiff_proto::grpc::csi::v1::volume_capability::AccessType;
+use skiff_proto::grpc::csi::v1::volume_capability::access_mode::Mode;
 use skiff_proto::grpc::csi::v1::*;
 use skiff_proto::grpc::pluginregistration::registration_server::Registration;
 use skiff_proto::grpc::pluginregistration::{
@@ -28,6 +30,11 @@ const LARGEST: i64 = 1 << 40;
 
 fn is_block(capability: Option<&VolumeCapability>) -> bool {
     matches!(capability.and_then(|c| c.access_type.as_ref()), Some(AccessType::Block(_)))
+}
+
+/// The driver has `SINGLE_NODE_MULTI_WRITER`, and all its volumes are ReadWriteOnce.
+fn is_multi_writer(capability: Option<&VolumeCapability>) -> bool {
+    capability.and_then(|c| c.access_mode).is_some_and(|m| m.mode() == Mode::SingleNodeMultiWriter)
 }
 
 fn here() -> Topology {
@@ -72,7 +79,7 @@ impl Controller for State {
         let request = request.into_inner();
         self.expect(!request.name.is_empty(), "CreateVolume: a name is required");
         let capabilities = &request.volume_capabilities;
-        self.expect(!capabilities.is_empty(), "CreateVolume: capabilities are required");
+        self.expect(is_multi_writer(capabilities.first()), "CreateVolume: the access mode");
         let places = request.accessibility_requirements.unwrap_or_default();
         self.expect(places.preferred == [here()], "CreateVolume: the node's place is known");
         let bytes = request.capacity_range.map_or(0, |range| range.required_bytes);
@@ -87,21 +94,25 @@ impl Controller for State {
         };
         made.map_err(|why| Status::internal(why.to_string()))?;
         if let Some(volume_content_source::Type::Volume(original)) =
-            request.volume_content_source.and_then(|source| source.r#type)
+            request.volume_content_source.clone().and_then(|source| source.r#type)
         {
             let files = self.path(&original.volume_id).join(".");
             let (from, to) = (files.display().to_string(), path.display().to_string());
             disk::run("cp", &["-a", &from, &to])?;
         }
-        let known = Known { bytes, is_block, ..Default::default() };
+        let attributes = request.mutable_parameters.into_iter().collect();
+        let known = Known { bytes, is_block, attributes, ..Default::default() };
         self.volumes().entry(request.name.clone()).or_insert(known);
         self.done("CreateVolume").await;
+        if self.times_out.load(Relaxed) {
+            return Err(Status::deadline_exceeded("the storage system is slow"));
+        }
         let volume = Volume {
             capacity_bytes: bytes,
             volume_id: request.name,
             volume_context: [("made".to_owned(), "yes".to_owned())].into(),
             accessible_topology: vec![here()],
-            ..Default::default()
+            content_source: request.volume_content_source,
         };
         Ok(Response::new(CreateVolumeResponse { volume: Some(volume) }))
     }
@@ -160,6 +171,8 @@ impl Controller for State {
             ControllerCall::PublishUnpublishVolume,
             ControllerCall::ExpandVolume,
             ControllerCall::CloneVolume,
+            ControllerCall::ModifyVolume,
+            ControllerCall::SingleNodeMultiWriter,
         ];
         let capabilities = calls.map(|call| ControllerServiceCapability {
             r#type: Some(controller_service_capability::Type::Rpc(
@@ -169,12 +182,26 @@ impl Controller for State {
         Ok(Response::new(ControllerGetCapabilitiesResponse { capabilities: capabilities.into() }))
     }
 
+    async fn controller_modify_volume(
+        &self,
+        request: Request<ControllerModifyVolumeRequest>,
+    ) -> Answer<ControllerModifyVolumeResponse> {
+        let request = request.into_inner();
+        if let Some(volume) = self.volumes().get_mut(&request.volume_id) {
+            volume.attributes = request.mutable_parameters.into_iter().collect();
+        }
+        Ok(Response::new(ControllerModifyVolumeResponse {}))
+    }
+
     async fn controller_expand_volume(
         &self,
         request: Request<ControllerExpandVolumeRequest>,
     ) -> Answer<ControllerExpandVolumeResponse> {
         let request = request.into_inner();
         let bytes = request.capacity_range.map_or(0, |range| range.required_bytes);
+        if bytes > LARGEST {
+            return Err(Status::out_of_range("no disk is that large"));
+        }
         let mut node_expansion_required = true;
         if let Some(volume) = self.volumes().get_mut(&request.volume_id) {
             volume.bytes = bytes;
@@ -199,7 +226,7 @@ impl Node for State {
         self.expect(path.is_dir(), "NodeStageVolume: the staging path is a folder");
         self.expect(request.volume_capability.is_some(), "NodeStageVolume: a capability");
         let context = (request.publish_context.len(), request.volume_context.len());
-        self.expect(context == (1, 1), "NodeStageVolume: the contexts of volume and attachment");
+        self.expect(context == (1, 2), "NodeStageVolume: the contexts of volume and attachment");
         let is_block = match self.volumes().get_mut(&request.volume_id) {
             Some(volume) => {
                 self.expect(volume.attached, "NodeStageVolume: it is not attached");
@@ -244,7 +271,10 @@ impl Node for State {
         let target = Path::new(&request.target_path);
         let has_parent = target.parent().is_some_and(Path::is_dir);
         self.expect(has_parent, "NodePublishVolume: the folder of the target is there");
-        self.expect(request.volume_capability.is_some(), "NodePublishVolume: a capability");
+        self.expect(
+            is_multi_writer(request.volume_capability.as_ref()),
+            "NodePublishVolume: the access mode",
+        );
         let told =
             |key: &str| request.volume_context.get(&format!("csi.storage.k8s.io/{key}")).cloned();
         let is_ephemeral = told("ephemeral").as_deref() == Some("true");
@@ -265,6 +295,7 @@ impl Node for State {
             Some(volume) => {
                 let staged = volume.staged.as_ref() == Some(&request.staging_target_path);
                 self.expect(is_ephemeral || staged, "NodePublishVolume: it is not staged there");
+                volume.secrets = request.secrets.keys().cloned().collect();
                 volume.published.insert(request.target_path.clone());
             }
             None => return Err(Status::not_found("no such volume")),
@@ -325,6 +356,7 @@ impl Node for State {
             let known = volume.published.contains(&request.volume_path);
             self.expect(known, "NodeExpandVolume: the path where it is published");
         }
+        let _ = fs::write(Path::new(&request.volume_path).join("expanded"), "");
         self.done("NodeExpandVolume").await;
         let capacity_bytes = request.capacity_range.map_or(0, |range| range.required_bytes);
         Ok(Response::new(NodeExpandVolumeResponse { capacity_bytes }))
@@ -334,8 +366,12 @@ impl Node for State {
         &self,
         _: Request<NodeGetCapabilitiesRequest>,
     ) -> Answer<NodeGetCapabilitiesResponse> {
-        let calls =
-            [NodeCall::StageUnstageVolume, NodeCall::ExpandVolume, NodeCall::GetVolumeStats];
+        let calls = [
+            NodeCall::StageUnstageVolume,
+            NodeCall::ExpandVolume,
+            NodeCall::GetVolumeStats,
+            NodeCall::SingleNodeMultiWriter,
+        ];
         let capabilities = calls.map(|call| NodeServiceCapability {
             r#type: Some(node_service_capability::Type::Rpc(node_service_capability::Rpc {
                 r#type: call.into(),
@@ -349,7 +385,7 @@ impl Node for State {
         let accessible_topology = Some(here());
         Ok(Response::new(NodeGetInfoResponse {
             node_id,
-            max_volumes_per_node: 20,
+            max_volumes_per_node: self.max_volumes.load(Relaxed),
             accessible_topology,
         }))
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicI64};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -12,6 +13,9 @@ use super::disk;
 pub struct Volume {
     pub bytes: i64,
     pub is_block: bool,
+    pub attributes: BTreeMap<String, String>,
+    /// The keys of the secrets of the last `NodePublishVolume`.
+    pub secrets: BTreeSet<String>,
     pub attached: bool,
     pub staged: Option<String>,
     pub published: BTreeSet<String>,
@@ -25,6 +29,9 @@ pub struct State {
     faults: Mutex<Vec<String>>,
     /// The call that is not answered.
     held: watch::Sender<Option<String>>,
+    /// While set, `CreateVolume` does its work and then reports a timeout.
+    pub times_out: AtomicBool,
+    pub max_volumes: AtomicI64,
 }
 
 impl State {
@@ -37,7 +44,14 @@ impl State {
             calls: Mutex::default(),
             faults: Mutex::default(),
             held: watch::Sender::new(None),
+            times_out: AtomicBool::new(false),
+            max_volumes: AtomicI64::new(20),
         }
+    }
+
+    pub fn only_volume(&self) -> Volume {
+        let volumes: Vec<_> = self.volumes().values().cloned().collect();
+        <[Volume; 1]>::try_from(volumes).map(|[volume]| volume).expect("one volume")
     }
 
     pub fn path(&self, volume: &str) -> PathBuf {
