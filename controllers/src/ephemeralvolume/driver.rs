@@ -41,8 +41,8 @@ impl EphemeralVolumeController {
 
     /// A pod's volumes never change, so it is looked at once.
     fn pod_changed(&self, change: &Change<'_, PodView>) {
-        let is_new = change.old.is_none();
-        if is_new && change.new.is_some_and(|pod| pod.value.has_ephemeral_volumes) {
+        let [old, new] = [change.old, change.new].map(|pod| pod.map(|pod| pod.object.uid()));
+        if old != new && change.new.is_some_and(|pod| pod.value.has_ephemeral_volumes) {
             self.queue.add(change.key.clone());
         }
     }
