@@ -1,6 +1,7 @@
 //! The record of a run: the store's commits, who made them, and what clients saw.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +10,7 @@ use skiff_client::{List, ListOptions, Target, WatchEvent};
 use skiff_store::kv::{Event, EventType, Revision};
 
 use crate::fakes::random::Digest;
-use crate::plan::{Component, Host};
+use crate::plan::{Component, Fault, Host};
 
 /// Objects by their key below `/registry/`, such as `deployments.apps/a/web`.
 #[derive(Default, Clone)]
@@ -137,6 +138,24 @@ pub enum ReadResult {
     Watch(Vec<WatchEvent>),
 }
 
+/// A machine of the node group.
+#[derive(Clone, Copy)]
+pub struct GroupMachine {
+    /// Of its `Host::Node`.
+    pub index: usize,
+    pub requested_ms: u64,
+    pub boots_ms: u64,
+    /// When its network plugin is ready.
+    pub network_ms: u64,
+    pub removed_ms: Option<u64>,
+}
+
+impl GroupMachine {
+    pub fn name(&self) -> String {
+        format!("node-{}", self.index)
+    }
+}
+
 #[derive(Default)]
 pub struct History {
     pub revision: Revision,
@@ -145,6 +164,10 @@ pub struct History {
     /// A write has no entry if the API server made it, or crashed during it.
     pub authors: BTreeMap<Revision, Arc<Author>>,
     pub reads: Vec<Read>,
+    /// Every fault, with the time in which it was active.
+    pub faults: Vec<(Fault, Range<u64>)>,
+    /// Every machine that the node group has had.
+    pub group: Vec<GroupMachine>,
     /// The revision at which a restored store began.
     pub restored_at: Option<Revision>,
     pub last_write_ms: u64,
@@ -152,6 +175,11 @@ pub struct History {
 }
 
 impl History {
+    /// The machines that the node group has.
+    pub fn machines(&self) -> impl Iterator<Item = &GroupMachine> {
+        self.group.iter().filter(|machine| machine.removed_ms.is_none())
+    }
+
     /// Every server reports each commit, and only the first report is recorded.
     pub fn record(&mut self, events: Vec<Event>, time_ms: u64, running: impl Fn() -> Vec<String>) {
         let known = self.revision;

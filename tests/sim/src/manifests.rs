@@ -45,8 +45,6 @@ pub fn of(Spec { app, replicas, version, .. }: Spec) -> Vec<Manifest> {
         let spec = json!({"type": "NodePort", "selector": {"app": "web"}, "ports": [{"port": 80}]});
         object(SERVICES, "Service", name, spec)
     };
-    let claim =
-        |mode| json!({"accessModes": [mode], "resources": {"requests": {"storage": "1Mi"}}});
     match app {
         App::Web => {
             let budget = json!({"minAvailable": 2, "selector": selector});
@@ -95,7 +93,27 @@ pub fn of(Spec { app, replicas, version, .. }: Spec) -> Vec<Manifest> {
             vec![named(RESOURCE_QUOTAS, "ResourceQuota", spec)]
         }
         App::Custom => vec![named(WIDGETS, "Widget", json!({"version": version}))],
+        App::Ephemeral => {
+            let spec = json!({"replicas": replicas, "selector": selector, "template": template, "podManagementPolicy": "Parallel"});
+            vec![named(STATEFUL_SETS, "StatefulSet", spec)]
+        }
+        App::Elastic => {
+            let (resource, mut deployment) = deployment(1, 1);
+            deployment["metadata"]["annotations"] = json!({"load": replicas.to_string()});
+            deployment["spec"].as_object_mut().expect("a spec").remove("replicas");
+            let target = json!({"type": "Utilization", "averageUtilization": 50});
+            let spec = json!({
+                "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": name}, "maxReplicas": 6,
+                "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}],
+            });
+            let autoscaler = named(HORIZONTAL_POD_AUTOSCALERS, "HorizontalPodAutoscaler", spec);
+            vec![(resource, deployment), autoscaler]
+        }
     }
+}
+
+fn claim(mode: &str) -> Value {
+    json!({"accessModes": [mode], "resources": {"requests": {"storage": "1Mi"}}})
 }
 
 fn template(app: App, name: &str, version: u64) -> Value {
@@ -106,16 +124,23 @@ fn template(app: App, name: &str, version: u64) -> Value {
         json!({"terminationGracePeriodSeconds": 2, "automountServiceAccountToken": false});
     match app {
         App::Large => container["resources"] = json!({"requests": {"memory": "5Gi"}}),
+        App::Elastic => {
+            container["resources"] = json!({"requests": {"cpu": "100m", "memory": "3Gi"}});
+        }
         App::Job | App::Cron => {
             (container["args"], spec["restartPolicy"]) = (json!(["exit", "0"]), json!("Never"));
         }
-        App::Exclusive | App::Ordered | App::Parallel => {
+        App::Exclusive | App::Ordered | App::Parallel | App::Ephemeral => {
             container["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
         }
         _ => {}
     }
     if app == App::Exclusive {
         spec["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}]);
+    }
+    if app == App::Ephemeral {
+        let ephemeral = json!({"volumeClaimTemplate": {"spec": claim("ReadWriteOnce")}});
+        spec["volumes"] = json!([{"name": "data", "ephemeral": ephemeral}]);
     }
     spec["containers"] = json!([container]);
     json!({"metadata": {"labels": {"app": name}}, "spec": spec})

@@ -11,6 +11,9 @@ pub struct Plan {
     pub nodes: usize,
     /// Controllers and scheduler run on two hosts of their own, and elect a leader with Leases.
     pub standalone: bool,
+    /// The cluster autoscaler may add this many nodes. With 0, it does not run.
+    #[serde(default)]
+    pub group_max: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<Bug>,
     pub steps: Vec<Step>,
@@ -18,7 +21,7 @@ pub struct Plan {
 
 impl Plan {
     pub fn new(steps: Vec<Step>) -> Self {
-        Self { seed: 0, servers: 1, nodes: 3, standalone: false, bug: None, steps }
+        Self { seed: 0, servers: 1, nodes: 3, standalone: false, group_max: 0, bug: None, steps }
     }
 
     pub fn hosts(&self) -> Vec<Host> {
@@ -35,14 +38,22 @@ impl Plan {
         let has_valid_size = (1..=5).contains(&self.servers) && (1..=20).contains(&self.nodes);
         anyhow::ensure!(has_valid_size, "a plan needs 1 to 5 servers and 1 to 20 nodes");
         for step in &self.steps {
+            let restores_group = matches!(step, Step::Restore) && self.group_max > 0;
+            anyhow::ensure!(!restores_group, "a plan with a node group cannot restore a snapshot");
             let Step::Inject { fault, .. } = step else { continue };
             let host = match *fault {
                 Crash(host) | PowerLoss(host) | Pause(host) | Partition(host) => host,
                 ClockStep { host, .. } => host,
                 CacheLag { server, .. } | FullDisk { server } => Host::Server(server),
                 Writes { .. } | WatchLag { .. } | CrashAfterWrite(_) => continue,
+                Provider(_) | MachineLost => Host::NewestMachine,
             };
-            let exists = host == Host::Leader || host != Host::User && self.hosts().contains(&host);
+            let exists = match host {
+                Host::Leader => true,
+                Host::NewestMachine => self.group_max > 0,
+                Host::User => false,
+                _ => self.hosts().contains(&host),
+            };
             anyhow::ensure!(exists, "{fault:?} names a host that the cluster does not have");
         }
         Ok(())
@@ -51,7 +62,8 @@ impl Plan {
     /// The same operations without faults. Their result does not depend on timing.
     pub fn reference(&self) -> Self {
         let operations = self.steps.iter().filter(|step| matches!(step, Step::Run(_)));
-        Self { nodes: self.nodes, ..Self::new(operations.cloned().collect()) }
+        let Self { nodes, group_max, .. } = *self;
+        Self { nodes, group_max, ..Self::new(operations.cloned().collect()) }
     }
 }
 
@@ -80,6 +92,7 @@ pub enum Operation {
     Apply(Spec),
     Delete(Spec, Cascade),
     Recreate(Spec, Cascade),
+    /// In the foreground, if the pod has an ephemeral volume.
     DeletePod {
         namespace: char,
         index: usize,
@@ -121,6 +134,10 @@ pub enum App {
     Quota,
     /// A CRD, a custom object, and a ConfigMap that it owns.
     Custom,
+    /// A StatefulSet with an ephemeral volume.
+    Ephemeral,
+    /// A Deployment with an HPA, of which a node has capacity for two pods. `replicas` is its load.
+    Elastic,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -139,12 +156,15 @@ pub enum Host {
     User,
     /// In a fault: the host whose controllers lead when it starts.
     Leader,
+    /// In a fault: the node group's last machine. Without one, the fault does nothing.
+    NewestMachine,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Component {
     Controllers,
     Scheduler,
+    ClusterAutoscaler,
     Kubelet,
     /// As a client of the store.
     ApiServer,
@@ -184,6 +204,30 @@ pub enum Fault {
         host: Host,
         seconds: i64,
     },
+    /// Affects the calls of the node group command.
+    Provider(ProviderEffect),
+    /// The node group's last machine loses power permanently. The provider still counts it.
+    MachineLost,
+}
+
+impl Fault {
+    /// Whether it can make a healthy node look unready, or delay a new one.
+    pub fn can_stop_a_node(&self) -> bool {
+        match self {
+            Self::Writes { of, .. } => matches!(of, Component::Kubelet | Component::ApiServer),
+            Self::Provider(_) => false,
+            _ => true,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum ProviderEffect {
+    Fails,
+    /// The command does its work, and then runs into the timeout.
+    Hangs,
+    /// The command succeeds, but starts no machine.
+    NoMachines,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -238,4 +282,8 @@ pub enum Bug {
     RandomJobName,
     /// Controllers do not retry a failed delete
     NoRetry,
+    /// The node group grows by one machine more than it needs
+    ExtraMachine,
+    /// The HPA does not change its target
+    NoScaling,
 }

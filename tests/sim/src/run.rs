@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::check::{self, Verdict, Violation, liveness, require};
+use crate::check::{self, Verdict, Violation, autoscaling, liveness, require};
 use crate::cluster::Cluster;
 use crate::cluster::shared::{running_pods, shared};
 use crate::os::now_ms;
@@ -15,6 +15,10 @@ use crate::workload::User;
 const TIMEOUT_MS: u64 = 25 * 60_000;
 /// A cluster has stopped writing after this long without a write.
 const QUIET_MS: u64 = 45_000;
+/// The same for the cluster autoscaler, whose backoff and delays add up.
+const AUTOSCALED_TIMEOUT_MS: u64 = 90 * 60_000;
+/// Longer than the HPA's stabilization window, and than the time until an unneeded node goes.
+const AUTOSCALED_QUIET_MS: u64 = 330_000;
 /// Ends a run in which components fight over an object.
 const MAX_CHANGES: usize = 30_000;
 
@@ -70,7 +74,7 @@ pub fn run(input: &Input) -> Outcome {
     }
     Outcome {
         violation,
-        summary: liveness::summary(&history.state),
+        summary: liveness::summary(history),
         timeline: timeline
             .iter()
             .map(|(ms, text)| format!("{:9.3} {text}", *ms as f64 / 1e3))
@@ -119,7 +123,7 @@ fn execute(cluster: &mut Cluster, Input { plan, expected, .. }: &Input) -> Verdi
         check::history(&shared().history)?;
     }
     complete(cluster, user.finish())?;
-    converge(cluster, expected.as_deref())
+    converge(cluster, plan, expected.as_deref())
 }
 
 fn wait(cluster: &mut Cluster, ms: u64, is_done: impl Fn() -> bool) -> Result<bool, Violation> {
@@ -131,7 +135,9 @@ fn wait(cluster: &mut Cluster, ms: u64, is_done: impl Fn() -> bool) -> Result<bo
 
 fn unfinished() -> Vec<String> {
     let shared = shared();
-    liveness::unfinished(&shared.history.state, &running_pods(&shared.runtimes))
+    let mut work = liveness::unfinished(&shared.history.state, &running_pods(&shared.runtimes));
+    work.extend(autoscaling::unfinished(&shared.history));
+    work
 }
 
 fn complete(cluster: &mut Cluster, work: impl Future<Output = ()> + Send + 'static) -> Verdict {
@@ -141,18 +147,23 @@ fn complete(cluster: &mut Cluster, work: impl Future<Output = ()> + Send + 'stat
     Ok(())
 }
 
-fn converge(cluster: &mut Cluster, expected: Option<&[String]>) -> Verdict {
+fn converge(cluster: &mut Cluster, plan: &Plan, expected: Option<&[String]>) -> Verdict {
+    let (quiet_ms, timeout_ms) = match plan.group_max {
+        0 => (QUIET_MS, TIMEOUT_MS),
+        _ if plan.bug.is_some() => (QUIET_MS, AUTOSCALED_QUIET_MS),
+        _ => (AUTOSCALED_QUIET_MS, AUTOSCALED_TIMEOUT_MS),
+    };
     let start_ms = now_ms();
     loop {
         wait(cluster, 5000, || false)?;
-        let is_quiet = now_ms() >= shared().history.last_write_ms.max(start_ms) + QUIET_MS;
-        let is_late = now_ms() >= start_ms + TIMEOUT_MS;
+        let is_quiet = now_ms() >= shared().history.last_write_ms.max(start_ms) + quiet_ms;
+        let is_late = now_ms() >= start_ms + timeout_ms;
         if !is_quiet && !is_late {
             continue;
         }
         let mut problems = unfinished();
         if let Some(expected) = expected.filter(|_| problems.is_empty()) {
-            problems = liveness::differences(&liveness::summary(&shared().history.state), expected);
+            problems = liveness::differences(&liveness::summary(&shared().history), expected);
         }
         if problems.is_empty() {
             require!(is_quiet, "write-loop", "the cluster does not stop writing");

@@ -31,7 +31,11 @@ impl User {
                 let namespace = namespace.to_string();
                 let pods = self.list(&PODS, &namespace).await;
                 if let Some(pod) = pods.iter().cycle().nth(index) {
-                    self.delete(Target::of(&PODS, pod), Cascade::Background).await;
+                    let cascade = match pod.contains_text(r#""ephemeral":"#) {
+                        true => Cascade::Foreground,
+                        false => Cascade::Background,
+                    };
+                    self.delete(Target::of(&PODS, pod), cascade).await;
                 }
             }
             Operation::Drain { nodes } => self.drain(nodes).await,

@@ -22,6 +22,16 @@ fn fixed_seeds_pass() {
 }
 
 #[test]
+fn an_autoscaled_cluster_settles() {
+    assert_passes(&["elastic-create/provider-hangs", "elastic-shrink/machine-lost"]);
+}
+
+#[test]
+fn a_pod_with_an_ephemeral_volume_is_deleted_in_the_foreground() {
+    assert_passes(&["ephemeral-delete/controllers-pods"]);
+}
+
+#[test]
 fn a_seed_always_gives_the_same_history() {
     // Three servers, with volumes on the nodes.
     let report = assert_passes(&["418"]);
@@ -66,6 +76,8 @@ const PLANTED_BUGS: &[[&str; 3]] = &[
     ["forced-deletion", "ordered-update/kubelet-rejected", "pod-exclusion"],
     ["random-job-name", "cron-create/crash-4", "cron-once"],
     ["no-retry", "web-recreate/controllers-rejected", "liveness"],
+    ["extra-machine", "elastic-create/scheduler-lost", "useless-node"],
+    ["no-scaling", "elastic-create/scheduler-lost", "liveness"],
 ];
 
 #[test]

@@ -58,8 +58,25 @@ pub fn is_healthy(pod: &Value) -> bool {
     has_condition(pod, "Ready") && !is_terminating(pod)
 }
 
+pub fn is_daemon(pod: &Value) -> bool {
+    owner(pod)["kind"] == "DaemonSet"
+}
+
+pub fn requested_memory(pod: &Value) -> i64 {
+    quantity(&pod["spec"]["containers"][0]["resources"]["requests"]["memory"])
+}
+
+/// The number of pods that an autoscaled Deployment needs.
+pub fn load(deployment: &Value) -> i64 {
+    quantity(&deployment["metadata"]["annotations"]["load"])
+}
+
 /// The key of a pod's claim.
 pub fn claim_key(pod: &Value) -> String {
-    let claim = text(&pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"]);
+    let volume = &pod["spec"]["volumes"][0];
+    let claim = match volume["ephemeral"].is_null() {
+        true => text(&volume["persistentVolumeClaim"]["claimName"]).to_owned(),
+        false => format!("{}-{}", name(pod), text(&volume["name"])),
+    };
     format!("persistentvolumeclaims/{}/{claim}", namespace(pod))
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::fields::*;
-use crate::history::State;
+use crate::history::{History, State};
 
 /// What the components still have to do. `running` has the UIDs of the pods that run.
 pub fn unfinished(state: &State, running: &[String]) -> Vec<String> {
@@ -55,8 +55,10 @@ pub fn unfinished(state: &State, running: &[String]) -> Vec<String> {
 }
 
 /// One sorted line for each object, without generated names, times and the records of past work.
-pub fn summary(state: &State) -> Vec<String> {
+/// It also leaves out the node group, whose size depends on the order in which pods were placed.
+pub fn summary(History { state, group, .. }: &History) -> Vec<String> {
     let mut lines = Vec::new();
+    let is_added = |node: &str| group.iter().any(|machine| machine.name() == node);
     for (key, object) in &state.0 {
         let (spec, status) = (&object["spec"], &object["status"]);
         let (directory, mut name) = key.rsplit_once('/').unwrap_or_default();
@@ -67,6 +69,9 @@ pub fn summary(state: &State) -> Vec<String> {
                 Value::Null
             }
             "Event" | "Lease" | "ControllerRevision" | "PersistentVolume" => continue,
+            "ConfigMap" if name == "skiff-cluster-autoscaler" => continue,
+            "Node" | "CSINode" if is_added(name) => continue,
+            "Pod" if is_daemon(object) && is_added(text(&spec["nodeName"])) => continue,
             "Pod" if is_finished(object) => continue,
             "ReplicaSet" if spec["replicas"] == 0 => continue,
             "Job" if !owner(object).is_null() => continue,

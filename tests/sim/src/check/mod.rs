@@ -1,6 +1,7 @@
 //! Pure checks of a recorded run.
 
-mod fields;
+pub mod autoscaling;
+pub mod fields;
 pub mod liveness;
 mod reads;
 mod safety;
@@ -39,5 +40,6 @@ pub(crate) use require;
 /// Reads come first, because a wrong one explains other violations.
 pub fn history(history: &History) -> Verdict {
     reads::check(history)?;
-    safety::check(history)
+    safety::check(history)?;
+    autoscaling::check(history)
 }

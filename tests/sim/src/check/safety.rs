@@ -178,12 +178,9 @@ fn node_capacity(Commit { state, old, new, .. }: Commit<'_>) -> Verdict {
     if old["spec"]["nodeName"].is_null()
         && let Some(object) = state.0.get(&format!("nodes/{}", text(node)))
     {
-        let memory = |pod: &Value| {
-            quantity(&pod["spec"]["containers"][0]["resources"]["requests"]["memory"])
-        };
         let pods = state.list("pods").filter(|p| p["spec"]["nodeName"] == *node && !is_finished(p));
-        let fits =
-            pods.map(memory).sum::<i64>() <= quantity(&object["status"]["allocatable"]["memory"]);
+        let fits = pods.map(requested_memory).sum::<i64>()
+            <= quantity(&object["status"]["allocatable"]["memory"]);
         require!(fits, "overcommit", "{} does not fit on {node}", name(new));
     }
     Ok(())

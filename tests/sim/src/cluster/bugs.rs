@@ -43,6 +43,7 @@ pub fn alter_create(client: &str, json: Bytes) -> Bytes {
 pub fn alter_update(client: &str, target: &Target, mut options: WriteOptions) -> WriteOptions {
     let untracks_pod = client == "job-controller" && target.resource.plural == "pods";
     options.dry_run |= untracks_pod && has_bug(Bug::DoubleCounting);
+    options.dry_run |= target.subresource == "scale" && has_bug(Bug::NoScaling);
     options
 }
 

@@ -12,14 +12,14 @@ use skiff_apiserver::context::RequestContext;
 use skiff_apiserver::storage::fence::Fence;
 use skiff_client::api::*;
 use skiff_client::election::{LeaseTerm, leadership_lost};
-use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS};
+use skiff_proto::resource::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, POD_METRICS};
 use skiff_proto::status::reason;
 use skiff_proto::{Object, Status};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::bugs;
 use super::shared::{AUTHOR, has_bug, lag, random_below, shared, write_effect};
+use super::{bugs, metrics};
 use crate::history::{Author, Read, ReadResult};
 use crate::os::{now_ms, sleep_ms};
 use crate::plan::{Bug, Component, Fault, Host, WatchEnd, WriteEffect};
@@ -243,6 +243,9 @@ impl Api for Client {
     }
 
     async fn list(&self, target: &Target, options: &ListOptions) -> Result<List> {
+        if target.resource == POD_METRICS {
+            return Ok(metrics::of_pods(&shared().history.state, &target.namespace));
+        }
         let (client, options) = (self.name.clone(), options.clone());
         let list = |api: Arc<dyn Api>, target| async move {
             let minimum = shared().history.revision;

@@ -3,6 +3,8 @@
 mod bugs;
 mod client;
 mod kv;
+mod metrics;
+mod node_group;
 mod programs;
 pub mod shared;
 
@@ -27,6 +29,7 @@ use crate::os::{self, Process, now_ms};
 use crate::plan::{Component, Fault, Host, Plan};
 
 const RESTART_MS: u64 = 1000;
+const FOREVER_MS: u64 = 1 << 40;
 
 #[derive(Default)]
 struct Machine {
@@ -36,6 +39,8 @@ struct Machine {
     clock_offset_ms: i64,
     disk: SimDisk,
     pod_network: Arc<FakeNetwork>,
+    /// Of a machine of the node group: when its network plugin is ready.
+    network_ms: Option<u64>,
 }
 
 impl Machine {
@@ -120,6 +125,26 @@ impl Cluster {
             self.log(format!("{host:?} exits: {reason}"));
             self.kill(host, RESTART_MS);
         }
+        self.update_node_group();
+    }
+
+    /// Creates and destroys the hosts that the provider has added and removed.
+    fn update_node_group(&mut self) {
+        let group = shared().history.group.clone();
+        for machine in group {
+            let host = Host::Node(machine.index);
+            if !self.machines.contains_key(&host) {
+                self.log(format!("the provider adds {host:?}"));
+                shared().connections.insert(host, (machine.index % self.plan.servers, 0));
+                let (resumes_ms, network_ms) = (machine.boots_ms, Some(machine.network_ms));
+                self.machines
+                    .insert(host, Machine { resumes_ms, network_ms, ..Default::default() });
+            }
+            if machine.removed_ms.is_some() && self.machines[&host].resumes_ms < FOREVER_MS {
+                self.log(format!("the provider removes {host:?}"));
+                self.power_off(host, FOREVER_MS);
+            }
+        }
     }
 
     fn start(&self, host: Host) -> Process {
@@ -129,11 +154,12 @@ impl Cluster {
                 let disk = machine.disk.next_life();
                 programs::server(index, self.plan.clone(), disk, self.network.clone()).boxed()
             }
-            Host::Manager(_) => programs::manager(host, servers).boxed(),
+            Host::Manager(_) => programs::manager(host, self.plan.clone()).boxed(),
             Host::Node(index) => {
-                programs::node(index, servers, machine.pod_network.clone()).boxed()
+                let network = machine.pod_network.clone();
+                programs::node(index, servers, network, machine.network_ms).boxed()
             }
-            Host::User | Host::Leader => std::future::pending().boxed(),
+            Host::User | Host::Leader | Host::NewestMachine => std::future::pending().boxed(),
         };
         let process = Process::new();
         process
@@ -156,6 +182,20 @@ impl Cluster {
         machine.resumes_ms = now_ms() + down_ms;
     }
 
+    fn power_off(&mut self, host: Host, down_ms: u64) {
+        self.kill(host, down_ms);
+        self.machines[&host].disk.state().crash(&mut self.random);
+        if let Host::Node(index) = host {
+            shared().runtimes[index].forget_everything();
+        }
+    }
+
+    /// The node group's last machine that is neither destroyed nor lost.
+    fn newest_machine(&self) -> Option<Host> {
+        let exists = |m: &Machine| m.network_ms.is_some() && m.resumes_ms < FOREVER_MS;
+        self.machines.iter().rev().find(|(_, machine)| exists(machine)).map(|(host, _)| *host)
+    }
+
     pub fn inject(&mut self, mut fault: Fault, ms: u64) {
         use Fault::{ClockStep, Crash, Partition, Pause, PowerLoss};
         if let Crash(host)
@@ -163,17 +203,22 @@ impl Cluster {
         | Pause(host)
         | Partition(host)
         | ClockStep { host, .. } = &mut fault
-            && *host == Host::Leader
         {
-            *host = shared().leader.expect("the cluster has started");
+            *host = match (*host, self.newest_machine()) {
+                (Host::Leader, _) => shared().leader.expect("the cluster has started"),
+                (Host::NewestMachine, Some(newest)) => newest,
+                (Host::NewestMachine, None) => return,
+                (host, _) => host,
+            };
         }
         match fault {
             Crash(host) => self.kill(host, ms),
-            PowerLoss(host) => {
-                self.kill(host, ms);
-                self.machines[&host].disk.state().crash(&mut self.random);
-                if let Host::Node(index) = host {
-                    shared().runtimes[index].forget_everything();
+            PowerLoss(host) => self.power_off(host, ms),
+            Fault::MachineLost => {
+                // Nobody can name a machine that has not registered, so nobody can remove it.
+                let is_registered = |host: &Host| matches!(host, Host::Node(index) if shared().history.state.0.contains_key(&format!("nodes/node-{index}")));
+                if let Some(host) = self.newest_machine().filter(is_registered) {
+                    self.power_off(host, FOREVER_MS);
                 }
             }
             Pause(host) => self.machine(host).resumes_ms = now_ms() + ms,
@@ -186,6 +231,7 @@ impl Cluster {
             _ => {}
         }
         shared().writes = 0;
+        shared().history.faults.push((fault.clone(), now_ms()..now_ms() + ms));
         shared().faults.push((fault, now_ms() + ms));
         self.update_faults();
     }

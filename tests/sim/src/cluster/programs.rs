@@ -4,13 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use skiff_apiserver::Core;
 use skiff_apiserver::authn::{NODES, User};
 use skiff_apiserver::storage::fence::ServerTerm;
 use skiff_client::election;
 use skiff_cluster::leadership::{Ready, Work, run_in_server};
 use skiff_cluster::presence::{Presence, Told};
+use skiff_controllers::{Autoscaling, NodeGroup};
 use skiff_kit::cidr::Cidr;
 use skiff_kit::graph::Graph;
 use skiff_store::background::Background;
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::{Client, Route};
 use super::kv::FaultyKv;
+use super::node_group::{self, FakeProvider, StartingNetwork};
 use super::shared::{Endpoint, has_bug, random_below, shared};
 use crate::fakes::disk::SimDisk;
 use crate::fakes::network::{Door, Network, url};
@@ -29,8 +31,16 @@ use crate::fakes::runtime::FakeNetwork;
 use crate::os::sleep_ms;
 use crate::plan::{Bug, Component, Host, Plan};
 
-const LEADERS: [(Component, &str); 2] =
-    [(Component::Controllers, "kube-controller-manager"), (Component::Scheduler, "kube-scheduler")];
+/// The components that elect a leader, each with its name and its user.
+fn leaders(plan: &Plan) -> impl Iterator<Item = (Component, &'static str, User)> + use<> {
+    let all = [
+        (Component::Controllers, "kube-controller-manager", "system:kube-controller-manager"),
+        (Component::Scheduler, "kube-scheduler", "system:kube-scheduler"),
+        (Component::ClusterAutoscaler, "cluster-autoscaler", "system:kube-controller-manager"),
+    ];
+    let used = all.into_iter().take(if plan.group_max > 0 { 3 } else { 2 });
+    used.map(|(component, name, user)| (component, name, User::new(user, &[])))
+}
 
 pub fn store_config(index: usize, servers: usize) -> skiff_store::Config {
     let member = |at| InitialMember { name: format!("server-{at}"), peer_urls: vec![url(at)] };
@@ -92,13 +102,12 @@ pub async fn server(
         return std::future::pending().await;
     }
     let mut graph = Graph::default();
-    for (component, name) in LEADERS {
-        let (core, terms) = (core.clone(), terms.clone());
-        let user = User::new(&format!("system:{name}"), &[]);
+    for (component, name, user) in leaders(&plan) {
+        let (core, terms, group_max) = (core.clone(), terms.clone(), plan.group_max);
         let unfenced = has_bug(Bug::NoFencing).then(|| core.as_user(user.clone()));
         let work: Work = Box::new(move |api, stop, ready| {
             let route = Route::InProcess(unfenced.clone().unwrap_or(api));
-            lead(Host::Server(index), component, route, stop, ready)
+            lead(Host::Server(index), component, group_max, route, stop, ready)
         });
         graph.add(name, (), move |(), part| run_in_server(core, user, terms, part, work));
     }
@@ -126,6 +135,7 @@ async fn record_commits(store: Arc<Store>) {
 fn lead(
     host: Host,
     component: Component,
+    group_max: usize,
     route: Route,
     stop: CancellationToken,
     ready: Ready,
@@ -137,6 +147,17 @@ fn lead(
         if component == Component::Scheduler {
             return Ok(skiff_scheduler::run(api, Default::default(), stop, ready).await?);
         }
+        if component == Component::ClusterAutoscaler {
+            let group = NodeGroup { name: node_group::NAME.into(), least: 0, most: group_max };
+            let delay = Duration::from_secs(60);
+            let settings =
+                Autoscaling { groups: vec![group], unneeded_time: delay, delay_after_add: delay };
+            let (provider, problem) = (Arc::new(FakeProvider), watch::Sender::new(None));
+            let simulate = skiff_scheduler::simulate;
+            skiff_controllers::autoscale(api, settings, provider, simulate, problem, stop, ready)
+                .await;
+            return Ok(());
+        }
         shared().leader = Some(host);
         let cluster_cidr = Some(Cidr::v4([10, 42, 0, 0], 16).into());
         let config = skiff_controllers::Config { cluster_cidr, ..Default::default() };
@@ -144,9 +165,10 @@ fn lead(
     })
 }
 
-pub async fn manager(host: Host, servers: usize) -> anyhow::Result<()> {
-    let [controllers, scheduler] = LEADERS.map(|(component, name)| async move {
-        let user = Arc::new(User::new(&format!("system:{name}"), &[]));
+pub async fn manager(host: Host, plan: Plan) -> anyhow::Result<()> {
+    let Plan { servers, group_max, .. } = plan;
+    let components = leaders(&plan).map(|(component, name, user)| async move {
+        let user = Arc::new(user);
         let route = |lease| Route::Remote { user: user.clone(), servers, lease };
         let (announce, mut terms) = watch::channel(None);
         let config = election::Config::new(name, format!("{host:?}-{}", random_below(u64::MAX)));
@@ -156,7 +178,8 @@ pub async fn manager(host: Host, servers: usize) -> anyhow::Result<()> {
             let begun = terms.wait_for(|lease| lease.as_ref().is_some_and(|l| !l.term.is_over()));
             let lease = begun.await?.clone().expect("a term");
             let (term, stop) = (lease.term.clone(), CancellationToken::new());
-            let mut work = lead(host, component, route(Some(lease)), stop.clone(), Box::new(|| ()));
+            let mut work =
+                lead(host, component, group_max, route(Some(lease)), stop.clone(), Box::new(|| ()));
             tokio::select! {
                 biased;
                 () = term.over() => stop.cancel(),
@@ -165,10 +188,17 @@ pub async fn manager(host: Host, servers: usize) -> anyhow::Result<()> {
             work.await?;
         }
     });
-    tokio::try_join!(controllers, scheduler).map(drop)
+    try_join_all(components.collect::<Vec<_>>()).await.map(drop)
 }
 
-pub async fn node(index: usize, servers: usize, network: Arc<FakeNetwork>) -> anyhow::Result<()> {
+/// Only the machines of the node group have a `network_ms`.
+pub async fn node(
+    index: usize,
+    servers: usize,
+    network: Arc<FakeNetwork>,
+    network_ms: Option<u64>,
+) -> anyhow::Result<()> {
+    let network = Arc::new(StartingNetwork { network, ready_ms: network_ms.unwrap_or(0) });
     let name = format!("node-{index}");
     let address = IpAddr::from([192, 168, 2, index as u8 + 1]);
     let mut config = skiff_kubelet::Config::new(&name, address);
@@ -176,6 +206,7 @@ pub async fn node(index: usize, servers: usize, network: Arc<FakeNetwork>) -> an
         ["kubelet", "volumes", "logs"].map(|directory| format!("/{name}/{directory}").into());
     config.eviction.hard = Default::default();
     config.cluster_dns = vec![address];
+    config.labels.extend(network_ms.map(|_| (node_group::LABEL.into(), node_group::NAME.into())));
     let user = Arc::new(User::new(&format!("system:node:{name}"), &[NODES]));
     let route = Route::Remote { user, servers, lease: None };
     let api = Client::new(Host::Node(index), Component::Kubelet, 0, route);
