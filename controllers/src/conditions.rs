@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use skiff_proto::model::AutoscalerCondition;
 use skiff_proto::{Condition, Timestamp};
 
 pub fn find<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
@@ -26,6 +27,30 @@ pub fn set(conditions: &mut Vec<Condition>, mut new: Condition) {
     }
     remove(conditions, &new.type_);
     conditions.push(new);
+}
+
+/// Sets a condition of an HPA or a VPA in place. The transition time stays while the status does.
+pub fn set_for_autoscaler(
+    conditions: &mut Vec<AutoscalerCondition>,
+    type_: &str,
+    holds: bool,
+    (reason, message): (&str, &str),
+    now: Timestamp,
+) {
+    let mut new = AutoscalerCondition {
+        type_: type_.into(),
+        status: if holds { "True" } else { "False" }.into(),
+        last_transition_time: Some(now),
+        reason: reason.into(),
+        message: message.into(),
+    };
+    let Some(old) = conditions.iter_mut().find(|c| c.type_ == type_) else {
+        return conditions.push(new);
+    };
+    if old.status == new.status {
+        new.last_transition_time = old.last_transition_time;
+    }
+    *old = new;
 }
 
 pub fn condition(
@@ -79,5 +104,19 @@ mod tests {
         assert_eq!(list, [condition("A", "True", "Two", "m", at(1))]);
         set(&mut list, condition("A", "False", "Two", "m", at(3)));
         assert_eq!(list, [condition("A", "False", "Two", "m", at(3))]);
+    }
+
+    #[test]
+    fn an_autoscaler_condition_keeps_its_time_while_its_status_stays() {
+        let at = |second| Timestamp::from_unix(second).expect("a time");
+        let mut conditions = Vec::new();
+        for (holds, reason, now, since) in
+            [(true, "A", 1, 1), (true, "B", 2, 1), (false, "C", 3, 3)]
+        {
+            set_for_autoscaler(&mut conditions, "AbleToScale", holds, (reason, ""), at(now));
+            let all: Vec<_> =
+                conditions.iter().map(|c| (&*c.reason, c.last_transition_time)).collect();
+            assert_eq!(all, [(reason, Some(at(since)))]);
+        }
     }
 }

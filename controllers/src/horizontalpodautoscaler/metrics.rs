@@ -1,229 +1,132 @@
-//! What the metrics of an autoscaler say. Those of resources come from `metrics.k8s.io`, which the
-//! API server serves itself; `custom` has the others.
+//! Reads metrics through the API server. It serves `metrics.k8s.io` itself, and forwards the custom
+//! and external metrics APIs to the servers that their APIServices name.
 
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
-
-use skiff_client::{ListOptions, Target};
-use skiff_proto::go_duration::GoDuration;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use skiff_client::{Api, ListOptions, Target};
 use skiff_proto::model::{
-    MetricSpec, MetricStatus, MetricValueStatus, Pod, PodMetrics, ResourceMetric,
-    ResourceMetricStatus,
+    METRIC_LABEL_SELECTOR, MetricIdentifier, MetricSpec, MetricValue, NamedMetric,
 };
-use skiff_proto::resource::{POD_METRICS, PODS};
-use skiff_proto::{Object, Quantity, Selector, Status};
+use skiff_proto::resource::POD_METRICS;
+use skiff_proto::selector::LabelSelector;
+use skiff_proto::{FieldSelector, Model, ObjectKey, Resource, Selector};
 
-use super::replicas::{self, Proposal, Question, Sample, Samples};
+use super::proposal::{Reading, Source};
 use crate::caches::Caches;
 use crate::graph::Feed;
-use crate::write::Writer;
 
-/// What a metric asks for: how many pods, what it is called, and its status.
-pub struct Answer {
-    pub replicas: i32,
-    pub name: String,
-    pub status: MetricStatus,
-}
+const CUSTOM: &str = "custom.metrics.k8s.io";
+const EXTERNAL: &str = "external.metrics.k8s.io";
 
-/// Why there is no answer. Upstream's reason and words.
-pub struct Refusal {
-    pub reason: &'static str,
-    /// Of the condition and the Event.
-    pub why: String,
-    /// The same as part of a longer sentence.
-    pub in_all: String,
-}
+/// An error is a message for the status and for Events.
+type Outcome<T> = Result<T, String>;
 
-/// The pods that an autoscaler is about.
-pub struct Pods<'a> {
-    pub writer: &'a Writer,
+pub struct Reader<'a> {
+    pub api: &'a dyn Api,
     pub caches: &'a Caches,
     pub feed: &'a Feed,
     pub namespace: &'a str,
+    /// Selects the target's pods.
     pub selector: &'a Selector,
-    pub pods: &'a [Pod],
 }
 
-/// The selected objects of a namespace, as they are now.
-async fn listed(
-    writer: &Writer,
-    target: Target,
-    selector: &Selector,
-) -> Result<Vec<Arc<Object>>, Status> {
-    let options = ListOptions { labels: selector.clone(), ..ListOptions::default() };
-    writer.api.list(&target, &options).await.map(|list| list.items)
-}
-
-pub async fn pods(
-    writer: &Writer,
-    namespace: &str,
-    selector: &Selector,
-) -> Result<Vec<Pod>, Status> {
-    let pods = listed(writer, Target::all(&PODS, namespace), selector).await?;
-    pods.iter().map(|pod| pod.parse()).collect::<Result<_, _>>().map_err(Status::internal)
-}
-
-impl Pods<'_> {
-    /// `asked` has what is the same for all metrics.
-    pub async fn answer(
-        &self,
-        metric: &MetricSpec,
-        asked: Question<'_>,
-    ) -> Result<Answer, Refusal> {
-        match metric.type_.as_str() {
-            "Resource" | "ContainerResource" => {
-                let source = metric.resource.as_ref().or(metric.container_resource.as_ref());
-                match source {
-                    Some(source) => self.resource(&metric.type_, source, asked).await,
-                    None => Err(unknown(&metric.type_)),
-                }
+impl Reader<'_> {
+    pub async fn read(&self, metric: &MetricSpec) -> Outcome<Reading> {
+        let mut reading = Reading::default();
+        match Source::of(metric) {
+            Some(Source::Resource(_)) => {
+                let target = Target::all(&POD_METRICS, self.namespace);
+                reading.usage = self.list("resource", &target, self.selector.clone(), None).await?;
             }
-            "Pods" | "Object" | "External" => {
-                let sources = [&metric.pods, &metric.object, &metric.external];
-                match (sources.into_iter().flatten().next(), metric.type_.as_str()) {
-                    (Some(source), "Pods") => self.of_pods(source, asked).await,
-                    (Some(source), "Object") => self.of_object(source, asked).await,
-                    (Some(source), _) => self.external(source, asked).await,
-                    (None, other) => Err(unknown(other)),
-                }
+            Some(Source::Pods(NamedMetric { metric, .. })) => {
+                let target = Target::one(&self.custom("pods")?, self.namespace, "*")
+                    .subresource(&metric.name);
+                reading.values =
+                    self.list("custom", &target, self.selector.clone(), Some(metric)).await?;
             }
-            other => Err(unknown(other)),
+            Some(Source::Object(source)) => reading.values = self.object(source).await?,
+            Some(Source::External(NamedMetric { metric, .. })) => {
+                let resource = self.registered(EXTERNAL, &["v1beta1"], &metric.name).ok_or_else(|| {
+                    format!("unable to fetch metrics from external metrics API: the server could not find the requested resource (get {}.{EXTERNAL})", metric.name)
+                })?;
+                let target = Target::all(&resource, self.namespace);
+                reading.values = self.list("external", &target, labels(metric)?, None).await?;
+            }
+            None => {}
         }
+        Ok(reading)
     }
 
-    async fn resource(
-        &self,
-        type_: &str,
-        source: &ResourceMetric,
-        asked: Question<'_>,
-    ) -> Result<Answer, Refusal> {
-        let name = &source.name;
-        let in_container = type_ == "ContainerResource";
-        let (target, what) = match (&source.target.average_value, source.target.average_utilization)
-        {
-            (Some(value), _) => (replicas::Target::Average(value.milli()), "usage"),
-            (None, share) => (replicas::Target::Utilization(share.unwrap_or(80)), "utilization"),
-        };
-        let asked = Question { resource: name, container: &source.container, target, ..asked };
-        let proposal = match self.samples(name, &source.container).await {
-            Ok(samples) => replicas::propose(&asked, self.pods, samples),
-            Err(why) => Err(format!("unable to get metrics for resource {name}: {why}")),
-        };
-        let Proposal { replicas, utilization, average } = proposal.map_err(|why| {
-            let why = format!("failed to get {name} {what}: {why}");
-            let in_all = match in_container {
-                true => format!("failed to get {} container metric value: {why}", source.container),
-                false => format!("failed to get {name} resource metric value: {why}"),
-            };
-            let reason = match in_container {
-                true => "FailedGetContainerResourceMetric",
-                false => "FailedGetResourceMetric",
-            };
-            Refusal { reason, why, in_all }
-        })?;
-        let current = MetricValueStatus {
-            average_value: Some(average_of(name, average)),
-            average_utilization: utilization,
-            value: None,
-        };
-        let container = source.container.clone();
-        let status = Some(ResourceMetricStatus { name: name.clone(), current, container });
-        let mut told = MetricStatus { type_: type_.to_owned(), ..MetricStatus::default() };
-        if in_container {
-            told.container_resource = status;
+    async fn object(&self, source: &NamedMetric) -> Outcome<Vec<MetricValue>> {
+        let (metric, object) =
+            (&source.metric, source.described_object.clone().unwrap_or_default());
+        let group = object.api_version.split_once('/').map_or("", |(group, _)| group);
+        // The name of a Namespace is ignored, so that an autoscaler cannot read another one's metrics.
+        let target = if object.kind == "Namespace" && group.is_empty() {
+            Target::one(&self.custom("metrics")?, self.namespace, &metric.name)
         } else {
-            told.resource = status;
-        }
-        let name = match (utilization, in_container) {
-            (None, _) => format!("{name} resource"),
-            (Some(_), false) => format!("{name} resource utilization (percentage of request)"),
-            (Some(_), true) => {
-                format!("{name} container resource utilization (percentage of request)")
-            }
+            let kind = self.feed.of_group(group, &object.kind);
+            let kind = kind.ok_or_else(|| {
+                format!("no matches for kind {:?} in group {group:?}", object.kind)
+            })?;
+            let resource = self.custom(&kind.resource.group_resource())?;
+            Target::one(&resource, self.namespace, &object.name).subresource(&metric.name)
         };
-        Ok(Answer { replicas, name, status: told })
+        let values = self.list("custom", &target, Selector::default(), Some(metric)).await?;
+        match values.len() {
+            1 => Ok(values),
+            count => Err(format!(
+                "the custom metrics API server returned {count} results when we asked for exactly one"
+            )),
+        }
     }
 
-    /// What each pod, or one container of each, uses of a resource.
-    async fn samples(&self, resource: &str, container: &str) -> Result<Samples, String> {
-        let target = Target::all(&POD_METRICS, self.namespace);
-        let listed = listed(self.writer, target, self.selector).await;
+    /// `metric` adds its selector as the custom metrics API takes it.
+    async fn list<T: Model>(
+        &self,
+        api: &str,
+        target: &Target,
+        selector: Selector,
+        metric: Option<&MetricIdentifier>,
+    ) -> Outcome<Vec<T>> {
+        let mut options = ListOptions { labels: selector, ..ListOptions::default() };
+        if let Some(labels) = metric.map(labels).transpose()?.filter(|labels| !labels.is_empty()) {
+            let encoded = utf8_percent_encode(&labels.to_string(), NON_ALPHANUMERIC).to_string();
+            options.fields = FieldSelector::equal(METRIC_LABEL_SELECTOR, &encoded);
+        }
+        let listed = self.api.list(target, &options).await;
         let listed = listed
-            .map_err(|why| format!("unable to fetch metrics from resource metrics API: {why}"))?;
-        if listed.is_empty() {
-            return Err("no metrics returned from resource metrics API".to_owned());
+            .map_err(|error| format!("unable to fetch metrics from {api} metrics API: {error}"))?;
+        if listed.items.is_empty() {
+            return Err(format!("no metrics returned from {api} metrics API"));
         }
-        let mut samples = Samples::new();
-        for object in listed {
-            let metrics: PodMetrics = object.parse().map_err(|why| why.to_string())?;
-            if let Some(sample) = sample(&metrics, resource, container)? {
-                samples.insert(metrics.metadata.name, sample);
-            }
-        }
-        Ok(samples)
+        let items = listed.items.iter().map(|item| item.parse());
+        items.collect::<Result<_, _>>().map_err(|error| format!("{api} metrics API: {error}"))
     }
-}
 
-/// Memory is told in whole bytes, as the pods' own metrics tell it.
-fn average_of(resource: &str, milli: i64) -> Quantity {
-    match resource {
-        "memory" => Quantity::from_bytes(milli / 1000),
-        _ => Quantity::from_milli(milli),
+    fn custom(&self, plural: &str) -> Outcome<Resource> {
+        self.registered(CUSTOM, &["v1beta2", "v1beta1"], plural).ok_or_else(|| {
+            format!("unable to fetch metrics from custom metrics API: no custom metrics API ({CUSTOM}) registered")
+        })
     }
-}
 
-/// `None`: a container of the pod was not measured, so that the sum would say too little.
-fn sample(metrics: &PodMetrics, resource: &str, container: &str) -> Result<Option<Sample>, String> {
-    let wanted = metrics.containers.iter().filter(|c| container.is_empty() || c.name == container);
-    let values: Option<Vec<i64>> =
-        wanted.map(|c| c.usage.get(resource).map(Quantity::milli)).collect();
-    match values {
-        Some(values) if values.is_empty() && !container.is_empty() => {
-            let (namespace, name) = (&metrics.metadata.namespace, &metrics.metadata.name);
-            Err(format!("container {container} not present in metrics for pod {namespace}/{name}"))
-        }
-        Some(values) if !values.is_empty() => Ok(Some(Sample {
-            value: values.into_iter().fold(0, i64::saturating_add),
-            at: metrics.timestamp.map_or(SystemTime::UNIX_EPOCH, |at| at.system_time()),
-            window: window(&metrics.window),
-        })),
-        _ => Ok(None),
-    }
-}
-
-fn window(text: &str) -> Duration {
-    text.parse().ok().and_then(GoDuration::positive).unwrap_or_default()
-}
-
-fn unknown(type_: &str) -> Refusal {
-    let why = format!("unknown metric source type {type_:?}");
-    Refusal { reason: "InvalidMetricSourceType", in_all: why.clone(), why }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_pod_uses_what_its_containers_use() {
-        let metrics: PodMetrics = serde_json::from_value(json!({
-            "metadata": {"name": "web", "namespace": "shop"}, "timestamp": "2024-05-01T12:00:00Z",
-            "window": "15.5s", "containers": [
-                {"name": "a", "usage": {"cpu": "250m", "memory": "1Mi"}},
-                {"name": "b", "usage": {"cpu": "1500000n"}}]}))
-        .expect("metrics");
-        let value = |resource, container| {
-            sample(&metrics, resource, container).map(|sample| sample.map(|sample| sample.value))
+    /// The resource in the first of `versions` that has an APIService.
+    fn registered(&self, group: &'static str, versions: &[&str], plural: &str) -> Option<Resource> {
+        let is_served = |version: &&&str| {
+            self.caches
+                .api_services
+                .get(&ObjectKey::new("", format!("{version}.{group}")))
+                .is_some()
         };
-        assert_eq!(value("cpu", ""), Ok(Some(252)), "rounded up");
-        assert_eq!(value("cpu", "a"), Ok(Some(250)));
-        assert_eq!(value("memory", ""), Ok(None), "of one container nothing is known");
-        assert_eq!(
-            value("cpu", "c"),
-            Err("container c not present in metrics for pod shop/web".to_owned())
-        );
-        assert_eq!(window(&metrics.window), Duration::from_millis(15_500));
+        let version = versions.iter().find(is_served)?.to_string();
+        Some(Resource {
+            group: group.into(),
+            version: version.into(),
+            plural: plural.to_owned().into(),
+        })
     }
+}
+
+fn labels(metric: &MetricIdentifier) -> Outcome<Selector> {
+    let labels = metric.selector.as_ref().map(LabelSelector::compile).transpose();
+    labels.map(Option::unwrap_or_default).map_err(|error| error.to_string())
 }

@@ -1,21 +1,24 @@
-//! HorizontalPodAutoscaler: as many pods as their load needs. The rules are upstream's, down to what
-//! is made of pods that are not ready or not measured.
+//! The HorizontalPodAutoscaler controller, with Kubernetes' algorithm.
 //!
 //! ```text
-//! scale, pods, metrics.k8s.io ─▶ replicas: how many one metric asks for
-//!    custom, external metrics ─▶ replicas, or total: where it is one number for all pods
-//!                             ─▶ behavior: how many that may be now, after what was before
-//!                             ─▶ scale, status, Events; again in 15 seconds
+//! driver: reads the scale ─▶ metrics: reads the pods and each metric
+//!   ─▶ plan ─▶ proposal: the replicas that each metric asks for (replicas, total)
+//!           ─▶ behavior: stabilization, rate limits and bounds
+//!   ─▶ driver: writes the scale, the status and Events, and repeats after 15 seconds
 //! ```
+//!
+//! Only `driver` and `metrics` do I/O.
 
 mod behavior;
-mod custom;
 mod driver;
 mod metrics;
+mod plan;
+#[cfg(test)]
+mod plan_tests;
+mod proposal;
 mod replicas;
 #[cfg(test)]
 mod replicas_tests;
-mod status;
 #[cfg(test)]
 mod suite_tests;
 mod total;

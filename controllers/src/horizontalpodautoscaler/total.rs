@@ -37,7 +37,7 @@ pub fn propose(
         }
         Goal::Average(goal) => {
             let (goal, pods) = (goal.max(1) as f64, f64::from(current.max(1)));
-            let stays = tolerance.holds(total as f64 / (goal * pods));
+            let stays = current > 0 && tolerance.holds(total as f64 / (goal * pods));
             let wanted = if stays { current } else { ceil(total as f64 / goal) };
             Ok((wanted, (total as f64 / pods).ceil() as i64))
         }
