@@ -109,9 +109,12 @@ impl Registry {
                 true => {
                     let own = containers.get(object.uid());
                     own.or_else(|| of_static_pod(object, &containers))
-                        .map(|of| pod(object, stats, of))
+                        .and_then(|of| pod(object, stats, of))
                 }
-                false => stats.node.as_ref().map(|usage| self::node(object, stats, usage)),
+                false => stats
+                    .node
+                    .filter(|usage| usage.window_nanos > 0)
+                    .map(|usage| self::node(object, stats, &usage)),
             };
             if let Some(told) = told {
                 items.push(answer(&told)?);
@@ -186,11 +189,13 @@ fn node_of_pod(pod: &Object) -> String {
     pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()
 }
 
-fn pod(object: &Object, stats: &NodeStats, containers: &[&ContainerUsage]) -> Value {
+/// The pod's window is the shortest of its containers'. As in metrics-server, a pod is omitted while
+/// the CPU usage of a running container is not known.
+fn pod(object: &Object, stats: &NodeStats, containers: &[&ContainerUsage]) -> Option<Value> {
     let mut containers = containers.to_vec();
     containers.sort_by(|a, b| a.container.cmp(&b.container));
-    let windows = containers.iter().filter_map(|one| one.usage.as_ref());
-    let window = windows.map(|usage| usage.window_nanos).max().unwrap_or(0);
+    let windows = containers.iter().map(|one| one.usage.unwrap_or_default().window_nanos);
+    let window = windows.min().filter(|window| *window > 0)?;
     let told = containers.iter().map(|one| {
         let usage = one.usage.unwrap_or_default();
         json!({"name": one.container, "usage": amounts(&usage)})
@@ -198,7 +203,7 @@ fn pod(object: &Object, stats: &NodeStats, containers: &[&ContainerUsage]) -> Va
     let mut metrics = head("PodMetrics", object, stats, window);
     metrics["metadata"]["namespace"] = object.namespace().into();
     metrics["containers"] = told.collect();
-    metrics
+    Some(metrics)
 }
 
 fn node(object: &Object, stats: &NodeStats, usage: &Usage) -> Value {
@@ -255,7 +260,7 @@ mod tests {
         let stats = NodeStats { unix_nanos: 1_714_564_800_000_000_000, ..NodeStats::default() };
         let (a, b) = (container("a", 1_234_567), container("b", 250_000_000));
         assert_eq!(
-            pod(&object, &stats, &[&b, &a]),
+            pod(&object, &stats, &[&b, &a]).expect("metrics"),
             json!({"apiVersion": "metrics.k8s.io/v1beta1", "kind": "PodMetrics",
                 "metadata": {"name": "web", "namespace": "shop", "labels": {"app": "web"},
                     "creationTimestamp": "2024-05-01T12:00:00Z"},
@@ -264,6 +269,14 @@ mod tests {
                     {"name": "a", "usage": {"cpu": "1234567n", "memory": "3Mi"}},
                     {"name": "b", "usage": {"cpu": "250m", "memory": "3Mi"}}]})
         );
+        let window = |window_nanos| {
+            let restarted = ContainerUsage {
+                usage: Some(Usage { window_nanos, ..Usage::default() }),
+                ..b.clone()
+            };
+            pod(&object, &stats, &[&a, &restarted]).map(|metrics| metrics["window"].clone())
+        };
+        assert_eq!((window(2_000_000_000), window(0)), (Some("2s".into()), None));
         assert_eq!(go_duration(Duration::from_secs(60)), "1m0s");
     }
 

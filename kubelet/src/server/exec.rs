@@ -95,7 +95,7 @@ impl node_server::Node for Service {
     }
 
     async fn stats(&self, _: Request<NodeStatsRequest>) -> Result<Response<NodeStats>, Status> {
-        Ok(Response::new(stats::serve(&self.stats, &*self.runtime).await?))
+        Ok(Response::new(stats::serve(&self.stats, &self.runtime).await?))
     }
 }
 

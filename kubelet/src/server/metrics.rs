@@ -105,7 +105,7 @@ impl MetricsPages {
 
     async fn summary(&self, query: &str) -> Result<String, StatsError> {
         let is_full = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
-        let report = self.stats.measured(&*self.runtime).await?;
+        let report = self.stats.measured(&self.runtime).await?;
         let (inventory, config) = (self.runtime.inventory().await?, self.config.clone());
         let read = edge::blocking("kubelet-stats", "the node".into(), move || {
             let mut around = Surroundings::read(&inventory, &config);

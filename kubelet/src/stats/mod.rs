@@ -1,11 +1,7 @@
-//! What containers, pods and the node use: read from the kernel when somebody asks, never before.
+//! The resource usage of the node, its pods and their containers, read from the kernel on request.
 //!
-//! ```text
-//! question ─▶ look: containers of the runtime ─▶ their cgroups ─▶ rates ─▶ answer
-//! ```
-//!
-//! Processor time is counted; what is used now is the difference of two counts. The earlier one is
-//! that of the last question, or else the first question waits a second for its second look.
+//! CPU usage is a rate, so it needs two samples. The first request starts a task that takes one
+//! every 15 seconds, and the task ends two minutes after the last request.
 
 pub(crate) mod cadvisor;
 mod cgroup;
@@ -16,20 +12,25 @@ pub(crate) mod render;
 pub(crate) mod surroundings;
 pub(crate) mod volumes;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use skiff_proto::grpc::node;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use self::cgroup::Groups;
-use self::rates::{Earlier, Rate};
+use self::rates::{MIN_WINDOW, Rate, Samples, WINDOW};
 use crate::host::edge;
 use crate::ports::{Phase, PodRef, Runtime, RuntimeError};
 
 /// Who asks again sooner gets the same answer.
 const FRESH: Duration = Duration::from_secs(1);
+/// Sampling stops this long after the last request. The vertical autoscaler asks once a minute.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, thiserror::Error)]
 pub enum StatsError {
@@ -76,36 +77,91 @@ pub struct Report {
 
 #[derive(Default)]
 pub struct Stats {
-    /// What was seen when somebody asked last.
-    last: Mutex<Last>,
+    /// The last response. Concurrent requests wait for the lock, and then share it.
+    last: Mutex<Option<Arc<Report>>>,
+    /// `None` while no sampling task runs.
+    sampling: parking_lot::Mutex<Option<Sampling>>,
     pub(crate) disk: disk::DiskCache,
 }
 
-#[derive(Default)]
-struct Last {
-    earlier: Earlier,
-    report: Option<Arc<Report>>,
+struct Sampling {
+    samples: Samples,
+    last_request: Instant,
 }
 
 impl Stats {
-    /// What is used now. Questions that come together are answered together.
-    pub async fn measured(&self, runtime: &dyn Runtime) -> Result<Arc<Report>, StatsError> {
+    /// The current usage, with CPU rates.
+    pub async fn measured(
+        self: &Arc<Self>,
+        runtime: &Arc<dyn Runtime>,
+    ) -> Result<Arc<Report>, StatsError> {
+        let runtime = runtime.clone();
+        self.measure_with(move || {
+            let runtime = runtime.clone();
+            async move { look(&*runtime).await }.boxed()
+        })
+        .await
+    }
+
+    async fn measure_with(self: &Arc<Self>, read: impl Reader) -> Result<Arc<Report>, StatsError> {
         let mut last = self.last.lock().await;
         let is_fresh = |report: &&Arc<Report>| report.at.elapsed().is_ok_and(|age| age < FRESH);
-        if let Some(report) = last.report.as_ref().filter(is_fresh) {
+        if let Some(report) = last.as_ref().filter(is_fresh) {
             return Ok(report.clone());
         }
-        let mut report = look(runtime).await?;
-        if !last.earlier.compare(&mut report) {
-            last.earlier.begin(&report);
-            tokio::time::sleep(rates::SHORTEST).await;
-            report = look(runtime).await?;
-            last.earlier.compare(&mut report);
+        let mut report = read().await?;
+        if !self.fill(&mut report, &read) {
+            sleep(MIN_WINDOW).await;
+            report = read().await?;
+            self.fill(&mut report, &read);
         }
-        last.earlier.remember(&report);
-        let report = Arc::new(report);
-        last.report = Some(report.clone());
-        Ok(report)
+        Ok(last.insert(Arc::new(report)).clone())
+    }
+
+    /// Sets the report's rates, and starts or prolongs the sampling. False if a rate is missing.
+    fn fill(self: &Arc<Self>, report: &mut Report, read: &impl Reader) -> bool {
+        let mut sampling = self.sampling.lock();
+        let sampling = sampling.get_or_insert_with(|| {
+            tokio::spawn(sample(Arc::downgrade(self), read.clone()));
+            let mut samples = Samples::default();
+            samples.push(report);
+            Sampling { samples, last_request: Instant::now() }
+        });
+        sampling.last_request = Instant::now();
+        sampling.samples.fill(report)
+    }
+}
+
+/// Reads the kernel's counters.
+trait Reader:
+    Fn() -> BoxFuture<'static, Result<Report, StatsError>> + Clone + Send + Sync + 'static
+{
+}
+impl<T: Fn() -> BoxFuture<'static, Result<Report, StatsError>> + Clone + Send + Sync + 'static>
+    Reader for T
+{
+}
+
+/// Samples until requests stop, or until a read fails. The next request then starts again.
+async fn sample(stats: Weak<Stats>, read: impl Reader) {
+    let mut ticks = tokio::time::interval_at(Instant::now() + WINDOW, WINDOW);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(stats) = stats.upgrade() else { return };
+        let report = edge::caught("kubelet-stats", "the node", read()).await;
+        // The last response has the rates of the previous window.
+        *stats.last.lock().await = None;
+        let mut sampling = stats.sampling.lock();
+        match (&mut *sampling, report) {
+            (Some(sampling), Ok(Ok(report))) if sampling.last_request.elapsed() < IDLE_TIMEOUT => {
+                sampling.samples.push(&report);
+            }
+            _ => {
+                *sampling = None;
+                return;
+            }
+        }
     }
 }
 
@@ -136,11 +192,16 @@ impl Report {
 }
 
 /// The answer to the API server.
-pub async fn serve(stats: &Stats, runtime: &dyn Runtime) -> Result<node::NodeStats, Status> {
+pub async fn serve(
+    stats: &Arc<Stats>,
+    runtime: &Arc<dyn Runtime>,
+) -> Result<node::NodeStats, Status> {
     let asked = edge::caught("kubelet-stats", "the node", stats.measured(runtime)).await;
     let internal = |why: &dyn std::fmt::Display| Status::from(skiff_proto::Status::internal(why));
     let report = asked.map_err(|why| internal(&why))?.map_err(|why| internal(&why))?;
-    let at = report.at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let window_end = stats.sampling.lock().as_ref().and_then(|s| s.samples.window_end());
+    let at =
+        window_end.unwrap_or(report.at).duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let usage = |counted: &Counted, rate: Option<Rate>| {
         let rate = rate.unwrap_or_default();
         Some(node::Usage {
@@ -161,4 +222,57 @@ pub async fn serve(stats: &Stats, runtime: &dyn Runtime) -> Result<node::NodeSta
         node: usage(&report.node, report.node_rate),
         containers: containers.collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    /// A node that uses one core, and counts how often it is read.
+    fn node(reads: &Arc<AtomicUsize>) -> impl Reader + use<> {
+        let (reads, start) = (reads.clone(), Instant::now());
+        move || {
+            reads.fetch_add(1, Ordering::Relaxed);
+            let cpu_nanos = u64::try_from(start.elapsed().as_nanos()).expect("a short test");
+            let (at, node) = (
+                SystemTime::UNIX_EPOCH + start.elapsed(),
+                Counted { cpu_nanos, ..Counted::default() },
+            );
+            std::future::ready(Ok(Report { at, node, node_rate: None, containers: Vec::new() }))
+                .boxed()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_is_the_same_at_any_polling_interval() {
+        for interval in [2, 7, 15, 60] {
+            let (stats, read) = (Arc::<Stats>::default(), node(&Arc::default()));
+            let first = stats.measure_with(read.clone()).await.expect("a report");
+            assert_eq!(first.node_rate.map(|rate| rate.window), Some(MIN_WINDOW));
+            sleep(WINDOW).await;
+            for _ in 0..20 {
+                let report = stats.measure_with(read.clone()).await.expect("a report");
+                assert_eq!(
+                    report.node_rate,
+                    Some(Rate { nano_cores: 1_000_000_000, window: WINDOW })
+                );
+                sleep(Duration::from_secs(interval)).await;
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sampling_stops_without_requests_and_starts_again() {
+        let (stats, reads) = (Arc::<Stats>::default(), Arc::default());
+        let read = node(&reads);
+        for _ in 0..2 {
+            stats.measure_with(read.clone()).await.expect("a report");
+            sleep(IDLE_TIMEOUT + WINDOW).await;
+            assert!(reads.swap(0, Ordering::Relaxed) > 2);
+            sleep(Duration::from_secs(3600)).await;
+            assert_eq!(reads.load(Ordering::Relaxed), 0);
+        }
+    }
 }

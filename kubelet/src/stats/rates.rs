@@ -1,19 +1,15 @@
-//! What is used now, as the difference of two counts. Pure: the times come with the counts.
+//! CPU usage as the difference of two samples. Pure: each report has its time.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use super::Report;
 
-/// Less says more of the scheduler's ticks than of the load.
-pub const SHORTEST: Duration = Duration::from_secs(1);
-/// An earlier count is kept so long, whoever asks meanwhile.
-const KEPT: Duration = Duration::from_secs(10);
-/// Beyond that the mean hides what happens now.
-const LONGEST: Duration = Duration::from_secs(120);
-/// A container that began within this time has used everything in it.
-const YOUNG: Duration = Duration::from_secs(30);
-/// The node among containers' ids.
+/// The time between samples, as metrics-server's manifests set it.
+pub const WINDOW: Duration = Duration::from_secs(15);
+/// A shorter window shows the scheduler's ticks more than the load.
+pub const MIN_WINDOW: Duration = Duration::from_secs(1);
+/// The node's key among container IDs.
 const NODE: &str = "";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -23,65 +19,61 @@ pub struct Rate {
     pub window: Duration,
 }
 
-/// Processor time as it was counted before, by container.
+/// A time, and the nanoseconds of CPU time that were used until then.
+type Point = (SystemTime, u64);
+
+#[derive(Debug)]
+struct Sample {
+    at: SystemTime,
+    cpu_nanos: HashMap<String, u64>,
+}
+
+/// The last two periodic samples. Requests only read them, so no client affects what another sees.
 #[derive(Debug, Default)]
-pub struct Earlier(HashMap<String, (SystemTime, u64)>);
+pub struct Samples {
+    older: Option<Sample>,
+    newer: Option<Sample>,
+}
 
-impl Earlier {
-    /// Fills in the rates; false if one of them is not known yet.
-    pub fn compare(&self, report: &mut Report) -> bool {
-        let at = report.at;
-        report.node_rate = self.rate(NODE, at, report.node.cpu_nanos, None);
-        let mut all = report.node_rate.is_some();
+impl Samples {
+    pub fn push(&mut self, report: &Report) {
+        let containers = report.containers.iter().map(|c| (c.id.clone(), c.counted.cpu_nanos));
+        let cpu_nanos = containers.chain([(NODE.to_owned(), report.node.cpu_nanos)]).collect();
+        self.older = self.newer.replace(Sample { at: report.at, cpu_nanos });
+    }
+
+    /// The end of the last complete window.
+    pub fn window_end(&self) -> Option<SystemTime> {
+        self.older.as_ref().and(self.newer.as_ref()).map(|newer| newer.at)
+    }
+
+    /// Sets the report's rates. Returns false if one of them is not known yet.
+    pub fn fill(&self, report: &mut Report) -> bool {
+        report.node_rate = self.rate(NODE, (report.at, report.node.cpu_nanos), None);
         for container in &mut report.containers {
-            let (id, count) = (&container.id, container.counted.cpu_nanos);
-            container.rate = self.rate(id, at, count, container.started);
-            all &= container.rate.is_some();
+            let now = (report.at, container.counted.cpu_nanos);
+            container.rate = self.rate(&container.id, now, container.started);
         }
-        all
+        report.node_rate.is_some() && report.containers.iter().all(|c| c.rate.is_some())
     }
 
-    fn rate(
-        &self,
-        id: &str,
-        now: SystemTime,
-        count: u64,
-        started: Option<SystemTime>,
-    ) -> Option<Rate> {
-        let since = |at: SystemTime, before: u64, longest: Duration| {
-            let window = now.duration_since(at).ok()?;
-            let used = count.checked_sub(before)?;
-            let nanos = u128::from(used) * 1_000_000_000 / window.as_nanos().max(1);
-            let rate = Rate { nano_cores: u64::try_from(nanos).unwrap_or(u64::MAX), window };
-            (SHORTEST..=longest).contains(&window).then_some(rate)
+    /// The rate in the last complete window. Until there is one, it is the rate since the start of
+    /// a new container, or since the first sample.
+    fn rate(&self, id: &str, now: Point, started: Option<SystemTime>) -> Option<Rate> {
+        let point = |sample: &Option<Sample>| {
+            sample.as_ref().and_then(|s| Some((s.at, *s.cpu_nanos.get(id)?)))
         };
-        let known = self.0.get(id).and_then(|(at, before)| since(*at, *before, LONGEST));
-        known.or_else(|| since(started?, 0, YOUNG))
+        let since_start = || between((started?, 0), now).filter(|rate| rate.window <= 2 * WINDOW);
+        let complete =
+            point(&self.older).zip(point(&self.newer)).and_then(|(from, to)| between(from, to));
+        complete.or_else(since_start).or_else(|| between(point(&self.newer)?, now))
     }
+}
 
-    /// For those that have no rate yet the comparison begins with this report.
-    pub fn begin(&mut self, report: &Report) {
-        self.put(report, |_, rated| !rated);
-    }
-
-    /// Keeps the counts for the next question, and forgets containers that are gone.
-    pub fn remember(&mut self, report: &Report) {
-        self.put(report, |age, _| age.is_none_or(|age| age >= KEPT));
-        self.0.retain(|id, _| id == NODE || report.containers.iter().any(|c| c.id == *id));
-    }
-
-    fn put(&mut self, report: &Report, wanted: impl Fn(Option<Duration>, bool) -> bool) {
-        let node = (NODE, report.node.cpu_nanos, report.node_rate.is_some());
-        let containers = report.containers.iter();
-        let containers = containers.map(|c| (&*c.id, c.counted.cpu_nanos, c.rate.is_some()));
-        for (id, count, rated) in containers.chain([node]) {
-            let age = self.0.get(id).map(|(at, _)| report.at.duration_since(*at));
-            let age = age.map(|age| age.unwrap_or(Duration::MAX));
-            if wanted(age, rated) {
-                self.0.insert(id.to_owned(), (report.at, count));
-            }
-        }
-    }
+fn between(from: Point, to: Point) -> Option<Rate> {
+    let window = to.0.duration_since(from.0).ok().filter(|window| *window >= MIN_WINDOW)?;
+    let nanos = u128::from(to.1.checked_sub(from.1)?) * 1_000_000_000 / window.as_nanos();
+    Some(Rate { nano_cores: u64::try_from(nanos).unwrap_or(u64::MAX), window })
 }
 
 #[cfg(test)]
@@ -94,11 +86,11 @@ mod tests {
         SystemTime::UNIX_EPOCH + Duration::from_secs(1000 + seconds)
     }
 
-    /// A node with one container that has run since `started`; both have used so many seconds.
+    /// A node with one container, whose ID is its start time. Both have used `used` seconds.
     fn report(second: u64, used: u64, started: u64) -> Report {
         let counted = Counted { cpu_nanos: used * 1_000_000_000, ..Counted::default() };
         let container = Container {
-            id: "a".into(),
+            id: started.to_string(),
             pid: 1,
             pod: PodRef::default(),
             name: "c".into(),
@@ -109,48 +101,34 @@ mod tests {
         Report { at: at(second), node: counted, node_rate: None, containers: vec![container] }
     }
 
-    fn rate(report: &Report) -> Option<(u64, u64)> {
+    /// The container's millicores, and the seconds of its window.
+    fn rate(samples: &Samples, mut report: Report) -> Option<(u64, u64)> {
+        samples.fill(&mut report);
         report.containers[0].rate.map(|rate| (rate.nano_cores / 1_000_000, rate.window.as_secs()))
     }
 
     #[test]
-    fn the_first_question_needs_two_looks_and_later_ones_need_one() {
-        let mut earlier = Earlier::default();
-        let mut first = report(100, 50, 0);
-        assert!(!earlier.compare(&mut first), "it runs for longer than it is young");
-        earlier.begin(&first);
-        let mut second = report(102, 51, 0);
-        assert!(earlier.compare(&mut second));
-        assert_eq!(rate(&second), Some((500, 2)));
-        earlier.remember(&second);
-        let mut next = report(117, 66, 0);
-        assert!(earlier.compare(&mut next));
-        assert_eq!(rate(&next), Some((941, 17)), "since the first count");
-        earlier.remember(&next);
-        let mut after = report(132, 66, 0);
-        assert!(earlier.compare(&mut after));
-        assert_eq!(rate(&after), Some((0, 15)));
-        assert!(!earlier.compare(&mut report(400, 70, 0)), "nobody has asked for too long");
+    fn every_request_gets_the_last_complete_window() {
+        let mut samples = Samples::default();
+        samples.push(&report(100, 50, 0));
+        assert_eq!(rate(&samples, report(100, 50, 0)), None);
+        assert_eq!(rate(&samples, report(102, 51, 0)), Some((500, 2)));
+        assert_eq!(samples.window_end(), None);
+        samples.push(&report(115, 53, 0));
+        for second in 115..130 {
+            assert_eq!(rate(&samples, report(second, second - 62, 0)), Some((200, 15)));
+        }
+        samples.push(&report(130, 68, 0));
+        assert_eq!(rate(&samples, report(131, 68, 0)), Some((1000, 15)));
+        assert_eq!(samples.window_end(), Some(at(130)));
     }
 
     #[test]
-    fn a_young_container_is_measured_from_its_beginning() {
-        let earlier = Earlier::default();
-        let mut young = report(100, 5, 90);
-        earlier.compare(&mut young);
-        assert_eq!(rate(&young), Some((500, 10)));
-        let mut newborn = report(100, 0, 100);
-        earlier.compare(&mut newborn);
-        assert_eq!(rate(&newborn), None);
-    }
-
-    #[test]
-    fn what_is_gone_is_forgotten() {
-        let mut earlier = Earlier::default();
-        earlier.remember(&report(100, 5, 0));
-        assert_eq!(earlier.0.len(), 2);
-        let empty = Report { containers: Vec::new(), ..report(101, 5, 0) };
-        earlier.remember(&empty);
-        assert_eq!(earlier.0.keys().collect::<Vec<_>>(), [NODE]);
+    fn a_restarted_container_is_measured_from_its_start() {
+        let mut samples = Samples::default();
+        samples.push(&report(100, 50, 0));
+        samples.push(&report(115, 2, 110));
+        assert_eq!(rate(&samples, report(120, 5, 110)), Some((500, 10)));
+        assert_eq!(rate(&samples, report(120, 0, 120)), None);
     }
 }
