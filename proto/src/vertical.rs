@@ -1,32 +1,39 @@
-//! What a VerticalPodAutoscaler says of a pod: whether it is one of its own, and what the containers
-//! ask for then. Admission and the controller both go by it. Rules are the autoscaler project's.
+//! Which pods a VerticalPodAutoscaler controls, and the resources that it gives their containers.
+//! The admission plugin and the controller must agree on both, or pods would be evicted in vain.
 
+use crate::Resource;
 use crate::meta::OwnerReference;
 use crate::model::{
-    Container, ContainerResourcePolicy, RecommendedContainerResources, ResourceRequirements,
-    VerticalPodAutoscaler,
+    Container, ContainerResourcePolicy, LimitRange, LimitRangeItem, PodSpec,
+    RecommendedContainerResources, ResourceRequirements, VerticalPodAutoscaler,
 };
 use crate::quantity::Quantity;
 use crate::quota::Amounts;
+use crate::resource::{
+    CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
+};
 
-/// What is recommended at all.
+/// The resources that have recommendations.
 pub const RESOURCES: [&str; 2] = ["cpu", "memory"];
 
-/// What becomes of pods whose containers ask for other amounts than recommended.
+/// The pod annotation that lists the containers that admission has seen.
+pub const OBSERVED_CONTAINERS: &str = "vpaObservedContainers";
+
+/// How recommendations are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Nothing: the recommendation is for people.
+    /// They are only reported.
     Off,
-    /// New pods get it.
+    /// New pods get them.
     Initial,
-    /// Pods that are far from it are evicted, so that new ones get it.
+    /// Running pods are also evicted, so that their replacements get them.
     Recreate,
-    /// They are resized while they run, and evicted only where that cannot be.
+    /// Running pods are resized, and evicted if that fails.
     InPlaceOrRecreate,
 }
 
 impl Mode {
-    /// `Auto` is what the project first called `Recreate`, and what counts where nothing is said.
+    /// `Recreate` is the default, and `Auto` is its deprecated name.
     pub fn of(autoscaler: &VerticalPodAutoscaler) -> Self {
         let policy = autoscaler.spec.update_policy.as_ref();
         match policy.map_or("", |policy| policy.update_mode.as_str()) {
@@ -38,35 +45,53 @@ impl Mode {
     }
 }
 
-/// Whether the cluster's own recommender is asked, not somebody's program.
-pub fn is_ours(autoscaler: &VerticalPodAutoscaler) -> bool {
-    autoscaler.spec.recommenders.iter().all(|recommender| recommender.name == "default")
+/// The API group of a reference. A built-in workload is also known without its group, and under
+/// the former group `extensions`.
+pub fn group_of<'a>(api_version: &'a str, kind: &str) -> &'a str {
+    match (api_version.split_once('/').map_or("", |(group, _)| group), kind) {
+        ("" | "extensions", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet") => "apps",
+        ("", "Job" | "CronJob") => "batch",
+        (group, _) => group,
+    }
 }
 
-/// Whether it is about what this owner owns. Versions of a kind do not matter.
-pub fn targets(autoscaler: &VerticalPodAutoscaler, owner: &OwnerReference) -> bool {
-    let target = &autoscaler.spec.target_ref;
-    let group = |api_version: &str| {
-        api_version.split_once('/').map_or(String::new(), |(group, _)| group.to_owned())
-    };
-    target.kind == owner.kind
-        && target.name == owner.name
-        && group(&target.api_version) == group(&owner.api_version)
-}
-
-/// Of several for one pod the oldest counts.
-pub fn oldest(
-    autoscalers: impl Iterator<Item = VerticalPodAutoscaler>,
-) -> Option<VerticalPodAutoscaler> {
-    autoscalers.min_by(|a, b| {
-        let age = |one: &VerticalPodAutoscaler| {
-            one.metadata.creation_timestamp.map(|at| at.system_time())
-        };
-        age(a).cmp(&age(b)).then_with(|| a.metadata.name.cmp(&b.metadata.name))
+/// The resource of a built-in workload. Other targets need the `scale` subresource.
+pub fn workload(api_version: &str, kind: &str) -> Option<Resource> {
+    Some(match (group_of(api_version, kind), kind) {
+        ("apps", "Deployment") => DEPLOYMENTS,
+        ("apps", "ReplicaSet") => REPLICA_SETS,
+        ("apps", "StatefulSet") => STATEFUL_SETS,
+        ("apps", "DaemonSet") => DAEMON_SETS,
+        ("batch", "Job") => JOBS,
+        ("batch", "CronJob") => CRON_JOBS,
+        ("", "ReplicationController") => REPLICATION_CONTROLLERS,
+        _ => return None,
     })
 }
 
-/// The container's own policy, or that of all others.
+/// The autoscaler that updates the pods under these controllers: the oldest one that targets one
+/// of them, is not `Off`, and has a supported configuration.
+pub fn controlling<'a>(
+    autoscalers: impl Iterator<Item = &'a VerticalPodAutoscaler>,
+    controllers: &[OwnerReference],
+) -> Option<&'a VerticalPodAutoscaler> {
+    let applies = |autoscaler: &&VerticalPodAutoscaler| {
+        let (target, conditions) = (&autoscaler.spec.target_ref, &autoscaler.status.conditions);
+        let group = group_of(&target.api_version, &target.kind);
+        Mode::of(autoscaler) != Mode::Off
+            && !conditions.iter().any(|c| c.type_ == "ConfigUnsupported" && c.status == "True")
+            && controllers.iter().any(|owner| {
+                (&owner.kind, &owner.name) == (&target.kind, &target.name)
+                    && group_of(&owner.api_version, &owner.kind) == group
+            })
+    };
+    autoscalers.filter(applies).min_by_key(|&autoscaler| {
+        let metadata = &autoscaler.metadata;
+        (metadata.creation_timestamp.map(|at| at.system_time()), &metadata.name)
+    })
+}
+
+/// The container's own policy, or else the one for `*`.
 pub fn policy<'a>(
     autoscaler: &'a VerticalPodAutoscaler,
     container: &str,
@@ -76,7 +101,7 @@ pub fn policy<'a>(
     named(container).or_else(|| named("*"))
 }
 
-/// Whether this resource of a container is left to the autoscaler.
+/// True if the policy lets the autoscaler change this resource.
 pub fn controls(policy: Option<&ContainerResourcePolicy>, resource: &str) -> bool {
     policy.is_none_or(|policy| {
         let controlled = policy.controlled_resources.as_ref();
@@ -84,126 +109,303 @@ pub fn controls(policy: Option<&ContainerResourcePolicy>, resource: &str) -> boo
     })
 }
 
-/// An amount, moved to what the policy allows.
+/// The amount, limited to the policy's `minAllowed` and `maxAllowed`.
 pub fn within(
     policy: Option<&ContainerResourcePolicy>,
     resource: &str,
     amount: &Quantity,
 ) -> Quantity {
-    let bound = |of: fn(&ContainerResourcePolicy) -> &Amounts| of(policy?).get(resource).cloned();
-    let least = bound(|policy| &policy.min_allowed).unwrap_or_default();
-    let most = bound(|policy| &policy.max_allowed).filter(|most| !most.is_zero());
-    let raised = amount.clone().max(least);
-    most.map_or(raised.clone(), |most| raised.min(most))
+    let Some(policy) = policy else { return amount.clone() };
+    clamp(amount, nonzero(&policy.min_allowed, resource), nonzero(&policy.max_allowed, resource))
 }
 
-pub fn recommendation<'a>(
-    autoscaler: &'a VerticalPodAutoscaler,
-    container: &str,
-) -> Option<&'a RecommendedContainerResources> {
-    let all = &autoscaler.status.recommendation.as_ref()?.container_recommendations;
-    all.iter().find(|one| one.container_name == container)
+/// A recommendation as it applies to one container of one pod.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Applied {
+    /// The container's position in `spec.containers`.
+    pub index: usize,
+    /// The controlled resources only, limited by LimitRanges and the resource policy.
+    pub recommended: RecommendedContainerResources,
+    /// The container's resources with the recommended target.
+    pub resources: ResourceRequirements,
 }
 
-/// What the container is to ask for; `None`: what it asks for now. Its limits stay in proportion, or
-/// as they are where the policy has `RequestsOnly`.
-pub fn resized(
+/// Applies the recommendation to each container that has one. `ranges` are the LimitRanges of the
+/// pod's namespace. If they conflict with the resource policy, the policy wins.
+pub fn apply(
     autoscaler: &VerticalPodAutoscaler,
-    container: &Container,
-) -> Option<ResourceRequirements> {
-    let target = &recommendation(autoscaler, &container.name)?.target;
-    let policy = policy(autoscaler, &container.name);
-    let requests_only = policy.is_some_and(|policy| policy.controlled_values == "RequestsOnly");
-    let mut resources = container.resources.clone();
-    for name in RESOURCES.into_iter().filter(|name| controls(policy, name)) {
-        let Some(target) = target.get(name) else { continue };
-        let mut request = within(policy, name, target);
-        match resources.limits.get(name).filter(|limit| !limit.is_zero()).cloned() {
-            Some(limit) if requests_only => request = request.min(limit),
-            Some(limit) => {
-                let limit = proportional(name, &limit, resources.requests.get(name), &request);
-                resources.limits.insert(name.to_owned(), limit);
-            }
-            None => {}
+    pod: &PodSpec,
+    ranges: &[LimitRange],
+) -> Vec<Applied> {
+    let fit = Fit { autoscaler, pod, ranges };
+    let (targets, lower, upper) =
+        (fit.all(|r| &r.target), fit.all(|r| &r.lower_bound), fit.all(|r| &r.upper_bound));
+    let mut applied = Vec::new();
+    for (index, target) in targets.into_iter().enumerate().filter(|(_, all)| !all.is_empty()) {
+        let container = &pod.containers[index];
+        let mut resources = container.resources.clone();
+        for (name, request) in &target {
+            resources.limits.extend(fit.limit(container, name, request).map(|l| (name.clone(), l)));
+            resources.requests.insert(name.clone(), request.clone());
         }
-        resources.requests.insert(name.to_owned(), request);
+        let recommended = RecommendedContainerResources {
+            target,
+            lower_bound: lower[index].clone(),
+            upper_bound: upper[index].clone(),
+            ..RecommendedContainerResources::default()
+        };
+        applied.push(Applied { index, recommended, resources });
     }
-    (resources != container.resources).then_some(resources)
+    applied
 }
 
-/// The limit that is to the new request as the old one was to the old. Without a request the limit is it.
-fn proportional(name: &str, limit: &Quantity, old: Option<&Quantity>, new: &Quantity) -> Quantity {
-    let Some(old) = old.filter(|old| !old.is_zero() && *old != limit) else { return new.clone() };
-    let in_thousandths = name == "cpu";
-    let read = |one: &Quantity| if in_thousandths { one.milli() } else { one.value() };
-    let [limit, old, new] = [limit, old, new].map(|one| i128::from(read(one)));
-    let amount = i64::try_from(limit * new / old.max(1)).unwrap_or(i64::MAX);
-    // As the API writes it, since nobody reads the pod again before it is stored.
-    let nanos = if in_thousandths { 1_000_000 } else { 1_000_000_000 };
-    Quantity::from_nanos(i128::from(amount) * nanos)
+/// Selects the target or one of the bounds.
+type Field = fn(&RecommendedContainerResources) -> &Amounts;
+
+/// Fits recommended amounts to one pod.
+struct Fit<'a> {
+    autoscaler: &'a VerticalPodAutoscaler,
+    pod: &'a PodSpec,
+    ranges: &'a [LimitRange],
+}
+
+impl Fit<'_> {
+    /// The amounts of each container, in the order of `spec.containers`.
+    fn all(&self, field: Field) -> Vec<Amounts> {
+        let mut all = vec![Amounts::new(); self.pod.containers.len()];
+        for name in RESOURCES {
+            let scale = self.pod_scale(field, name);
+            for (container, amounts) in self.pod.containers.iter().zip(&mut all) {
+                let Some(amount) = self.recommended(container, field, name) else { continue };
+                let amount = match scale {
+                    Some((to, from)) => scaled(name, amount, to, from, to > from),
+                    None => amount.clone(),
+                };
+                amounts.insert(name.to_owned(), self.for_container(container, name, &amount));
+            }
+        }
+        all
+    }
+
+    fn recommended(&self, container: &Container, field: Field, name: &str) -> Option<&Quantity> {
+        let all = &self.autoscaler.status.recommendation.as_ref()?.container_recommendations;
+        let own = all.iter().find(|one| one.container_name == container.name)?;
+        field(own).get(name).filter(|_| controls(policy(self.autoscaler, &container.name), name))
+    }
+
+    /// The factor, as a fraction, that brings the recommended amounts within a `Pod` LimitRange.
+    fn pod_scale(&self, field: Field, name: &str) -> Option<(i128, i128)> {
+        let (min, max) = self.range("Pod", name);
+        let units = |amount: Option<&Quantity>| amount.map_or(0, |amount| units(name, amount));
+        // The sums of the amounts that scale, and of those that the autoscaler leaves as they are.
+        let (mut requests, mut limits, mut fixed_requests, mut fixed_limits) = (0, 0, 0, 0);
+        let sidecars = self.pod.init_containers.iter().filter(|c| c.restart_policy == "Always");
+        let containers = self.pod.containers.iter().map(|c| (c, self.recommended(c, field, name)));
+        for (container, request) in containers.chain(sidecars.map(|c| (c, None))) {
+            match request {
+                Some(_) => requests += units(request),
+                None => fixed_requests += units(container.resources.requests.get(name)),
+            }
+            match request.and_then(|request| self.limit(container, name, request)) {
+                Some(limit) => limits += units(Some(&limit)),
+                None => fixed_limits += units(container.resources.limits.get(name)),
+            }
+        }
+        let (needed, allowed) = (units(min) - fixed_requests, units(max) - fixed_limits);
+        if requests < needed {
+            return Some((needed, requests));
+        }
+        (allowed > 0 && limits > allowed).then_some((allowed, limits))
+    }
+
+    /// Applies a `Container` LimitRange, then the policy, then a limit that does not change.
+    fn for_container(&self, container: &Container, name: &str, amount: &Quantity) -> Quantity {
+        let (min, max) = self.range("Container", name);
+        // The request at which the limit reaches the maximum.
+        let max = max.map(|max| match self.ratio(container, name) {
+            Some((limit, request)) => scaled(name, max, request, limit, false),
+            None => max.clone(),
+        });
+        let policy = policy(self.autoscaler, &container.name);
+        let amount = within(policy, name, &clamp(amount, min, max.as_ref()));
+        let limit = nonzero(&container.resources.limits, name);
+        clamp(&amount, None, limit.filter(|_| self.keeps_limits(container)))
+    }
+
+    /// The limit that goes with a new request. `None` if the limit does not change.
+    fn limit(&self, container: &Container, name: &str, new: &Quantity) -> Option<Quantity> {
+        let (limit, request) = self.ratio(container, name)?;
+        Some(scaled(name, new, limit, request, false))
+    }
+
+    /// The limit and the request whose ratio is kept. A missing request equals the limit.
+    fn ratio(&self, container: &Container, name: &str) -> Option<(i128, i128)> {
+        let default = || self.items("Container").find_map(|item| nonzero(&item.default, name));
+        let limit = nonzero(&container.resources.limits, name).or_else(default)?;
+        let request = nonzero(&container.resources.requests, name).unwrap_or(limit);
+        (!self.keeps_limits(container)).then(|| (units(name, limit), units(name, request)))
+    }
+
+    fn keeps_limits(&self, container: &Container) -> bool {
+        let policy = policy(self.autoscaler, &container.name);
+        policy.is_some_and(|policy| policy.controlled_values == "RequestsOnly")
+    }
+
+    /// The highest minimum and the lowest maximum of the LimitRanges.
+    fn range(&self, type_: &'static str, name: &str) -> (Option<&Quantity>, Option<&Quantity>) {
+        let min = self.items(type_).filter_map(|item| nonzero(&item.min, name)).max();
+        (min, self.items(type_).filter_map(|item| nonzero(&item.max, name)).min())
+    }
+
+    fn items(&self, type_: &'static str) -> impl Iterator<Item = &LimitRangeItem> {
+        let items = self.ranges.iter().flat_map(|range| &range.spec.limits);
+        items.filter(move |item| item.type_ == type_)
+    }
+}
+
+fn nonzero<'a>(amounts: &'a Amounts, name: &str) -> Option<&'a Quantity> {
+    amounts.get(name).filter(|amount| !amount.is_zero())
+}
+
+fn clamp(amount: &Quantity, min: Option<&Quantity>, max: Option<&Quantity>) -> Quantity {
+    let raised = min.filter(|min| *min > amount).unwrap_or(amount);
+    max.filter(|max| *max < raised).unwrap_or(raised).clone()
+}
+
+/// Millicores or bytes.
+fn units(name: &str, amount: &Quantity) -> i128 {
+    i128::from(if name == "cpu" { amount.milli() } else { amount.value() })
+}
+
+/// `amount * to / from`, in whole millicores or bytes.
+fn scaled(name: &str, amount: &Quantity, to: i128, from: i128, round_up: bool) -> Quantity {
+    if to == from || from <= 0 {
+        return amount.clone();
+    }
+    let product = units(name, amount).saturating_mul(to);
+    let result = product / from + i128::from(round_up && product % from != 0);
+    // This is the API's canonical form, which admission must write itself.
+    let nanos = if name == "cpu" { 1_000_000 } else { 1_000_000_000 };
+    Quantity::from_nanos(result.saturating_mul(nanos))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
 
-    fn autoscaler(policy: Value) -> VerticalPodAutoscaler {
-        serde_json::from_value(json!({
-            "spec": {"targetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
-                "resourcePolicy": {"containerPolicies": [policy]}},
-            "status": {"recommendation": {"containerRecommendations": [
-                {"containerName": "app", "target": {"cpu": "200m", "memory": "300M"}}]}}}))
-        .expect("an autoscaler")
+    /// Returns the resources of the containers that have a recommendation. `app` and `helper` are
+    /// both recommended 200m and 300M.
+    fn applied(policy: &Value, limits: &Value, pod: &Value) -> Value {
+        let target = json!({"cpu": "200m", "memory": "300M"});
+        let all = ["app", "helper"].map(|name| json!({"containerName": name, "target": target}));
+        let autoscaler = json!({"spec": {"resourcePolicy": {"containerPolicies": [policy]}},
+            "status": {"recommendation": {"containerRecommendations": all}}});
+        let autoscaler = from_value(autoscaler).expect("an autoscaler");
+        let range = from_value(json!({"spec": {"limits": limits}})).expect("a LimitRange");
+        let applied = apply(&autoscaler, &from_value(pod.clone()).expect("a pod"), &[range]);
+        applied.iter().map(|one| json!(one.resources)).collect()
     }
 
-    #[track_caller]
-    fn check(policy: Value, resources: Value, expect: Value) {
-        let container = json!({"name": "app", "resources": resources});
-        let container: Container = serde_json::from_value(container).expect("a container");
-        let resized = resized(&autoscaler(policy), &container);
-        assert_eq!(json!(resized), expect);
+    fn app(resources: &Value) -> Value {
+        json!({"containers": [{"name": "app", "resources": resources}]})
     }
 
-    #[test]
-    fn requests_are_the_target_and_limits_keep_their_proportion() {
-        let all = json!({"containerName": "*"});
-        check(all.clone(), json!({}), json!({"requests": {"cpu": "200m", "memory": "300M"}}));
-        check(
-            all.clone(),
-            json!({"requests": {"cpu": "100m", "memory": "100M"}, "limits": {"cpu": "1", "memory": "100M"}}),
-            json!({"requests": {"cpu": "200m", "memory": "300M"}, "limits": {"cpu": "2", "memory": "300M"}}),
-        );
-        check(all, json!({"requests": {"cpu": "200m", "memory": "300M"}}), Value::Null);
+    fn cpu(request: &str, limit: &str) -> Value {
+        json!({"requests": {"cpu": request}, "limits": {"cpu": limit}})
+    }
+
+    fn cpu_only() -> Value {
+        json!({"containerName": "*", "controlledResources": ["cpu"]})
     }
 
     #[test]
-    fn policies_bound_and_exempt() {
-        let bounded = json!({"containerName": "app", "minAllowed": {"cpu": "500m"}, "maxAllowed": {"memory": "64M"}});
-        check(bounded, json!({}), json!({"requests": {"cpu": "500m", "memory": "64M"}}));
-        let off = json!({"containerName": "app", "mode": "Off"});
-        check(off, json!({}), Value::Null);
-        let cpu = json!({"containerName": "app", "controlledResources": ["cpu"], "controlledValues": "RequestsOnly"});
-        check(
-            cpu,
-            json!({"requests": {"cpu": "50m"}, "limits": {"cpu": "100m", "memory": "1M"}}),
-            json!({"requests": {"cpu": "100m"}, "limits": {"cpu": "100m", "memory": "1M"}}),
-        );
-    }
-
-    #[test]
-    fn whose_pods_they_are() {
-        let autoscaler = autoscaler(json!({}));
-        let owner = |api_version: &str, name: &str| OwnerReference {
-            api_version: api_version.into(),
-            kind: "Deployment".into(),
-            name: name.into(),
-            ..OwnerReference::default()
+    fn requests_are_the_target_and_limits_keep_their_ratio() {
+        let check = |resources: Value, expected: Value| {
+            assert_eq!(applied(&json!({}), &json!([]), &app(&resources)), json!([expected]));
         };
-        assert!(targets(&autoscaler, &owner("apps/v1beta1", "web")));
-        assert!(!targets(&autoscaler, &owner("apps/v1", "other")));
-        assert!(!targets(&autoscaler, &owner("example.com/v1", "web")));
-        assert_eq!(Mode::of(&autoscaler), Mode::Recreate);
+        let target = json!({"cpu": "200m", "memory": "300M"});
+        check(json!({}), json!({"requests": target}));
+        check(
+            json!({"requests": {"cpu": "100m", "memory": "100M"}, "limits": {"cpu": "1", "memory": "100M"}}),
+            json!({"requests": target, "limits": {"cpu": "2", "memory": "300M"}}),
+        );
+    }
+
+    #[test]
+    fn a_policy_bounds_or_excludes_resources() {
+        let check = |policy: Value, resources: Value, expected: Value| {
+            assert_eq!(applied(&policy, &json!([]), &app(&resources)), expected);
+        };
+        check(
+            json!({"containerName": "app", "minAllowed": {"cpu": "500m"}, "maxAllowed": {"memory": "64M"}}),
+            json!({}),
+            json!([{"requests": {"cpu": "500m", "memory": "64M"}}]),
+        );
+        check(json!({"containerName": "app", "mode": "Off"}), json!({}), json!([]));
+        check(json!({"containerName": "app", "controlledResources": []}), json!({}), json!([]));
+        let mut requests_only = cpu_only();
+        requests_only["controlledValues"] = "RequestsOnly".into();
+        check(requests_only, cpu("50m", "100m"), json!([cpu("100m", "100m")]));
+    }
+
+    #[test]
+    fn a_container_stays_within_the_limit_ranges_unless_the_policy_conflicts() {
+        let check = |policy: &Value, limits: Value, resources: Value, expected: Value| {
+            assert_eq!(applied(policy, &limits, &app(&resources)), json!([expected]));
+        };
+        let item = |key: &str, cpu: &str| json!({"type": "Container", key: {"cpu": cpu}});
+        let (max, start) =
+            (|| json!([item("max", "2"), item("max", "450m")]), || cpu("50m", "150m"));
+        check(&cpu_only(), max(), start(), cpu("150m", "450m"));
+        check(&cpu_only(), json!([item("min", "300m")]), start(), cpu("300m", "900m"));
+        let no_limit = json!({"requests": {"cpu": "100m"}});
+        check(&cpu_only(), json!([item("default", "400m")]), no_limit, cpu("200m", "800m"));
+        let mut policy = cpu_only();
+        policy["minAllowed"] = json!({"cpu": "180m"});
+        check(&policy, max(), start(), cpu("180m", "540m"));
+    }
+
+    #[test]
+    fn containers_share_what_the_limit_range_leaves_to_the_pod() {
+        let container = |name: &str| json!({"name": name, "resources": cpu("50m", "100m")});
+        let mut sidecar = container("sidecar");
+        sidecar["restartPolicy"] = "Always".into();
+        let containers = ["app", "helper", "other"].map(container);
+        let pod = json!({"containers": containers, "initContainers": [sidecar]});
+        let check = |key: &str, amount: &str, each: Value| {
+            let limits = json!([{"type": "Pod", key: {"cpu": amount}}]);
+            assert_eq!(applied(&cpu_only(), &limits, &pod), json!([each, each]));
+        };
+        check("max", "1", cpu("200m", "400m"));
+        check("max", "700m", cpu("125m", "250m"));
+        check("min", "701m", cpu("301m", "602m"));
+    }
+
+    #[test]
+    fn the_oldest_autoscaler_that_may_update_a_pod_controls_it() {
+        let autoscaler = |name: &str, day: u8, api_version: &str, change: &str, value: Value| {
+            let mut autoscaler = json!({
+                "metadata": {"name": name, "creationTimestamp": format!("2024-05-0{day}T12:00:00Z")},
+                "spec": {"targetRef": {"apiVersion": api_version, "kind": "Deployment", "name": "web"},
+                    "updatePolicy": {}, "recommenders": []},
+                "status": {}});
+            *autoscaler.pointer_mut(change).expect("a field") = value;
+            from_value::<VerticalPodAutoscaler>(autoscaler).expect("an autoscaler")
+        };
+        let unsupported = json!({"conditions": [{"type": "ConfigUnsupported", "status": "True"}]});
+        let all = [
+            autoscaler("newer", 6, "apps/v1", "/status", json!({})),
+            autoscaler("other-recommender", 5, "", "/spec/recommenders", json!([{"name": "x"}])),
+            autoscaler("other-group", 4, "example.com/v1", "/status", json!({})),
+            autoscaler("other-name", 3, "apps/v1", "/spec/targetRef/name", json!("db")),
+            autoscaler("unsupported", 2, "apps/v1", "/status", unsupported),
+            autoscaler("off", 1, "apps/v1", "/spec/updatePolicy", json!({"updateMode": "Off"})),
+        ];
+        let owner =
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "u"});
+        let found = controlling(all.iter(), &[from_value(owner).expect("a reference")]);
+        assert_eq!(found.map(|one| one.metadata.name.as_str()), Some("other-recommender"));
     }
 }

@@ -10,11 +10,11 @@ use skiff_proto::Object;
 use skiff_proto::model::VerticalPodAutoscalerCheckpoint;
 use skiff_proto::resource::VERTICAL_POD_AUTOSCALER_CHECKPOINTS as CHECKPOINTS;
 
-use super::usage::Usage;
+use super::usage::{History, Usage};
 use crate::write::{Result, Writer};
 
 /// What is known of an autoscaler's containers. One that cannot be read is learnt anew.
-pub async fn read(writer: &Writer, autoscaler: &Object) -> Result<BTreeMap<String, Usage>> {
+pub async fn read(writer: &Writer, autoscaler: &Object) -> Result<History> {
     let all = writer.list(&Target::all(&CHECKPOINTS, autoscaler.namespace())).await?;
     let its = all.iter().filter_map(|object| {
         let checkpoint: VerticalPodAutoscalerCheckpoint = object.parse().ok()?;
@@ -22,7 +22,7 @@ pub async fn read(writer: &Writer, autoscaler: &Object) -> Result<BTreeMap<Strin
         (spec.autoscaler == autoscaler.name())
             .then(|| (spec.container_name, Usage::restore(&checkpoint.status)))
     });
-    Ok(its.collect())
+    Ok(History { containers: its.collect() })
 }
 
 pub async fn write(

@@ -1,6 +1,6 @@
-//! Looks at the pods of each autoscaler once a minute, while there is one.
+//! Syncs each autoscaler once a minute.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -9,29 +9,25 @@ use serde_json::{Value, json};
 use skiff_client::cache::Entry;
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target};
-use skiff_proto::model::{
-    AutoscalerCondition, Container, Pod, PodMetrics, VerticalPodAutoscaler,
-    VerticalPodAutoscalerStatus,
-};
-use skiff_proto::quota::Amounts;
-use skiff_proto::resource::{POD_METRICS, PODS, VERTICAL_POD_AUTOSCALERS};
-use skiff_proto::vertical::is_ours;
-use skiff_proto::{Object, ObjectKey, Quantity, Timestamp};
+use skiff_proto::model::{CrossVersionObjectReference, LimitRange, Pod, VerticalPodAutoscaler};
+use skiff_proto::resource::{LIMIT_RANGES, POD_METRICS, PODS, VERTICAL_POD_AUTOSCALERS};
+use skiff_proto::vertical::{Applied, Mode, controlling, group_of, workload};
+use skiff_proto::{Model, Object, ObjectKey, OwnerReference, Resource};
 
 use super::checkpoints;
-use super::plan::{Act, plan};
-use super::recommend::{is_news, recommend};
-use super::usage::Usage;
-use crate::caches::{Caches, pod, term};
+use super::plan::{Action, Group, Observed, plan};
+use super::recommend::status;
+use super::usage::History;
+use crate::caches::pod::controller_of;
+use crate::caches::{Caches, term};
 use crate::context::Context;
 use crate::graph::Feed;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Result, Writer};
 
-/// The autoscaler project's `--recommender-interval`.
+/// The autoscaler project's `--recommender-interval` and `--updater-interval`.
 const PERIOD: Duration = Duration::from_secs(60);
-/// What is learnt in between is lost with the controllers.
-const CHECKPOINT: Duration = Duration::from_secs(600);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
 
 type Autoscaler = Entry<VerticalPodAutoscaler>;
 
@@ -40,21 +36,22 @@ pub struct VerticalAutoscalerController {
     caches: Arc<Caches>,
     feed: Arc<Feed>,
     recorder: Recorder,
-    learnt: Mutex<HashMap<ObjectKey, Learnt>>,
+    states: Mutex<HashMap<ObjectKey, State>>,
 }
 
-/// What one autoscaler knows.
+/// What the controller keeps of one autoscaler between syncs.
 #[derive(Default)]
-struct Learnt {
+struct State {
     uid: String,
-    /// By the container's name.
-    usage: BTreeMap<String, Usage>,
-    kept: Option<SystemTime>,
-    /// Ends for want of memory that were counted: pod, container and restart.
-    deaths: HashSet<(String, String, i32)>,
-    /// Pods that the API did not let resize, such as one that would change its class of service.
-    unresizable: HashSet<String>,
+    target: CrossVersionObjectReference,
+    /// `None` until the checkpoints are read.
+    history: Option<History>,
+    saved_at: Option<SystemTime>,
+    failed_resizes: HashSet<String>,
 }
+
+/// The target's pods, or the reason why the target is not supported.
+type Pods = std::result::Result<Vec<Group>, String>;
 
 impl VerticalAutoscalerController {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
@@ -65,265 +62,237 @@ impl VerticalAutoscalerController {
             caches: context.caches.clone(),
             feed: context.feed.clone(),
             recorder: context.recorder("vpa-updater"),
-            learnt: Mutex::default(),
+            states: Mutex::default(),
         });
         Workers::new("verticalpodautoscaler", &controller, &queue)
     }
 
-    /// The pods of the workload that run or are about to; an error says why there is no such workload.
-    async fn pods(&self, of: &Autoscaler) -> std::result::Result<Vec<Arc<Object>>, String> {
-        let target = &of.value.spec.target_ref;
-        let group = target.api_version.split_once('/').map_or("", |(group, _)| group);
-        let info = self.feed.of_group(group, &target.kind);
-        let info = info
-            .ok_or_else(|| format!("no matches for kind {:?} in group {group:?}", target.kind))?;
-        let workload = Target::one(&info.resource, of.object.namespace(), &target.name);
-        let workload = self.writer.api.get(&workload).await.map_err(|status| status.to_string())?;
-        let owner = term::owner(workload.uid());
-        // A Deployment has its pods through ReplicaSets, a CronJob through Jobs.
-        let between = self.caches.replica_sets.by(&owner).into_iter().map(|set| set.object);
-        let between = between.chain(self.caches.jobs.by(&owner).into_iter().map(|job| job.object));
-        let owners = between.map(|object| term::owner(object.uid())).chain([owner.clone()]);
-        let owners: Vec<String> = owners.collect();
-        let pods = owners.iter().flat_map(|owner| self.caches.pods.by(owner));
-        Ok(pods.filter(pod::is_active).map(|pod| pod.object).collect())
-    }
-
-    /// What each container of the namespace's pods uses now, by the pod's name.
-    async fn metrics(&self, namespace: &str) -> Result<HashMap<String, PodMetrics>> {
-        let all = self.writer.list(&Target::all(&POD_METRICS, namespace)).await?;
-        let read = all.iter().filter_map(|object| {
-            let metrics: PodMetrics = object.parse().ok()?;
-            Some((metrics.metadata.name.clone(), metrics))
-        });
-        Ok(read.collect())
-    }
-
-    /// What was learnt before, also by controllers that have ended since.
-    async fn remember(&self, key: &ObjectKey, of: &Autoscaler) -> Result<Learnt> {
-        let known = self.learnt.lock().remove(key).filter(|known| known.uid == of.object.uid());
-        if let Some(known) = known {
-            return Ok(known);
+    async fn sync(&self, autoscaler: &Autoscaler, state: &mut State) -> Result<usize> {
+        let pods = self.pods(autoscaler).await?;
+        let mut latest = VerticalPodAutoscaler::clone(&autoscaler.value);
+        // Another recommender writes the status itself.
+        if latest.spec.recommenders.iter().all(|recommender| recommender.name == "default") {
+            self.recommend(autoscaler, &pods, state, &mut latest).await?;
         }
-        let usage = checkpoints::read(&self.writer, &of.object).await?;
-        let kept = Some(SystemTime::now());
-        Ok(Learnt { uid: of.object.uid().to_owned(), usage, kept, ..Learnt::default() })
-    }
-
-    async fn look(&self, of: &Autoscaler, learnt: &mut Learnt) -> Result<usize> {
-        let now = SystemTime::now();
-        let mut report = Report { status: of.value.status.clone(), now: Timestamp::seconds(now) };
-        let pods = match self.pods(of).await {
-            Ok(pods) => pods,
-            Err(why) => {
-                let message = format!("Cannot read targetRef. Reason: {why}");
-                report.set("ConfigUnsupported", Some(("True", "", &message)));
-                self.tell(of, report).await;
-                return Ok(0);
-            }
-        };
-        report.set("ConfigUnsupported", None);
-        let pods: Vec<Pod> = pods.iter().filter_map(|object| object.parse().ok()).collect();
-        if !pods.is_empty() {
-            let metrics = self.metrics(of.object.namespace()).await?;
-            learnt.usage.values_mut().for_each(|usage| usage.follow_clock(now));
-            learnt.add(&pods, &metrics);
-        }
-        let recommended = recommend(&of.value, &learnt.usage);
-        report.recommend(recommended.as_ref(), pods.is_empty());
-        if let Some(recommended) = recommended
-            && is_news(report.status.recommendation.as_ref(), &recommended)
+        let groups = pods.unwrap_or_default();
+        if Mode::of(&latest) == Mode::Off
+            || groups.is_empty()
+            || !self.controls(autoscaler, &latest)
         {
-            report.status.recommendation = Some(recommended);
+            return Ok(0);
         }
-        let latest = VerticalPodAutoscaler {
-            status: report.status.clone(),
-            ..VerticalPodAutoscaler::clone(&of.value)
+        let namespace = autoscaler.object.namespace();
+        let limit_ranges: Vec<LimitRange> = self.list(&LIMIT_RANGES, namespace).await?;
+        let observed = Observed {
+            autoscaler: &latest,
+            limit_ranges: &limit_ranges,
+            failed_resizes: &std::mem::take(&mut state.failed_resizes),
+            now: SystemTime::now(),
         };
-        self.tell(of, report).await;
-        let acts = plan(&latest, &pods, |uid| learnt.unresizable.contains(uid), now);
-        let count = acts.len();
-        for act in acts {
-            self.carry_out(of, act, &pods, learnt).await;
+        let actions: Vec<Action> = groups.iter().flat_map(|group| plan(&observed, group)).collect();
+        let count = actions.len();
+        for action in actions {
+            let (Action::Evict(name) | Action::Resize(name, _)) = &action;
+            let Some(pod) = self.caches.pods.get(&ObjectKey::new(namespace, name)) else {
+                continue;
+            };
+            let result = match &action {
+                Action::Evict(_) => self.evict(autoscaler, &pod.object).await,
+                Action::Resize(_, containers) => self.resize(&pod.object, containers).await,
+            };
+            // The next sync tries again, for example when a PodDisruptionBudget allows it.
+            if let Err(failure) = result {
+                tracing::debug!(pod = name, "failed to update the pod: {}", Chain(&failure));
+                if matches!(action, Action::Resize(..)) && !failure.is_race() {
+                    state.failed_resizes.insert(name.clone());
+                }
+            }
         }
         Ok(count)
     }
 
-    async fn tell(&self, of: &Autoscaler, report: Report) {
-        if report.status == of.value.status {
-            return;
+    /// Samples the pods, and writes the status and the checkpoints.
+    async fn recommend(
+        &self,
+        autoscaler: &Autoscaler,
+        pods: &Pods,
+        state: &mut State,
+        latest: &mut VerticalPodAutoscaler,
+    ) -> Result<()> {
+        let object = &autoscaler.object;
+        let history = match &mut state.history {
+            Some(history) => history,
+            none => none.insert(checkpoints::read(&self.writer, object).await?),
+        };
+        let all: Vec<&Pod> = pods.iter().flatten().flat_map(|group| &group.pods).collect();
+        let mut metrics = Vec::new();
+        if all.iter().any(|pod| pod.status.phase == "Running") {
+            match self.list(&POD_METRICS, object.namespace()).await {
+                Ok(listed) => metrics = listed,
+                Err(failure) => self.warn(autoscaler, "FailedGetResourceMetric", Chain(&failure)),
+            }
         }
-        let written =
-            self.writer.set_status(&VERTICAL_POD_AUTOSCALERS, &of.object, &report.status).await;
-        // The next look writes it again.
-        if let Err(failure) = written {
-            tracing::debug!(autoscaler = %of.object.key(), "status: {}", Chain(&failure));
+        let now = SystemTime::now();
+        history.add(&all, &metrics, now);
+        let pod_count = pods.as_ref().map(|_| all.len()).map_err(String::as_str);
+        latest.status = status(latest, &history.containers, pod_count, now);
+        if latest.status != autoscaler.value.status {
+            self.writer.set_status(&VERTICAL_POD_AUTOSCALERS, object, &latest.status).await?;
         }
+        let age = state.saved_at.and_then(|at| now.duration_since(at).ok());
+        if !history.containers.is_empty() && age.is_none_or(|age| age >= CHECKPOINT_INTERVAL) {
+            state.saved_at = Some(now);
+            let saved = checkpoints::write(&self.writer, object, &history.containers, now).await;
+            if let Err(failure) = saved {
+                self.warn(autoscaler, "FailedSaveCheckpoint", Chain(&failure));
+            }
+        }
+        Ok(())
     }
 
-    async fn carry_out(&self, of: &Autoscaler, act: Act, pods: &[Pod], learnt: &mut Learnt) {
-        let (Act::Evict(name) | Act::Resize(name, _)) = &act;
-        let Some(pod) = pods.iter().find(|pod| pod.metadata.name == *name) else { return };
-        let target = Target::one(&PODS, of.object.namespace(), name);
-        let (about, name) = (reference(&of.object), name.clone());
-        match act {
-            Act::Evict(_) => match self.evict(&target).await {
-                Ok(()) => {
-                    let text =
-                        format!("VPA Updater evicted Pod to apply resource recommendation: {name}");
-                    self.recorder.normal(&about, "EvictedPod", text);
-                }
-                // A budget does not let it go yet.
-                Err(why) => tracing::debug!(pod = name, "not evicted: {}", Chain(&why)),
-            },
-            Act::Resize(_, containers) => match self.resize(&target, &containers).await {
-                Ok(()) => {
-                    let text = format!("VPA Updater resized Pod in place: {name}");
-                    self.recorder.normal(&about, "InPlaceResizedByVPA", text);
-                }
-                Err(failure) if failure.is_race() => {}
-                Err(failure) => {
-                    tracing::debug!(pod = name, "not resized in place: {}", Chain(&failure));
-                    learnt.unresizable.insert(pod.metadata.uid.clone());
-                }
-            },
+    async fn pods(&self, autoscaler: &Autoscaler) -> Result<Pods> {
+        let CrossVersionObjectReference { api_version, kind, name } =
+            &autoscaler.value.spec.target_ref;
+        let unreadable =
+            |reason: String| Ok(Err(format!("Cannot read targetRef. Reason: {reason}")));
+        let Some(resource) = self.target_resource(api_version, kind) else {
+            return unreadable(format!(
+                "{kind} of {api_version:?} is neither a built-in workload nor a kind with the scale subresource"
+            ));
+        };
+        let namespace = autoscaler.object.namespace();
+        let Some(target) = self.writer.find(&Target::one(&resource, namespace, name)).await? else {
+            return unreadable(format!("{kind} {namespace}/{name} does not exist"));
+        };
+        if controller_of(&target)
+            .is_some_and(|c| self.target_resource(&c.api_version, &c.kind).is_some())
+        {
+            return Ok(Err(format!(
+                "The target {api_version}.{kind}/{name} has a parent controller but it should point to a topmost well-known or scalable controller"
+            )));
         }
+        let (mut groups, mut controllers) = (Vec::new(), vec![target]);
+        while let Some(controller) = controllers.pop() {
+            controllers.extend(self.workloads_of(&controller));
+            let pods = self.caches.pods.by(&term::owner(controller.uid()));
+            let pods: Vec<Pod> = pods.iter().filter_map(|pod| pod.object.parse().ok()).collect();
+            if !pods.is_empty() {
+                groups.push(Group { replicas: desired_replicas(&controller), pods });
+            }
+        }
+        Ok(Ok(groups))
     }
 
-    async fn evict(&self, target: &Target) -> Result<()> {
-        let pod = self.writer.get(target).await?;
-        self.writer.evict(&pod).await
+    /// The resource of a kind that can be a target.
+    fn target_resource(&self, api_version: &str, kind: &str) -> Option<Resource> {
+        workload(api_version, kind).or_else(|| {
+            let info = self.feed.of_group(group_of(api_version, kind), kind)?;
+            info.subresources.iter().any(|name| name == "scale").then_some(info.resource)
+        })
     }
 
-    async fn resize(&self, target: &Target, containers: &[Container]) -> Result<()> {
-        let observed = self.writer.get(target).await?;
+    /// The built-in workloads that an object controls.
+    fn workloads_of(&self, owner: &Object) -> Vec<Arc<Object>> {
+        let caches = &self.caches;
+        let (owned, namespace) = (term::owner(owner.uid()), term::namespace(owner.namespace()));
+        let mut all: Vec<_> =
+            caches.replica_sets.by(&owned).into_iter().map(|e| e.object).collect();
+        all.extend(caches.jobs.by(&owned).into_iter().map(|entry| entry.object));
+        all.extend(caches.cron_jobs.list().into_iter().map(|entry| entry.object));
+        for store in [
+            &caches.deployments,
+            &caches.stateful_sets,
+            &caches.daemon_sets,
+            &caches.replication_controllers,
+        ] {
+            all.extend(store.by(&namespace).into_iter().map(|entry| entry.object));
+        }
+        all.retain(|object| controller_of(object).is_some_and(|c| c.uid == owner.uid()));
+        all
+    }
+
+    /// True if admission applies this autoscaler's recommendation, and not that of another one.
+    fn controls(&self, autoscaler: &Autoscaler, latest: &VerticalPodAutoscaler) -> bool {
+        let CrossVersionObjectReference { api_version, kind, name } =
+            latest.spec.target_ref.clone();
+        let target = OwnerReference { api_version, kind, name, ..OwnerReference::default() };
+        let (all, own) = (self.caches.vertical_autoscalers.list(), &autoscaler.object);
+        let others = all
+            .iter()
+            .filter(|o| o.object.namespace() == own.namespace() && o.object.uid() != own.uid());
+        let first = controlling(others.map(|other| &*other.value).chain([latest]), &[target]);
+        let Some(first) = first.map(|first| &first.metadata.name) else { return false };
+        if first != own.name() {
+            let message =
+                format!("the older VerticalPodAutoscaler {first} updates the pods of this target");
+            self.warn(autoscaler, "AmbiguousTarget", message);
+        }
+        first == own.name()
+    }
+
+    async fn list<T: Model>(&self, resource: &Resource, namespace: &str) -> Result<Vec<T>> {
+        let all = self.writer.list(&Target::all(resource, namespace)).await?;
+        Ok(all.iter().filter_map(|object| object.parse().ok()).collect())
+    }
+
+    async fn evict(&self, autoscaler: &Autoscaler, pod: &Object) -> Result<()> {
+        self.writer.evict(pod).await?;
+        let purpose = "to apply resource recommendation.";
+        let message = format!("Pod was evicted by VPA Updater {purpose}");
+        self.recorder.normal(&reference(pod), "EvictedByVPA", message);
+        let message = format!("VPA Updater evicted Pod {} {purpose}", pod.name());
+        self.recorder.normal(&reference(&autoscaler.object), "EvictedPod", message);
+        Ok(())
+    }
+
+    async fn resize(&self, pod: &Object, containers: &[Applied]) -> Result<()> {
         let edit = |pod: &mut Value| {
-            let all = pod["spec"]["containers"].as_array_mut();
-            for known in all.into_iter().flatten() {
-                if let Some(new) = containers.iter().find(|new| known["name"] == *new.name) {
-                    known["resources"] = json!(new.resources);
+            for Applied { index, resources, .. } in containers {
+                if let Some(container) = pod["spec"]["containers"].get_mut(*index) {
+                    container["resources"] = json!(resources);
                 }
             }
         };
-        let target = target.clone().subresource("resize");
-        self.writer.update_at(target, &observed, edit).await.map(drop)
+        self.writer.update_at(Target::of(&PODS, pod).subresource("resize"), pod, edit).await?;
+        let message = "Pod was resized in place by VPA Updater.";
+        self.recorder.normal(&reference(pod), "InPlaceResizedByVPA", message);
+        Ok(())
+    }
+
+    fn warn(&self, autoscaler: &Autoscaler, reason: &str, message: impl std::fmt::Display) {
+        self.recorder.warning(&reference(&autoscaler.object), reason, message.to_string());
     }
 }
 
-impl Learnt {
-    fn add(&mut self, pods: &[Pod], metrics: &HashMap<String, PodMetrics>) {
-        let uids: HashSet<&str> = pods.iter().map(|pod| pod.metadata.uid.as_str()).collect();
-        self.unresizable.retain(|uid| uids.contains(uid.as_str()));
-        self.deaths.retain(|(uid, ..)| uids.contains(uid.as_str()));
-        self.usage.values_mut().for_each(|usage| usage.forget_pods_but(|uid| uids.contains(uid)));
-        let names = pods.iter().flat_map(|pod| &pod.spec.containers).map(|c| c.name.as_str());
-        let names: HashSet<&str> = names.collect();
-        self.usage.retain(|name, _| names.contains(name.as_str()));
-        for pod in pods {
-            self.add_deaths(pod);
-            let Some(metrics) = metrics.get(&pod.metadata.name) else { continue };
-            let Some(at) = metrics.timestamp.map(|at| at.system_time()) else { continue };
-            for used in &metrics.containers {
-                let containers = &mut pod.spec.containers.iter();
-                let Some(container) = containers.find(|c| c.name == used.name) else { continue };
-                let usage = self.usage.entry(used.name.clone()).or_default();
-                let requested = cores(&container.resources.requests).unwrap_or(0.0);
-                if let Some(cores) = cores(&used.usage) {
-                    usage.add_cpu(cores, requested, at);
-                }
-                if let Some(memory) = used.usage.get("memory") {
-                    usage.add_memory(&pod.metadata.uid, memory.value() as f64, at);
-                }
-            }
-        }
-    }
-
-    /// Containers that the kernel has ended for want of memory, each end once.
-    fn add_deaths(&mut self, pod: &Pod) {
-        let uid = &pod.metadata.uid;
-        for status in &pod.status.container_statuses {
-            let ended = status.state.terminated.as_ref().or(status.last_state.terminated.as_ref());
-            let Some(ended) = ended.filter(|ended| ended.reason == "OOMKilled") else { continue };
-            let death = (uid.clone(), status.name.clone(), status.restart_count);
-            let container = pod.spec.containers.iter().find(|c| c.name == status.name);
-            let (Some(container), Some(at)) = (container, ended.finished_at) else { continue };
-            if self.deaths.insert(death) {
-                let resources = &container.resources;
-                let had = resources.limits.get("memory").or(resources.requests.get("memory"));
-                let had = had.map_or(0.0, |had| had.value() as f64);
-                let usage = self.usage.entry(status.name.clone()).or_default();
-                usage.add_oom(uid, had, at.system_time());
-            }
-        }
-    }
-}
-
-fn cores(amounts: &Amounts) -> Option<f64> {
-    amounts.get("cpu").map(|cpu: &Quantity| cpu.nanos() as f64 / 1e9)
-}
-
-/// The status while it is being made.
-struct Report {
-    status: VerticalPodAutoscalerStatus,
-    now: Timestamp,
-}
-
-impl Report {
-    /// Status, reason and message of a condition; `None`: it is not one.
-    fn set(&mut self, type_: &str, wanted: Option<(&str, &str, &str)>) {
-        let conditions = &mut self.status.conditions;
-        let Some((status, reason, message)) = wanted else {
-            conditions.retain(|condition| condition.type_ != type_);
-            return;
-        };
-        let known = conditions.iter().find(|condition| condition.type_ == type_);
-        let since = known.filter(|c| c.status == status).and_then(|c| c.last_transition_time);
-        let condition = AutoscalerCondition {
-            type_: type_.to_owned(),
-            status: status.to_owned(),
-            last_transition_time: since.or(Some(self.now)),
-            reason: reason.to_owned(),
-            message: message.to_owned(),
-        };
-        match conditions.iter_mut().find(|known| known.type_ == type_) {
-            Some(known) => *known = condition,
-            None => conditions.push(condition),
-        }
-    }
-
-    fn recommend<T>(&mut self, recommended: Option<&T>, no_pods: bool) {
-        const NONE: (&str, &str) = ("NoPodsMatched", "No pods match this VPA object");
-        self.set(NONE.0, no_pods.then_some(("True", NONE.0, NONE.1)));
-        let (status, reason, message) = match (recommended, no_pods) {
-            (Some(_), _) => ("True", "", ""),
-            (None, true) => ("False", NONE.0, NONE.1),
-            (None, false) => ("False", "", ""),
-        };
-        self.set("RecommendationProvided", Some((status, reason, message)));
-    }
+fn desired_replicas(controller: &Object) -> Option<usize> {
+    let value: Value = controller.parse().ok()?;
+    let count =
+        value["spec"]["replicas"].as_u64().or(value["status"]["desiredNumberScheduled"].as_u64());
+    usize::try_from(count?).ok()
 }
 
 impl Reconcile for VerticalAutoscalerController {
     type Key = ObjectKey;
 
     async fn reconcile(&self, key: &ObjectKey) -> Result<Activation> {
-        let autoscaler = self.caches.vertical_autoscalers.get(key);
-        let Some(autoscaler) = autoscaler.filter(|one| is_ours(&one.value)) else {
-            self.learnt.lock().remove(key);
+        let known = self.states.lock().remove(key);
+        let Some(autoscaler) = self.caches.vertical_autoscalers.get(key) else {
             return Ok(Activation::default());
         };
-        let mut learnt = self.remember(key, &autoscaler).await?;
-        let looked = self.look(&autoscaler, &mut learnt).await;
-        let now = SystemTime::now();
-        let due = |at: SystemTime| !now.duration_since(at).is_ok_and(|since| since < CHECKPOINT);
-        let kept = if learnt.kept.is_none_or(due) {
-            learnt.kept = Some(now);
-            checkpoints::write(&self.writer, &autoscaler.object, &learnt.usage, now).await
-        } else {
-            Ok(())
+        let (uid, target) =
+            (autoscaler.object.uid().to_owned(), autoscaler.value.spec.target_ref.clone());
+        let mut state = match known.filter(|state| state.uid == uid) {
+            Some(state)
+                if (&state.target.kind, &state.target.name) == (&target.kind, &target.name) =>
+            {
+                state
+            }
+            // The history and the checkpoints describe another workload.
+            Some(_) => State { uid, target, history: Some(History::default()), ..State::default() },
+            None => State { uid, target, ..State::default() },
         };
-        self.learnt.lock().insert(key.clone(), learnt);
-        kept?;
-        Ok(Activation::of(looked?).recheck(PERIOD))
+        let actions = self.sync(&autoscaler, &mut state).await;
+        self.states.lock().insert(key.clone(), state);
+        Ok(Activation::of(actions?).recheck(PERIOD))
     }
 }

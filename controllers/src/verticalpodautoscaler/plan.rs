@@ -1,268 +1,386 @@
-//! Which pods are to get what is recommended now, and how. Pure.
+//! Decides which running pods get the recommendation, and how. Pure.
 
+use std::collections::HashSet;
 use std::time::{Duration, SystemTime};
 
-use skiff_proto::allocation::{INFEASIBLE, RESIZE_IN_PROGRESS, RESIZE_PENDING};
-use skiff_proto::model::{Container, Pod, VerticalPodAutoscaler};
-use skiff_proto::vertical::{Mode, RESOURCES, controls, policy, recommendation, resized};
+use skiff_proto::allocation::{DEFERRED, RESIZE_IN_PROGRESS, RESIZE_PENDING};
+use skiff_proto::model::{LimitRange, Pod, PodSpec, VerticalPodAutoscaler};
+use skiff_proto::vertical::{Applied, Mode, OBSERVED_CONTAINERS, RESOURCES, apply};
 use skiff_proto::{Condition, Quantity};
 
-/// While there are fewer pods, none is evicted.
-const MIN_REPLICAS: i32 = 2;
-/// This share of the pods may be away at a time for the autoscaler's sake; one always may.
-const TOLERANCE: f64 = 0.5;
-/// Requests that are within the bounds, but off by this much, are changed as well,
-const OFF: f64 = 0.1;
-/// once the pod is so old.
-const OLD: Duration = Duration::from_secs(12 * 3600);
-/// A container that died for want of memory so soon after its start waits for nothing.
-const QUICK_OOM: Duration = Duration::from_secs(600);
-/// How long a resize may wait for room on the node, and how long it may take.
-const DEFERRED_FOR: Duration = Duration::from_secs(300);
-const IN_PROGRESS_FOR: Duration = Duration::from_secs(3600);
+use crate::conditions;
 
-#[derive(Debug, PartialEq)]
-pub enum Act {
-    /// So that a new pod comes, which admission gives what is recommended.
-    Evict(String),
-    /// The containers that change, with what they ask for then.
-    Resize(String, Vec<Container>),
+/// The default of `updatePolicy.minReplicas`.
+const MIN_REPLICAS: i32 = 2;
+/// A pod whose requests are within the bounds is updated if it is older than `MIN_AGE`, and its
+/// requests differ from the target by this fraction.
+const MIN_CHANGE: f64 = 0.1;
+const MIN_AGE: Duration = Duration::from_secs(12 * 3600);
+/// A pod is updated at once if a container ran out of memory this soon after its start.
+const QUICK_OOM: Duration = Duration::from_secs(600);
+/// How long a resize may be deferred or in progress before the pod is evicted.
+const DEFERRED_TIMEOUT: Duration = Duration::from_secs(300);
+const IN_PROGRESS_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The pods of one controller, such as one ReplicaSet of a Deployment.
+pub struct Group {
+    /// How many pods the controller should have. `None` if it has no such number.
+    pub replicas: Option<usize>,
+    pub pods: Vec<Pod>,
 }
 
-/// `pods` are those of the workload that have neither ended nor are to go; `in_place_fails` names those
-/// whose resize was refused before.
-pub fn plan(
-    autoscaler: &VerticalPodAutoscaler,
-    pods: &[Pod],
-    in_place_fails: impl Fn(&str) -> bool,
-    now: SystemTime,
-) -> Vec<Act> {
-    let mode = Mode::of(autoscaler);
+pub struct Observed<'a> {
+    pub autoscaler: &'a VerticalPodAutoscaler,
+    pub limit_ranges: &'a [LimitRange],
+    /// The names of the pods whose last resize request failed.
+    pub failed_resizes: &'a HashSet<String>,
+    pub now: SystemTime,
+}
+
+/// Each action names a pod.
+#[derive(Debug, PartialEq)]
+pub enum Action {
+    /// Admission gives the replacement the recommendation.
+    Evict(String),
+    Resize(String, Vec<Applied>),
+}
+
+pub fn plan(observed: &Observed<'_>, group: &Group) -> Vec<Action> {
+    let mode = Mode::of(observed.autoscaler);
     if !matches!(mode, Mode::Recreate | Mode::InPlaceOrRecreate) {
         return Vec::new();
     }
-    let wanted = pods.iter().filter_map(|pod| Some((urgency(autoscaler, pod, now)?, pod)));
-    let mut wanted: Vec<(f64, &Pod)> = wanted.collect();
-    // The farthest off first, then by name.
-    wanted.sort_by(|(a, p), (b, q)| b.total_cmp(a).then(p.metadata.name.cmp(&q.metadata.name)));
-    let mut evictable = evictable(autoscaler, pods);
-    let mut acts = Vec::new();
-    for (_, pod) in wanted {
-        let name = pod.metadata.name.clone();
-        if mode == Mode::InPlaceOrRecreate && !in_place_fails(&pod.metadata.uid) {
-            match resize(pod, now) {
-                Resize::Possible => {
-                    acts.push(Act::Resize(name, changed(autoscaler, pod)));
-                    continue;
-                }
-                Resize::UnderWay => continue,
-                Resize::Stuck => {}
-            }
+    let live: Vec<&Pod> = group.pods.iter().filter(|pod| is_live(pod)).collect();
+    let policy = observed.autoscaler.spec.update_policy.as_ref();
+    let min_replicas = policy.and_then(|policy| policy.min_replicas).unwrap_or(MIN_REPLICAS);
+    let has_min_replicas = live.len() >= usize::try_from(min_replicas).unwrap_or(0);
+    let mut budget = if has_min_replicas { budget(group.replicas, &live) } else { 0 };
+
+    let mut updates: Vec<Update<'_>> = live.iter().filter_map(|p| update(observed, p)).collect();
+    updates.sort_by(|a, b| b.scales_up.cmp(&a.scales_up).then(b.change.total_cmp(&a.change)));
+    let mut actions = Vec::new();
+    for Update { pod, containers, .. } in updates {
+        let (name, is_running) = (pod.metadata.name.clone(), pod.status.phase == "Running");
+        let is_stuck = resize_is_stuck(pod, observed.now);
+        let in_place = mode == Mode::InPlaceOrRecreate
+            && is_stuck != Some(true)
+            && !observed.failed_resizes.contains(&name);
+        if is_stuck == Some(false) || in_place && !is_running {
+            continue;
         }
-        if evictable > 0 && may_evict(autoscaler, pod) {
-            evictable -= 1;
-            acts.push(Act::Evict(name));
+        let is_disruptive = if in_place { restarts_on_resize(&pod.spec) } else { is_running };
+        if is_disruptive && budget == 0 || !in_place && !has_min_replicas {
+            continue;
         }
+        budget -= usize::from(is_disruptive);
+        actions.push(if in_place { Action::Resize(name, containers) } else { Action::Evict(name) });
     }
-    acts
+    actions
 }
 
-/// How many may go now.
-fn evictable(autoscaler: &VerticalPodAutoscaler, pods: &[Pod]) -> usize {
-    let policy = autoscaler.spec.update_policy.as_ref();
-    let least = policy.and_then(|policy| policy.min_replicas).unwrap_or(MIN_REPLICAS);
-    if pods.len() < usize::try_from(least).unwrap_or(0) {
-        return 0;
+fn is_live(pod: &Pod) -> bool {
+    let is_active = !matches!(pod.status.phase.as_str(), "Succeeded" | "Failed");
+    is_active && !pod.spec.node_name.is_empty() && pod.metadata.deletion_timestamp.is_none()
+}
+
+/// How many running pods may be disrupted. Half of the desired replicas keep running, but a single
+/// one may go.
+fn budget(replicas: Option<usize>, live: &[&Pod]) -> usize {
+    let running = live.iter().filter(|pod| pod.status.phase != "Pending").count();
+    match replicas.unwrap_or(live.len()) {
+        0 => 0,
+        1 if running == 1 => 1,
+        replicas => running.saturating_sub(replicas.div_ceil(2)),
     }
-    let running = pods.iter().filter(|pod| pod.status.phase == "Running").count();
-    let tolerated = ((pods.len() as f64 * TOLERANCE) as usize).max(1);
-    tolerated.saturating_sub(pods.len() - running)
 }
 
-fn changed(autoscaler: &VerticalPodAutoscaler, pod: &Pod) -> Vec<Container> {
-    let containers = pod.spec.containers.iter();
-    let changed = containers.filter_map(|container| {
-        let resources = resized(autoscaler, container)?;
-        Some(Container { resources, ..container.clone() })
-    });
-    changed.collect()
+fn restarts_on_resize(pod: &PodSpec) -> bool {
+    let mut policies = pod.containers.iter().flat_map(|container| &container.resize_policy);
+    policies.any(|policy| policy.restart_policy == "RestartContainer")
 }
 
-/// How far the pod is off, as a share of what it asks for; `None`: near enough.
-fn urgency(autoscaler: &VerticalPodAutoscaler, pod: &Pod, now: SystemTime) -> Option<f64> {
-    let (mut outside, mut asked, mut off) = (false, [0.0; 2], [0.0; 2]);
-    for container in changed(autoscaler, pod) {
-        let old = pod.spec.containers.iter().find(|old| old.name == container.name)?;
-        let bounds = recommendation(autoscaler, &container.name)?;
-        for (at, name) in RESOURCES.into_iter().enumerate() {
-            let Some(new) = container.resources.requests.get(name) else { continue };
-            let Some(now) = old.resources.requests.get(name) else {
-                outside |= controls(policy(autoscaler, &container.name), name);
+/// `None` if no resize is under way.
+fn resize_is_stuck(pod: &Pod, now: SystemTime) -> Option<bool> {
+    let find = |type_| conditions::find(&pod.status.conditions, type_);
+    let age = |c: &Condition| c.last_transition_time.map_or(Duration::ZERO, |t| t.elapsed_at(now));
+    let pending = find(RESIZE_PENDING).map(|c| c.reason != DEFERRED || age(c) > DEFERRED_TIMEOUT);
+    let in_progress = find(RESIZE_IN_PROGRESS);
+    pending.or(in_progress.map(|c| c.reason == "Error" || age(c) > IN_PROGRESS_TIMEOUT))
+}
+
+/// A pod that should get the recommendation.
+struct Update<'a> {
+    pod: &'a Pod,
+    containers: Vec<Applied>,
+    scales_up: bool,
+    /// The relative changes of the pod's CPU and memory requests, added up.
+    change: f64,
+}
+
+fn update<'a>(observed: &Observed<'_>, pod: &'a Pod) -> Option<Update<'a>> {
+    let spec = effective_spec(pod, observed.now);
+    let mut containers = apply(observed.autoscaler, &spec, observed.limit_ranges);
+    // A replacement would not get the recommendation for a container that admission did not see.
+    if let Some(seen) = pod.metadata.annotations.get(OBSERVED_CONTAINERS) {
+        containers.retain(|one| seen.split(", ").any(|n| n == spec.containers[one.index].name));
+    }
+    let (mut is_outside, mut scales_up, mut change) = (false, false, 0.0);
+    for name in RESOURCES {
+        let (mut requested, mut difference) = (0.0, 0.0);
+        for Applied { index, recommended, .. } in &containers {
+            let Some(target) = recommended.target.get(name) else { continue };
+            let request = spec.containers[*index].resources.requests.get(name);
+            requested += request.map_or(0.0, |request| request.milli() as f64);
+            if request.is_some_and(|request| is_rounding_error(request, target)) {
                 continue;
-            };
-            outside |= bounds.lower_bound.get(name).is_some_and(|bound| now < bound && now < new)
-                || bounds.upper_bound.get(name).is_some_and(|bound| now > bound && now > new);
-            asked[at] += amount(now);
-            off[at] += (amount(new) - amount(now)).abs();
+            }
+            difference += target.milli() as f64 - request.map_or(0, Quantity::milli) as f64;
+            scales_up |= Some(target) > request;
+            is_outside |= request.is_none_or(|request| {
+                recommended.lower_bound.get(name).is_some_and(|bound| request < bound)
+                    || recommended.upper_bound.get(name).is_some_and(|bound| request > bound)
+            });
+        }
+        change += f64::abs(difference) / f64::max(requested, 1.0);
+    }
+    let age = pod.status.start_time.map_or(Duration::ZERO, |start| start.elapsed_at(observed.now));
+    let had_quick_oom =
+        containers.iter().any(|c| had_quick_oom(pod, &spec.containers[c.index].name));
+    let is_due =
+        is_outside || had_quick_oom && change > 0.0 || age >= MIN_AGE && change >= MIN_CHANGE;
+    let is_allowed = containers.iter().any(|c| meets_requirements(observed.autoscaler, &spec, c));
+    (is_due && is_allowed).then_some(Update { pod, containers, scales_up, change })
+}
+
+/// The spec with the resources that the containers run with. They differ during a resize.
+fn effective_spec(pod: &Pod, now: SystemTime) -> PodSpec {
+    let mut spec = pod.spec.clone();
+    let is_resizing = resize_is_stuck(pod, now).is_some();
+    for container in spec.containers.iter_mut().filter(|_| is_resizing) {
+        let status = pod.status.container_statuses.iter().find(|s| s.name == container.name);
+        if let Some(resources) = status.and_then(|status| status.resources.clone()) {
+            container.resources = resources;
         }
     }
-    let share = |at: usize| if asked[at] > 0.0 { off[at] / asked[at] } else { 0.0 };
-    let off = share(0) + share(1);
-    let age = pod.status.start_time.map_or(Duration::ZERO, |start| start.elapsed_at(now));
-    let worth = outside || off > 0.0 && died_at_once(pod) || off > OFF && age > OLD;
-    worth.then_some(off)
+    spec
 }
 
-fn amount(quantity: &Quantity) -> f64 {
-    quantity.nanos() as f64
+/// Rounding changes the ratio of a limit to its request, and with it the largest request that a
+/// LimitRange allows. So the target for a new pod can be just beside what admission gave it.
+fn is_rounding_error(request: &Quantity, target: &Quantity) -> bool {
+    request.milli().abs_diff(target.milli()) <= 2 + request.milli().unsigned_abs() / 1000
 }
 
-/// Whether a container was ended for want of memory soon after its start.
-fn died_at_once(pod: &Pod) -> bool {
-    pod.status.container_statuses.iter().any(|status| {
-        let ended = status.last_state.terminated.as_ref().or(status.state.terminated.as_ref());
-        ended.filter(|ended| ended.reason == "OOMKilled").is_some_and(|ended| {
-            let (Some(start), Some(end)) = (ended.started_at, ended.finished_at) else {
-                return false;
-            };
-            start.elapsed_at(end.system_time()) < QUICK_OOM
-        })
-    })
+fn had_quick_oom(pod: &Pod, container: &str) -> bool {
+    let status = pod.status.container_statuses.iter().find(|status| status.name == container);
+    let ended = status.and_then(|status| status.last_state.terminated.as_ref());
+    let times =
+        ended.filter(|e| e.reason == "OOMKilled").and_then(|e| e.started_at.zip(e.finished_at));
+    times.is_some_and(|(start, end)| start.elapsed_at(end.system_time()) < QUICK_OOM)
 }
 
-/// `evictionRequirements`: each names resources of which one must change in its direction.
-fn may_evict(autoscaler: &VerticalPodAutoscaler, pod: &Pod) -> bool {
-    let policy = autoscaler.spec.update_policy.as_ref();
-    let changed = changed(autoscaler, pod);
-    policy.into_iter().flat_map(|policy| &policy.eviction_requirements).all(|requirement| {
-        changed.iter().any(|container| {
-            let old = pod.spec.containers.iter().find(|old| old.name == container.name);
-            requirement.resources.iter().any(|name| {
-                let before = old.and_then(|old| old.resources.requests.get(name));
-                let after = container.resources.requests.get(name);
+/// True if the container meets all `evictionRequirements`, or lacks a recommended request.
+fn meets_requirements(autoscaler: &VerticalPodAutoscaler, pod: &PodSpec, one: &Applied) -> bool {
+    let (requests, target) =
+        (&pod.containers[one.index].resources.requests, &one.recommended.target);
+    let mut requirements =
+        autoscaler.spec.update_policy.iter().flat_map(|p| &p.eviction_requirements);
+    target.keys().any(|name| !requests.contains_key(name))
+        || requirements.all(|requirement| {
+            let amounts = |name: &String| target.get(name).zip(requests.get(name));
+            requirement.resources.iter().filter_map(amounts).any(|(target, request)| {
                 match requirement.change_requirement.as_str() {
-                    "TargetHigherThanRequests" => after > before,
-                    _ => after < before,
+                    "TargetHigherThanRequests" => target > request,
+                    _ => target < request,
                 }
             })
         })
-    })
-}
-
-enum Resize {
-    Possible,
-    UnderWay,
-    /// The node has no room, or it takes too long.
-    Stuck,
-}
-
-fn resize(pod: &Pod, now: SystemTime) -> Resize {
-    let condition = |name: &str| pod.status.conditions.iter().find(|c| c.type_ == name);
-    let since = |condition: &Condition| {
-        condition.last_transition_time.map_or(Duration::ZERO, |since| since.elapsed_at(now))
-    };
-    if let Some(pending) = condition(RESIZE_PENDING) {
-        let stuck = pending.reason == INFEASIBLE || since(pending) > DEFERRED_FOR;
-        return if stuck { Resize::Stuck } else { Resize::UnderWay };
-    }
-    match condition(RESIZE_IN_PROGRESS) {
-        Some(progress) if since(progress) > IN_PROGRESS_FOR => Resize::Stuck,
-        Some(_) => Resize::UnderWay,
-        None => Resize::Possible,
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::{Value, from_value, json};
     use skiff_proto::Timestamp;
 
     use super::*;
 
-    fn now() -> SystemTime {
-        Timestamp::parse("2024-05-02T12:00:00Z").expect("a time").system_time()
-    }
-
-    fn autoscaler(policy: Value) -> VerticalPodAutoscaler {
-        let cpu = |amount: &str| json!({"cpu": amount});
-        let recommended = json!({"containerName": "c", "lowerBound": cpu("150m"), "target": cpu("200m"),
-            "upperBound": cpu("400m")});
-        serde_json::from_value(json!({
-            "spec": {"targetRef": {}, "updatePolicy": policy},
-            "status": {"recommendation": {"containerRecommendations": [recommended]}}}))
-        .expect("an autoscaler")
-    }
-
-    fn pod(name: &str, cpu: &str, start: &str, status: Value) -> Pod {
-        let mut pod = json!({
-            "metadata": {"name": name, "uid": name},
-            "spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu}}}]},
-            "status": {"phase": "Running", "startTime": start}});
-        for (key, value) in status.as_object().into_iter().flatten() {
-            pod["status"][key] = value.clone();
-        }
-        serde_json::from_value(pod).expect("a pod")
-    }
-
-    const TODAY: &str = "2024-05-02T11:00:00Z";
+    const HOUR_AGO: &str = "2024-05-02T11:00:00Z";
+    const MINUTE_AGO: &str = "2024-05-02T11:59:00Z";
     const YESTERDAY: &str = "2024-05-01T11:00:00Z";
 
-    #[track_caller]
-    fn check(policy: Value, pods: &[Pod], expect: &[&str]) {
-        let acts = plan(&autoscaler(policy), pods, |uid| uid == "refused", now());
-        let word = |act: &Act| match act {
-            Act::Evict(name) => format!("evict {name}"),
-            Act::Resize(name, containers) => {
-                format!("resize {name} to {}", containers[0].resources.requests["cpu"])
-            }
+    /// Containers `c` and `d` are recommended 200m, within 150m to 400m.
+    struct Case {
+        spec: Value,
+        limits: Value,
+        replicas: Option<usize>,
+    }
+
+    fn case(update_policy: Value) -> Case {
+        Case { spec: json!({"updatePolicy": update_policy}), limits: json!([]), replicas: None }
+    }
+
+    fn in_place() -> Case {
+        case(json!({"updateMode": "InPlaceOrRecreate"}))
+    }
+
+    impl Case {
+        #[track_caller]
+        fn check(&self, pods: &[Value], expected: &[&str]) {
+            let recommended = ["c", "d"].map(|name| {
+                json!({"containerName": name, "lowerBound": {"cpu": "150m"}, "target": {"cpu": "200m"},
+                    "upperBound": {"cpu": "400m"}})
+            });
+            let autoscaler = json!({"spec": self.spec,
+                "status": {"recommendation": {"containerRecommendations": recommended}}});
+            let observed = Observed {
+                autoscaler: &from_value(autoscaler).expect("an autoscaler"),
+                limit_ranges: &[
+                    from_value(json!({"spec": {"limits": self.limits}})).expect("a range")
+                ],
+                failed_resizes: &HashSet::from(["failed".to_owned()]),
+                now: Timestamp::parse("2024-05-02T12:00:00Z").expect("a time").system_time(),
+            };
+            let pods = from_value(json!(pods)).expect("pods");
+            let describe = |action: &Action| match action {
+                Action::Evict(name) => format!("evict {name}"),
+                Action::Resize(name, containers) => {
+                    format!("resize {name} to {}", containers[0].resources.requests["cpu"])
+                }
+            };
+            let actions = plan(&observed, &Group { replicas: self.replicas, pods });
+            assert_eq!(actions.iter().map(describe).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    fn pod(name: &str, cpu: &str) -> Value {
+        let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu}}});
+        json!({"metadata": {"name": name}, "spec": {"nodeName": "n", "containers": [container]},
+            "status": {"phase": "Running", "startTime": HOUR_AGO}})
+    }
+
+    fn with(mut pod: Value, section: &str, key: &str, value: Value) -> Value {
+        pod[section][key] = value;
+        pod
+    }
+
+    fn with_second_container(mut pod: Value, cpu: &str) -> Value {
+        let container = json!({"name": "d", "resources": {"requests": {"cpu": cpu}}});
+        pod["spec"]["containers"].as_array_mut().expect("containers").push(container);
+        pod
+    }
+
+    fn small_pods() -> [Value; 4] {
+        ["a", "b", "c", "d"].map(|name| pod(name, "100m"))
+    }
+
+    #[test]
+    fn half_of_the_pods_outside_the_bounds_are_evicted() {
+        let pods = small_pods();
+        case(json!({})).check(&pods, &["evict a", "evict b"]);
+        case(json!({"updateMode": "Off"})).check(&pods, &[]);
+        case(json!({"updateMode": "Initial"})).check(&pods, &[]);
+        case(json!({})).check(&pods[..1], &[]);
+        case(json!({"minReplicas": 1})).check(&pods[..1], &["evict a"]);
+        case(json!({})).check(&[pod("a", "300m"), pod("b", "300m")], &[]);
+    }
+
+    #[test]
+    fn pods_that_need_more_go_first_and_then_the_largest_change() {
+        case(json!({})).check(&[pod("a", "500m"), pod("b", "1")], &["evict b"]);
+        case(json!({})).check(&[pod("a", "8"), pod("b", "140m")], &["evict b"]);
+    }
+
+    #[test]
+    fn replacements_that_do_not_exist_or_run_use_up_the_budget() {
+        let of_four = Case { replicas: Some(4), ..case(json!({})) };
+        let [a, b, c, d] = small_pods();
+        of_four.check(&[a.clone(), b.clone()], &[]);
+        let pending = |pod| with(pod, "status", "phase", json!("Pending"));
+        let unscheduled = with(pending(c), "spec", "nodeName", json!(""));
+        of_four.check(&[a, b, unscheduled, pending(d)], &["evict d"]);
+    }
+
+    #[test]
+    fn old_pods_and_quick_ooms_are_updated_within_the_bounds() {
+        let old = |cpu| with(pod("old", cpu), "status", "startTime", json!(YESTERDAY));
+        case(json!({})).check(&[pod("a", "300m"), old("300m")], &["evict old"]);
+        case(json!({})).check(&[pod("a", "300m"), old("210m")], &[]);
+        let oom = |container: &str, pod| {
+            let ended =
+                json!({"reason": "OOMKilled", "startedAt": MINUTE_AGO, "finishedAt": MINUTE_AGO});
+            let statuses = json!([{"name": container, "lastState": {"terminated": ended}}]);
+            with(pod, "status", "containerStatuses", statuses)
         };
-        assert_eq!(acts.iter().map(word).collect::<Vec<_>>(), expect);
-    }
-
-    fn plain(name: &str, cpu: &str) -> Pod {
-        pod(name, cpu, TODAY, json!({}))
-    }
-
-    #[test]
-    fn pods_beyond_the_bounds_go_half_of_them_at_a_time() {
-        let pods = ["a", "b", "c", "d"].map(|name| plain(name, "100m"));
-        check(json!({}), &pods, &["evict a", "evict b"]);
-        check(json!({"updateMode": "Off"}), &pods, &[]);
-        check(json!({"updateMode": "Initial"}), &pods, &[]);
-        check(json!({}), &pods[..1], &[]);
-        check(json!({"minReplicas": 1}), &pods[..1], &["evict a"]);
-        let mut pods = pods;
-        pods[3].status.phase = "Pending".into();
-        check(json!({}), &pods, &["evict a"]);
-        check(json!({}), &["a", "b"].map(|name| plain(name, "300m")), &[]);
-        check(json!({}), &[plain("a", "500m"), plain("b", "1")], &["evict b"]);
+        case(json!({}))
+            .check(&[oom("c", pod("a", "200m")), oom("c", pod("b", "190m"))], &["evict b"]);
+        let mut excluded = case(json!({"minReplicas": 1}));
+        excluded.spec["resourcePolicy"] =
+            json!({"containerPolicies": [{"containerName": "d", "mode": "Off"}]});
+        excluded.check(&[oom("d", with_second_container(pod("a", "190m"), "10m"))], &[]);
     }
 
     #[test]
-    fn the_old_and_those_that_died_go_for_less() {
-        let old = pod("old", "300m", YESTERDAY, json!({}));
-        check(json!({}), &[plain("a", "300m"), old], &["evict old"]);
-        let died = json!({"containerStatuses": [{"name": "c", "lastState": {"terminated": {
-            "reason": "OOMKilled", "exitCode": 137, "startedAt": TODAY, "finishedAt": "2024-05-02T11:01:00Z"}}}]});
-        check(json!({}), &[plain("a", "200m"), pod("died", "190m", TODAY, died)], &["evict died"]);
+    fn one_container_must_meet_all_eviction_requirements() {
+        let requirement = |change: &str| json!({"resources": ["cpu"], "changeRequirement": change});
+        let higher = requirement("TargetHigherThanRequests");
+        let pods = [pod("a", "1"), pod("b", "100m")];
+        case(json!({"evictionRequirements": [higher]})).check(&pods, &["evict b"]);
+        case(json!({"updateMode": "InPlaceOrRecreate", "evictionRequirements": [higher]}))
+            .check(&pods, &["resize b to 200m"]);
+        let both = json!([higher, requirement("TargetLowerThanRequests")]);
+        case(json!({"minReplicas": 1, "evictionRequirements": both}))
+            .check(&[with_second_container(pod("a", "100m"), "1")], &[]);
     }
 
     #[test]
-    fn a_requirement_keeps_pods_that_would_get_less() {
-        let policy = json!({"evictionRequirements":
-            [{"resources": ["cpu"], "changeRequirement": "TargetHigherThanRequests"}]});
-        check(policy, &[plain("a", "1"), plain("b", "100m")], &["evict b"]);
+    fn a_pod_is_not_evicted_if_its_replacement_would_be_the_same() {
+        let single = || case(json!({"minReplicas": 1}));
+        let injected = with_second_container(pod("a", "200m"), "10m");
+        let seen = json!({OBSERVED_CONTAINERS: "c"});
+        single().check(&[with(injected.clone(), "metadata", "annotations", seen)], &[]);
+        single().check(&[injected], &["evict a"]);
+
+        let limits = json!([{"type": "Container", "max": {"cpu": "101m"}}]);
+        let limited = |request: &str, limit: &str| {
+            let mut pod = pod("a", request);
+            pod["spec"]["containers"][0]["resources"]["limits"] = json!({"cpu": limit});
+            [pod]
+        };
+        let capped = Case { limits, ..single() };
+        capped.check(&limited("3m", "8m"), &["evict a"]);
+        // This is what admission makes of the above. At the new ratio, the LimitRange allows 38m.
+        capped.check(&limited("37m", "98m"), &[]);
     }
 
     #[test]
-    fn in_place_where_it_can_be() {
-        let policy = json!({"updateMode": "InPlaceOrRecreate"});
-        check(policy.clone(), &[plain("a", "100m")], &["resize a to 200m"]);
-        let condition = |reason: &str, since: &str| json!({"conditions": [{"type": RESIZE_PENDING, "status": "True", "reason": reason, "lastTransitionTime": since}]});
-        let waits = pod("waits", "100m", TODAY, condition("Deferred", "2024-05-02T11:58:00Z"));
-        let stuck = pod("stuck", "100m", TODAY, condition("Deferred", TODAY));
-        let never = pod("never", "100m", TODAY, condition("Infeasible", "2024-05-02T11:59:59Z"));
-        check(policy.clone(), &[waits, stuck], &["evict stuck"]);
-        check(policy, &[never, plain("refused", "100m")], &["evict never"]);
+    fn only_resizes_that_restart_a_container_use_the_budget() {
+        in_place().check(&[pod("a", "100m")], &["resize a to 200m"]);
+        let restarting = small_pods().map(|mut pod| {
+            pod["spec"]["containers"][0]["resizePolicy"] =
+                json!([{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]);
+            pod
+        });
+        in_place().check(&restarting, &["resize a to 200m", "resize b to 200m"]);
+        in_place().check(&restarting[..1], &[]);
+        in_place().check(&[with(pod("a", "100m"), "status", "phase", json!("Pending"))], &[]);
+    }
+
+    #[test]
+    fn a_resize_that_fails_falls_back_to_eviction() {
+        let check = |type_: &str, reason: &str, since: &str, expected: &[&str]| {
+            // The spec has the target already, and the status has the old request.
+            let mut resizing = pod("a", "200m");
+            resizing["status"]["containerStatuses"] =
+                json!([{"name": "c", "resources": {"requests": {"cpu": "100m"}}}]);
+            resizing["status"]["conditions"] = json!([{"type": type_, "status": "True", "reason": reason, "lastTransitionTime": since}]);
+            in_place().check(&[resizing, pod("b", "200m")], expected);
+        };
+        check(RESIZE_PENDING, "Infeasible", MINUTE_AGO, &["evict a"]);
+        check(RESIZE_PENDING, "Deferred", MINUTE_AGO, &[]);
+        check(RESIZE_PENDING, "Deferred", HOUR_AGO, &["evict a"]);
+        check(RESIZE_IN_PROGRESS, "", MINUTE_AGO, &[]);
+        check(RESIZE_IN_PROGRESS, "", YESTERDAY, &["evict a"]);
+        check(RESIZE_IN_PROGRESS, "Error", MINUTE_AGO, &["evict a"]);
+        in_place().check(&[pod("a", "200m"), pod("failed", "100m")], &["evict failed"]);
     }
 }

@@ -7,15 +7,18 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
-use skiff_proto::Quantity;
 use skiff_proto::model::{
     RecommendedContainerResources, RecommendedPodResources, VerticalPodAutoscaler,
+    VerticalPodAutoscalerStatus,
 };
 use skiff_proto::quota::Amounts;
 use skiff_proto::vertical::{RESOURCES, controls, policy, within};
+use skiff_proto::{Quantity, Timestamp};
 
 use super::usage::Usage;
+use crate::conditions::set_for_autoscaler;
 
 const TARGET: f64 = 0.9;
 const LOWER: f64 = 0.5;
@@ -39,8 +42,47 @@ const NO_DOUBT: Doubt = Doubt { multiplier: 0.0, exponent: 0.0 };
 const LOWER_DOUBT: Doubt = Doubt { multiplier: 0.001, exponent: -2.0 };
 const UPPER_DOUBT: Doubt = Doubt { multiplier: 1.0, exponent: 1.0 };
 
+/// The autoscaler's next status. `pods` is the number of the target's pods, or the reason why the
+/// target is not supported.
+pub fn status(
+    autoscaler: &VerticalPodAutoscaler,
+    usage: &BTreeMap<String, Usage>,
+    pods: Result<usize, &str>,
+    now: SystemTime,
+) -> VerticalPodAutoscalerStatus {
+    const NO_PODS: (&str, &str) = ("NoPodsMatched", "No pods match this VPA object");
+    let mut status = autoscaler.status.clone();
+    status.observed_generation = Some(autoscaler.metadata.generation);
+    let recommended = pods.ok().and_then(|_| recommend(autoscaler, usage));
+    let (is_provided, has_pods) = (recommended.is_some(), pods.is_ok_and(|count| count > 0));
+    if recommended.as_ref().is_none_or(|new| is_news(status.recommendation.as_ref(), new)) {
+        status.recommendation = recommended;
+    }
+    let conditions = [
+        ("ConfigUnsupported", pods.err().map(|message| (true, ("", message)))),
+        (NO_PODS.0, (!has_pods).then_some((true, NO_PODS))),
+        (
+            "RecommendationProvided",
+            Some((is_provided, if is_provided || has_pods { ("", "") } else { NO_PODS })),
+        ),
+    ];
+    for (type_, condition) in conditions {
+        match condition {
+            Some((holds, why)) => set_for_autoscaler(
+                &mut status.conditions,
+                type_,
+                holds,
+                why,
+                Timestamp::seconds(now),
+            ),
+            None => status.conditions.retain(|condition| condition.type_ != type_),
+        }
+    }
+    status
+}
+
 /// For every container that the policy leaves to the autoscaler. `None`: nothing is known yet.
-pub fn recommend(
+fn recommend(
     autoscaler: &VerticalPodAutoscaler,
     usage: &BTreeMap<String, Usage>,
 ) -> Option<RecommendedPodResources> {
@@ -90,12 +132,13 @@ fn amount(usage: &Usage, resource: &str, percentile: f64, doubt: Doubt, share: f
     } else {
         with_margin * (1.0 + doubt.multiplier / usage.confidence()).powf(doubt.exponent)
     };
-    let amount = doubted.clamp((least * share).trunc(), MOST) as i64;
+    // Without any CPU sample, the upper bound is zero times infinity. `min` turns that NaN into MOST.
+    let amount = doubted.min(MOST).max((least * share).trunc()) as i64;
     if resource == "cpu" { Quantity::from_milli(amount) } else { Quantity::from_value(amount) }
 }
 
 /// Whether the new recommendation is worth a write: bounds move a little with every sample.
-pub fn is_news(old: Option<&RecommendedPodResources>, new: &RecommendedPodResources) -> bool {
+fn is_news(old: Option<&RecommendedPodResources>, new: &RecommendedPodResources) -> bool {
     let Some(old) = old else { return true };
     let (old, new) = (&old.container_recommendations, &new.container_recommendations);
     old.len() != new.len()
@@ -121,7 +164,7 @@ fn moved(old: &Amounts, new: &Amounts) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, SystemTime};
+    use std::time::Duration;
 
     use serde_json::{Value, json};
 
@@ -132,7 +175,7 @@ mod tests {
         let mut usage = Usage::default();
         for minute in 0..minutes {
             let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_700_000_000 + minute * 60);
-            usage.add_cpu(1.0, 1.0, at);
+            usage.add_cpu(1.0, at);
             usage.add_memory("pod", 1e9, at);
         }
         BTreeMap::from([("app".to_owned(), usage)])
@@ -185,5 +228,35 @@ mod tests {
         assert!(is_news(None, &at(10)));
         assert!(is_news(Some(&at(10)), &at(100)), "the upper bound has come down");
         assert!(!is_news(Some(&at(2000)), &at(2001)));
+    }
+
+    #[test]
+    fn the_upper_bound_is_open_without_samples() {
+        let mut usage = Usage::default();
+        usage.add_memory("pod", 1e9, SystemTime::UNIX_EPOCH);
+        assert_eq!(amount(&usage, "cpu", UPPER, UPPER_DOUBT, 1.0).milli(), MOST as i64);
+    }
+
+    #[test]
+    fn the_status_has_a_recommendation_only_while_one_is_provided() {
+        let mut autoscaler = VerticalPodAutoscaler::default();
+        autoscaler.metadata.generation = 3;
+        let check = |autoscaler: &mut VerticalPodAutoscaler, pods, expected: &[&str]| {
+            autoscaler.status = status(autoscaler, &used(10), pods, SystemTime::UNIX_EPOCH);
+            let status = &autoscaler.status;
+            let holding = status.conditions.iter().filter(|c| c.status == "True");
+            assert_eq!(holding.map(|c| &*c.type_).collect::<Vec<_>>(), expected);
+            assert_eq!(
+                status.recommendation.is_some(),
+                expected.contains(&"RecommendationProvided")
+            );
+            assert_eq!(status.observed_generation, Some(3));
+        };
+        check(&mut autoscaler, Ok(1), &["RecommendationProvided"]);
+        check(&mut autoscaler, Err("no target"), &["ConfigUnsupported", "NoPodsMatched"]);
+        check(&mut autoscaler, Ok(0), &["RecommendationProvided", "NoPodsMatched"]);
+        let off = json!({"containerPolicies": [{"containerName": "*", "mode": "Off"}]});
+        autoscaler.spec.resource_policy = serde_json::from_value(off).expect("a policy");
+        check(&mut autoscaler, Ok(1), &[]);
     }
 }

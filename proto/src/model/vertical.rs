@@ -45,6 +45,7 @@ model! {
     VerticalPodAutoscalerStatus {
         recommendation: Option<RecommendedPodResources>,
         conditions: Vec<AutoscalerCondition>,
+        observed_generation: Option<i64>,
     }
     RecommendedPodResources { container_recommendations: Vec<RecommendedContainerResources> }
     RecommendedContainerResources [target: BTreeMap<String, Quantity>] {

@@ -209,4 +209,42 @@ fn a_pod_that_asks_for_too_little_gets_what_is_recommended() {
         next["metadata"]["annotations"]["vpaUpdates"],
         "Pod resources updated by web: container 0: cpu request, memory request"
     );
+    only_the_topmost_controller_is_a_target(&cluster, &next);
+    an_infeasible_resize_evicts_and_a_limit_range_caps(&cluster);
+}
+
+fn only_the_topmost_controller_is_a_target(cluster: &Cluster, pod: &Value) {
+    let name = &pod["metadata"]["ownerReferences"][0]["name"];
+    cluster.apply(&format!(
+        "{{apiVersion: autoscaling.k8s.io/v1, kind: VerticalPodAutoscaler, metadata: {{name: set}}, \
+         spec: {{targetRef: {{kind: ReplicaSet, name: {name}}}}}}}"
+    ));
+    let unsupported = r#"{.status.conditions[?(@.type=="ConfigUnsupported")].status}"#;
+    cluster.wait_field(&["vpa", "set"], unsupported, "True", SOON);
+}
+
+/// The test acts as another recommender. Each change of the spec starts a sync.
+fn an_infeasible_resize_evicts_and_a_limit_range_caps(cluster: &Cluster) {
+    let patch = |args: &[&str]| {
+        cluster.skiff(&[&["patch", "vpa", "web", "--type", "merge"], args].concat())
+    };
+    let name = cluster.skiff(&["get", "pods", "-o", "jsonpath={.items[0].metadata.name}"]);
+    patch(&["-p", r#"{"spec":{"recommenders":[{"name":"test"}]}}"#]);
+    let huge = r#"{"status":{"recommendation":{"containerRecommendations":[
+        {"containerName":"c","target":{"memory":"1Pi"},"lowerBound":{"memory":"1Pi"}}]}}}"#;
+    patch(&["--subresource", "status", "-p", huge]);
+    patch(&["-p", r#"{"spec":{"updatePolicy":{"minReplicas":2}}}"#]);
+    let pending = r#"{.status.conditions[?(@.type=="PodResizePending")].reason}"#;
+    cluster.wait_field(&["pod", &name], pending, "Infeasible", SOON);
+    patch(&["-p", r#"{"spec":{"updatePolicy":{"minReplicas":1}}}"#]);
+    cluster.wait_field(&["pods"], "{.items[*].status.phase}", "Pending", SOON);
+
+    cluster.apply(
+        "{apiVersion: v1, kind: LimitRange, metadata: {name: small}, \
+         spec: {limits: [{type: Container, max: {memory: 512Mi}}]}}",
+    );
+    cluster.skiff(&["delete", "pods", "--all"]);
+    // The template requests 8Mi, and the default limit is the maximum.
+    let memory = "{.items[*].spec.containers[0].resources.limits.memory}";
+    cluster.wait_field(&["pods"], memory, "512Mi", SOON);
 }

@@ -70,7 +70,7 @@ impl BuiltinPlugin for LimitRanger {
     }
 }
 
-fn ranges(env: &Env, request: &AdmissionRequest<'_>) -> Vec<LimitRange> {
+pub(super) fn ranges(env: &Env, request: &AdmissionRequest<'_>) -> Vec<LimitRange> {
     let mut ranges = Vec::new();
     if let Some(cache) = env.cache(&LIMIT_RANGES) {
         cache.visit(request.namespace, |entry| ranges.extend(entry.object.parse().ok()));

@@ -1,19 +1,23 @@
-//! The autoscaler project's webhook, as a plugin: the containers of a new pod ask for what the
-//! VerticalPodAutoscaler of its workload recommends. Also in the modes that evict: the new pod is why
-//! the old one had to go.
+//! Gives the containers of a new pod the resources that its VerticalPodAutoscaler recommends. This
+//! replaces the autoscaler project's webhook.
 
 use serde_json::{Value, json};
-use skiff_proto::model::{Container, ResourceRequirements, VerticalPodAutoscaler};
-use skiff_proto::resource::{JOBS, PODS, REPLICA_SETS, VERTICAL_POD_AUTOSCALERS};
-use skiff_proto::vertical::{Mode, is_ours, oldest, resized, targets};
-use skiff_proto::{OwnerReference, Resource, Status};
+use skiff_proto::model::{LimitRange, PodSpec, ResourceRequirements, VerticalPodAutoscaler};
+use skiff_proto::resource::{
+    CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, LIMIT_RANGES, PODS, REPLICA_SETS,
+    REPLICATION_CONTROLLERS, STATEFUL_SETS, VERTICAL_POD_AUTOSCALERS,
+};
+use skiff_proto::vertical::{Applied, OBSERVED_CONTAINERS, apply, controlling, workload};
+use skiff_proto::{Model, OwnerReference, Resource, Status};
 
-use super::{BuiltinPlugin, Env};
+use super::{BuiltinPlugin, Env, limit_ranger};
 use crate::admission::plugin::Phase;
 use crate::admission::request::AdmissionRequest;
 
-/// On a pod: what was changed, and by whom.
-const ANNOTATION: &str = "vpaUpdates";
+/// The pod annotation that says what was changed, and by which autoscaler.
+const UPDATES: &str = "vpaUpdates";
+/// Owner references can form a cycle.
+const MAX_CONTROLLERS: usize = 8;
 
 pub struct Recommended;
 
@@ -23,7 +27,17 @@ impl BuiltinPlugin for Recommended {
     }
 
     fn reads(&self, _: &AdmissionRequest<'_>) -> &'static [Resource] {
-        const READS: &[Resource] = &[VERTICAL_POD_AUTOSCALERS, REPLICA_SETS, JOBS];
+        const READS: &[Resource] = &[
+            VERTICAL_POD_AUTOSCALERS,
+            LIMIT_RANGES,
+            DEPLOYMENTS,
+            REPLICA_SETS,
+            STATEFUL_SETS,
+            DAEMON_SETS,
+            JOBS,
+            CRON_JOBS,
+            REPLICATION_CONTROLLERS,
+        ];
         READS
     }
 
@@ -40,52 +54,44 @@ impl BuiltinPlugin for Recommended {
         if all.is_empty() {
             return Ok(());
         }
-        let owners = owners(env, request.namespace, pod);
-        let all = all.iter().filter_map(|object| object.parse::<VerticalPodAutoscaler>().ok());
-        let its = all.filter(|one| is_ours(one) && Mode::of(one) != Mode::Off);
-        let its = its.filter(|one| owners.iter().any(|owner| targets(one, owner)));
-        if let Some(autoscaler) = oldest(its) {
-            give(pod, &autoscaler);
+        let all: Vec<VerticalPodAutoscaler> = all.iter().filter_map(|o| o.parse().ok()).collect();
+        let controllers = controllers(env, request.namespace, pod);
+        if let Some(autoscaler) = controlling(all.iter(), &controllers) {
+            set_resources(pod, autoscaler, &limit_ranger::ranges(env, request));
         }
         Ok(())
     }
 }
 
-/// Who controls the pod, and who controls that: a Deployment through its ReplicaSet.
-fn owners(env: &Env, namespace: &str, pod: &Value) -> Vec<OwnerReference> {
+/// The pod's controller, that one's controller, and so on through the built-in workloads.
+fn controllers(env: &Env, namespace: &str, pod: &Value) -> Vec<OwnerReference> {
     let owners = pod["metadata"].get("ownerReferences").cloned().unwrap_or_default();
     let owners: Vec<OwnerReference> = serde_json::from_value(owners).unwrap_or_default();
     let controller = |owners: &[OwnerReference]| owners.iter().find(|o| o.controller).cloned();
-    let Some(first) = controller(&owners) else { return Vec::new() };
-    let between = match first.kind.as_str() {
-        "ReplicaSet" => env.look(&REPLICA_SETS, namespace, &first.name),
-        "Job" => env.look(&JOBS, namespace, &first.name),
-        _ => None,
+    let parent = |owner: &OwnerReference| {
+        let entry = env.look(&workload(&owner.api_version, &owner.kind)?, namespace, &owner.name);
+        let entry = entry.filter(|entry| entry.object.uid() == owner.uid)?;
+        controller(&entry.object.index.metadata.owner_references)
     };
-    let above = between.filter(|entry| entry.object.uid() == first.uid);
-    let above = above.and_then(|entry| controller(&entry.object.index.metadata.owner_references));
-    [Some(first), above].into_iter().flatten().collect()
+    std::iter::successors(controller(&owners), parent).take(MAX_CONTROLLERS).collect()
 }
 
-/// Changes the containers, and notes it on the pod in the project's words.
-fn give(pod: &mut Value, autoscaler: &VerticalPodAutoscaler) {
+fn set_resources(pod: &mut Value, autoscaler: &VerticalPodAutoscaler, ranges: &[LimitRange]) {
+    let Ok(spec) = PodSpec::from_value(&pod["spec"]) else { return };
     let mut notes = Vec::new();
-    let containers = pod["spec"].get_mut("containers").and_then(Value::as_array_mut);
-    for (at, value) in containers.into_iter().flatten().enumerate() {
-        let Ok(container) = serde_json::from_value::<Container>(value.clone()) else { continue };
-        let Some(resources) = resized(autoscaler, &container) else { continue };
-        let changed = changes(&container.resources, &resources);
-        notes.push(format!("container {at}: {}", changed.join(", ")));
-        // Claims of devices are not its own to change.
-        value["resources"]["requests"] = json!(resources.requests);
-        if !resources.limits.is_empty() {
-            value["resources"]["limits"] = json!(resources.limits);
+    for Applied { index, resources, .. } in apply(autoscaler, &spec, ranges) {
+        let changed = changes(&spec.containers[index].resources, &resources);
+        if !changed.is_empty() {
+            notes.push(format!("container {index}: {}", changed.join(", ")));
+            pod["spec"]["containers"][index]["resources"] = json!(resources);
         }
     }
+    let annotations = &mut pod["metadata"]["annotations"];
+    let names: Vec<&str> = spec.containers.iter().map(|container| &*container.name).collect();
+    annotations[OBSERVED_CONTAINERS] = names.join(", ").into();
     if !notes.is_empty() {
-        let name = &autoscaler.metadata.name;
-        let note = format!("Pod resources updated by {name}: {}", notes.join("; "));
-        pod["metadata"]["annotations"][ANNOTATION] = note.into();
+        let (name, notes) = (&autoscaler.metadata.name, notes.join("; "));
+        annotations[UPDATES] = format!("Pod resources updated by {name}: {notes}").into();
     }
 }
 
@@ -112,17 +118,18 @@ mod tests {
         let mut pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [
             {"name": "side", "image": "i"},
             {"name": "app", "image": "i", "resources": {"requests": {"cpu": "100m"}, "limits": {"cpu": "500m"}}}]}});
-        give(&mut pod, &autoscaler);
+        set_resources(&mut pod, &autoscaler, &[]);
         let once = pod.clone();
-        give(&mut pod, &autoscaler);
+        set_resources(&mut pod, &autoscaler, &[]);
         assert_eq!(pod, once, "request again, nothing changes");
         assert_eq!(
             pod["spec"]["containers"][1]["resources"],
             json!({"requests": {"cpu": "200m", "memory": "256M"}, "limits": {"cpu": "1"}})
         );
+        assert_eq!(pod["metadata"]["annotations"][OBSERVED_CONTAINERS], "side, app");
         assert_eq!(pod["spec"]["containers"][0], json!({"name": "side", "image": "i"}));
         assert_eq!(
-            pod["metadata"]["annotations"][ANNOTATION],
+            pod["metadata"]["annotations"][UPDATES],
             "Pod resources updated by web: container 1: cpu request, memory request, cpu limit"
         );
     }

@@ -1,6 +1,6 @@
 //! VerticalPodAutoscalers: how much each pod asks for, by what such pods used.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use skiff_proto::Quantity;
 
 use crate::builtin::shared::meta::OBJECT_META;
@@ -29,7 +29,10 @@ static RULES: Rules = Rules {
     has_status: true,
     status_keeps: ALL_METADATA,
     has_generation: true,
+    prepare_create: default_update_policy,
+    prepare_update: |autoscaler, _| default_update_policy(autoscaler),
     validate,
+    spec_warnings,
     ..Rules::DEFAULT
 };
 
@@ -100,8 +103,8 @@ tables! {
         quantities("minAllowed"),
         /// Highest amounts to recommend.
         quantities("maxAllowed"),
-        /// Resources to recommend. Defaults to cpu and memory.
-        texts("controlledResources", "ResourceName"),
+        /// Resources to recommend. Defaults to cpu and memory. An empty list selects none.
+        texts("controlledResources", "ResourceName").pointer(),
         /// RequestsAndLimits (default) scales limits in proportion to requests. RequestsOnly leaves
         /// limits unchanged.
         text("controlledValues", "ContainerControlledValues").pointer(),
@@ -119,6 +122,8 @@ tables! {
         object("recommendation", &RECOMMENDATION),
         /// Conditions of the autoscaler, such as RecommendationProvided.
         objects("conditions", &CONDITION),
+        /// Generation of the spec that the status is based on.
+        int64("observedGeneration").pointer(),
     }
 
     /// The recommended requests for a pod.
@@ -159,6 +164,19 @@ tables! {
 const MODES: [&str; 5] = ["Auto", "InPlaceOrRecreate", "Initial", "Off", "Recreate"];
 const CHANGES: [&str; 2] = ["TargetHigherThanRequests", "TargetLowerThanRequests"];
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
+
+fn default_update_policy(autoscaler: &mut Value) {
+    if let Some(spec) = autoscaler.get_mut("spec").and_then(Value::as_object_mut) {
+        spec.entry("updatePolicy").or_insert_with(|| json!({"updateMode": "Recreate"}));
+    }
+}
+
+fn spec_warnings(autoscaler: &Value, _is_new: bool) -> Vec<String> {
+    let warning =
+        "spec.updatePolicy.updateMode: Auto is deprecated; use Recreate or InPlaceOrRecreate";
+    let is_auto = autoscaler["spec"]["updatePolicy"]["updateMode"] == "Auto";
+    is_auto.then(|| warning.to_owned()).into_iter().collect()
+}
 
 fn validate(autoscaler: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
@@ -223,9 +241,19 @@ fn container_policy(errors: &mut Errors, path: &Path<'_>, policy: &Value) {
     let values = path.field("controlledValues");
     if let Some(controlled) = policy.get("controlledValues").and_then(Value::as_str) {
         errors.one_of(&values, controlled, &["RequestsAndLimits", "RequestsOnly"]);
-        if text(policy, "mode") == "Off" {
+        if text(policy, "mode") == "Off" && controlled == "RequestsAndLimits" {
             let why = "controlledValues shouldn't be specified if container scaling mode is off";
             errors.forbidden(&values, why);
+        }
+    }
+    let units = [("cpu", 1_000_000, "milli CPUs"), ("memory", 1_000_000_000, "bytes")];
+    for key in ["minAllowed", "maxAllowed"] {
+        for (name, nanos, unit) in units {
+            let amount = text(&policy[key], name);
+            if Quantity::parse(amount).is_some_and(|amount| amount.nanos() % nanos != 0) {
+                let why = format!("must be a whole number of {unit}");
+                errors.invalid(&path.field(key).key(name), amount, &why);
+            }
         }
     }
     let most = path.field("maxAllowed");
@@ -266,3 +294,48 @@ static COLUMNS: Columns = Columns {
         ]
     },
 };
+
+#[cfg(test)]
+mod tests {
+    use skiff_proto::FieldValidation;
+
+    use super::*;
+
+    fn decode(policy: &Value) -> Result<Value, skiff_proto::Status> {
+        let autoscaler = json!({"apiVersion": "autoscaling.k8s.io/v1", "kind": KIND.kind,
+            "metadata": {"name": "web"}, "spec": {"targetRef": {"kind": "Deployment", "name": "web"},
+                "resourcePolicy": {"containerPolicies": [policy]}}});
+        let decoded = KIND.decode(autoscaler.to_string().as_bytes(), FieldValidation::Strict);
+        decoded.map(|(autoscaler, _)| autoscaler)
+    }
+
+    #[test]
+    fn an_empty_list_of_resources_is_kept_and_the_mode_has_a_default() {
+        let policy = json!({"containerName": "*", "controlledResources": []});
+        let mut autoscaler = decode(&policy).expect("an autoscaler");
+        KIND.prepare_for_create(&mut autoscaler);
+        assert_eq!(autoscaler["spec"]["resourcePolicy"]["containerPolicies"], json!([policy]));
+        assert_eq!(autoscaler["spec"]["updatePolicy"], json!({"updateMode": "Recreate"}));
+        assert_eq!(spec_warnings(&autoscaler, true).len(), 0);
+        autoscaler["spec"]["updatePolicy"]["updateMode"] = "Auto".into();
+        assert_eq!(spec_warnings(&autoscaler, true).len(), 1);
+    }
+
+    #[test]
+    fn container_policies_are_validated() {
+        let check = |mut policy: Value, expected: &[&str]| {
+            policy["containerName"] = "*".into();
+            let errors = validate(&decode(&policy).expect("an autoscaler"));
+            let fields = errors.iter().filter_map(|error| error.field.split("[0].").nth(1));
+            assert_eq!(fields.collect::<Vec<_>>(), expected);
+        };
+        check(json!({"mode": "Off", "controlledValues": "RequestsOnly"}), &[]);
+        check(
+            json!({"mode": "Off", "controlledValues": "RequestsAndLimits"}),
+            &["controlledValues"],
+        );
+        check(json!({"minAllowed": {"cpu": "1m", "memory": "100m"}}), &["minAllowed[memory]"]);
+        check(json!({"maxAllowed": {"cpu": "1500u", "memory": "1.5Gi"}}), &["maxAllowed[cpu]"]);
+        decode(&json!({"oomBumpUpRatio": "2"})).expect_err("alpha fields are unknown");
+    }
+}
