@@ -63,6 +63,8 @@ const CONNECTION_LIMITS: Limits =
 
 /// The streams of all pods share it, so input that some do not read must not use it up.
 const API_SERVER_WINDOW_BYTES: u32 = 1 << 30;
+/// With the default of 16 KiB, an archive wakes its reader sixteen times as often.
+const API_SERVER_FRAME_BYTES: u32 = 256 << 10;
 
 // These limits do not apply to the API server.
 const MAX_STREAMS: u32 = 16;
@@ -173,6 +175,7 @@ impl Server {
             builder
                 .http2()
                 .max_concurrent_streams(None)
+                .max_frame_size(API_SERVER_FRAME_BYTES)
                 .initial_connection_window_size(API_SERVER_WINDOW_BYTES);
             Client::ApiServer
         } else {

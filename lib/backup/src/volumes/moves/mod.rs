@@ -103,24 +103,31 @@ fn copy_and_commit(
         let (response, has_data) = hold(cluster, one, request).map_err(about(one.claim))?;
         holds.push((has_data, response, renewals));
     }
-    let with_data = || moves.iter().zip(holds.iter().map(|(has_data, ..)| *has_data));
-    for (one, _) in with_data().filter(|(_, has_data)| *has_data) {
-        copy(cluster, one, request.node, progress).map_err(about(one.claim))?;
+    for (one, (has_data, hold, _)) in moves.iter().zip(&mut holds) {
+        if *has_data {
+            copy(cluster, one, hold, request.node, progress).map_err(about(one.claim))?;
+        }
     }
-    for Move { claim, .. } in moves {
+    for Move { claim, volume, .. } in moves {
         let target = Target::one(&PERSISTENT_VOLUME_CLAIMS, &claim.namespace, &claim.name);
         let now = cluster.get::<PersistentVolumeClaim>(&target)?;
+        // A new claim may have taken the name.
+        let now = now.filter(|now| now.spec.volume_name == volume.metadata.name);
         if now.is_none_or(|now| now.metadata.deletion_timestamp.is_some()) {
             return Err(about(claim)(MoveError::Terminating));
         }
     }
-    for (one, has_data) in with_data() {
-        let patch = plan::commit(one.volume, &one.id, request.node, has_data).to_string();
+    for (one, (has_data, ..)) in moves.iter().zip(&holds) {
+        let patch = plan::commit(one.volume, &one.id, request.node, *has_data).to_string();
         let target = Target::one(&PERSISTENT_VOLUMES, "", &one.volume.metadata.name);
         let options = WriteOptions::default();
         let written =
             cluster.finish(cluster.api.patch(&target, Patch::Json(patch.into()), &options));
-        written.map_err(|status| BackupError::Commit(one.claim.clone(), status))?;
+        written.map_err(|status| match status.code {
+            // The patch's test has failed.
+            422 => about(one.claim)(MoveError::Ended(one.source().to_owned(), status.message)),
+            _ => BackupError::Commit(one.claim.clone(), status),
+        })?;
         *committed += 1;
     }
     Ok(())
@@ -145,6 +152,7 @@ fn hold(
 fn copy(
     cluster: &Cluster,
     one: &Move<'_>,
+    hold: &mut Lines,
     node: &str,
     progress: &Progress,
 ) -> Result<(), BackupError> {
@@ -153,7 +161,13 @@ fn copy(
     let query = format!("from={source}/{}&{}", one.volume.metadata.name, one.query("move-in"));
     let mut response = cluster.lines(node, &query)?;
     loop {
-        let line = cluster.wait(response.next())??;
+        let line = cluster.wait(async {
+            tokio::select! {
+                biased;
+                _ = hold.next() => Err(MoveError::Disconnected(source.to_owned())),
+                line = response.next() => line.map_err(|_| MoveError::Disconnected(node.to_owned())),
+            }
+        })??;
         match (&*line, line.parse()) {
             (_, Ok(bytes)) => progress.set_bytes(bytes),
             ("verifying", _) => {

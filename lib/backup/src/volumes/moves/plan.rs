@@ -26,6 +26,10 @@ pub enum MoveError {
     NoNode(String),
     #[error("node {0} is not ready")]
     NotReady(String),
+    #[error("the connection to node {0} was lost")]
+    Disconnected(String),
+    #[error("node {0} has given up the move, so run the command again: {1}")]
+    Ended(String, String),
     #[error("the allowedTopologies of its StorageClass exclude node {0}")]
     Topology(String),
     #[error("the PersistentVolume {0} has the same directory on node {1}")]
