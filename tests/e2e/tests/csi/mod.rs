@@ -288,7 +288,9 @@ fn called(driver: &Driver, call: &str) {
 
 fn a_volume_is_copied(cluster: &Cluster) {
     let source = "dataSource: {kind: PersistentVolumeClaim, name: data}";
-    cluster.apply(&(claim("copy", source) + &pod("copy", MOUNTED, &uses("copy"))));
+    cluster.apply(
+        &(claim("copy", source).replace("1Mi", "3Mi") + &pod("copy", MOUNTED, &uses("copy"))),
+    );
     running(cluster, "copy");
     assert_eq!(sh(cluster, "copy", "cat /data/file"), "kept");
     cluster.skiff(&["delete", "pod/copy", "pvc/copy"]);
