@@ -142,6 +142,7 @@ const MODELS: &[(&str, Check)] = &[
     ("CSINode", check::<model::CsiNode>),
     ("CSIStorageCapacity", check::<model::CsiStorageCapacity>),
     ("VolumeAttachment", check::<model::VolumeAttachment>),
+    ("VolumeAttributesClass", check::<model::VolumeAttributesClass>),
     ("Role", check::<model::Role>),
     ("ClusterRole", check::<model::Role>),
     ("RoleBinding", check::<model::RoleBinding>),
