@@ -54,7 +54,7 @@ impl Provider for Machines {
 }
 
 fn node() -> Value {
-    json!({"metadata": {"name": "a", "labels": {"skiff.dev/node-group": "g"}},
+    json!({"kind": "Node", "metadata": {"name": "a", "labels": {"skiff.dev/node-group": "g"}},
         "status": {"allocatable": {"cpu": "2", "pods": "110"}, "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
@@ -91,7 +91,7 @@ async fn a_node_comes_and_goes_across_a_leader_change_while_another_group_hangs(
         json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable"});
     api.put(
         &PODS,
-        json!({"metadata": {"name": "p", "namespace": "default"},
+        json!({"kind": "Pod", "metadata": {"name": "p", "namespace": "default"},
         "spec": {"containers": [{"name": "c"}]}, "status": {"conditions": [unschedulable]}}),
     );
     sleep(MINUTE).await;

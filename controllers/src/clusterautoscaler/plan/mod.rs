@@ -13,6 +13,7 @@
 
 mod cluster;
 mod group;
+mod packing;
 mod scale_down;
 mod scale_up;
 mod template;

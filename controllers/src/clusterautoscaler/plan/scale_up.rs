@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use skiff_proto::Quantity;
 use skiff_proto::go_duration::GoDuration;
-use skiff_proto::trial::Trial;
 
 use super::cluster::{NodeView, PodView, State, fraction, is_unhealthy, requests};
 use super::group::{Operation, Request};
+use super::packing::{Packing, Placements};
 use super::template::Template;
 use super::timers::Timer;
 use super::{Command, Pass};
@@ -18,9 +18,6 @@ use crate::caches::pod::controller_of;
 const SCALE_UP_DELAY: &str = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay";
 /// After this time, the command is called again for a template that is needed.
 const TEMPLATE_LIFETIME: Duration = Duration::from_secs(60);
-
-/// For each pod, the position of its node or the reason why it has none.
-type Placements = Vec<Result<usize, String>>;
 
 pub fn scale_up(pass: &mut Pass<'_>) {
     let (cluster, groups) = (pass.cluster, 0..pass.planner.groups.len());
@@ -54,7 +51,8 @@ pub fn scale_up(pass: &mut Pass<'_>) {
         }
         requested.push((group, first..nodes.len()));
     }
-    let placements = pack(&mut *pass.trial, &pods, &mut nodes, None);
+    let identical = requested.iter().map(|(_, nodes)| nodes.clone()).collect();
+    let (placements, nodes) = Packing::onto(&mut *pass.trial, nodes, identical).pack(&pods);
     pass.targets.extend(placements.iter().flatten().map(|node| nodes[*node].clone()));
 
     let unplaced = pods.iter().zip(&placements).filter(|(_, placement)| placement.is_err());
@@ -160,63 +158,6 @@ fn template(pass: &mut Pass<'_>, group: usize) -> Option<Template> {
     Some(Template::new(&state.limits.name, model?, &cluster.daemon_sets, &mut *pass.trial))
 }
 
-/// Where [`pack`] gets more nodes from.
-struct Supply<'a> {
-    group: usize,
-    template: &'a Template,
-    max_nodes: usize,
-}
-
-/// Places each pod on the first of `nodes` that fits, or else on a new one from `supply`.
-fn pack(
-    trial: &mut dyn Trial,
-    pods: &[&PodView],
-    nodes: &mut Vec<String>,
-    supply: Option<&Supply<'_>>,
-) -> Placements {
-    let mut placements = Placements::new();
-    for (index, pod) in pods.iter().map(|pod| pod.uid()).enumerate() {
-        // A replica continues where the previous one ended.
-        let start = match placements.last().filter(|_| trial.is_alike(pod, pods[index - 1].uid())) {
-            Some(Err(reason)) => {
-                placements.push(Err(reason.clone()));
-                continue;
-            }
-            Some(Ok(node)) => *node,
-            None => 0,
-        };
-        // A spread constraint may lead it back to an earlier zone. New nodes are all in one.
-        let earlier = &nodes[..if supply.is_some() { 0 } else { start }];
-        let mut order = nodes[start..].iter().chain(earlier).map(String::as_str);
-        let mut placement = trial.first_fit(pod, &mut order).map(|at| (start + at) % nodes.len());
-        if let (Err(_), Some(supply)) = (&placement, supply) {
-            placement = add_node_for(trial, pod, nodes, supply);
-        }
-        if let Ok(node) = placement {
-            trial.move_pod(pod, Some(&nodes[node]));
-        }
-        placements.push(placement);
-    }
-    placements
-}
-
-fn add_node_for(
-    trial: &mut dyn Trial,
-    pod: &str,
-    nodes: &mut Vec<String>,
-    supply: &Supply<'_>,
-) -> Result<usize, String> {
-    let name = format!("new node {}-{}", supply.group, nodes.len());
-    supply.template.add(trial, &name);
-    let fit = trial.first_fit(pod, &mut [name.as_str()].into_iter());
-    if fit.is_ok() && nodes.len() < supply.max_nodes {
-        nodes.push(name);
-        return Ok(nodes.len() - 1);
-    }
-    trial.remove_node(&name);
-    fit.and(Err("max node group size reached".to_owned()))
-}
-
 /// What growing one group would achieve.
 struct Estimate {
     nodes: usize,
@@ -246,10 +187,8 @@ fn estimate(
         None => return reject("no node template"),
         Some(template) => template,
     };
-    let supply =
-        Supply { group, template, max_nodes: state.limits.most.saturating_sub(size(pass, group)) };
-    let mut nodes = Vec::new();
-    let placements = pack(&mut *pass.trial, pods, &mut nodes, Some(&supply));
+    let max_nodes = state.limits.most.saturating_sub(size(pass, group));
+    let (placements, nodes) = Packing::onto_new(&mut *pass.trial, template, max_nodes).pack(pods);
     pods.iter().for_each(|pod| pass.trial.move_pod(pod.uid(), None));
     nodes.iter().for_each(|node| pass.trial.remove_node(node));
     let requested = requests(placed(pods, &placements));

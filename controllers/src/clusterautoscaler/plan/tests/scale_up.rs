@@ -261,6 +261,23 @@ fn a_spread_over_zones_grows_the_group_of_each_zone() {
 }
 
 #[test]
+fn many_replicas_get_exactly_the_nodes_that_their_spread_allows() {
+    // The full node in another zone has one replica, and so limits each host and each zone.
+    for (key, skew, size) in [("zone", 22, 6), ("zone", 99, 10), ("kubernetes.io/hostname", 2, 14)]
+    {
+        let spread = json!([{"maxSkew": skew, "topologyKey": key, "whenUnsatisfiable": "DoNotSchedule",
+            "labelSelector": {"matchLabels": {"app": "web"}}}]);
+        let pods = pending(40, "1").into_iter();
+        let pods = pods.map(|pod| with(pod, "spec.topologySpreadConstraints", spread.clone()));
+        let other = full(with(node("a", "", 4), "metadata.labels.zone", "west"));
+        let mut world = World::new(&["0:99:g"], pods.chain(other));
+        world.templates.insert("g".into(), with(node("t", "g", 4), "metadata.labels.zone", "east"));
+        world.run(MINUTE, &[&format!("0:00 grow g {size}")]);
+    }
+    World::new(&["0:7:g"], pending(40, "1")).run(MINUTE, &["0:00 grow g 7"]);
+}
+
+#[test]
 fn a_node_at_its_volume_limit_is_full() {
     let limit = json!({"name": "disks", "allocatable": {"count": 0}});
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
