@@ -3,6 +3,7 @@
 //! | Query | Response |
 //! |---|---|
 //! | `trash=` | The entries, as JSON |
+//! | `trash=readable` | A JSON array of two arrays: the entries, and the errors of disks that are left out |
 //! | `purge=ID` | Empty |
 //! | `export=ID` | The entry's archive |
 //! | `import=`, `import=PV` | The ID of a new entry, which is on the disk of that volume. The request has the entry as a line of JSON, and then its archive. |
@@ -57,6 +58,11 @@ impl VolumeEndpoint {
     ) -> Outcome {
         let (id, trash) = (value.to_owned(), &self.trash);
         let text = match (verb, &value.split('/').collect::<Vec<_>>()[..]) {
+            ("trash", ["readable"]) => {
+                let (entries, errors) = on_disk(trash, |trash| Ok(trash.list_readable())).await?;
+                let errors: Vec<_> = errors.iter().map(ToString::to_string).collect();
+                serde_json::to_string(&(entries, errors))?
+            }
             ("trash", _) => {
                 serde_json::to_string(&on_disk(trash, |trash| Ok(trash.list()?)).await?)?
             }

@@ -129,23 +129,22 @@ impl Trash {
         self.disks.lock().get(&device).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Reads the disks again, because an administrator may have changed them. A disk that cannot be
-    /// read hides no other disk's entries, but the trash is never called empty without it.
+    /// Fails unless every disk can be read.
     pub fn list(&self) -> Result<Vec<TrashEntry>, TrashError> {
-        let (mut state, mut unread) = (self.state.lock(), BTreeMap::new());
+        let (entries, mut errors) = self.list_readable();
+        errors.pop().map_or(Ok(entries), Err)
+    }
+
+    /// The entries, and an error for each volumes directory that is left out. Reads the disks again,
+    /// because an administrator may have changed them.
+    pub fn list_readable(&self) -> (Vec<TrashEntry>, Vec<TrashError>) {
+        let (mut state, mut errors) = (self.state.lock(), BTreeMap::new());
         for dir in self.volumes_dirs() {
-            unread.extend(self.load(&mut state, &dir).err().map(|error| (dir, error)));
+            errors.extend(self.load(&mut state, &dir).err().map(|error| (dir, error)));
         }
         let stored =
-            state.entries.iter().filter(|stored| !unread.contains_key(&stored.volumes_dir));
-        let entries: Vec<_> = stored.map(|stored| stored.entry.clone()).collect();
-        for error in unread.into_values() {
-            if entries.is_empty() {
-                return Err(error);
-            }
-            warn(error);
-        }
-        Ok(entries)
+            state.entries.iter().filter(|stored| !errors.contains_key(&stored.volumes_dir));
+        (stored.map(|stored| stored.entry.clone()).collect(), errors.into_values().collect())
     }
 
     /// The directory with the files of an entry.

@@ -257,8 +257,9 @@ mod as_root {
 
             node.trash.put(&volume("b", None), &two.join("b")).expect("moves");
             drop(disk);
-            assert_eq!(node.claims(), ["oldest"]);
-            node.trash.purge(&node.trash.list().expect("lists")[0].id).expect("purges");
+            let (entries, errors) = node.trash.list_readable();
+            assert_eq!((entries.len(), errors.len()), (1, 2));
+            node.trash.purge(&entries[0].id).expect("purges");
             assert!(matches!(node.trash.list(), Err(TrashError::NotMounted(_))));
         });
     }

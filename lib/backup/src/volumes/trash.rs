@@ -43,7 +43,7 @@ pub enum TrashError {
     NotBound(ObjectKey),
 }
 
-/// The entries of all nodes, the oldest first, and an error for each node that could not be read.
+/// The entries of all nodes, the oldest first, and an error for each node or disk that could not be read.
 pub fn list(
     cluster: &Cluster,
     node: Option<&str>,
@@ -54,18 +54,23 @@ pub fn list(
         nodes = vec![node.to_owned()];
     }
     let list = |node: String| async move {
-        let json = cluster.call(&node, "trash=", LIST_TIMEOUT).await?;
-        let entries = serde_json::from_slice::<Vec<TrashEntry>>(&json);
-        let entries =
-            entries.map_err(|error| BackupError::Node(node.clone(), error.to_string()))?;
-        Ok(entries.into_iter().map(move |entry| Trashed { node: node.clone(), entry }))
+        let json = cluster.call(&node, "trash=readable", LIST_TIMEOUT).await?;
+        // A node of an earlier release sends only the entries.
+        let listed = serde_json::from_slice::<(Vec<TrashEntry>, Vec<String>)>(&json)
+            .or_else(|_| serde_json::from_slice(&json).map(|entries| (entries, Vec::new())));
+        let listed = listed.map_err(|error| BackupError::Node(node.clone(), error.to_string()))?;
+        Ok((node, listed))
     };
     let (mut found, mut errors) = (Vec::new(), Vec::new());
     for listed in
         cluster.wait(stream::iter(nodes).map(list).buffered(PARALLEL_NODES).collect::<Vec<_>>())?
     {
         match listed {
-            Ok(entries) => found.extend(entries),
+            Ok((node, (entries, unread))) => {
+                found
+                    .extend(entries.into_iter().map(|entry| Trashed { node: node.clone(), entry }));
+                errors.extend(unread.into_iter().map(|why| BackupError::Node(node.clone(), why)));
+            }
             Err(error) => errors.push(error),
         }
     }
