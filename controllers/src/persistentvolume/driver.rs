@@ -157,11 +157,15 @@ impl VolumeController {
             let paths = space.node_paths.as_ref()?.keys();
             Some(paths.filter(|path| space.free(Some(path)).is_ok()).cloned().collect::<Vec<_>>())
         };
-        if old.as_ref().and_then(usable) != new.as_ref().and_then(usable) {
+        if old.as_ref().and_then(usable) != new.as_ref().and_then(usable)
+            || change.old.map(takes_pods) != change.new.map(takes_pods)
+        {
             self.wake_waiting();
         }
         if old != new {
-            for claim in self.caches.claims.by(term::GROWING) {
+            let mut open = self.caches.claims.by(term::OPEN);
+            open.retain(|claim| self.is_local_and_immediate(&claim.value));
+            for claim in self.caches.claims.by(term::GROWING).into_iter().chain(open) {
                 self.queue.add(Key::Claim(claim.object.key()));
             }
         }
@@ -170,6 +174,12 @@ impl VolumeController {
                 self.queue.add(Key::Volume(volume.object.name().to_owned()));
             }
         }
+    }
+
+    fn is_local_and_immediate(&self, claim: &PersistentVolumeClaim) -> bool {
+        self.caches.storage_classes.named(class_of(claim)).is_some_and(|class| {
+            class.value.provisioner == LOCAL && !storage::waits_for_consumer(&class.value)
+        })
     }
 
     /// Whether the one node that can remove the volume's folder is no longer in the cluster.
@@ -268,10 +278,16 @@ impl VolumeController {
         let node = node.and_then(|node| self.caches.nodes.named(node));
         // Waiting pods and the room of all nodes matter only until the claim has a node or a volume.
         let is_open = node.is_none() && claim.value.spec.volume_name.is_empty();
-        let (nodes, waiting) = match is_open {
+        let (mut nodes, waiting) = match is_open {
             true => (self.caches.nodes.list(), waiting::pods(&self.caches, &claim.object)),
             false => (Vec::from_iter(self.home_of(&claim.value).or(node.clone())), Vec::new()),
         };
+        // Without the scheduler, only nodes that take any pod are candidates.
+        if let Some(class) = class.filter(|class| is_open && !storage::waits_for_consumer(class)) {
+            nodes.retain(|node| {
+                takes_pods(node) && storage::is_made_for(class, node.object.labels())
+            });
+        }
         let node = node.as_ref().map(|node| node.object.labels());
         let spaces = &Vec::from_iter(nodes.iter().map(|node| (node.object.name(), space(node))));
         let source = storage::source_claim(&claim.value).and_then(|name| {
@@ -422,6 +438,13 @@ impl VolumeController {
         }
         Ok(())
     }
+}
+
+fn takes_pods(node: &Entry<Node>) -> bool {
+    let spec = &node.value.spec;
+    node.value.is_ready()
+        && !spec.unschedulable
+        && spec.taints.iter().all(|taint| taint.effect == "PreferNoSchedule")
 }
 
 fn space(node: &Entry<Node>) -> VolumeSpace {

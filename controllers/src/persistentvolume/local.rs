@@ -33,10 +33,8 @@ pub enum ProvisionError {
     Block,
     #[error("{LOCAL} has no volume attributes: remove volumeAttributesClassName")]
     AttributesClass,
-    #[error(
-        "{LOCAL} creates directories on the pod's node: the StorageClass's volumeBindingMode must be WaitForFirstConsumer"
-    )]
-    Immediate,
+    #[error("no node that is ready and schedulable can have this volume")]
+    NoReadyNode,
     #[error("the StorageClass's {TRASH_RETENTION} {0:?} must be a duration such as 72h, or 0")]
     Retention(String),
     #[error(transparent)]
@@ -124,12 +122,12 @@ fn source<'a>(
     Err(ProvisionError::Source(name.to_owned(), error))
 }
 
-/// For a claim without a node. Fails if the scheduler will find none for its pods.
-pub fn check_nodes(
+/// For a claim without a node, the one with the most free space. Fails if none of them suits it.
+pub fn best_node<'a>(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
-    offer: &Offer<'_>,
-) -> Result<(), ProvisionError> {
+    offer: &Offer<'a>,
+) -> Result<Option<&'a str>, ProvisionError> {
     let (node_path, home) = (storage::node_path(class)?, source(claim, offer)?.map(node_of));
     let nodes = offer.spaces.iter().filter(|(node, _)| home.is_none_or(|home| home == *node));
     // A node that reports nothing may have any amount.
@@ -142,7 +140,7 @@ pub fn check_nodes(
             let wanted = size(&claim.spec.resources.requests);
             Err(ProvisionError::TooLarge(wanted, node.into(), Quantity::from_bytes(free)))
         }
-        _ => Ok(()),
+        best => Ok(best.map(|(node, _)| node)),
     }
 }
 
@@ -164,7 +162,7 @@ pub fn provision(
     let volume = match new_volume(claim, class, node, offer) {
         Ok(volume) => volume,
         Err(error @ (ProvisionError::Node(..) | ProvisionError::OtherNode(..)))
-            if !offer.has_bound_pod =>
+            if node.is_some() && !offer.has_bound_pod =>
         {
             return vec![Action::Claim(ClaimChange::GiveNodeBack), error.into()];
         }
@@ -241,7 +239,11 @@ fn check<'a>(
     if !claim.spec.volume_attributes_class_name.is_empty() {
         return Err(ProvisionError::AttributesClass);
     }
-    let node = node.ok_or(ProvisionError::Immediate)?;
+    let node = match node {
+        Some(node) => node,
+        // The class does not wait for a pod.
+        None => best_node(claim, class, offer)?.ok_or(ProvisionError::NoReadyNode)?,
+    };
     let retention = class.parameters.get(TRASH_RETENTION);
     if let Some(text) = retention.filter(|text| storage::parse_retention(text).is_none()) {
         return Err(ProvisionError::Retention(text.clone()));
@@ -446,6 +448,20 @@ mod tests {
             super::super::plan::claim(&pinned, &Offer { has_bound_pod: true, ..offer })
         });
         assert_eq!(steps(&actions), "tell ProvisioningFailed");
+    }
+
+    #[test]
+    fn an_immediate_class_gets_the_node_with_the_most_space() {
+        let wanted = claim("", "1Gi");
+        plan(&wanted, json!({NODE_PATH: "/hdd"}), &[], |offer| {
+            let class = offer.classes[0];
+            assert_has(&provision(&wanted, class, None, &offer), r#""skiff.dev/node": "n1""#);
+            assert_has(
+                &provision(&wanted, class, None, &Offer::default()),
+                "no node that is ready",
+            );
+            Vec::new()
+        });
     }
 
     #[test]

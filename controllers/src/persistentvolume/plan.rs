@@ -223,8 +223,8 @@ fn choose(claim: &PersistentVolumeClaim, offer: &Offer<'_>) -> Vec<Action> {
             vec![Action::Claim(ClaimChange::GiveNodeBack)]
         }
         (Some(class), Topology::WaitsForConsumer) if class.provisioner == LOCAL => {
-            let checked = local::check_nodes(claim, class, offer);
-            vec![checked.map_or_else(Action::from, |()| wait_for(offer.waiting))]
+            let checked = local::best_node(claim, class, offer);
+            vec![checked.map_or_else(Action::from, |_| wait_for(offer.waiting))]
         }
         (Some(_), Topology::WaitsForConsumer) => vec![wait_for(offer.waiting)],
         (Some(class), _) => provide(claim, class, node, offer),
