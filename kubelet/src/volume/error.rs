@@ -68,6 +68,8 @@ pub enum MountError {
     Publish(DriverError),
     #[error("volume attachment is not ready: {0}")]
     NotAttached(String),
+    #[error("the volume has volumeMode {mode}, but is specified in {field}")]
+    VolumeMode { mode: &'static str, field: &'static str },
     #[error("the node has reached its volume attachment limit: {0}")]
     AttachLimit(String),
     #[error("volume mode {mode:?} not supported by driver {driver} ({why})")]

@@ -258,6 +258,7 @@ impl Volumes {
             let failed = |why| VolumeError { volume: volume.name.clone(), why };
             let persistent = claims::find(&*self.deps.api, pod, volume).await.map_err(failed)?;
             let Some(persistent) = persistent else { continue };
+            check_volume_mode(pod, &volume.name, &persistent).map_err(failed)?;
             let taken = self.deps.volumes_in_use.take(&persistent, &self.pod_ref.uid, &self.wake);
             taken.map_err(failed)?;
             let read_only = volume.persistent_volume_claim.as_ref().is_some_and(|c| c.read_only);
@@ -312,6 +313,22 @@ impl Volumes {
         }
         result
     }
+}
+
+/// A volume that the pod's containers cannot use is not mounted.
+fn check_volume_mode(pod: &Pod, name: &str, volume: &PersistentVolume) -> Result<(), MountError> {
+    let mut containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
+    let (is_wrong, mode, field) = if volume.spec.volume_mode == "Block" {
+        (
+            containers.any(|c| c.volume_mounts.iter().any(|m| m.name == name)),
+            "Block",
+            "volumeMounts",
+        )
+    } else {
+        let is_device = containers.any(|c| c.volume_devices.iter().any(|d| d.name == name));
+        (is_device, "Filesystem", "volumeDevices")
+    };
+    if is_wrong { Err(MountError::VolumeMode { mode, field }) } else { Ok(()) }
 }
 
 /// Drops the volumes that no container uses. Charts declare such volumes for features that are

@@ -28,8 +28,9 @@ pub fn modify(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
     let fail = |status, why: String| {
         [mark(status, Some(why.clone()))].into_iter().chain(retry(why)).collect()
     };
-    let pending = |why| fail("Pending", why);
-    let mutable_parameters = or_actions!(observed.attributes(target, &csi.driver)?, pending);
+    let exists = matches!(observed.attributes_class, Some(Some(_)));
+    let unusable = |why| fail(if exists { "Infeasible" } else { "Pending" }, why);
+    let mutable_parameters = or_actions!(observed.attributes(target, &csi.driver)?, unusable);
     if begun != Some(target) {
         let message = format!("Modifying the volume with VolumeAttributesClass {target}");
         return Ok(vec![mark("InProgress", None), Action::Normal("VolumeModify", message)]);

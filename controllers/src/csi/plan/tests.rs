@@ -415,6 +415,9 @@ fn applies_a_volume_attributes_class() {
     let missing = Observed { attributes_class: Some(None), ..cluster() };
     let why = "VolumeAttributesClass \"gold\" does not exist";
     assert_eq!(first(modify(&failed, &missing)), marked("Pending", Some(why)));
+    let foreign = Observed { attributes_class: Some(Some(Default::default())), ..cluster() };
+    let why = "VolumeAttributesClass \"gold\" is not for the driver d";
+    assert_eq!(first(modify(&failed, &foreign)), marked("Infeasible", Some(why)));
     assert_eq!(first(modify(&failed, &with(vec![]))), marked("InProgress", None));
     let unknown = claim("tin", "InProgress", "");
     assert_eq!(modify(&unknown, &cluster()), Err(Query::AttributesClass("tin".into())));
