@@ -217,7 +217,7 @@ fn only_the_topmost_controller_is_a_target(cluster: &Cluster, pod: &Value) {
     let name = &pod["metadata"]["ownerReferences"][0]["name"];
     cluster.apply(&format!(
         "{{apiVersion: autoscaling.k8s.io/v1, kind: VerticalPodAutoscaler, metadata: {{name: set}}, \
-         spec: {{targetRef: {{kind: ReplicaSet, name: {name}}}}}}}"
+         spec: {{targetRef: {{apiVersion: apps/v1, kind: ReplicaSet, name: {name}}}}}}}"
     ));
     let unsupported = r#"{.status.conditions[?(@.type=="ConfigUnsupported")].status}"#;
     cluster.wait_field(&["vpa", "set"], unsupported, "True", SOON);
