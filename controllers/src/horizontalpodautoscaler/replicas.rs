@@ -94,7 +94,7 @@ pub fn propose(
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
     let requests = match asked.target {
-        Target::Utilization(_) => requests(asked, pods)?,
+        Target::Utilization(_) => requests(asked, pods, &groups.ignored)?,
         Target::Average(_) => BTreeMap::new(),
     };
     let load = load(asked.target, &samples, &requests)?;
@@ -189,7 +189,11 @@ fn counts(pod: &Pod, sample: &Sample, now: SystemTime) -> bool {
 }
 
 /// What the pods ask for, in thousandths.
-fn requests(asked: &Question<'_>, pods: &[Pod]) -> Result<BTreeMap<String, i64>, String> {
+fn requests(
+    asked: &Question<'_>,
+    pods: &[Pod],
+    ignored: &BTreeSet<String>,
+) -> Result<BTreeMap<String, i64>, String> {
     let request = |pod: &Pod| {
         let whole = pod.spec.resources.as_ref().is_some_and(|own| !own.requests.is_empty());
         let request = match asked.container.is_empty() && whole {
@@ -198,7 +202,7 @@ fn requests(asked: &Question<'_>, pods: &[Pod]) -> Result<BTreeMap<String, i64>,
         };
         Ok((pod.metadata.name.clone(), request?))
     };
-    pods.iter().map(request).collect()
+    pods.iter().filter(|pod| !ignored.contains(&pod.metadata.name)).map(request).collect()
 }
 
 fn request_of_pod(resource: &str, pod: &Pod) -> Result<i64, String> {

@@ -164,6 +164,16 @@ fn a_pod_requests_what_it_says_as_a_whole_or_its_containers_together() {
 }
 
 #[test]
+fn a_pod_that_has_terminated_needs_no_request() {
+    for state in ['S', 'F', 'D'] {
+        let mut pods = [pod(0, 'R', 100), pod(1, state, 100)];
+        pods[1].spec.containers[0].resources.requests.clear();
+        let proposal = answer(Target::Utilization(50), 1, &pods, &[100]);
+        assert_eq!(proposal.map(|proposal| proposal.replicas), Ok(2));
+    }
+}
+
+#[test]
 fn what_cannot_be_computed_is_told() {
     let why = |pods: &[Pod], used: &[i64]| {
         answer(Target::Utilization(100), 1, pods, used).expect_err("no answer")
