@@ -8,7 +8,7 @@ use crate::model::{
     RecommendedContainerResources, ResourceRequirements, VerticalPodAutoscaler,
 };
 use crate::quantity::Quantity;
-use crate::quota::Amounts;
+use crate::quota::{Amounts, peak};
 use crate::resource::{
     CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, JOBS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
@@ -156,6 +156,9 @@ pub fn apply(
         };
         applied.push(Applied { index, recommended, resources });
     }
+    if RESOURCES.iter().any(|name| fit.exceeds_pod_ratio(&applied, name)) {
+        applied.clear();
+    }
     applied
 }
 
@@ -226,10 +229,31 @@ impl Fit<'_> {
             Some((limit, request)) => scaled(name, max, request, limit, false),
             None => max.clone(),
         });
-        let policy = policy(self.autoscaler, &container.name);
-        let amount = within(policy, name, &clamp(amount, min, max.as_ref()));
         let limit = nonzero(&container.resources.limits, name);
-        clamp(&amount, None, limit.filter(|_| self.keeps_limits(container)))
+        let fixed_limit = limit.filter(|_| self.keeps_limits(container));
+        // A pod meets its ratio if each container does.
+        let ratio = ["Container", "Pod"].iter().filter_map(|of| self.max_ratio(of, name)).min();
+        let lowest = fixed_limit.zip(ratio).map(|(limit, r)| scaled(name, limit, 1000, r, true));
+        let amount = clamp(amount, min.max(lowest.as_ref()), max.as_ref());
+        let amount = within(policy(self.autoscaler, &container.name), name, &amount);
+        clamp(&amount, None, fixed_limit)
+    }
+
+    /// The lowest `maxLimitRequestRatio`, in thousandths.
+    fn max_ratio(&self, type_: &'static str, name: &str) -> Option<i128> {
+        let ratios = self.items(type_).filter_map(|i| nonzero(&i.max_limit_request_ratio, name));
+        ratios.min().map(|ratio| ratio.milli().into())
+    }
+
+    /// True if a `Pod` LimitRange would reject the pod for its ratio. That can happen when the
+    /// containers have different ratios, and their shares change.
+    fn exceeds_pod_ratio(&self, applied: &[Applied], name: &str) -> bool {
+        let Some(ratio) = self.max_ratio("Pod", name) else { return false };
+        let mut pod = self.pod.clone();
+        applied.iter().for_each(|one| pod.containers[one.index].resources = one.resources.clone());
+        let [requests, limits] = [peak(&pod, |r| &r.requests), peak(&pod, |r| &r.limits)]
+            .map(|amounts| amounts.get(name).map_or(0, |amount| units(name, amount)));
+        limits * 1000 > requests * ratio
     }
 
     /// The limit that goes with a new request. `None` if the limit does not change.
@@ -381,6 +405,23 @@ mod tests {
         check("max", "1", cpu("200m", "400m"));
         check("max", "700m", cpu("125m", "250m"));
         check("min", "701m", cpu("301m", "602m"));
+    }
+
+    #[test]
+    fn no_pod_exceeds_the_ratio_of_a_limit_range() {
+        let ratio = |of: &str| json!([{"type": of, "maxLimitRequestRatio": {"cpu": "3"}}]);
+        let mut requests_only = cpu_only();
+        requests_only["controlledValues"] = "RequestsOnly".into();
+        for of in ["Container", "Pod"] {
+            let found = applied(&requests_only, &ratio(of), &app(&cpu("500m", "1")));
+            assert_eq!(found, json!([cpu("334m", "1")]));
+        }
+        let pod = |limit: &str| {
+            json!({"containers": [{"name": "app", "resources": cpu("10m", limit)},
+                {"name": "other", "resources": cpu("100m", "100m")}]})
+        };
+        assert_eq!(applied(&cpu_only(), &ratio("Pod"), &pod("40m")), json!([cpu("200m", "800m")]));
+        assert_eq!(applied(&cpu_only(), &ratio("Pod"), &pod("50m")), json!([]));
     }
 
     #[test]
