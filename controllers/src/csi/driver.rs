@@ -9,7 +9,7 @@ use base64::Engine;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use skiff_client::cache::Change;
+use skiff_client::cache::{Change, Entry};
 use skiff_client::event::{Recorder, reference};
 use skiff_client::{Queue, Target, WriteOptions};
 use skiff_proto::csi::{CONTROLLED_DRIVERS, DriverAnswer, DriverCall, resize_status};
@@ -20,6 +20,7 @@ use skiff_proto::resource::{self, PERSISTENT_VOLUMES};
 use skiff_proto::storage::class_of;
 use skiff_proto::{Object, ObjectKey, Resource, Timestamp};
 
+use super::attempts;
 use super::edit::Edit;
 use super::plan::{self, Action, Attempt, Observed, Plan, Query, Response};
 use super::requests::volume_name;
@@ -39,6 +40,8 @@ pub enum Key {
     Attributes(ObjectKey),
     /// The name of a volume that may have been created for a claim that does not want it any more.
     Abandoned(String),
+    /// The attempts that an earlier leader recorded and did not end.
+    Interrupted,
     Volume(String),
     Attachment(String),
 }
@@ -49,6 +52,7 @@ impl fmt::Display for Key {
             Self::Claim(key) => write!(f, "claim {key}"),
             Self::Attributes(key) => write!(f, "attributes of claim {key}"),
             Self::Abandoned(name) => write!(f, "abandoned volume {name}"),
+            Self::Interrupted => write!(f, "interrupted attempts to create volumes"),
             Self::Volume(name) => write!(f, "volume {name}"),
             Self::Attachment(name) => write!(f, "attachment {name}"),
         }
@@ -86,7 +90,13 @@ impl CsiController {
             }
         });
         caches.attachments.notify(&controller, Self::attachment_changed);
-        caches.csi_nodes.notify(&controller, |this, _| this.look_again());
+        caches.csi_nodes.notify(&controller, |this, change| {
+            let annotations = change.new.map(|node| &node.value.metadata.annotations);
+            if annotations.is_some_and(|all| all.contains_key(CONTROLLED_DRIVERS)) {
+                this.queue.add(Key::Interrupted);
+            }
+            this.look_again();
+        });
         caches.pods.notify(&controller, Self::pod_changed);
         Workers::new("csi", &controller, &controller.queue)
     }
@@ -184,6 +194,25 @@ impl CsiController {
         }
     }
 
+    /// Repeats the call for a recorded claim that is gone, so that its volume gets a
+    /// PersistentVolume and is then deleted.
+    async fn recover(&self, claim: &Entry<PersistentVolumeClaim>) -> Result<()> {
+        let (name, observed) = (volume_name(&claim.value), self.observe_claim(&claim.value));
+        let current = self.caches.claims.get(&claim.object.key());
+        if observed.attempt.is_some() {
+            self.enqueue_abandoned(&claim.object.key(), current.as_ref().map(|c| &*c.value));
+            Ok(())
+        } else if observed.volume.is_some() {
+            attempts::remove(&self.writer, &name).await
+        } else if current.is_some_and(|c| needs_volume(&c.value) && volume_name(&c.value) == name) {
+            Err(Failure::Waiting(format!("the next attempt to create the volume {name}")))
+        } else {
+            let plan = |observed: &Observed| plan::create(claim, observed);
+            let claims = &resource::PERSISTENT_VOLUME_CLAIMS;
+            self.run(claims, &claim.object, observed, &plan).await.map(drop)
+        }
+    }
+
     /// Runs the queries of a plan until it has actions, and executes those on `object`.
     async fn run(
         &self,
@@ -221,6 +250,7 @@ impl CsiController {
             }
             Query::BeginAttempt(attempt) => {
                 let name = attempt.request.name.clone();
+                attempts::save(&self.writer, &name, object).await?;
                 self.attempts.lock().insert(name, (object.clone(), (*attempt).clone()));
                 observed.attempt = Some(*attempt);
             }
@@ -296,6 +326,7 @@ impl CsiController {
             }
             Action::EndAttempt => {
                 let Some(attempt) = &observed.attempt else { return Ok(()) };
+                attempts::remove(&self.writer, &attempt.request.name).await?;
                 self.attempts.lock().remove(&attempt.request.name);
             }
             Action::Normal(reason, text) => self.recorder.normal(&reference(object), reason, text),
@@ -352,6 +383,13 @@ impl Reconcile for CsiController {
                 let observed = Observed { attempt: Some(attempt.clone()), ..self.observe_nodes() };
                 let plan = |observed: &Observed| plan::resume(&attempt, observed);
                 self.run(&resource::PERSISTENT_VOLUME_CLAIMS, &claim, observed, &plan).await
+            }
+            Key::Interrupted => {
+                let mut result = Ok(());
+                for claim in attempts::claims(&self.writer).await? {
+                    result = self.recover(&claim).await.and(result);
+                }
+                result.map(|()| Activation::default())
             }
             Key::Volume(name) => {
                 let volume = caches.volumes.named(name).filter(|volume| is_going(&volume.value));

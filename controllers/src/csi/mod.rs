@@ -3,6 +3,7 @@
 //! API server and a kubelet to the driver's own socket (`kubelet/src/volume/csi`). Which drivers those are, the
 //! kubelets say on their CSINodes.
 
+mod attempts;
 mod driver;
 mod edit;
 mod places;

@@ -40,7 +40,7 @@ fn a_driver_without_sidecars_serves_pods() {
     a_disk_is_a_device(&cluster, &driver);
     a_pending_pod_gets_its_volume_expanded(&cluster, &driver);
     fs_group_applies_beside_another_pod(&cluster, &driver);
-    a_timeout_leaks_no_volume(&cluster, &driver);
+    a_timeout_leaks_no_volume(&mut cluster, &driver);
     a_volume_is_for_one_pod(&cluster, &driver);
     whoever_is_killed_goes_on(&mut cluster, &driver);
     a_registered_driver_has_sidecars(&cluster, &registry);
@@ -252,13 +252,22 @@ fn fs_group_applies_beside_another_pod(cluster: &Cluster, driver: &Driver) {
 }
 
 /// The claim is deleted while the outcome of `CreateVolume` is unknown.
-fn a_timeout_leaks_no_volume(cluster: &Cluster, driver: &Driver) {
-    driver.state.times_out.store(true, Relaxed);
-    cluster.apply(&(claim("slow", "") + &pod("slow", MOUNTED, &uses("slow"))));
-    cluster.wait_described(&["pvc", "slow"], "the storage system is slow");
-    cluster.skiff(&["delete", "pod/slow", "pvc/slow"]);
-    driver.state.times_out.store(false, Relaxed);
-    nothing_is_left(cluster, driver);
+fn a_timeout_leaks_no_volume(cluster: &mut Cluster, driver: &Driver) {
+    for (name, crashes) in [("slow", false), ("forgotten", true)] {
+        driver.state.times_out.store(true, Relaxed);
+        cluster.apply(&(claim(name, "") + &pod(name, MOUNTED, &uses(name))));
+        cluster.wait_described(&["pvc", name], "the storage system is slow");
+        cluster.skiff(&["delete", "pod,pvc", name]);
+        if crashes {
+            cluster.kill_server();
+            cluster.start_server();
+            cluster.wait_ready();
+        }
+        driver.state.times_out.store(false, Relaxed);
+        nothing_is_left(cluster, driver);
+        let records = ["get", "cm", "-n=kube-system", "-l=skiff.dev/creating-volume", "-o=name"];
+        assert_eq!(cluster.skiff(&records), "");
+    }
 }
 
 /// The attachment of the first pod still says "attached" when the second pod comes.
