@@ -23,6 +23,11 @@ pub fn checked(args: &GroupArgs, faults: &mut Faults) -> Option<(Autoscaling, Pa
     let delay_after_add =
         faults.time("scale-down-delay-after-add", after_add, plain.delay_after_add);
     if groups.is_empty() {
+        let has_settings =
+            args.node_group_command.is_some() || unneeded.is_some() || after_add.is_some();
+        if has_settings && args.node_group.is_empty() {
+            tracing::warn!("the cluster autoscaler's settings have no effect without --node-group");
+        }
         return None;
     }
     let Some(command) = args.node_group_command.clone() else {
