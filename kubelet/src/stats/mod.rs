@@ -215,7 +215,7 @@ pub async fn serve(
         pod: container.pod.name.clone(),
         uid: container.pod.uid.clone(),
         container: container.name.clone(),
-        usage: usage(&container.counted, container.rate),
+        usage: usage(&container.counted, rates::published(container, report.at)),
     });
     Ok(node::NodeStats {
         unix_nanos: u64::try_from(at.as_nanos()).unwrap_or(u64::MAX),

@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use super::Report;
+use super::{Container, Report};
 
 /// The time between samples, as metrics-server's manifests set it.
 pub const WINDOW: Duration = Duration::from_secs(15);
 /// A shorter window shows the scheduler's ticks more than the load.
 pub const MIN_WINDOW: Duration = Duration::from_secs(1);
+/// The start of a younger container dominates its CPU usage, so metrics-server omits it.
+const MIN_AGE: Duration = Duration::from_secs(10);
 /// The node's key among container IDs.
 const NODE: &str = "";
 
@@ -70,6 +72,12 @@ impl Samples {
     }
 }
 
+/// The container's rate for `metrics.k8s.io`.
+pub fn published(container: &Container, now: SystemTime) -> Option<Rate> {
+    let age = container.started.and_then(|started| now.duration_since(started).ok());
+    container.rate.filter(|_| age.is_none_or(|age| age >= MIN_AGE))
+}
+
 fn between(from: Point, to: Point) -> Option<Rate> {
     let window = to.0.duration_since(from.0).ok().filter(|window| *window >= MIN_WINDOW)?;
     let nanos = u128::from(to.1.checked_sub(from.1)?) * 1_000_000_000 / window.as_nanos();
@@ -78,7 +86,7 @@ fn between(from: Point, to: Point) -> Option<Rate> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Container, Counted};
+    use super::super::Counted;
     use super::*;
     use crate::ports::PodRef;
 
@@ -121,6 +129,15 @@ mod tests {
         samples.push(&report(130, 68, 0));
         assert_eq!(rate(&samples, report(131, 68, 0)), Some((1000, 15)));
         assert_eq!(samples.window_end(), Some(at(130)));
+    }
+
+    #[test]
+    fn a_container_is_published_after_ten_seconds() {
+        for (second, expected) in [(109, false), (110, true)] {
+            let mut report = report(second, 1, 100);
+            Samples::default().fill(&mut report);
+            assert_eq!(published(&report.containers[0], report.at).is_some(), expected);
+        }
     }
 
     #[test]
