@@ -16,7 +16,7 @@ const MIN_REPLICAS: i32 = 2;
 /// requests differ from the target by this fraction.
 const MIN_CHANGE: f64 = 0.1;
 const MIN_AGE: Duration = Duration::from_secs(12 * 3600);
-/// A pod is updated at once if a container ran out of memory this soon after its start.
+/// A pod is updated at once if a container ran out of memory this soon after its start, and this recently.
 const QUICK_OOM: Duration = Duration::from_secs(600);
 /// How long a resize may be deferred or in progress before the pod is evicted.
 const DEFERRED_TIMEOUT: Duration = Duration::from_secs(300);
@@ -145,7 +145,7 @@ fn update<'a>(observed: &Observed<'_>, pod: &'a Pod) -> Option<Update<'a>> {
     }
     let age = pod.status.start_time.map_or(Duration::ZERO, |start| start.elapsed_at(observed.now));
     let had_quick_oom =
-        containers.iter().any(|c| had_quick_oom(pod, &spec.containers[c.index].name));
+        containers.iter().any(|c| had_quick_oom(pod, &spec.containers[c.index].name, observed.now));
     let is_due =
         is_outside || had_quick_oom && change > 0.0 || age >= MIN_AGE && change >= MIN_CHANGE;
     let is_allowed = containers.iter().any(|c| meets_requirements(observed.autoscaler, &spec, c));
@@ -171,12 +171,15 @@ fn is_rounding_error(request: &Quantity, target: &Quantity) -> bool {
     request.milli().abs_diff(target.milli()) <= 2 + request.milli().unsigned_abs() / 1000
 }
 
-fn had_quick_oom(pod: &Pod, container: &str) -> bool {
+/// A resized pod keeps its last state, so the kill must be recent.
+fn had_quick_oom(pod: &Pod, container: &str, now: SystemTime) -> bool {
     let status = pod.status.container_statuses.iter().find(|status| status.name == container);
     let ended = status.and_then(|status| status.last_state.terminated.as_ref());
     let times =
         ended.filter(|e| e.reason == "OOMKilled").and_then(|e| e.started_at.zip(e.finished_at));
-    times.is_some_and(|(start, end)| start.elapsed_at(end.system_time()) < QUICK_OOM)
+    times.is_some_and(|(start, end)| {
+        start.elapsed_at(end.system_time()).max(end.elapsed_at(now)) < QUICK_OOM
+    })
 }
 
 /// True if the container meets all `evictionRequirements`, or lacks a recommended request.
@@ -313,6 +316,10 @@ mod tests {
         };
         case(json!({}))
             .check(&[oom("c", pod("a", "200m")), oom("c", pod("b", "190m"))], &["evict b"]);
+        let ended = json!({"reason": "OOMKilled", "startedAt": YESTERDAY, "finishedAt": YESTERDAY});
+        let statuses = json!([{"name": "c", "lastState": {"terminated": ended}}]);
+        let recovered = with(pod("b", "190m"), "status", "containerStatuses", statuses);
+        case(json!({})).check(&[pod("a", "200m"), recovered], &[]);
         let mut excluded = case(json!({"minReplicas": 1}));
         excluded.spec["resourcePolicy"] =
             json!({"containerPolicies": [{"containerName": "d", "mode": "Off"}]});
