@@ -42,6 +42,10 @@ pub enum ProvisionError {
     #[error("the StorageClass's pathPattern expands to {0:?}, which is not a valid directory name")]
     Name(String),
     #[error(
+        "the StorageClass's pathPattern {0:?} has an unknown variable: use ${{pvc.namespace}}, ${{pvc.name}} or ${{pv.name}}"
+    )]
+    Variable(String),
+    #[error(
         "the directory {0} on {1} belongs to the volume {2}: give the claim another name, or delete that volume first; retained data stays in the directory"
     )]
     Taken(String, String, String),
@@ -214,6 +218,9 @@ pub fn handle(
     class: &StorageClass,
 ) -> Result<String, ProvisionError> {
     let name = directory_name(claim, class);
+    if name.contains("${") || name.contains("{{") {
+        return Err(ProvisionError::Variable(class.parameters[PATH_PATTERN].clone()));
+    }
     let location = Location { node_path: storage::node_path(class)?, name: &name };
     if location.is_valid() { Ok(location.handle()) } else { Err(ProvisionError::Name(name)) }
 }
@@ -432,6 +439,9 @@ mod tests {
         check("n1", "1Gi", json!({PATH_PATTERN: pattern, NODE_PATH: "/hdd"}), "make pvc-u1");
         for pattern in ["../${pvc.name}", "..", ".owner"] {
             check("n1", "1Gi", json!({PATH_PATTERN: pattern}), "not a valid directory name");
+        }
+        for pattern in ["${pvc.name}-${pvc.uid}", "{{ .PVC.Name }}"] {
+            check("n1", "1Gi", json!({PATH_PATTERN: pattern}), "has an unknown variable");
         }
         check("n1", "1Gi", json!({"nodepath": "/hdd"}), "tell UnknownParameter");
         check("n2", "1Gi", hdd(), "GiveNodeBack, tell ProvisioningFailed:");
