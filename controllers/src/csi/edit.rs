@@ -8,6 +8,7 @@ use skiff_proto::storage::SELECTED_NODE;
 use skiff_proto::{Quantity, Timestamp};
 
 use super::rpc::RpcError;
+use crate::volumes::PRE_RESIZE_CAPACITY;
 use crate::write::{add_finalizer, drop_annotation, push, remove_finalizer, set_meta};
 
 pub const CONTROLLER_RESIZE_ERROR: &str = "ControllerResizeError";
@@ -39,6 +40,13 @@ pub enum Edit {
     /// Sets the capacity of a claim or a volume.
     Resized(Quantity),
     VolumeResized(Quantity),
+    /// Sets a volume's capacity, and records the size that its file system still has.
+    VolumeResizePending {
+        size: Quantity,
+        before: Quantity,
+    },
+    /// The volume's file system has its full size.
+    VolumeResizeFinished,
     /// Sets the claim's `modifyVolumeStatus` and its conditions.
     Modifying {
         target: String,
@@ -63,6 +71,8 @@ impl Edit {
                 | Self::Annotate(..)
                 | Self::ClearSelectedNode
                 | Self::VolumeResized(_)
+                | Self::VolumeResizePending { .. }
+                | Self::VolumeResizeFinished
                 | Self::VolumeModified(_)
         )
     }
@@ -74,6 +84,11 @@ impl Edit {
             Self::Annotate(key, value) => set_meta(object, "annotations", key, value),
             Self::ClearSelectedNode => drop_annotation(object, SELECTED_NODE),
             Self::VolumeResized(size) => object["spec"]["capacity"]["storage"] = json!(size),
+            Self::VolumeResizePending { size, before } => {
+                object["spec"]["capacity"]["storage"] = json!(size);
+                set_meta(object, "annotations", PRE_RESIZE_CAPACITY, &before.to_string());
+            }
+            Self::VolumeResizeFinished => drop_annotation(object, PRE_RESIZE_CAPACITY),
             Self::VolumeModified(class) => {
                 object["spec"]["volumeAttributesClassName"] = json!(class);
             }

@@ -10,6 +10,7 @@ use skiff_proto::storage::{
 
 use super::changes::{ClaimChange, Provided, VolumeChange, is_asked, reference};
 use super::local::{self, is_local};
+use crate::volumes::pre_resize_capacity;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
@@ -82,11 +83,14 @@ fn phase(
         // As upstream, the size is copied once, at binding. Later the resizer writes it, when the file
         // system has grown too. The resizer of folders is this controller.
         let is_resizers = status.phase == phase && !is_local(volume);
-        let capacity = if is_resizers { &status.capacity } else { &volume.spec.capacity };
+        let mut capacity =
+            if is_resizers { &status.capacity } else { &volume.spec.capacity }.clone();
+        let unexpanded = pre_resize_capacity(volume).filter(|_| !is_resizers && !is_local(volume));
+        capacity.extend(unexpanded.map(|size| ("storage".to_owned(), size)));
         let attributes_class = volume.spec.volume_attributes_class_name.clone();
         Provided {
             access_modes: volume.spec.access_modes.clone(),
-            capacity: capacity.clone(),
+            capacity,
             attributes_class: attributes_class.filter(|_| status.phase != phase),
         }
     });
@@ -437,6 +441,20 @@ pub mod tests {
         check("2Gi", "1Gi", "disks.test", VOLUME_PROTECTION, "tell ExternalExpanding");
         // external-resizer has grown the disk, and the file system is still to follow.
         check("2Gi", "2Gi", "disks.test", VOLUME_PROTECTION, "");
+    }
+
+    #[test]
+    fn a_claim_is_bound_with_the_size_of_the_file_system() {
+        for (annotation, expected) in [("1Gi", "1Gi"), ("invalid", "2Gi")] {
+            let mut disk = disk("v", json!({"capacity": {"storage": "2Gi"}}), "Bound");
+            let key = crate::volumes::PRE_RESIZE_CAPACITY;
+            disk.metadata.annotations.insert(key.into(), annotation.into());
+            let bound = phase(&wants(json!({}), json!({})), "Bound", Some(&disk));
+            let Some(Action::Claim(ClaimChange::Phase(_, Some(provided)))) = bound else {
+                panic!("{bound:?}")
+            };
+            assert_eq!(provided.capacity["storage"].to_string(), expected);
+        }
     }
 
     #[test]

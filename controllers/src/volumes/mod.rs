@@ -6,13 +6,20 @@ use serde_json::json;
 use skiff_client::Target;
 use skiff_proto::csi::unique_name;
 use skiff_proto::model::{CsiPersistentVolume, Node, PersistentVolume, PersistentVolumeClaim};
-use skiff_proto::resource;
+use skiff_proto::{Quantity, resource};
 
 use crate::write::{Result, Writer, parse};
 
 /// Upstream's limit, too: who chooses by labels gets a volume that has them.
 pub const SELECTOR: &str =
     "claim Selector is not supported: a claim with a selector cannot be dynamically provisioned";
+
+/// On a PersistentVolume: the size of its file system, until a node has expanded it.
+pub const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
+
+pub fn pre_resize_capacity(volume: &PersistentVolume) -> Option<Quantity> {
+    Quantity::parse(volume.metadata.annotations.get(PRE_RESIZE_CAPACITY)?)
+}
 
 pub fn has_selector(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.selector.as_ref().is_some_and(|selector| !selector.is_empty())

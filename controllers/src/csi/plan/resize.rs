@@ -13,6 +13,7 @@ use skiff_proto::storage::requested;
 use super::{Action, Edit, Observed, Plan, Query, capability_of, or_actions};
 use crate::csi::edit::{CONTROLLER_RESIZE_ERROR, NODE_RESIZE_ERROR};
 use crate::csi::rpc::RpcError;
+use crate::volumes::pre_resize_capacity;
 
 pub fn resize(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
     let Some((volume, csi)) = observed.bound_volume(claim) else { return Ok(Vec::new()) };
@@ -51,17 +52,23 @@ pub fn resize(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
             return Ok(failed(CONTROLLER_RESIZE_ERROR, statuses, &error, why));
         }
     };
-    let size = Quantity::from_bytes(size);
-    let (edit, reason, message) = match needs_node {
-        true => (
-            Edit::ResizePending,
-            "FileSystemResizeRequired",
-            "Require file system resize of volume on node",
-        ),
-        false => (Edit::Resized(size.clone()), "VolumeResizeSuccessful", "Resize volume succeeded"),
-    };
-    let event = Action::Normal(reason, message.into());
-    Ok(vec![Action::EditVolume(Edit::VolumeResized(size)), Action::Edit(edit), event])
+    // An earlier claim may have expanded the volume further, and left its file system as it was.
+    let capacity = volume.spec.capacity.get("storage").map_or(0, Quantity::value);
+    let size = Quantity::from_bytes(size.max(capacity));
+    if needs_node || pre_resize_capacity(volume).is_some() {
+        let before = claim.status.capacity.get("storage").cloned().unwrap_or_default();
+        let message = "Require file system resize of volume on node".into();
+        return Ok(vec![
+            Action::EditVolume(Edit::VolumeResizePending { size, before }),
+            Action::Edit(Edit::ResizePending),
+            Action::Normal("FileSystemResizeRequired", message),
+        ]);
+    }
+    Ok(vec![
+        Action::EditVolume(Edit::VolumeResized(size.clone())),
+        Action::Edit(Edit::Resized(size)),
+        Action::Normal("VolumeResizeSuccessful", "Resize volume succeeded".into()),
+    ])
 }
 
 /// A pod's phase does not matter: its volumes are mounted before its init containers run.
@@ -113,7 +120,9 @@ fn on_nodes(
     if events.is_empty() {
         return Ok(vec![Action::Retry("a node to mount the volume for writing".into())]);
     }
-    Ok([Action::Edit(Edit::Resized(size))].into_iter().chain(events).collect())
+    let finish =
+        pre_resize_capacity(volume).map(|_| Action::EditVolume(Edit::VolumeResizeFinished));
+    Ok(finish.into_iter().chain([Action::Edit(Edit::Resized(size))]).chain(events).collect())
 }
 
 fn retry(why: String) -> Vec<Action> {

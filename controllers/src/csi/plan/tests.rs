@@ -18,7 +18,7 @@ use crate::caches::csi::PROVISIONER;
 use crate::csi::edit::{CONTROLLER_RESIZE_ERROR, MODIFY_ERROR, NODE_ID, NODE_RESIZE_ERROR};
 use crate::csi::requests;
 use crate::testing::{entry, pod};
-use crate::volumes::SELECTOR;
+use crate::volumes::{PRE_RESIZE_CAPACITY, SELECTOR};
 
 const GIB: i64 = 1 << 30;
 
@@ -63,7 +63,7 @@ fn bound(changes: Value) -> Entry<PersistentVolumeClaim> {
 
 /// A claim whose expansion to `size` is at the step `status`.
 fn resizing(size: &str, status: &str, condition: &str) -> Arc<PersistentVolumeClaim> {
-    let status = json!({"allocatedResources": {"storage": size},
+    let status = json!({"capacity": {"storage": "1Gi"}, "allocatedResources": {"storage": size},
         "allocatedResourceStatuses": {"storage": status},
         "conditions": [{"type": condition, "status": "True"}]});
     bound(json!({"status": status})).value
@@ -329,11 +329,29 @@ fn expands_a_volume_in_the_controller() {
     assert_eq!(
         resize(&pvc, &responding(Ok(DriverAnswer::Unsupported))),
         Ok(vec![
-            Action::EditVolume(Edit::VolumeResized(gib(2))),
+            Action::EditVolume(Edit::VolumeResizePending { size: gib(2), before: gib(1) }),
             Action::Edit(Edit::ResizePending),
             Action::Normal("FileSystemResizeRequired", message),
         ])
     );
+}
+
+#[test]
+fn a_new_claim_finishes_the_expansion_of_a_retained_volume() {
+    let unfinished = || {
+        let annotations = json!({PRE_RESIZE_CAPACITY: "1Gi"});
+        Some(volume(json!({"spec.capacity.storage": "4Gi", "metadata.annotations": annotations})))
+    };
+    let pvc = resizing("2Gi", "ControllerResizeInProgress", "Resizing");
+    let has_that_size = Ok(DriverAnswer::Expand(ControllerExpandVolumeResponse::default()));
+    let observed = Observed { volume: unfinished(), ..responding(has_that_size) };
+    let pending = Edit::VolumeResizePending { size: gib(4), before: gib(1) };
+    assert_eq!(first(resize(&pvc, &observed)), Action::EditVolume(pending));
+
+    let pvc = resizing("2Gi", "NodeResizePending", RESIZE_PENDING);
+    let pods = vec![pod(json!({"metadata": {"name": "db"}, "spec": {"nodeName": "n1"}}))];
+    let observed = Observed { volume: unfinished(), pods, ..responding(Ok(DriverAnswer::Done)) };
+    assert_eq!(first(resize(&pvc, &observed)), Action::EditVolume(Edit::VolumeResizeFinished));
 }
 
 #[test]
