@@ -232,6 +232,17 @@ pub fn tear_down(pod_dir: &Path) -> io::Result<()> {
     skiff_host::file::remove(&pod_dir.join(claims::VOLUMES_NOTE))
 }
 
+/// True while a CSI, iSCSI or NFS volume is mounted for the pod. Blocking.
+pub fn has_external_mounts(pod_dir: &Path) -> io::Result<bool> {
+    let plugins: [&dyn Plugin; 3] = [&csi::Csi, &iscsi::Iscsi, &nfs::Nfs];
+    for dir in plugins.map(|plugin| pod_dir.join("volumes").join(folder_name(plugin))) {
+        if dir.exists() && mounts::MountTable::read()?.first_inside(&dir).is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(folder) {
         Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),

@@ -82,10 +82,27 @@ impl Worker {
         self.sandbox.remove_network_except(None).await?;
         // Before the object is deleted, because a replacement pod may need the same host port.
         self.allocation.release();
-        if self.handle.unless_removed(self.status.flush()).await.is_some() {
+        if self.handle.unless_removed(self.status.flush()).await.is_some()
+            && self.unmount_external(pod).await
+        {
             self.delete_object(pod).await;
         }
         self.volumes.report_unmounts(self.sandbox.remove_files(pod)).await
+    }
+
+    /// Once the object is gone, a driver may delete the volumes, and a drained host may be turned
+    /// off. Returns false if the object was force-deleted meanwhile.
+    async fn unmount_external(&self, pod: &Pod) -> bool {
+        let mut backoff = Backoff::new(FIRST_RETRY, LAST_RETRY);
+        while let Err(why) = self.volumes.unmount_external().await {
+            let text = format!("the pod is not deleted until its volumes are unmounted: {why}");
+            self.deps.recorder.warning(&about_pod(pod), "FailedUnmount", text);
+            let wait = tokio::time::timeout(backoff.next(), self.handle.wake.notified());
+            if self.handle.unless_removed(wait).await.is_none() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Reports readiness changes and exits during the grace period. Never returns.

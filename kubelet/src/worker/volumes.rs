@@ -1,7 +1,7 @@
 //! Executes the steps on a pod's volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -301,6 +301,24 @@ impl Volumes {
         }
         self.deps.volumes_in_use.release(&self.pod_ref.uid);
         self.state.lock().released = true;
+    }
+
+    /// Unmounts the volumes of a deleted pod that has external storage. Fails only while that is
+    /// mounted: as in Kubernetes, a pod does not wait for its volumes to be unstaged.
+    pub async fn unmount_external(&self) -> std::io::Result<()> {
+        let dir = self.deps.config.pod_dir(&self.pod_ref.uid);
+        let has_mounts = |dir: &Path| volume::has_external_mounts(dir).unwrap_or(true);
+        if !has_mounts(&dir) {
+            return Ok(());
+        }
+        pod_dir::release_images(&*self.deps.runtime, &dir, &self.pod_ref.uid).await;
+        self.deps.csi_drivers.wait(&self.wake);
+        let unmount = move || match volume::tear_down(&dir) {
+            Err(why) if has_mounts(&dir) => Err(why),
+            _ => Ok(()),
+        };
+        let unmount = edge::blocking("kubelet-volume", self.pod_ref.to_string(), unmount);
+        self.report_unmounts(unmount).await.flatten()
     }
 
     /// Updates the Node's `volumesInUse` after `unmount`.

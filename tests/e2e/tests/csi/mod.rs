@@ -43,6 +43,7 @@ fn a_driver_without_sidecars_serves_pods() {
     a_timeout_leaks_no_volume(&mut cluster, &driver);
     a_volume_is_for_one_pod(&cluster, &driver);
     whoever_is_killed_goes_on(&mut cluster, &driver);
+    a_deleted_pod_waits_for_its_unmount(&cluster, &driver, &registry);
     a_registered_driver_has_sidecars(&cluster, &registry);
     assert_eq!(driver.state.faults(), Vec::<String>::new());
     let driver = a_driver_that_was_away_takes_its_volumes_back(&cluster, driver, &registry);
@@ -268,6 +269,25 @@ fn a_timeout_leaks_no_volume(cluster: &mut Cluster, driver: &Driver) {
         let records = ["get", "cm", "-n=kube-system", "-l=skiff.dev/creating-volume", "-o=name"];
         assert_eq!(cluster.skiff(&records), "");
     }
+}
+
+/// Otherwise the claim's volume could be deleted while it is mounted.
+fn a_deleted_pod_waits_for_its_unmount(cluster: &Cluster, driver: &Driver, registry: &Path) {
+    let (socket, hidden) = (registry.join(format!("{NAME}.sock")), cluster.path("hidden.sock"));
+    let pods = ["kept", "forced"];
+    cluster
+        .apply(&(claim("data", "") + &pods.map(|name| pod(name, MOUNTED, &uses("data"))).concat()));
+    pods.iter().for_each(|name| running(cluster, name));
+    std::fs::rename(&socket, &hidden).expect("a socket");
+    cluster.wait_field(&["csinode", "node-1"], "{.spec.drivers}", "[]", SOON);
+    cluster.skiff(&["delete", "pod/kept", "pod/forced", "pvc/data", "--wait=false"]);
+    for name in pods {
+        cluster.wait_described(&["pod", name], "not deleted until its volumes are unmounted");
+    }
+    cluster.skiff(&["delete", "pod/forced", "--force", "--grace-period=0"]);
+    cluster.wait_field(&["pvc", "data"], "{.status.phase}", "Bound", SOON);
+    std::fs::rename(&hidden, &socket).expect("a socket");
+    nothing_is_left(cluster, driver);
 }
 
 /// The attachment of the first pod still says "attached" when the second pod comes.

@@ -66,6 +66,15 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
             .fix("Bring the node back, or delete the Node. `skiff delete pod --force` does not wait, but the containers may still run.")
             .because([node]);
     }
+    let has_grace_period = object["metadata"]["deletionGracePeriodSeconds"] != 0;
+    if is_kind(object, "Pod")
+        && has_grace_period
+        && let Some(failure) = facts.event(object, &["FailedUnmount"])
+    {
+        return Cause::Deletion.at(object, "cannot be deleted until its volumes are unmounted")
+            .evidence([failure])
+            .fix("Repair the volume's driver on the pod's node. `skiff delete pod --force` does not wait, but the volume stays mounted.");
+    }
     if is_kind(object, "Namespace") {
         let problems = items(&object["status"]["conditions"])
             .iter()

@@ -153,6 +153,13 @@ fn a_service_is_explained_by_its_workload() {
 }
 
 #[test]
+fn a_deleted_pod_waits_for_an_unmount() {
+    let pod = object("Pod", "web", json!({"metadata": {"deletionTimestamp": START}}));
+    let failed = [event("web", "FailedUnmount", "the driver is not registered")];
+    check(&pod, &failed, 5, "!web cannot be deleted until its volumes are unmounted");
+}
+
+#[test]
 fn a_claim_waits_for_its_pod_which_waits_for_its_node() {
     let metadata =
         json!({"deletionTimestamp": START, "finalizers": ["kubernetes.io/pvc-protection"]});
