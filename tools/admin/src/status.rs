@@ -2,6 +2,7 @@
 //! can be written, and it says what to do.
 
 use clap::Args;
+use serde::Deserialize;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::print;
 use skiff_cli::{Global, machines, table};
@@ -72,16 +73,18 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         }
         Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
     }
-    let ((findings, notes), _) = why::resolve(&api, |facts| {
+    let (((findings, notes), examined), _) = why::resolve(&api, |facts| {
         let nodes = facts.list(&NODES, "").unwrap_or_default();
-        facts.noting(|facts| why::node_problems(facts, &nodes))
+        let examined: Vec<Node> =
+            nodes.iter().filter_map(|node| Node::deserialize(*node).ok()).collect();
+        (facts.noting(|facts| why::node_problems(facts, &nodes)), examined)
     })
     .await;
     for finding in &findings {
         print(format_args!("{}", why::render(finding)));
         has_failure |= finding.cause != Cause::NodePressure;
     }
-    has_failure |= print_server_conditions(&*api, nodes.as_deref().unwrap_or_default()).await;
+    has_failure |= print_server_conditions(&*api, &examined).await;
     for what in notes.unchecked {
         print(format_args!("Not checked: {}\n", what.replace(char::is_control, " ")));
     }
