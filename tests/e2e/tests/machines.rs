@@ -542,9 +542,11 @@ fn steal(machines: &Machines) {
     let folder = machines.server.path("stolen");
     let _ = std::fs::remove_dir_all(&folder);
     let from = machines.agents[0].dir.path().join("data/agent");
-    let copied = std::process::Command::new("cp").arg("-a").arg(from).arg(&folder).status();
-    assert!(copied.expect("cp starts").success());
-    let file = |name: &str| folder.join(name).display().to_string();
+    std::fs::create_dir(&folder).expect("a directory");
+    let file = |name: &str| {
+        std::fs::copy(from.join(name), folder.join(name)).expect(name);
+        folder.join(name).display().to_string()
+    };
     let (ca, cert, key) = (file("ca.crt"), file("client.crt"), file("node.key"));
     let text = format!(
         "clusters: [{{name: c, cluster: {{server: 'https://127.0.0.1:6443', certificate-authority: {ca}}}}}]\n\
