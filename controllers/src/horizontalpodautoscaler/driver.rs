@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -15,15 +15,15 @@ use skiff_proto::{Object, ObjectKey, Selector, Status};
 
 use super::behavior::History;
 use super::metrics::Reader;
-use super::plan::{Event, Measurements, Observed, Scale, plan, selector_to_measure};
+use super::plan::{
+    Event, Measurements, Observed, PERIOD, Scale, initial_delay, plan, selector_to_measure,
+};
 use crate::caches::Caches;
 use crate::context::Context;
 use crate::graph::Feed;
 use crate::worker::{Activation, Reconcile, Workers};
 use crate::write::{Chain, Result, Writer};
 
-/// Kubernetes' `--horizontal-pod-autoscaler-sync-period`.
-const PERIOD: Duration = Duration::from_secs(15);
 /// Writing the scale conflicts with other writes to the target, such as those of its status.
 const MAX_ATTEMPTS: usize = 5;
 
@@ -161,6 +161,9 @@ impl Reconcile for AutoscalerController {
         let mut plan =
             plan(&Observed { autoscaler, scale, measurements, now, steady }, &mut history);
 
+        if let Some(delay) = plan.scale_to.and(initial_delay(autoscaler, now)) {
+            return Ok(Activation::default().recheck(delay));
+        }
         if let (Some(replicas), Ok((target, object))) = (plan.scale_to, &found) {
             let result = self.set_scale(target, object, replicas).await;
             plan.scaled(

@@ -1,6 +1,6 @@
 //! Decides an autoscaler's replica count, status and Events. Pure.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use skiff_proto::model::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus,
@@ -11,6 +11,9 @@ use skiff_proto::{Selector, Timestamp};
 use super::behavior::{Bounds, History};
 use super::proposal::{Reading, Workload, propose};
 use crate::conditions::set_for_autoscaler;
+
+/// Kubernetes' `--horizontal-pod-autoscaler-sync-period`.
+pub const PERIOD: Duration = Duration::from_secs(15);
 
 const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";
@@ -59,6 +62,13 @@ pub struct Plan {
     pub events: Vec<Event>,
     scale_reason: String,
     now: Timestamp,
+}
+
+/// How long a new autoscaler must still wait before it scales. Kubernetes syncs it after one period,
+/// and KEDA relies on that: it creates one for a moment when a user switches between its pause modes.
+pub fn initial_delay(autoscaler: &HorizontalPodAutoscaler, now: SystemTime) -> Option<Duration> {
+    let created = autoscaler.metadata.creation_timestamp?.system_time();
+    PERIOD.checked_sub(now.duration_since(created).ok()?).filter(|delay| !delay.is_zero())
 }
 
 /// The selector of the pods, if the plan will need measurements.

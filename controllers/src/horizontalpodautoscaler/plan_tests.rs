@@ -7,7 +7,7 @@ use skiff_proto::Timestamp;
 use skiff_proto::model::HorizontalPodAutoscaler;
 
 use super::behavior::History;
-use super::plan::{Measurements, Observed, Plan, Scale, plan, selector_to_measure};
+use super::plan::{Measurements, Observed, Plan, Scale, initial_delay, plan, selector_to_measure};
 use super::proposal::Reading;
 
 const NOON: &str = "2024-05-01T12:00:00Z";
@@ -296,4 +296,14 @@ fn the_status_shows_a_new_count_only_after_it_is_written() {
         write(Ok(())),
         ((2, true, "SuccessfulRescale"), "SucceededRescale".into(), message.into())
     );
+}
+
+#[test]
+fn a_new_autoscaler_waits_for_one_period() {
+    let Cluster { mut autoscaler, now, .. } = cluster(1);
+    autoscaler.metadata.creation_timestamp = Timestamp::parse(NOON);
+    let seconds = Duration::from_secs;
+    assert_eq!(initial_delay(&autoscaler, now + seconds(4)), Some(seconds(11)));
+    assert_eq!(initial_delay(&autoscaler, now + seconds(15)), None);
+    assert_eq!(initial_delay(&autoscaler, now - seconds(3600)), None, "the clock was set back");
 }

@@ -104,6 +104,10 @@ unable missing 'deployments.apps "missing" not found'
 unable daemon 'daemonsets.apps does not implement the scale subresource'
 for target in replicaset/set replicationcontroller/old; do
     has "$target" '{.status.replicas}' 2
+    # A new autoscaler waits for one period.
+    has "hpa/${target#*/}" '{.status.desiredReplicas}' 2
+    times=$(field "hpa/${target#*/}" '{.metadata.creationTimestamp} {.status.lastScaleTime}')
+    [ $(($(date -d "${times#* }" +%s) - $(date -d "${times% *}" +%s))) -ge 15 ]
     # By this selector the autoscaler finds the pods to measure.
     [ "$(k get --subresource scale "$target" -o 'jsonpath={.status.selector}')" = "app=${target#*/}" ]
 done
