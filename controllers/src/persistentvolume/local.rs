@@ -42,7 +42,7 @@ pub enum ProvisionError {
     #[error("the StorageClass's pathPattern expands to {0:?}, which is not a valid directory name")]
     Name(String),
     #[error(
-        "the StorageClass's pathPattern {0:?} has an unknown variable: use ${{pvc.namespace}}, ${{pvc.name}} or ${{pv.name}}"
+        "the StorageClass's pathPattern expands to {0:?}, which has an unknown variable: use ${{pvc.namespace}}, ${{pvc.name}} or ${{pv.name}}"
     )]
     Variable(String),
     #[error(
@@ -219,7 +219,7 @@ pub fn handle(
 ) -> Result<String, ProvisionError> {
     let name = directory_name(claim, class);
     if name.contains("${") || name.contains("{{") {
-        return Err(ProvisionError::Variable(class.parameters[PATH_PATTERN].clone()));
+        return Err(ProvisionError::Variable(name));
     }
     let location = Location { node_path: storage::node_path(class)?, name: &name };
     if location.is_valid() { Ok(location.handle()) } else { Err(ProvisionError::Name(name)) }

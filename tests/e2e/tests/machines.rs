@@ -539,13 +539,13 @@ fn a_thief_reads(machines: &Machines) -> Result<(), String> {
 }
 
 fn steal(machines: &Machines) {
-    let folder = machines.server.path("stolen");
-    let _ = std::fs::remove_dir_all(&folder);
+    let dir = machines.server.path("stolen");
+    let _ = std::fs::remove_dir_all(&dir);
     let from = machines.agents[0].dir.path().join("data/agent");
-    std::fs::create_dir(&folder).expect("a directory");
+    std::fs::create_dir(&dir).expect("a directory");
     let file = |name: &str| {
-        std::fs::copy(from.join(name), folder.join(name)).expect(name);
-        folder.join(name).display().to_string()
+        std::fs::copy(from.join(name), dir.join(name)).expect(name);
+        dir.join(name).display().to_string()
     };
     let (ca, cert, key) = (file("ca.crt"), file("client.crt"), file("node.key"));
     let text = format!(
