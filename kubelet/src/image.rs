@@ -2,6 +2,7 @@
 //! people know from upstream.
 
 pub mod gc;
+pub mod manage;
 pub mod peers;
 
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use tokio::sync::Semaphore;
 use self::peers::Peers;
 use crate::host::edge;
 use crate::pod::status::Waiting;
+use crate::ports::image_store::LastKnownImage;
 use crate::ports::{Image, RegistryAuth, Runtime, RuntimeError};
 use crate::runtime::keyring;
 
@@ -202,10 +204,13 @@ impl Images {
             ));
             image
         };
+        let mut may_use_cache = matches!(pulled, Err(RuntimeError::RegistryUnreachable { .. }));
         let mut why = match pulled {
             Ok(image) => return Ok(succeeded(image, "")),
             // Those who read it know the image already.
-            Err(RuntimeError::Pull { why, .. }) => why,
+            Err(RuntimeError::Pull { why, .. } | RuntimeError::RegistryUnreachable { why, .. }) => {
+                why
+            }
             Err(other) => other.to_string(),
         };
         // With the policy Always, only the registry may resolve the name.
@@ -215,8 +220,16 @@ impl Images {
                     return Ok(succeeded(image, &format!(" from node {node}")));
                 }
                 Ok(None) => {}
-                Err(error) => why = format!("{why}; failed to copy it from another node: {error}"),
+                Err(error) => {
+                    why = format!("{why}; failed to copy it from another node: {error}");
+                    may_use_cache = false;
+                }
             }
+        }
+        // Last, because an image that was imported into this cluster takes precedence.
+        if may_use_cache && let Some(known) = Box::pin(self.last_known(name, credentials)).await {
+            self.recorder.warning(about, "UsedCachedImage", known.warning());
+            return Ok(succeeded(known.image, " from the cache"));
         }
         self.recorder.warning(about, "Failed", format!("Failed to pull image {name:?}: {why}"));
         let wait = self.back_off(key, &why);
@@ -240,6 +253,17 @@ impl Images {
             Some(why) => Err(why),
             None => self.runtime.pull(name, None).await,
         }
+    }
+
+    async fn last_known(&self, name: &str, credentials: &[RegistryAuth]) -> Option<LastKnownImage> {
+        for auth in credentials.iter().map(Some).chain(credentials.is_empty().then_some(None)) {
+            match self.runtime.load_last_known(name, auth).await {
+                Ok(None) => {}
+                Ok(known) => return known,
+                Err(error) => tracing::warn!(%error, "cannot load an image from the cache"),
+            }
+        }
+        None
     }
 
     fn backed_off(&self, key: &(String, String)) -> Option<(Duration, String)> {

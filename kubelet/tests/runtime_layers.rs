@@ -1,13 +1,14 @@
 //! Layers that skiff unpacks itself, leaves to containerd, or shares between nodes.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::mount::{MsFlags, mount};
 use serde_json::json;
 use skiff_kubelet::ports::image_store::ImageStore;
-use skiff_kubelet::ports::{Phase, Runtime};
+use skiff_kubelet::ports::{Phase, RegistryAuth, Runtime, RuntimeError};
 
 use crate::support::Host;
 use crate::support::archive::{self, ImageFiles, digest};
@@ -105,6 +106,67 @@ async fn local_nodes_share_a_layer_until_the_last_removes_it() {
     second.runtime.remove_image(&name).await.expect("removed");
     assert!(!shared.exists());
     assert_runs(&second, "grep layers /etc/base && grep 1 /kept").await;
+}
+
+fn blob_downloads(registry: &Registry) -> usize {
+    let is_download = |line: &&String| line.starts_with("GET") && line.contains("/blobs/");
+    registry.take_requests().iter().filter(is_download).count()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cache_saves_downloads_and_changes_no_result() {
+    let (first, registry) = (local_node(None, "a").await, Registry::start(None).await);
+    let mut second = local_node(Some(&first.dir), "b").await;
+    let name = serve(&registry, "v1", &image(&["0 version 1|"]));
+    let old = first.runtime.pull(&name, None).await.expect("pulled");
+    assert_eq!(second.runtime.image(&name).await.expect("no error"), None);
+    blob_downloads(&registry);
+    assert_eq!(second.runtime.pull(&name, None).await.expect("pulled"), old);
+    assert_eq!(blob_downloads(&registry), 0);
+
+    // The nodes' large blobs are the same files. This image needs them for a new stack of layers.
+    for file in first.dir.join("cache/blobs").read_dir().expect("blobs").flatten() {
+        let file = fs::File::options().write(true).open(file.path()).expect("opened");
+        file.write_all_at(b"damage", 20).expect("written");
+    }
+    let mut reordered = image(&["0 version 2|"]);
+    reordered.layers.rotate_right(1);
+    reordered.config["rootfs"]["diff_ids"] = reordered.layers.iter().map(|l| digest(l)).collect();
+    serve(&registry, "v1", &reordered);
+    second.image = second.runtime.pull(&name, None).await.expect("pulled");
+    assert_runs(&second, "grep 2 /version").await;
+
+    // The registry lacks the blobs of this image, which the cache has.
+    let manifest = archive::oci_blobs(&reordered).split_off(reordered.layers.len() + 1);
+    registry.put_image("broken", "v1", &manifest);
+    let broken = first.runtime.pull(&format!("{}/broken:v1", registry.address), None).await;
+    assert!(broken.expect_err("rejected").to_string().contains("not found"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cached_private_image_needs_its_credentials() {
+    let (first, registry) =
+        (local_node(None, "a").await, Registry::start(Some(("ann", "pw"))).await);
+    let second = local_node(Some(&first.dir), "b").await;
+    let auth = RegistryAuth { username: "ann".into(), password: "pw".into(), secret_uid: None };
+    let private = image(&["0 secret 1|"]);
+    let name = serve(&registry, "v1", &private);
+    let pulled = first.runtime.pull(&name, Some(&auth)).await.expect("pulled");
+    let denied = second.runtime.pull(&name, None).await;
+    assert!(matches!(denied, Err(RuntimeError::Pull { .. })), "{denied:?}");
+
+    // This registry confirms that it has the layer, but never sends it.
+    let (other, secret) = (Registry::start(None).await, &archive::oci_blobs(&private)[2].0);
+    let claimed = serve(&other, "v1", &private);
+    other.put(&format!("web/blobs/{secret}"), "application/octet-stream", Vec::new());
+    second.runtime.pull(&claimed, None).await.expect_err("rejected");
+
+    drop(registry);
+    let runtime = &second.runtime;
+    assert!(runtime.load_last_known(&name, None).await.expect("no error").is_none());
+    let known = runtime.load_last_known(&name, Some(&auth)).await.expect("loaded");
+    assert_eq!(known.expect("cached").image, pulled);
+    assert!(!runtime.image_accessible(&pulled, &[]).await.expect("no error"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

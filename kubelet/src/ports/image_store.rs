@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
-use crate::ports::{DiskUsage, Image, RuntimeError};
+use crate::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 /// An image on this node, with all of its names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +68,24 @@ pub struct Export {
     pub archive: BoxStream<'static, Result<Bytes, tonic::Status>>,
 }
 
+/// An image from the cache of local clusters, whose name no registry has confirmed.
+#[derive(Debug)]
+pub struct LastKnownImage {
+    pub image: Image,
+    /// Since a registry last resolved the name.
+    pub age: Duration,
+}
+
+impl LastKnownImage {
+    pub fn warning(&self) -> String {
+        let (Image { reference, id, .. }, age) =
+            (&self.image, skiff_proto::duration::human(self.age));
+        format!(
+            "The registry of image {reference:?} cannot be reached. Using the cached digest {id}, which the registry last confirmed {age} ago and may be out of date"
+        )
+    }
+}
+
 #[async_trait]
 pub trait ImageStore: Send + Sync {
     /// Returns one image for each name in the archive.
@@ -75,6 +93,17 @@ pub trait ImageStore: Send + Sync {
 
     /// `None` unless the image was imported on this node, and any pod may use it.
     async fn export_image(&self, name: &str) -> Result<Option<Export>, RuntimeError>;
+
+    /// Loads what the name last referred to, after a pull has failed with `RegistryUnreachable`.
+    /// Returns `None` if the cache lacks it, or if the node has another image of this name.
+    async fn load_last_known(
+        &self,
+        reference: &str,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<Option<LastKnownImage>, RuntimeError>;
+
+    /// True if an archive may refer to this blob instead of containing it.
+    async fn has_blob(&self, digest: &str) -> bool;
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
 

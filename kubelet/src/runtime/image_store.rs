@@ -8,8 +8,10 @@ use containerd_client::services::v1 as api;
 
 use super::protected_images::ProtectedImages;
 use super::{Containerd, Inner};
-use crate::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
-use crate::ports::{DiskUsage, Image, RuntimeError};
+use crate::ports::image_store::{
+    Archive, DiskSpace, Export, ImageStore, LastKnownImage, StoredImage,
+};
+use crate::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 impl Containerd {
     /// Pins or unpins an image under all of its names.
@@ -53,6 +55,18 @@ impl ImageStore for Containerd {
 
     async fn export_image(&self, name: &str) -> Result<Option<Export>, RuntimeError> {
         self.inner.images.export_shared(name).await
+    }
+
+    async fn load_last_known(
+        &self,
+        reference: &str,
+        auth: Option<&RegistryAuth>,
+    ) -> Result<Option<LastKnownImage>, RuntimeError> {
+        self.inner.images.load_last_known(reference, auth).await
+    }
+
+    async fn has_blob(&self, digest: &str) -> bool {
+        self.inner.images.has_blob(digest).await
     }
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {

@@ -12,7 +12,7 @@ pub(super) mod limits;
 pub(super) mod manifest;
 mod peers;
 pub(super) mod pull;
-mod registry;
+pub(super) mod registry;
 mod retention;
 mod unpack;
 mod workspace;
@@ -109,9 +109,6 @@ impl Images {
     }
 
     pub async fn get(&self, reference: &str) -> Result<Option<Image>, RuntimeError> {
-        if let Ok(name) = Reference::parse(reference) {
-            self.load_cached(&name.to_string()).await;
-        }
         let Some(record) = self.find(reference).await? else { return Ok(None) };
         let described = self.describe(&record).await.map_err(|status| match status.code() {
             tonic::Code::NotFound | tonic::Code::DataLoss => {
@@ -151,18 +148,16 @@ impl Images {
     }
 
     pub async fn import(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
-        let imported = self.import_uncached(archive).await;
+        let imported = self.import_with_lease(archive).await;
         self.release_shared_layers().await;
-        let images = imported?;
-        for image in &images {
-            if let Some(entry) = self.lock_cached(&image.reference).await {
-                self.save_cached(entry, image).await;
-            }
-        }
-        Ok(images)
+        imported
     }
 
-    async fn import_uncached(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
+    pub async fn has_blob(&self, digest: &str) -> bool {
+        content::size_and_start(&self.connection, digest).await.is_ok()
+    }
+
+    async fn import_with_lease(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
         let path = archive.path.clone();
         let failed = |why: TransferError| RuntimeError::Failed {
             operation: format!("import image archive {}", path.display()),
@@ -186,6 +181,7 @@ impl Images {
         let mut images = Vec::new();
         for (name, target) in found {
             let resolved = self.resolve(&target.digest).await?;
+            self.share_layers(resolved.clone()).await;
             // A copy may expand like the import that it comes from, but must not fill the disk.
             self.unpacker.unpack(&resolved, lease, is_copy.then_some(u64::MAX)).await?;
             let mut labels = retention.labels();
@@ -401,6 +397,9 @@ fn copy(error: &RuntimeError) -> RuntimeError {
         }
         RuntimeError::Pull { reference, why } => {
             RuntimeError::Pull { reference: reference.clone(), why: why.clone() }
+        }
+        RuntimeError::RegistryUnreachable { reference, why } => {
+            RuntimeError::RegistryUnreachable { reference: reference.clone(), why: why.clone() }
         }
         RuntimeError::Failed { operation, why } => {
             RuntimeError::Failed { operation: operation.clone(), why: why.clone() }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use skiff_kubelet::ports::image_store::{Archive, DiskSpace, Export, ImageStore, StoredImage};
-use skiff_kubelet::ports::{DiskUsage, Image, RuntimeError};
+use skiff_kubelet::ports::image_store::{
+    Archive, DiskSpace, Export, ImageStore, LastKnownImage, StoredImage,
+};
+use skiff_kubelet::ports::{DiskUsage, Image, RegistryAuth, RuntimeError};
 
 use super::runtime::FakeRuntime;
 
@@ -16,6 +18,18 @@ impl ImageStore for FakeRuntime {
 
     async fn export_image(&self, _: &str) -> Result<Option<Export>, RuntimeError> {
         Ok(None)
+    }
+
+    async fn load_last_known(
+        &self,
+        _: &str,
+        _: Option<&RegistryAuth>,
+    ) -> Result<Option<LastKnownImage>, RuntimeError> {
+        Ok(None)
+    }
+
+    async fn has_blob(&self, _: &str) -> bool {
+        false
     }
 
     async fn stored_images(&self) -> Result<Vec<StoredImage>, RuntimeError> {

@@ -3,6 +3,8 @@
 //! The result is the same as containerd's, or an error. After an error, the caller deletes the
 //! directory and leaves the layer to containerd.
 
+pub mod blob;
+pub mod cache;
 #[cfg(test)]
 mod fuzz;
 mod headers;

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
-use skiff_host::file::{is_same, parent, sync_entry};
+use skiff_host::file::{is_same, parent, remove, sync_entry};
+
+use crate::blob::{self, Check};
 
 /// The store's name. It is next to the directory of all clusters.
 pub const NAME: &str = "shared-layers";
@@ -20,6 +22,7 @@ const SNAPSHOTS: &str = "io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs";
 /// One node's access to the store. Nothing is collected while it exists.
 pub struct Store {
     dir: PathBuf,
+    /// By its path from the store, because a hard link cannot cross mounts.
     content_dir: PathBuf,
     id_maps: Vec<u8>,
     _lock: File,
@@ -29,13 +32,14 @@ impl Store {
     /// Fails if `collect` would not find the links of the containerd with this content store.
     pub fn open(dir: &Path, content_dir: &Path) -> io::Result<Self> {
         // containerd 2 creates the content store only for its first blob.
-        if !expand(dir, USERS)?.iter().any(|root| is_same(root, parent(content_dir))) {
+        let Some(root) = expand(dir, USERS)?.into_iter().find(|r| is_same(r, parent(content_dir)))
+        else {
             return Err(io::Error::other("containerd's data is outside the cluster's directory"));
-        }
+        };
         let lock = File::open(dir)?;
         lock.lock_shared()?;
         let id_maps = [fs::read("/proc/self/uid_map")?, fs::read("/proc/self/gid_map")?].concat();
-        Ok(Self { dir: dir.into(), content_dir: content_dir.into(), id_maps, _lock: lock })
+        Ok(Self { dir: dir.into(), content_dir: root.join(CONTENT), id_maps, _lock: lock })
     }
 
     /// The path for a key. It depends on the ID mapping, because the files' owners do.
@@ -44,32 +48,48 @@ impl Store {
         self.dir.join(HEXLOWER.encode(name.as_ref()))
     }
 
-    /// Adds a link to containerd's blobs if the store has this one. containerd then accepts the blob
-    /// without a transfer, as if another of its namespaces had it.
-    pub fn link_blob(&self, digest: &str) -> io::Result<()> {
-        let (own, shared) = (blob_path(&self.content_dir, digest)?, self.entry(digest));
-        if own.exists() || !shared.exists() {
+    /// True if containerd has the blob. A damaged one is deleted.
+    pub fn keep_if_intact(&self, digest: &str, check: Check) -> io::Result<bool> {
+        let own = blob_path(&self.content_dir, digest)?;
+        if own.symlink_metadata().is_err() {
+            return Ok(false);
+        }
+        if blob::is_intact(&own, digest, check) { Ok(true) } else { remove(&own).map(|()| false) }
+    }
+
+    /// Adds a verified blob to containerd's, unless it is there. containerd then accepts it without a
+    /// transfer, as if another of its namespaces had it.
+    pub fn add_blob(&self, digest: &str, from: &Path) -> io::Result<()> {
+        let own = blob_path(&self.content_dir, digest)?;
+        if own.exists() {
             return Ok(());
         }
         fs::create_dir_all(parent(&own))?;
-        symlink(shared, own)
+        if blob::is_large(from)? {
+            self.link_to_shared(digest, from)
+        } else {
+            blob::place(from, &own, &self.content_dir)
+        }
     }
 
-    /// Replaces a blob that containerd has verified with a link. `scratch` is an unused path in the
-    /// store. The blob is copied, because the two directories are on different mounts.
-    pub fn share_blob(&self, digest: &str, scratch: &Path) -> io::Result<()> {
-        let (own, shared) = (blob_path(&self.content_dir, digest)?, self.entry(digest));
-        if own.symlink_metadata()?.is_symlink() {
-            return Ok(());
+    /// Replaces a large blob that containerd has verified with a link. Returns the blob's path.
+    pub fn share_blob(&self, digest: &str) -> io::Result<PathBuf> {
+        let own = blob_path(&self.content_dir, digest)?;
+        if !own.is_symlink() && blob::is_large(&own)? {
+            blob::seal(&File::open(&own)?)?;
+            self.link_to_shared(digest, &own)?;
         }
-        if !shared.exists() {
-            fs::copy(&own, scratch)?;
-            File::open(scratch)?.sync_all()?;
-            fs::rename(scratch, &shared)?;
+        Ok(own)
+    }
+
+    fn link_to_shared(&self, digest: &str, from: &Path) -> io::Result<()> {
+        let (own, shared) = (blob_path(&self.content_dir, digest)?, self.entry(digest));
+        if !blob::is_intact(&shared, digest, Check::Quick) {
+            blob::place(from, &shared, &self.dir)?;
         }
         sync_entry(&shared)?;
         let link = self.content_dir.join(digest);
-        skiff_host::file::remove(&link)?;
+        remove(&link)?;
         symlink(shared, &link)?;
         fs::rename(link, own)
     }
@@ -77,12 +97,7 @@ impl Store {
 
 /// Where containerd keeps a blob.
 pub fn blob_path(content_dir: &Path, digest: &str) -> io::Result<PathBuf> {
-    let hex = digest.strip_prefix("sha256:").filter(|hex| is_sha256(hex.as_bytes()));
-    Ok(content_dir.join("blobs/sha256").join(hex.ok_or(ErrorKind::InvalidInput)?))
-}
-
-fn is_sha256(name: &[u8]) -> bool {
-    name.len() == 64 && name.iter().all(u8::is_ascii_hexdigit)
+    Ok(content_dir.join("blobs/sha256").join(blob::hex(digest)?))
 }
 
 /// Deletes the entries to which no node links, whether it is running or stopped. It does nothing
@@ -110,7 +125,7 @@ pub fn collect(dir: &Path) -> io::Result<()> {
     let mut unused = Vec::new();
     for entry in dir.read_dir()?.collect::<io::Result<Vec<_>>>()? {
         let path = entry.path();
-        let is_ours = path.file_stem().is_some_and(|stem| is_sha256(stem.as_encoded_bytes()));
+        let is_ours = path.file_stem().is_some_and(|stem| blob::is_hex(stem.as_encoded_bytes()));
         if is_ours && path.extension().is_some() {
             unused.push(path);
         } else if is_ours && !used.contains(&entry.file_name()) {

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
+use skiff_kubelet::ports::image_store::ImageStore;
 use skiff_kubelet::ports::{Image, RuntimeError};
 use skiff_kubelet::runtime::{Containerd, PullProgress};
 use tokio::sync::watch;
@@ -25,6 +26,12 @@ pub async fn pull(runtime: &Containerd, image: &str) -> Result<Image, RuntimeErr
         if let Ok(result) = finished {
             if display.drawn {
                 show("\n");
+            }
+            if let Err(RuntimeError::RegistryUnreachable { .. }) = result
+                && let Ok(Some(known)) = runtime.load_last_known(image, None).await
+            {
+                show(&format!("warning: {}\n", known.warning()));
+                return Ok(known.image);
             }
             return result;
         }

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use containerd_client::services::v1 as api;
 use skiff_kit::header_limit::HeaderLimit;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -19,10 +20,13 @@ use self::format::{FormatError, TarStream};
 use self::layout::{Blob, Found, LayoutError, ManifestQueue, Step};
 use super::super::connection::{Connection, Lease};
 use super::content::{self, CHUNK_BYTES, Writer};
-use super::limits;
 use super::manifest::Descriptor;
+use super::{lease, limits};
 use crate::ports::image_store::Archive;
 
+/// A symbolic link to this text and a digest stands for a blob that the node already has.
+pub const STORED_BLOB_PREFIX: &str = "skiff-stored:";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Documents beside the blobs: `index.json`, `manifest.json`, a legacy configuration.
 const DOCUMENT_MAX_BYTES: u64 = 4 << 20;
 /// All of them together, with those that lie among the blobs, and the names of links.
@@ -36,6 +40,7 @@ enum Piece {
     End,
     Document { path: String, bytes: Vec<u8> },
     Link { path: String, target: String },
+    Stored { path: String, digest: String },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -137,6 +142,9 @@ fn send_entry(
     let kind = entry.header().entry_type();
     if kind.is_symlink() || kind.is_hard_link() {
         let target = entry.link_name()?.map(|name| name.into_owned()).unwrap_or_default();
+        if let Some(digest) = target.to_str().and_then(|to| to.strip_prefix(STORED_BLOB_PREFIX)) {
+            return Ok(sender.blocking_send(Piece::Stored { path, digest: digest.into() }).is_ok());
+        }
         let target = match kind.is_symlink() {
             true => clean(&Path::new(&path).parent().unwrap_or(Path::new("")).join(target)),
             false => clean(&target),
@@ -208,6 +216,17 @@ async fn store(
                         .await?;
                 found.blobs.insert(path, blob);
             }
+            Piece::Stored { path, digest } => {
+                keep(&mut kept_bytes, path.len() + digest.len())?;
+                let what = format!("{STORED_BLOB_PREFIX}{digest}");
+                let failed = ArchiveError::store(&what);
+                let resource = api::Resource { id: digest.clone(), r#type: "content".to_owned() };
+                lease::add_resource(connection, lease.id(), resource).await.map_err(&failed)?;
+                let (size, start) =
+                    content::size_and_start(connection, &digest).await.map_err(&failed)?;
+                let gzipped = start.starts_with(&GZIP_MAGIC);
+                found.blobs.insert(path, Blob { digest, size, gzipped });
+            }
             Piece::Data(_) | Piece::End => {}
         }
     }
@@ -252,7 +271,7 @@ async fn store_blob(
         }
     }
     let digest = writer.commit(connection, HashMap::new()).await.map_err(&failed)?;
-    Ok(Blob { digest, size, gzipped: head.starts_with(&[0x1f, 0x8b]) })
+    Ok(Blob { digest, size, gzipped: head.starts_with(&GZIP_MAGIC) })
 }
 
 /// Manifests and indexes of a layout lie among the blobs: read back those that are named.

@@ -1,155 +1,189 @@
-//! A directory that the nodes of local clusters share, with one OCI archive for each image name.
-//! A failure here is only logged, because the node can work without the cache.
+//! A pull's access to the content that local clusters share. A failure here is only logged, because
+//! the node can work without the cache.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
 
-use serde_json::json;
+use bytes::Bytes;
+use skiff_layer::blob::{Check, LARGE_MIN_BYTES};
+use skiff_layer::cache::Cache;
 use skiff_layer::store::Store;
 
-use super::{Images, builtin, content, limits, manifest};
-use crate::ports::Image;
-use crate::ports::image_store::Archive;
+use super::content::DOCUMENT_MAX_BYTES;
+use super::manifest::{self, Descriptor, Document};
+use super::registry::{Manifests, Registry};
+use super::{Images, Resolved};
 
 /// The node that holds the lock may be paused.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-/// The start of an archive, which contains its index.
-const INDEX_BYTES: u64 = 2048;
-const SHARED_BLOB_MIN_BYTES: u64 = 256 << 10;
-
-/// The right to pull an image and to replace its archive.
-pub(super) struct Entry {
-    path: PathBuf,
-    _lock: File,
-}
+/// The other node may have a slower registry.
+const DOWNLOAD_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits for a lock that several nodes share.
 pub(super) async fn lock(path: &Path) -> Option<File> {
+    lock_within(path, LOCK_TIMEOUT).await
+}
+
+async fn lock_within(path: &Path, timeout: Duration) -> Option<File> {
     let (lock, started) = (File::create(path), Instant::now());
     let lock =
         lock.inspect_err(|error| tracing::warn!(%error, "cannot use the image cache")).ok()?;
     loop {
         match lock.try_lock() {
             Ok(()) => return Some(lock),
-            Err(TryLockError::WouldBlock) if started.elapsed() < LOCK_TIMEOUT => {}
+            Err(TryLockError::WouldBlock) if started.elapsed() < timeout => {}
             Err(_) => return None,
         }
         tokio::time::sleep(LOCK_INTERVAL).await;
     }
 }
 
-impl Images {
-    fn cache_path(&self, name: &str) -> Option<PathBuf> {
-        let dir = self.cache_dir.as_ref().filter(|_| name != builtin::NAME)?;
-        let digest = &manifest::sha256(name.as_bytes())["sha256:".len()..][..16];
-        Some(dir.join(format!("{:.150}-{digest}.tar", name.replace(['/', ':'], "_"))))
+/// The cache, as one image's endpoints and credentials see it.
+pub(super) struct PullCache {
+    cache: Cache,
+    /// With the endpoints, because clusters can have different mirrors.
+    name: String,
+}
+
+/// What the image's name referred to when a registry last resolved it.
+pub(super) struct LastKnown {
+    pub manifests: Manifests,
+    pub resolved_at: SystemTime,
+    /// The cache has all of its blobs.
+    pub is_complete: bool,
+}
+
+/// Where a blob is.
+#[derive(Default)]
+pub(super) struct Presence {
+    pub on_node: bool,
+    pub in_cache: bool,
+}
+
+impl PullCache {
+    pub async fn last_known(&self) -> Option<LastKnown> {
+        let (cache, name) = (self.cache.clone(), self.name.clone());
+        run(move || Ok(read_last_known(&cache, &name))).await
     }
 
-    pub(super) async fn lock_cached(&self, name: &str) -> Option<Entry> {
-        let path = self.cache_path(name)?;
-        Some(Entry { _lock: lock(&path.with_extension("lock")).await?, path })
+    pub async fn set_last_known(&self, digest: Option<&str>) {
+        let (cache, name) = (self.cache.clone(), self.name.clone());
+        let digest = digest.map(str::to_owned);
+        run(move || cache.set_last_known(&name, digest.as_deref())).await
     }
 
-    /// Imports the cached image, unless the node has one of this name.
-    pub(super) async fn load_cached(&self, name: &str) {
-        let Some(path) = self.cache_path(name) else { return };
-        let _only = self.blobs.lock(name).await;
-        if let Ok(None) = self.find(name).await
-            && let Ok(archive) = Archive::open(&path, false)
-        {
-            self.for_each_blob(path.clone(), Store::link_blob).await;
-            match Box::pin(self.import_uncached(archive)).await {
-                Ok(_) => self.for_each_blob(path, share_blob).await,
-                Err(error) => tracing::warn!(%error, "cannot load an image from the cache"),
-            }
-        }
+    pub async fn trim(&self) {
+        let cache = self.cache.clone();
+        run(move || cache.trim()).await
     }
 
-    pub(super) async fn save_cached(&self, entry: Entry, image: &Image) {
-        match self.export(entry, image).await {
-            // The nodes that wait for the lock then find the blobs.
-            Ok(entry) => self.for_each_blob(entry.path.clone(), share_blob).await,
-            Err(error) => {
-                tracing::warn!(%error, image = image.reference, "cannot add an image to the cache")
-            }
-        }
-    }
-
-    /// Applies `action` to the digest of each large blob of a cached archive. Nodes share no other
-    /// blobs, so the store gives a node nothing that the cache would not.
-    async fn for_each_blob(&self, archive: PathBuf, action: fn(&Store, &str) -> io::Result<()>) {
-        let Some(store) = self.unpacker.open_store().await else { return };
-        let apply = move || {
-            for entry in tar::Archive::new(File::open(archive)?).entries_with_seek()? {
-                let entry = entry?;
-                if entry.size() >= SHARED_BLOB_MIN_BYTES
-                    && let Ok(hex) = entry.path()?.strip_prefix("blobs/sha256")
-                {
-                    action(&store, &format!("sha256:{}", hex.display()))?;
-                }
-            }
-            io::Result::Ok(())
-        };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(apply).await {
-            tracing::warn!(%error, "cannot share the blobs of a cached image");
-        }
-    }
-
-    async fn export(&self, entry: Entry, image: &Image) -> io::Result<Entry> {
-        let content = limits::content_dir(&self.connection).await.ok_or(io::ErrorKind::NotFound)?;
-        let image = image.clone();
-        tokio::task::spawn_blocking(move || {
-            let partial = entry.path.with_extension("partial");
-            let result = write(&entry, &partial, &content, &image);
-            result.inspect_err(|_| _ = fs::remove_file(partial)).map(|()| entry)
-        })
-        .await?
+    pub fn blobs(&self, store: Store) -> Blobs {
+        Blobs { cache: self.cache.clone(), store: Arc::new(store) }
     }
 }
 
-fn share_blob(store: &Store, digest: &str) -> io::Result<()> {
-    store.share_blob(digest, &store.entry(&content::unique("blob")))
-}
-
-/// Copies the image's blobs for this platform from containerd's `content` directory.
-fn write(entry: &Entry, partial: &Path, content: &Path, image: &Image) -> io::Result<()> {
-    let mut start = Vec::new();
-    if let Ok(file) = File::open(&entry.path)
-        && file.metadata()?.len() > image.size_bytes
-        && file.take(INDEX_BYTES).read_to_end(&mut start).is_ok()
-        && String::from_utf8_lossy(&start).contains(&image.id)
-    {
-        return Ok(());
-    }
-    limits::check_fits(partial.parent(), image.size_bytes).map_err(io::Error::other)?;
-    let blob = |digest: &str| format!("blobs/{}", digest.replace('/', "").replacen(':', "/", 1));
-    let read = |digest: &str| -> io::Result<_> {
-        let bytes = fs::read(content.join(blob(digest)))?;
-        Ok((manifest::Document::parse(&bytes).map_err(io::Error::other)?, bytes.len()))
+fn read_last_known(cache: &Cache, name: &str) -> Option<LastKnown> {
+    let read = |digest: &str| {
+        let path = cache.find(digest, Check::Full)?;
+        let fits = path.metadata().ok()?.len() <= DOCUMENT_MAX_BYTES.unsigned_abs();
+        let bytes = Bytes::from(fs::read(fits.then_some(path)?).ok()?);
+        let document = Document::parse(&bytes).ok()?;
+        (manifest::sha256(&bytes) == digest).then_some((bytes, document))
     };
-    let (mut document, size) = read(&image.id)?;
-    let index = json!({"schemaVersion": 2, "manifests": [{"mediaType": document.kind(),
-        "digest": image.id, "size": size, "annotations": {"io.containerd.image.name": image.reference}}]});
-    let mut digests = vec![image.id.clone()];
-    while let Some(children) = &document.manifests {
-        let child = manifest::choose(children, manifest::architecture());
-        let digest = child.ok_or(io::ErrorKind::NotFound)?.digest.clone();
-        document = read(&digest)?.0;
-        digests.push(digest);
+    let (digest, resolved_at) = cache.last_known(name)?;
+    let (mut bytes, mut document) = read(&digest)?;
+    let (media_type, size) = (document.kind().to_owned(), bytes.len() as i64);
+    let target = Descriptor { media_type, digest, size, ..Descriptor::default() };
+    let mut documents = Vec::new();
+    loop {
+        documents.push((bytes, document.gc_labels()));
+        let Some(children) = &document.manifests else { break };
+        (bytes, document) = read(&manifest::choose(children, manifest::architecture())?.digest)?;
     }
-    digests.extend(document.layers.into_iter().flatten().chain(document.config).map(|b| b.digest));
+    let config = document.config?;
+    let mut blobs = document.layers.iter().flatten().chain(std::iter::once(&config));
+    let is_complete = blobs.all(|blob| cache.find(&blob.digest, Check::Quick).is_some());
+    let manifests = Manifests { target, config, documents, endpoint: 0 };
+    Some(LastKnown { manifests, resolved_at, is_complete })
+}
 
-    let mut archive = tar::Builder::new(File::create(partial)?);
-    archive.sparse(false);
-    builtin::append(&mut archive, "index.json", index.to_string().as_bytes())?;
-    builtin::append(&mut archive, "oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
-    for name in digests.iter().map(|digest| blob(digest)) {
-        archive.append_path_with_name(content.join(&name), name)?;
+/// Moves blobs between the cache and the node's containerd.
+#[derive(Clone)]
+pub(super) struct Blobs {
+    cache: Cache,
+    store: Arc<Store>,
+}
+
+impl Blobs {
+    /// Nodes that need the same layer at the same time download it once.
+    pub async fn lock(&self, blob: &Descriptor) -> Option<File> {
+        let path = self.store.entry(&format!("download {}", blob.digest));
+        let is_large = blob.size.unsigned_abs() >= LARGE_MIN_BYTES;
+        lock_within(is_large.then_some(&path)?, DOWNLOAD_LOCK_TIMEOUT).await
     }
-    archive.into_inner()?.sync_all()?;
-    fs::rename(partial, &entry.path)?;
-    skiff_host::file::sync_entry(&entry.path)
+
+    /// Deletes the node's blob if it is damaged.
+    pub async fn locate(&self, digest: &str, check: Check) -> Presence {
+        self.run(digest, move |Self { cache, store }, digest| {
+            let on_node = store.keep_if_intact(digest, check)?;
+            let check = if on_node { Check::Quick } else { check };
+            Ok(Presence { on_node, in_cache: cache.find(digest, check).is_some() })
+        })
+        .await
+    }
+
+    /// Gives containerd the cached blob, unless it has it.
+    pub async fn restore(&self, digest: &str) {
+        self.run(digest, |Self { cache, store }, digest| match cache.find(digest, Check::Quick) {
+            Some(path) => store.add_blob(digest, &path),
+            None => Ok(()),
+        })
+        .await
+    }
+
+    /// Adds a blob that containerd has verified.
+    pub async fn save(&self, digest: &str) {
+        self.run(digest, |Self { cache, store }, digest| match cache.find(digest, Check::Quick) {
+            Some(_) => Ok(()),
+            None => cache.add(digest, &store.share_blob(digest)?),
+        })
+        .await
+    }
+
+    async fn run<T: Default + Send + 'static>(
+        &self,
+        digest: &str,
+        work: impl FnOnce(Self, &str) -> io::Result<T> + Send + 'static,
+    ) -> T {
+        let (this, digest) = (self.clone(), digest.to_owned());
+        run(move || work(this, &digest)).await
+    }
+}
+
+impl Images {
+    pub(super) fn pull_cache(&self, registry: &Registry<'_>) -> Option<PullCache> {
+        let cache = Cache::new(self.cache_dir.as_ref()?).with_credentials(registry.credentials());
+        Some(PullCache { cache, name: registry.cache_name() })
+    }
+
+    /// Keeps one copy of an imported image's layers for all nodes. They are not cached, because the
+    /// next import brings them again.
+    pub(super) async fn share_layers(&self, image: Arc<Resolved>) {
+        let Some(store) = self.unpacker.open_store().await else { return };
+        let share = move |layer: &Descriptor| store.share_blob(&layer.digest).map(drop);
+        run(move || image.layers.iter().try_for_each(share)).await
+    }
+}
+
+async fn run<T: Default + Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> T {
+    let result = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).flatten();
+    result
+        .inspect_err(|error| tracing::warn!(%error, "cannot use the image cache"))
+        .unwrap_or_default()
 }

@@ -81,6 +81,18 @@ pub(super) async fn read(connection: &Connection, digest: &str) -> Result<Vec<u8
     Ok(bytes)
 }
 
+/// The size and the first bytes of a blob whose file exists.
+pub(super) async fn size_and_start(
+    connection: &Connection,
+    digest: &str,
+) -> Result<(i64, Vec<u8>), Status> {
+    let request = connection.request(api::InfoRequest { digest: digest.to_owned() });
+    let info = connection.content().info(request).await?.into_inner().info.unwrap_or_default();
+    let request = api::ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 4 };
+    let mut pieces = connection.content().read(connection.request(request)).await?.into_inner();
+    Ok((info.size, pieces.message().await?.unwrap_or_default().data))
+}
+
 /// Deletes containerd's record of a blob whose file a power cut has lost, because containerd accepts
 /// no blob that it has a record of. Returns true if the blob is absent now.
 async fn forget_if_lost(connection: &Connection, digest: &str) -> Result<bool, Status> {

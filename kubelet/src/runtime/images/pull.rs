@@ -13,13 +13,15 @@ use tonic::Status;
 use super::super::connection::{Lease, already_exists, is_not_found};
 use super::super::reference::Reference;
 use super::super::{Config, Containerd};
+use super::cache::PullCache;
 use super::limits;
-use super::manifest::Descriptor;
+use super::manifest::{Descriptor, sha256};
 use super::registry::config_file::{Loaded, RegistriesFile};
 use super::registry::{Downloader, Manifests, Registry, RegistryError};
 use super::retention::{LABEL_COLLECTABLE, Retention};
 use super::workspace::Feed;
 use super::{Images, TransferError, access, builtin, content, digest_of, lease, unpack};
+use crate::ports::image_store::LastKnownImage;
 use crate::ports::{Image, RegistryAuth, RuntimeError};
 
 /// Where images are pulled from, and the limits of a pull.
@@ -33,7 +35,7 @@ pub struct PullOptions {
     pub stall_timeout: Duration,
     /// The total size up to which an image's layers may expand by any ratio.
     pub unpack_allowance_bytes: u64,
-    /// A cache of images that several nodes share.
+    /// The cache of blobs that local clusters share. It needs `layer_store`.
     pub cache_dir: Option<PathBuf>,
     /// The store of unpacked layers that the nodes of local clusters share.
     pub layer_store: Option<PathBuf>,
@@ -80,6 +82,21 @@ impl Settings {
         let file = RegistriesFile::new(&config.pull.registries_file, &config.data_dir);
         Self { options: config.pull.clone(), file: Arc::new(file) }
     }
+
+    async fn load(&self) -> Result<Loaded, String> {
+        let file = self.file.clone();
+        let loaded = tokio::task::spawn_blocking(move || file.load()).await;
+        loaded.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    }
+}
+
+/// The inputs of one pull.
+struct Request<'a> {
+    name: String,
+    registry: Registry<'a>,
+    auth: Option<&'a RegistryAuth>,
+    cache: Option<PullCache>,
+    progress: &'a watch::Sender<PullProgress>,
 }
 
 impl Containerd {
@@ -116,47 +133,101 @@ impl Images {
             let mut images = Box::pin(self.import(archive)).await?;
             return images.pop().ok_or_else(|| failed("the archive has no image".to_owned()));
         }
-        let file = self.pull_settings.file.clone();
-        let loaded = tokio::task::spawn_blocking(move || file.load()).await;
-        let loaded = loaded.map_err(|error| failed(error.to_string()))?;
-        let Loaded { registries, warnings } = loaded.map_err(|error| failed(error.to_string()))?;
+        let Loaded { registries, warnings } = self.pull_settings.load().await.map_err(failed)?;
         progress.send_modify(|progress| progress.warnings.clone_from(&warnings));
-        let options = &self.pull_settings.options;
-        let registry = Registry::new(reference, &registries, options, auth.as_ref());
-        let name = reference.to_string();
-        // Any pod may use a cached image, so one that needs a pull secret stays on its node.
-        let entry = if auth.is_none() { self.lock_cached(&name).await } else { None };
-        self.load_cached(&name).await;
-        let pulled = self.pull_from(&registry, &name, auth.as_ref(), progress).await;
-        if let (Some(entry), Ok(image)) = (entry, &pulled) {
-            self.save_cached(entry, image).await;
+        let auth = auth.as_ref();
+        let registry = Registry::new(reference, &registries, &self.pull_settings.options, auth);
+        let cache = self.pull_cache(&registry);
+        let request = Request { name: reference.to_string(), registry, auth, cache, progress };
+        let pulled = self.pull_from(&request).await;
+        if let Some(cache) = &request.cache {
+            match &pulled {
+                Ok(image) => {
+                    let digest = request.registry.may_cache_name().then_some(&*image.id);
+                    cache.set_last_known(digest).await;
+                }
+                Err(TransferError::Registry(error)) if error.is_rejected() => {
+                    cache.set_last_known(None).await;
+                }
+                Err(_) => {}
+            }
         }
         pulled.map_err(|error| {
             let notes: String = warnings.iter().map(|note| format!(" (note: {note})")).collect();
-            failed(format!("{error}{notes}"))
+            match (failed(format!("{error}{notes}")), error) {
+                (RuntimeError::Pull { reference, why }, TransferError::Registry(error))
+                    if request.cache.is_some() && error.is_unreachable() =>
+                {
+                    RuntimeError::RegistryUnreachable { reference, why }
+                }
+                (error, _) => error,
+            }
         })
     }
 
-    async fn pull_from(
+    async fn pull_from(&self, request: &Request<'_>) -> Result<Image, TransferError> {
+        let record = self.complete_record(&request.name).await?;
+        let cached = match (&record, &request.cache) {
+            (None, Some(cache)) => cache.last_known().await.map(|known| known.manifests),
+            _ => None,
+        };
+        let cached_digest = cached.as_ref().map(|manifests| &*manifests.target.digest);
+        let resolved = request.registry.resolve(record.as_ref().map(digest_of).or(cached_digest));
+        match (resolved.await?, cached, record) {
+            (Some(manifests), ..) => self.install(request, &manifests, false).await,
+            (None, Some(manifests), _) => self.install(request, &manifests, true).await,
+            (None, None, record) => {
+                let record = record.ok_or_else(|| Status::internal("the image has no record"))?;
+                self.grant_access(&record, request.auth).await?;
+                Ok(self.describe(&record).await?)
+            }
+        }
+    }
+
+    pub async fn load_last_known(
         &self,
-        registry: &Registry<'_>,
         name: &str,
         auth: Option<&RegistryAuth>,
-        progress: &watch::Sender<PullProgress>,
-    ) -> Result<Image, TransferError> {
-        let known = self.complete_record(name).await?;
-        let Some(manifests) = registry.resolve(known.as_ref().map(digest_of)).await? else {
-            let record = known.ok_or_else(|| Status::internal("the image has no record"))?;
-            self.grant_access(&record, auth).await?;
-            return Ok(self.describe(&record).await?);
+    ) -> Result<Option<LastKnownImage>, RuntimeError> {
+        let reference = Reference::parse(name)?;
+        let name = reference.to_string();
+        let failed = |why: String| RuntimeError::Pull { reference: name.clone(), why };
+        let Loaded { registries, .. } = self.pull_settings.load().await.map_err(failed)?;
+        let registry = Registry::new(&reference, &registries, &self.pull_settings.options, auth);
+        let Some(cache) = self.pull_cache(&registry) else { return Ok(None) };
+        let known = cache.last_known().await.filter(|known| known.is_complete);
+        let Some(known) = known else { return Ok(None) };
+        let image = match self.get(&name).await? {
+            Some(image) if image.id == known.manifests.target.digest => image,
+            Some(_) => return Ok(None),
+            None => {
+                let (cache, progress) = (Some(cache), &watch::Sender::default());
+                let request = Request { name: name.clone(), registry, auth, cache, progress };
+                let installed = self.install(&request, &known.manifests, true).await;
+                installed.map_err(|error| failed(error.to_string()))?
+            }
         };
+        Ok(Some(LastKnownImage { image, age: known.resolved_at.elapsed().unwrap_or_default() }))
+    }
+
+    /// Fetches and unpacks the image's blobs, and gives it its name.
+    async fn install(
+        &self,
+        request: &Request<'_>,
+        manifests: &Manifests,
+        is_last_known: bool,
+    ) -> Result<Image, TransferError> {
+        let name = &request.name;
         let lease = content::create_lease(&self.connection).await?;
         let work = async {
-            self.download_and_unpack(registry, &manifests, &lease, progress).await?;
-            let record = self.register_pulled(name, &manifests.target, auth).await?;
+            self.download_and_unpack(request, manifests, is_last_known, &lease).await?;
+            let record = self.register_pulled(name, &manifests.target, request.auth).await?;
             Ok::<_, TransferError>(self.describe(&record).await?)
         };
         let result = lease::renew_during(&self.connection, &lease, Box::pin(work)).await;
+        if let Some(cache) = &request.cache {
+            cache.trim().await;
+        }
         match &result {
             Err(error) if !exceeds_limit(error) => {
                 lease::keep_partial(&self.connection, &lease, name).await;
@@ -172,14 +243,19 @@ impl Images {
 
     async fn download_and_unpack(
         &self,
-        registry: &Registry<'_>,
+        Request { registry, cache, progress, .. }: &Request<'_>,
         manifests: &Manifests,
+        is_last_known: bool,
         lease: &Lease,
-        progress: &watch::Sender<PullProgress>,
     ) -> Result<(), TransferError> {
+        let store = self.unpacker.open_store().await;
+        let cache = cache.as_ref().zip(store).map(|(cache, store)| cache.blobs(store));
         for (bytes, labels) in &manifests.documents {
             content::write_document(&self.connection, lease, bytes.to_vec(), labels.clone())
                 .await?;
+            if let Some(cache) = cache.as_ref().filter(|_| registry.may_cache_name()) {
+                cache.save(&sha256(bytes)).await;
+            }
         }
         let downloader = Downloader {
             connection: &self.connection,
@@ -188,6 +264,8 @@ impl Images {
             content_dir: limits::content_dir(&self.connection).await,
             registry,
             first_endpoint: manifests.endpoint,
+            cache,
+            is_last_known,
         };
         downloader.download(&manifests.config, &|_| {}, &mut Feed::default()).await?;
         let image = self.resolve(&manifests.target.digest).await?;

@@ -41,6 +41,11 @@ pub(super) struct Feed {
 }
 
 impl Feed {
+    /// True if the blob is about to be unpacked.
+    pub fn is_read(&self) -> bool {
+        self.pieces.is_some()
+    }
+
     /// A download that resumes an earlier pull is not passed on, and is read from disk afterwards.
     pub async fn push(&mut self, offset: u64, data: Bytes) {
         if offset < self.sent_bytes {

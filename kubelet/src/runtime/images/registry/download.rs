@@ -6,8 +6,10 @@ use std::time::Instant;
 
 use http::{Method, Response, StatusCode, header};
 use hyper::body::{Body, Incoming};
+use skiff_layer::blob::Check;
 use tonic::{Code, Status};
 
+use super::super::cache::{Blobs, Presence};
 use super::super::content::Writer;
 use super::super::limits;
 use super::super::manifest::Descriptor;
@@ -34,6 +36,9 @@ pub(in crate::runtime::images) struct Downloader<'a> {
     pub registry: &'a Registry<'a>,
     /// The endpoints before this one did not have the manifest.
     pub first_endpoint: usize,
+    pub cache: Option<Blobs>,
+    /// This image was pulled from these endpoints before, so they have served its blobs.
+    pub is_last_known: bool,
 }
 
 impl Downloader<'_> {
@@ -44,6 +49,43 @@ impl Downloader<'_> {
         feed: &mut Feed,
     ) -> Result<(), RegistryError> {
         let _only = self.locks.lock(&blob.digest).await;
+        let Some(cache) = &self.cache else { return self.fetch(blob, report, feed).await };
+        let _first = cache.lock(blob).await;
+        let check = if feed.is_read() { Check::Full } else { Check::Quick };
+        let Presence { on_node, in_cache } = cache.locate(&blob.digest, check).await;
+        let may_restore =
+            in_cache && !on_node && (self.is_last_known || self.is_served(blob).await);
+        if may_restore {
+            cache.restore(&blob.digest).await;
+        }
+        self.fetch(blob, report, feed).await?;
+        if may_restore {
+            // containerd may have collected the file before it recorded it.
+            cache.restore(&blob.digest).await;
+        }
+        // The node may have the blob from a pull with other credentials.
+        if !in_cache
+            && (!on_node || self.is_served(blob).await)
+            && self.registry.may_cache_content()
+        {
+            cache.save(&blob.digest).await;
+        }
+        Ok(())
+    }
+
+    async fn is_served(&self, blob: &Descriptor) -> bool {
+        let path = &format!("blobs/{}", blob.digest);
+        let fetch = Fetch { method: Method::HEAD, path, accept: "*/*", offset: 0, max_attempts: 1 };
+        self.registry.clients[self.first_endpoint].fetch(&fetch).await.is_ok()
+    }
+
+    /// Sends no request if containerd has the blob.
+    async fn fetch(
+        &self,
+        blob: &Descriptor,
+        report: Report<'_>,
+        feed: &mut Feed,
+    ) -> Result<(), RegistryError> {
         let mut failures = Failures::default();
         for client in &self.registry.clients[self.first_endpoint..] {
             match self.download_from(client, blob, report, feed).await {

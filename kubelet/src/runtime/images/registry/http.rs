@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine;
@@ -73,6 +74,17 @@ impl HttpError {
             _ => None,
         }
     }
+
+    /// True if there was no response. A server with a wrong certificate has responded.
+    pub fn is_unreachable(&self) -> bool {
+        let is_tls =
+            |fault: &str| ["certificate", "alert", NOT_TLS].iter().any(|w| fault.contains(w));
+        match self {
+            HttpError::Send { fault, .. } => !is_tls(fault),
+            HttpError::Stalled { .. } => true,
+            _ => false,
+        }
+    }
 }
 
 /// A request for a manifest or a blob.
@@ -99,6 +111,8 @@ pub struct Client<'a> {
     pools: Mutex<HashMap<(bool, bool), Pool>>,
     /// The `Authorization` header of each host that has requested one.
     authorizations: Mutex<HashMap<String, HeaderValue>>,
+    /// It has sent credentials that `credentials` does not include, after a redirect.
+    pub used_other_login: AtomicBool,
 }
 
 impl<'a> Client<'a> {
@@ -115,8 +129,19 @@ impl<'a> Client<'a> {
         // A pull secret is for the image's registry, so a mirror's own credentials take precedence.
         let of_mirror = endpoint.mirror_of.as_ref().and(registries.login_for(&endpoint.base.host));
         let login = of_mirror.cloned().or(of_pod).or(endpoint.config.login.clone());
-        let (pools, authorizations) = Default::default();
-        Self { endpoint, registries, options, login, pools, authorizations }
+        let (pools, authorizations, used_other_login) = Default::default();
+        Self { endpoint, registries, options, login, pools, authorizations, used_other_login }
+    }
+
+    /// Identifies the credentials for the endpoint's own host. Empty if there are none.
+    pub fn credentials(&self) -> String {
+        let login = self.login.as_ref().map(|login| match login {
+            Login::Password { username, password } => format!("{username:?} {password:?}"),
+            Login::IdentityToken(token) => format!("{token:?}"),
+        });
+        let files = self.endpoint.config.tls.as_ref().and_then(|tls| tls.client_files.as_ref());
+        let key = files.map(|(_, key)| format!("{:?}", config_file::read_text(key).ok()));
+        login.into_iter().chain(key).collect()
     }
 
     /// Returns a successful response. Retries temporary failures.
@@ -177,6 +202,7 @@ impl<'a> Client<'a> {
         let is_endpoint = host == without_https_port(&self.endpoint.base.host);
         let login =
             if is_endpoint { self.login.as_ref() } else { self.registries.login_for(&host) };
+        self.used_other_login.fetch_or(!is_endpoint && login.is_some(), Ordering::Relaxed);
         let Some(Challenge::Bearer { realm, service, scope }) = challenge else {
             return Ok(challenge.and(basic(login)));
         };

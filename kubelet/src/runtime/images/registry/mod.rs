@@ -10,6 +10,7 @@ mod http;
 mod retry;
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ::http::{HeaderMap, Method};
 use bytes::Bytes;
@@ -24,6 +25,8 @@ use super::manifest::{self, Descriptor, Document, DocumentError};
 use super::pull::PullOptions;
 use crate::ports::RegistryAuth;
 
+/// The registry of a local cluster sends it, because its tags mean nothing to other clusters.
+pub const CLUSTER_REGISTRY_HEADER: &str = "skiff-cluster-registry";
 const DIGEST_HEADER: &str = "docker-content-digest";
 const ACCEPTED: [&str; 4] =
     [manifest::OCI_INDEX, manifest::DOCKER_LIST, manifest::OCI_MANIFEST, manifest::DOCKER_MANIFEST];
@@ -62,6 +65,20 @@ pub(in crate::runtime) enum RegistryError {
     Store { digest: String, why: Status },
     #[error("failed to copy {digest}: {why}")]
     Copy { digest: String, why: Failures },
+}
+
+impl RegistryError {
+    /// True if no endpoint has responded to the request for the manifest.
+    pub fn is_unreachable(&self) -> bool {
+        let Self::Resolve { why: Failures(all), .. } = self else { return false };
+        all.iter().all(|(_, error)| matches!(error, Self::Http(error) if error.is_unreachable()))
+    }
+
+    /// True if the last endpoint does not have the image, or denies access to it.
+    pub fn is_rejected(&self) -> bool {
+        let Self::Resolve { why: Failures(all), .. } = self else { return false };
+        matches!(all.last(), Some((_, Self::NotFound(_) | Self::Denied(_))))
+    }
 }
 
 /// The error of each endpoint that was tried. The last one alone would hide why a mirror failed.
@@ -118,6 +135,7 @@ pub(super) struct Registry<'a> {
     reference: &'a Reference,
     options: &'a PullOptions,
     clients: Vec<Client<'a>>,
+    is_cluster_registry: AtomicBool,
 }
 
 impl<'a> Registry<'a> {
@@ -129,7 +147,28 @@ impl<'a> Registry<'a> {
     ) -> Self {
         let endpoints = registries.endpoints(reference, options.default_endpoint).into_iter();
         let clients = endpoints.map(|endpoint| Client::new(endpoint, registries, options, auth));
-        Self { reference, options, clients: clients.collect() }
+        Self { reference, options, clients: clients.collect(), is_cluster_registry: false.into() }
+    }
+
+    /// Identifies the credentials for all endpoints. Empty if there are none.
+    pub fn credentials(&self) -> String {
+        self.clients.iter().map(Client::credentials).collect()
+    }
+
+    /// The image's name, and the endpoints that resolve it.
+    pub fn cache_name(&self) -> String {
+        let urls = self.clients.iter().map(|client| client.endpoint.url(""));
+        urls.chain([self.reference.to_string()]).collect::<Vec<_>>().join(" ")
+    }
+
+    /// False if the content has needed more than `credentials`.
+    pub fn may_cache_content(&self) -> bool {
+        !self.clients.iter().any(|client| client.used_other_login.load(Ordering::Relaxed))
+    }
+
+    /// False if the name belongs to one cluster.
+    pub fn may_cache_name(&self) -> bool {
+        self.may_cache_content() && !self.is_cluster_registry.load(Ordering::Relaxed)
     }
 
     /// Returns `None` if the name still refers to `known_digest`. That takes only a HEAD request,
@@ -232,7 +271,10 @@ impl<'a> Registry<'a> {
         let max_attempts = if is_last { retry::MAX_ATTEMPTS } else { retry::MAX_MIRROR_ATTEMPTS };
         let (path, accept) = (format!("manifests/{name}"), ACCEPTED.join(", "));
         let fetch = Fetch { method, path: &path, accept: &accept, offset: 0, max_attempts };
-        self.clients[endpoint].fetch(&fetch).await
+        let response = self.clients[endpoint].fetch(&fetch).await?;
+        let has_header = response.headers().contains_key(CLUSTER_REGISTRY_HEADER);
+        self.is_cluster_registry.fetch_or(has_header, Ordering::Relaxed);
+        Ok(response)
     }
 
     fn explain(&self, error: HttpError) -> RegistryError {
