@@ -69,7 +69,8 @@ impl Caller {
         self.registry.egress.node_page(target, page).await
     }
 
-    /// Sends an image archive to a node, and returns the kubelet's list of imported images.
+    /// Sends an image archive to a node, and returns the kubelet's list of imported images. With the
+    /// query `action=`, the kubelet lists or removes images instead.
     pub async fn import_images(
         &self,
         target: &Target,
@@ -79,7 +80,12 @@ impl Caller {
     ) -> Result<Bytes> {
         self.authorize("create", target, &FieldSelector::default()).await?;
         let images = self.registry.egress.import_images(target, query, length, archive).await?;
-        tracing::info!(node = target.name, user = self.user.name, "imported an image archive");
+        let (node, user) = (&target.name, &self.user.name);
+        match query.strip_prefix("action=") {
+            None => tracing::info!(node, user, "imported an image archive"),
+            Some("remove") => tracing::info!(node, user, "removed images"),
+            Some(_) => {}
+        }
         Ok(images)
     }
 

@@ -1,5 +1,6 @@
 //! `POST /images` imports the archive in the request body, and `GET /images/NAME` exports an imported
-//! image for another node. Only the API server may call them, after it has authorized the request.
+//! image for another node. `POST /images?action=` lists or removes images, or finds blobs.
+//! Only the API server may call them, after it has authorized the request.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,10 +8,10 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::body::Frame;
 use percent_encoding::percent_decode_str;
-use serde_json::json;
+use serde_json::{Value, json};
 use skiff_client::IMAGE_DIGEST_HEADER;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
@@ -19,12 +20,14 @@ use super::pages::{JSON, failure, not_found, page};
 use crate::host::edge;
 use crate::host::upload::{Upload, forward};
 use crate::image::gc::ImageGc;
+use crate::image::manage;
 use crate::ports::image_store::{Archive, Export};
 use crate::ports::{Image, Runtime, RuntimeError};
 
 /// More are rejected, not queued: an unread body would stall the API server's connection.
 const MAX_IMPORTS: usize = 4;
 const FILE_NAME_MAX_BYTES: usize = 255;
+const ARGUMENTS_MAX_BYTES: usize = 256 << 10;
 
 static IMPORTS: Semaphore = Semaphore::const_new(MAX_IMPORTS);
 
@@ -37,22 +40,57 @@ pub async fn import(
     image_gc: Arc<ImageGc>,
     request: Request<Body>,
 ) -> Response<Body> {
-    match receive(runtime, image_gc, request).await {
-        Ok(images) => {
+    let action = request.uri().query().and_then(|query| query.strip_prefix("action="));
+    let result = match action.map(str::to_owned) {
+        Some(action) => act(&*runtime, &action, request.into_body()).await,
+        None => receive(runtime, image_gc, request).await.map(|images| {
             let describe = |image: &Image| json!({"name": image.reference, "id": image.id});
-            let images: Vec<_> = images.iter().map(describe).collect();
-            let body =
-                json!({"apiVersion": "skiff.dev/v1", "kind": "NodeImages", "images": images});
+            ("images", images.iter().map(describe).collect())
+        }),
+    };
+    match result {
+        Ok((key, value)) => {
+            let body = json!({"apiVersion": "skiff.dev/v1", "kind": "NodeImages", key: value});
             page(JSON, body.to_string())
         }
         Err(error) => failure(error.status_code(), error),
     }
 }
 
+/// Returns a key of the response and its value.
+async fn act(
+    runtime: &dyn Runtime,
+    action: &str,
+    body: Body,
+) -> Result<(&'static str, Value), ImportError> {
+    let key = match action {
+        "list" => return Ok(("images", json!(manage::list(runtime).await?))),
+        "remove" => "removed",
+        "findBlobs" => "blobs",
+        _ => return Err(ImportError::Action(action.chars().take(80).collect())),
+    };
+    let body = Limited::new(body, ARGUMENTS_MAX_BYTES).collect().await;
+    let body = body.map_err(|_| ImportError::Arguments)?.to_bytes();
+    let names: Vec<String> = serde_json::from_slice(&body).map_err(|_| ImportError::Arguments)?;
+    let mut found = Vec::new();
+    for name in names {
+        let is_found = match action {
+            "remove" => manage::remove(runtime, &name).await?,
+            _ => runtime.has_blob(&name).await,
+        };
+        found.extend(is_found.then_some(name));
+    }
+    Ok((key, json!(found)))
+}
+
 #[derive(Debug, thiserror::Error)]
 enum ImportError {
     #[error("invalid query parameter {0:?}: expected fileName=NAME, pin=true or pin=false")]
     Query(String),
+    #[error("invalid action {0:?}: expected list, remove or findBlobs")]
+    Action(String),
+    #[error("the body must be a JSON list of strings, of at most {ARGUMENTS_MAX_BYTES} bytes")]
+    Arguments,
     #[error("the node is already importing {MAX_IMPORTS} archives: try again later")]
     Busy,
     #[error("the archive has {size_bytes} bytes, but the node has only {available_bytes} free")]
@@ -71,7 +109,9 @@ impl ImportError {
             Self::Runtime(RuntimeError::Unavailable { .. }) | Self::Panicked(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
-            Self::Query(_) | Self::Runtime(_) => StatusCode::BAD_REQUEST,
+            Self::Query(_) | Self::Action(_) | Self::Arguments | Self::Runtime(_) => {
+                StatusCode::BAD_REQUEST
+            }
         }
     }
 }

@@ -1,16 +1,24 @@
-//! `skiff image`: the images of this node, through its containerd. `upload` imports on other nodes.
+//! `skiff image`: the images of this node, through its containerd. `upload` and `remote` reach
+//! other nodes.
 
+mod engine;
+mod layers;
 mod manage;
+mod remote;
 mod upload;
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use anyhow::Context;
+use clap::{Args, Subcommand, ValueEnum};
+pub use skiff_backup::volumes::format_bytes;
 use skiff_cli::out::print;
+use skiff_kubelet::image::manage::short_id;
 use skiff_kubelet::ports::image_store::{Archive, ImageStore};
 use skiff_kubelet::runtime::{Config, Containerd};
 
+use self::remote::NodeArgs;
 use crate::registries::RegistryArgs;
 
 const DEFAULT_SOCKET: &str = "/run/skiff/containerd/containerd.sock";
@@ -36,22 +44,34 @@ pub struct ImageArgs {
     run_dir: PathBuf,
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Format {
+    Json,
+}
+
 #[derive(Debug, Subcommand)]
 enum Image {
-    /// Import images from OCI or Docker archives, on this node or on nodes of the cluster
+    /// Import images from archives, Docker or Podman, on this node or on nodes of the cluster
     Import {
-        /// Archives to import (tar, plain or compressed with gzip, zstd or xz), or - for standard input
+        /// Archives to import (tar, plain or compressed with gzip, zstd or xz), - for standard input,
+        /// or names of images in Docker or Podman
         #[arg(default_value = STDIN, value_name = "FILE")]
         archives: Vec<PathBuf>,
         #[command(flatten)]
-        nodes: upload::NodeArgs,
+        nodes: NodeArgs,
         /// Allow garbage collection to remove the images when they are unused
         #[arg(long)]
         no_pin: bool,
     },
-    /// List the images on this node
+    /// List the images on this node, or on nodes of the cluster
     #[command(alias = "ls")]
-    List,
+    List {
+        #[command(flatten)]
+        nodes: NodeArgs,
+        /// Output format
+        #[arg(short, long, value_name = "FORMAT")]
+        output: Option<Format>,
+    },
     /// Pull an image from its registry
     Pull {
         /// Image name, such as registry.example/web:2
@@ -59,9 +79,14 @@ enum Image {
         #[command(flatten)]
         registries: RegistryArgs,
     },
-    /// Remove images from this node
+    /// Remove images from this node, or from nodes of the cluster
     #[command(alias = "rm")]
-    Remove(Names),
+    Remove {
+        #[command(flatten)]
+        names: Names,
+        #[command(flatten)]
+        nodes: NodeArgs,
+    },
     /// Remove the images on this node that are neither in use nor pinned
     Prune(manage::PruneArgs),
     /// Protect images on this node from garbage collection
@@ -90,14 +115,31 @@ pub async fn run(
     }
     let is_local_cluster =
         args.containerd_address == Path::new(DEFAULT_SOCKET) && is_local_context(global);
-    if let Image::Import { archives, nodes, no_pin } = &args.command
+    if let Image::Import { nodes, .. } | Image::List { nodes, .. } | Image::Remove { nodes, .. } =
+        &args.command
         && (nodes.is_set() || is_local_cluster)
     {
         anyhow::ensure!(
             args.containerd_address == Path::new(DEFAULT_SOCKET),
             "--containerd-address cannot be used with --all-nodes, --node or --selector"
         );
-        return upload::import(global, nodes, archives, !no_pin).await;
+        let request = async {
+            match &args.command {
+                Image::Import { archives, no_pin, .. } => {
+                    upload::import(global, nodes, archives, !no_pin).await
+                }
+                Image::List { output, .. } => remote::list(global, nodes, *output).await,
+                Image::Remove { names, .. } => remote::remove(global, nodes, &names.images).await,
+                _ => Ok(0),
+            }
+        };
+        let limit = global.request_timeout.and_then(|limit| limit.positive());
+        return match limit.filter(|limit| !limit.is_zero()) {
+            Some(limit) => {
+                tokio::time::timeout(limit, request).await.context("--request-timeout expired")?
+            }
+            None => request.await,
+        };
     }
     anyhow::ensure!(
         !is_local_cluster,
@@ -105,6 +147,7 @@ pub async fn run(
     );
     let hint = match args.command {
         Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
+        Image::List { .. } | Image::Remove { .. } => ". For other nodes, add --all-nodes or --node",
         _ => "",
     };
     let pull = match &args.command {
@@ -125,40 +168,35 @@ pub async fn run(
     match args.command {
         Image::Import { archives, no_pin, .. } => {
             for path in archives {
-                let archive = match path == Path::new(STDIN) {
-                    true => Archive {
-                        path: "stdin".into(),
-                        content: Box::new(std::io::stdin()),
-                        pin: !no_pin,
-                        copy_of: None,
-                    },
-                    false => Archive::open(&path, !no_pin)?,
+                let pin = !no_pin;
+                let from = |path, content| Archive { path, content, pin, copy_of: None };
+                let archive = match engine::image_name(&path) {
+                    Some(name) => from(path, Box::new(engine::save(&name)?)),
+                    None if path == Path::new(STDIN) => {
+                        from("stdin".into(), Box::new(std::io::stdin()))
+                    }
+                    None => Archive::open(&path, pin)?,
                 };
                 for image in runtime.import_archive(archive).await? {
                     print(format_args!("imported {}\n", image.reference));
                 }
             }
         }
-        Image::List => manage::list(&runtime).await?,
+        Image::List { output, .. } => manage::list(&runtime, output).await?,
         Image::Pull { image, .. } => {
             if let Some(warning) = pull.missing_file() {
                 eprintln!("warning: {warning}");
             }
             let image = crate::image_pull::pull(&runtime, &image).await?;
-            let (id, size) = (short(&image.id), mebibytes(image.size_bytes));
+            let (id, size) = (short_id(&image.id), mebibytes(image.size_bytes));
             print(format_args!("pulled {} ({id}, {size})\n", image.reference));
         }
-        Image::Remove(names) => return Ok(manage::remove(&runtime, &names.images).await),
+        Image::Remove { names, .. } => return Ok(manage::remove(&runtime, &names.images).await),
         Image::Prune(args) => return manage::prune(&runtime, &args).await,
         Image::Pin(names) => return Ok(manage::set_pinned(&runtime, &names.images, true).await),
         Image::Unpin(names) => return Ok(manage::set_pinned(&runtime, &names.images, false).await),
     }
     Ok(0)
-}
-
-/// The first twelve digits of a digest.
-fn short(digest: &str) -> String {
-    digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
 }
 
 fn mebibytes(bytes: u64) -> String {

@@ -1,12 +1,14 @@
 //! Listing, pinning and removing the images of the local node.
 
 use clap::Args;
+use serde_json::json;
 use skiff_cli::out::{print, tell};
+use skiff_kubelet::image::manage::{self, ListedImage, expand_id, short_id};
+use skiff_kubelet::ports::RuntimeError;
 use skiff_kubelet::ports::image_store::ImageStore;
-use skiff_kubelet::ports::{Image, Runtime, RuntimeError};
 use skiff_kubelet::runtime::Containerd;
 
-use super::{mebibytes, short};
+use super::{Format, mebibytes};
 
 #[derive(Debug, Args)]
 pub struct PruneArgs {
@@ -18,43 +20,47 @@ pub struct PruneArgs {
     dry_run: bool,
 }
 
-pub async fn list(runtime: &Containerd) -> anyhow::Result<()> {
-    let mut images = runtime.images().await?;
-    images.sort_by(|a, b| a.reference.cmp(&b.reference));
-    let stored = runtime.stored_images().await?;
-    let row = |image: &Image| {
-        let stored = stored.iter().find(|stored| stored.id == image.id);
-        let flags = stored.map(|stored| [stored.pinned, stored.in_use]).unwrap_or_default();
-        let [pinned, in_use] = flags.map(|flag| if flag { "yes" } else { "no" }.to_owned());
-        vec![image.reference.clone(), short(&image.id), mebibytes(image.size_bytes), pinned, in_use]
-    };
-    let rows: Vec<_> = images.iter().map(row).collect();
-    let table = skiff_cli::table::layout(&["IMAGE", "ID", "SIZE", "PINNED", "IN-USE"], &rows, true);
-    print(format_args!("{table}"));
+pub async fn list(runtime: &Containerd, format: Option<Format>) -> anyhow::Result<()> {
+    let images = manage::list(runtime).await?;
+    print_list(images.iter().map(|image| (None, image)).collect(), false, format);
     Ok(())
 }
 
-/// Turns an ID as `list` prints it into the image's digest. An image with that name comes first.
-async fn expand_id(runtime: &Containerd, name: &str) -> String {
-    if let Ok(None) = runtime.image(name).await
-        && let Ok(images) = runtime.images().await
-        && let Some(image) = images.into_iter().find(|image| short(&image.id) == name)
-    {
-        return image.id;
+/// Prints images with their nodes.
+pub fn print_list(
+    images: Vec<(Option<&str>, &ListedImage)>,
+    has_nodes: bool,
+    format: Option<Format>,
+) {
+    if format.is_some() {
+        let items = images.iter().map(|(node, image)| {
+            let mut item = json!(image);
+            if let Some(node) = node {
+                item["node"] = json!(node);
+            }
+            item
+        });
+        return print(format_args!("{:#}\n", items.collect::<serde_json::Value>()));
     }
-    name.to_owned()
+    let rows = images.iter().map(|(node, image)| {
+        let flags = [image.pinned, image.in_use].map(|flag| if flag { "yes" } else { "no" });
+        let name = image.name.escape_debug().to_string();
+        let cells = [name, short_id(&image.id), mebibytes(image.size_bytes)].into_iter();
+        cells.chain(flags.into_iter().chain(*node).map(str::to_owned)).collect()
+    });
+    let header = ["IMAGE", "ID", "SIZE", "PINNED", "IN-USE", "NODE"];
+    let header = &header[..header.len() - usize::from(!has_nodes)];
+    print(format_args!("{}", skiff_cli::table::layout(header, &rows.collect::<Vec<_>>(), true)));
 }
 
 /// Returns the exit code. A name that the node does not have is not a failure.
 pub async fn remove(runtime: &Containerd, names: &[String]) -> i32 {
     let mut code = 0;
     for name in names {
-        let reference = expand_id(runtime, name).await;
-        if let Ok(None) = runtime.image(&reference).await {
-            tell(format_args!("{name} is not on this node\n"));
-            continue;
+        match manage::remove(runtime, name).await {
+            Ok(false) => tell(format_args!("{name} is not on this node\n")),
+            result => code |= report("removed", name, result.map(drop)),
         }
-        code |= report("removed", name, runtime.remove_image(&reference).await);
     }
     code
 }

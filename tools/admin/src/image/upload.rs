@@ -1,7 +1,7 @@
 //! `skiff image import` for other nodes: uploads archives to `nodes/NAME/images`.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use bytes::{Bytes, BytesMut};
-use clap::Args;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde::Deserialize;
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::kubeconfig::credentials::Caller;
 use skiff_cli::out::{print, tell};
-use skiff_client::{Api, ListOptions, RestApi, Target};
-use skiff_kubelet::runtime::TarStream;
-use skiff_proto::{Selector, resource};
-use tokio::io::AsyncReadExt;
+use skiff_kubelet::runtime::{STORED_BLOB_PREFIX, TarStream};
+use tokio::io::{AsyncReadExt, AsyncSeekExt};
+use tokio_util::io::ReaderStream;
 
-use super::{STDIN, mebibytes};
+use super::layers::{self, Layer, Part};
+use super::remote::{self, NodeArgs, escape};
+use super::{STDIN, engine, mebibytes};
 
 const PARALLEL_UPLOADS: usize = 4;
 const CHUNK_BYTES: usize = 256 << 10;
@@ -30,43 +30,6 @@ const TERMINAL_REFRESH: Duration = Duration::from_millis(200);
 /// Between progress lines if standard error is not a terminal.
 const LOG_REFRESH: Duration = Duration::from_secs(5);
 const CLEAR_LINE: &str = "\r\x1b[K";
-
-#[derive(Debug, Args)]
-#[group(multiple = false)]
-pub struct NodeArgs {
-    /// Import on every node of the cluster
-    #[arg(long)]
-    all_nodes: bool,
-    /// Import on this node of the cluster. Repeatable
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
-    node: Vec<String>,
-    /// Import on the nodes that match this label selector, such as kubernetes.io/arch=arm64
-    #[arg(short = 'l', long)]
-    selector: Option<String>,
-}
-
-impl NodeArgs {
-    /// False for an import on the local node.
-    pub fn is_set(&self) -> bool {
-        self.all_nodes || !self.node.is_empty() || self.selector.is_some()
-    }
-
-    async fn names(&self, caller: &Caller) -> anyhow::Result<Vec<String>> {
-        let mut names = self.node.clone();
-        if names.is_empty() {
-            let selector = self.selector.as_deref().unwrap_or_default();
-            let options = ListOptions { labels: Selector::parse(selector)?, ..Default::default() };
-            let api = RestApi::on(caller.rest()?);
-            let nodes = api.list(&Target::all(&resource::NODES, ""), &options).await;
-            names.extend(nodes.map_err(explain)?.items.iter().map(|node| node.name().to_owned()));
-            ensure!(!names.is_empty(), "no matching nodes found");
-        }
-        ensure!(!names.contains(&String::new()), "--node must not be empty");
-        names.sort();
-        names.dedup();
-        Ok(names)
-    }
-}
 
 #[derive(Deserialize)]
 struct NodeImages {
@@ -85,33 +48,31 @@ pub async fn import(
     paths: &[PathBuf],
     pin: bool,
 ) -> anyhow::Result<i32> {
-    let import = async {
-        let stdin = paths.contains(&STDIN.into()).then(save_stdin).transpose()?;
-        let files =
-            paths.iter().map(|path| match stdin.as_ref().filter(|_| path == Path::new(STDIN)) {
-                Some(copy) => {
-                    (Path::new("stdin"), format!("/proc/self/fd/{}", copy.as_raw_fd()).into())
-                }
-                None => (path.as_path(), path.clone()),
-            });
-        let files: Vec<(&Path, PathBuf)> = files.collect();
-        let sizes = files.iter().map(|(_, path)| size_of_archive(path));
-        let sizes = sizes.collect::<anyhow::Result<Vec<_>>>()?;
-        let caller = connect::who(global)?;
-        let nodes = nodes.names(&caller).await?;
-        let mut failures = 0;
-        for ((name, path), size_bytes) in files.iter().zip(sizes) {
-            failures += Upload { caller: &caller, name, path, size_bytes, pin }.run(&nodes).await;
-        }
-        Ok(i32::from(failures > 0))
-    };
-    let limit = global.request_timeout.and_then(|limit| limit.positive());
-    match limit.filter(|limit| !limit.is_zero()) {
-        Some(limit) => {
-            tokio::time::timeout(limit, import).await.context("--request-timeout expired")?
-        }
-        None => import.await,
+    let stdin = paths.contains(&STDIN.into()).then(save_stdin).transpose()?;
+    let path_of = |file: &File| PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let (mut files, mut saved) = (Vec::new(), Vec::new());
+    for name in paths {
+        let (name, path) = match (&stdin, engine::image_name(name)) {
+            (Some(copy), _) if name == Path::new(STDIN) => (Path::new("stdin"), path_of(copy)),
+            (_, Some(image)) => {
+                saved.push(engine::save(&image)?);
+                (name.as_path(), path_of(&saved[saved.len() - 1]))
+            }
+            _ => (name.as_path(), name.clone()),
+        };
+        files.push((name, size_of_archive(&path)?, path));
     }
+    let caller = &connect::who(global)?;
+    let nodes = nodes.names(caller).await?;
+    let mut failures = 0;
+    for &(name, size_bytes, ref path) in &files {
+        // The node reports what is wrong with an archive.
+        let layers = layers::find(path).unwrap_or_default();
+        let total_bytes = AtomicU64::new(size_bytes.saturating_mul(nodes.len() as u64));
+        let upload = Upload { caller, name, path, size_bytes, layers, total_bytes, pin };
+        failures += upload.run(&nodes).await;
+    }
+    Ok(i32::from(failures > 0))
 }
 
 /// Copies standard input to a file without a name, because it is read once for each node.
@@ -149,6 +110,9 @@ struct Upload<'a> {
     name: &'a Path,
     path: &'a Path,
     size_bytes: u64,
+    layers: Vec<Layer>,
+    /// For all nodes, without the layers that they are known to have.
+    total_bytes: AtomicU64,
     pin: bool,
 }
 
@@ -174,14 +138,23 @@ impl Upload<'_> {
                 biased;
                 _ = refresh.tick() => {
                     let sent_bytes = sent_bytes.load(Ordering::Relaxed);
-                    let line = progress(self.size_bytes, sent_bytes, done, nodes.len());
+                    let total_bytes = self.total_bytes.load(Ordering::Relaxed);
+                    let line = progress(total_bytes, sent_bytes, done, nodes.len());
                     tell(format_args!("{clear}{}: {line}{end}", self.file_name()));
                     continue;
                 }
                 result = results.next() => result,
             };
             tell(format_args!("{clear}"));
-            let Some((node, result)) = result else { return failures };
+            let Some((node, result)) = result else {
+                let all_bytes = self.size_bytes.saturating_mul(nodes.len() as u64);
+                let saved_bytes = all_bytes - self.total_bytes.load(Ordering::Relaxed);
+                if saved_bytes > 0 {
+                    let (name, size) = (self.file_name(), mebibytes(saved_bytes));
+                    tell(format_args!("{name}: skipped {size} of layers that the nodes have\n"));
+                }
+                return failures;
+            };
             done += 1;
             match result {
                 Ok(images) => {
@@ -202,33 +175,57 @@ impl Upload<'_> {
     }
 
     async fn send(&self, node: &str, sent: Arc<AtomicU64>) -> anyhow::Result<Vec<ImportedImage>> {
-        let file = tokio::fs::File::open(self.path).await.context("open the archive")?;
+        let mut stored: Vec<_> = self.layers.iter().map(|layer| layer.digest.clone()).collect();
+        if !stored.is_empty() {
+            // A node of an earlier release gets all layers.
+            let response = remote::call(self.caller, node, "findBlobs", &stored).await;
+            stored = response.unwrap_or_default().blobs;
+        }
+        let parts = layers::plan(self.size_bytes, &self.layers, &stored);
+        let saved_bytes = self.size_bytes - parts.iter().map(Part::size_bytes).sum::<u64>();
+        self.total_bytes.fetch_sub(saved_bytes, Ordering::Relaxed);
+        match self.send_parts(node, parts, sent.clone()).await {
+            // The node has deleted a layer in the meantime.
+            Err(error) if saved_bytes > 0 && error.to_string().contains(STORED_BLOB_PREFIX) => {
+                self.total_bytes.fetch_add(saved_bytes, Ordering::Relaxed);
+                self.send_parts(node, vec![Part::File(0..self.size_bytes)], sent).await
+            }
+            result => result,
+        }
+    }
+
+    async fn send_parts(
+        &self,
+        node: &str,
+        parts: Vec<Part>,
+        sent: Arc<AtomicU64>,
+    ) -> anyhow::Result<Vec<ImportedImage>> {
+        let size_bytes = parts.iter().map(Part::size_bytes).sum();
+        let file = self.path.to_owned();
+        let content = stream::iter(parts).then(move |part| read(file.clone(), part)).try_flatten();
+        let count = move |chunk: &Bytes| _ = sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         let (node, file_name) = (escape(node), escape(&self.file_name()));
         let path = format!("/api/v1/nodes/{node}/images?fileName={file_name}&pin={}", self.pin);
         // A connection for each node, so that a slow node does not use up the others' window.
         let rest = self.caller.rest()?;
-        let response = rest.upload(&path, self.size_bytes, chunks(file, sent)).await;
+        let response = rest.upload(&path, size_bytes, content.inspect_ok(count).boxed()).await;
         let response: NodeImages = serde_json::from_slice(&response.map_err(explain)?)
             .context("decode the server's response")?;
         Ok(response.images)
     }
 }
 
-fn escape(text: &str) -> String {
-    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+async fn read(path: PathBuf, part: Part) -> io::Result<BoxStream<'static, io::Result<Bytes>>> {
+    let range = match part {
+        Part::Bytes(bytes) => return Ok(stream::iter([Ok(bytes)]).boxed()),
+        Part::File(range) => range,
+    };
+    let mut file = tokio::fs::File::open(path).await?;
+    file.seek(SeekFrom::Start(range.start)).await?;
+    Ok(ReaderStream::with_capacity(file.take(range.end - range.start), CHUNK_BYTES).boxed())
 }
 
-fn chunks(file: tokio::fs::File, sent: Arc<AtomicU64>) -> BoxStream<'static, io::Result<Bytes>> {
-    Box::pin(stream::try_unfold((file, sent), |(mut file, sent)| async move {
-        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
-        let count = file.read_buf(&mut chunk).await?;
-        sent.fetch_add(count as u64, Ordering::Relaxed);
-        Ok::<_, io::Error>((count > 0).then(|| (chunk.freeze(), (file, sent))))
-    }))
-}
-
-fn progress(size_bytes: u64, sent_bytes: u64, done: usize, nodes: usize) -> String {
-    let total_bytes = size_bytes.saturating_mul(nodes as u64);
+fn progress(total_bytes: u64, sent_bytes: u64, done: usize, nodes: usize) -> String {
     let state = match sent_bytes >= total_bytes {
         true => "unpacking".to_owned(),
         false => format!("sent {} of {}", mebibytes(sent_bytes), mebibytes(total_bytes)),
@@ -242,7 +239,7 @@ mod tests {
 
     #[test]
     fn progress_covers_all_nodes() {
-        assert_eq!(progress(2 << 20, 3 << 20, 1, 3), "sent 3.0MiB of 6.0MiB, 1 of 3 nodes done");
-        assert_eq!(progress(2 << 20, 6 << 20, 2, 3), "unpacking, 2 of 3 nodes done");
+        assert_eq!(progress(6 << 20, 3 << 20, 1, 3), "sent 3.0MiB of 6.0MiB, 1 of 3 nodes done");
+        assert_eq!(progress(6 << 20, 6 << 20, 2, 3), "unpacking, 2 of 3 nodes done");
     }
 }
