@@ -7,7 +7,9 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
-from . import backup, compare, console, envtest, local, machines, memory, move, node, peers, publish, python_clients, restarts, routes, why
+from . import (
+    backup, clone, compare, console, envtest, inner_loop, local, machines, memory, move, node, peers, publish, python_clients, restarts, routes, why
+)
 from .host import Figures, require
 from .programs import program
 from .report import show
@@ -21,7 +23,8 @@ MEASUREMENTS: dict[str, Callable[..., Figures]] = {
     "start": node.cold_start, "idle": partial(node.idle, "skiff", Size()), "pods": node.pods, "churn": node.churn, "services": node.services,
     "names": node.names, "scrape": node.scrape, "volumes": node.volumes, "kubectl": peers.kubectl, "install": peers.install,
     "machines": machines.measure, "console": console.measure, "routes": routes.measure, "etcdctl": peers.etcdctl,
-    "cluster": local.measure, "python": python_clients.measure, "why": why.measure, "restarts": restarts.measure}
+    "cluster": local.measure, "python": python_clients.measure, "why": why.measure, "restarts": restarts.measure, "clone": clone.measure,
+    "inner-loop": inner_loop.measure}
 
 
 def main(verb: str = "all", *arguments: str) -> None:
@@ -44,7 +47,7 @@ def main(verb: str = "all", *arguments: str) -> None:
     if verb != "install":
         print(f"load average {os.getloadavg()[0]:.1f}; the binary has {os.path.getsize(program('skiff')) / 1e6:.0f} MB", flush=True)
     for name in ["start", "pods", "idle"] if verb == "all" else [verb]:
-        show(name, {"": partial(MEASUREMENTS[name], *arguments)}, 5 if name in ("start", "cluster", "console", "routes") else 1)
+        show(name, {"": partial(MEASUREMENTS[name], *arguments)}, 5 if name in ("start", "cluster", "console", "routes", "inner-loop") else 1)
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)

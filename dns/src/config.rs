@@ -1,6 +1,6 @@
 //! What the DNS server is told.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use skiff_handover::Handover;
@@ -26,6 +26,8 @@ pub struct Config {
     pub cluster_cidrs: Vec<String>,
     /// Names the host's resolvers.
     pub resolv_conf: PathBuf,
+    /// Names that resolve without a ConfigMap. Its `hosts` can replace them.
+    pub hosts: Vec<(String, IpAddr)>,
     /// Each with a socket of its own.
     pub threads: usize,
     /// Of answers that others gave.
@@ -47,6 +49,7 @@ impl Config {
             node_name: node_name.into(),
             cluster_cidrs: Vec::new(),
             resolv_conf: "/etc/resolv.conf".into(),
+            hosts: Vec::new(),
             // A core answers more than a node's pods ask; the second is for when it is busy.
             threads: cores.min(2),
             cache_bytes: 4 << 20,

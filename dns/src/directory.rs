@@ -18,6 +18,8 @@ pub struct Directory {
     /// Whether the zone has seen everything once. Before, nothing may be said to be missing.
     pub synced: bool,
     pub hosts: Hosts,
+    /// Of the server's own configuration. They are also in `hosts`.
+    pub default_hosts: Hosts,
     pub rewrites: Rewrites,
     pub pods: Pods,
 }
@@ -25,7 +27,14 @@ pub struct Directory {
 impl Directory {
     pub fn new(zone: Zone) -> Self {
         let (hosts, rewrites) = (Hosts::new(), Rewrites::new());
-        Self { zone, synced: false, hosts, rewrites, pods: Pods::default() }
+        Self {
+            zone,
+            synced: false,
+            hosts,
+            default_hosts: Hosts::new(),
+            rewrites,
+            pods: Pods::default(),
+        }
     }
 
     pub fn find<'a>(&'a self, name: &'a Name) -> Node<'a> {

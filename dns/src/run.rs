@@ -13,11 +13,13 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::directory::Hosts;
 use crate::error::DnsError;
 use crate::forward::Forwarder;
 use crate::problem::Problem;
 use crate::resolver::Resolver;
 use crate::server::{Serving, Sockets};
+use crate::wire::Name;
 use crate::zone::Zone;
 use crate::{driver, host};
 
@@ -119,5 +121,11 @@ pub fn resolver(config: &Config) -> Result<Resolver, DnsError> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let zone = Zone::new(domain, own.clone(), ranges, now.as_secs() as u32);
     let upstreams = Forwarder::new(config.resolv_conf.clone(), own);
-    Ok(Resolver::new(zone, config.cache_bytes, upstreams))
+    let resolver = Resolver::new(zone, config.cache_bytes, upstreams);
+    let entry =
+        |(name, ip): &(String, IpAddr)| Some((Name::from_text(name)?.as_bytes().into(), vec![*ip]));
+    let hosts = Hosts::from_iter(config.hosts.iter().filter_map(entry));
+    resolver.change().default_hosts.clone_from(&hosts);
+    resolver.change().hosts = hosts;
+    Ok(resolver)
 }

@@ -67,7 +67,8 @@ impl Settings {
     /// Puts the hosts and rewrites into effect, and describes the entries that are well-formed but
     /// can never answer a query.
     pub fn install(&self, directory: &mut Directory) -> Vec<String> {
-        directory.hosts.clone_from(&self.hosts);
+        directory.hosts.clone_from(&directory.default_hosts);
+        directory.hosts.extend(self.hosts.clone());
         directory.rewrites.clone_from(&self.rewrites);
         let check = |key: &str, name: &Name, allows_wildcard: bool| {
             let mut labels = usize::from(allows_wildcard && is_wildcard(name))..name.labels();

@@ -267,6 +267,9 @@ pub enum RuntimeError {
     /// The registry has no such image, or refuses to give it.
     #[error("pull image {reference}: {why}")]
     Pull { reference: String, why: String },
+    /// No endpoint of the registry responds. Only a node with an image cache reports this separately.
+    #[error("pull image {reference}: {why}")]
+    RegistryUnreachable { reference: String, why: String },
     #[error("the command timed out")]
     TimedOut,
     #[error("{operation}: {why}")]
@@ -325,6 +328,9 @@ pub trait Runtime: crate::ports::image_store::ImageStore + 'static {
     async fn start_container(&self, id: &str) -> Result<(), RuntimeError>;
     /// Sends the image's stop signal, waits `grace` for the end, then kills.
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), RuntimeError>;
+    /// Exits are no longer stored. After the reboot, a container that was stopped from now on has
+    /// ended with its host: it has not completed, and it restarts without a back-off.
+    fn begin_power_off(&self) {}
     /// Changes what a running container may use. `annotations` are kept with it, in the place of
     /// older ones.
     async fn resize_container(

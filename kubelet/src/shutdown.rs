@@ -15,7 +15,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits for the shutdown. Returns when all pods have stopped or used up their grace period.
 pub async fn stop_pods(config: &Config, recorder: &Recorder, workers: &Workers) {
-    config.shutdown.begun.cancelled().await;
+    tokio::select! {
+        () = config.shutdown.begun.cancelled() => {}
+        () = config.shutdown.powers_off.cancelled() => {
+            workers.power_off().await;
+            return config.shutdown.done.cancel();
+        }
+    }
     recorder.normal(
         &about_node(config),
         "NodeShutdown",

@@ -12,6 +12,7 @@ pub struct NodeShutdown {
     pub(crate) done: CancellationToken,
     /// For the node's status alone.
     news: Notify,
+    pub(crate) powers_off: CancellationToken,
 }
 
 impl NodeShutdown {
@@ -19,6 +20,13 @@ impl NodeShutdown {
     pub async fn carry_out(&self) {
         self.begun.cancel();
         self.news.notify_one();
+        self.done.cancelled().await;
+    }
+
+    /// Stops the containers, each within its pod's grace period. Unlike a shutdown, this does not fail
+    /// the pods, so they run again after the reboot.
+    pub async fn power_off(&self) {
+        self.powers_off.cancel();
         self.done.cancelled().await;
     }
 

@@ -241,10 +241,10 @@ impl Driver {
         let not_ready = match (&version, self.deps.network.not_ready()) {
             _ if self.deps.config.shutdown.has_begun() => Some("node is shutting down".to_owned()),
             (Err(why), _) => Some(format!("container runtime is down: {why}")),
-            (Ok(_), Some(why)) => Some(format!(
+            (Ok(_), Some(why)) if failure.is_none() => Some(format!(
                 "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:{why}"
             )),
-            (Ok(_), None) => {
+            (Ok(_), _) => {
                 failure.map(|why| format!("container runtime cannot start containers: {why}"))
             }
         };

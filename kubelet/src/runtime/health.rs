@@ -1,6 +1,6 @@
-//! Checks that containers can start, by running a pause container. It has no image, network or
-//! volume and is outside the pods' cgroup, so no pod can make it fail. The check also chooses the shim
-//! and the OCI runtime for new pods.
+//! Checks that containers can start, by running a pause container on a writable layer. It has no image,
+//! network or volume and is outside the pods' cgroup, so no pod can make it fail. The check also chooses
+//! the shim and the OCI runtime for new pods.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::handlers::Choice;
+use super::snapshotter::TestLayer;
 use super::{Inner, handlers, program, record};
 use crate::ports::{PodRef, RuntimeError, RuntimeHealth, SandboxConfig};
 
@@ -108,6 +109,9 @@ async fn check(inner: &Inner, sandbox: &SandboxConfig, choice: Choice) -> Result
         inner.remove_sandbox(&id).await?;
         inner.end_lost_shim(&id).await;
     }
-    inner.run_sandbox(sandbox, choice).await?;
+    let layer = TestLayer::of(inner, &id);
+    let root = layer.as_ref().map(|layer| layer.create(&inner.programs.pause_rootfs)).transpose();
+    let root = root.map_err(|error| Inner::failed("create a writable layer", error))?;
+    inner.run_sandbox(sandbox, choice, root.as_ref()).await?;
     inner.remove_sandbox(&id).await
 }

@@ -52,6 +52,7 @@ mod rootless;
 mod sandbox;
 mod setup;
 mod shim_group;
+mod snapshotter;
 mod spec;
 mod staging;
 mod stalled_shim;
@@ -66,18 +67,20 @@ mod volatile;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use containerd_client::services::v1 as api;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 
 use self::connection::Connection;
+pub use self::images::archive::STORED_BLOB_PREFIX;
 pub use self::images::archive::format::{FormatError, TarStream};
 pub use self::images::limits::missing_bytes;
 pub use self::images::pull::{LayerProgress, PullOptions, PullProgress};
+pub use self::images::registry::CLUSTER_REGISTRY_HEADER;
 use crate::metrics::runtime_operation as timed;
 use crate::ports::{
     ContainerConfig, ContainerState, DiskUsage, ExecIo, Image, RegistryAuth, Resources, Runtime,
@@ -181,6 +184,8 @@ struct Inner {
     choice: Arc<tokio::sync::Mutex<handlers::Choice>>,
     /// Triggers a health check.
     start_failed: Notify,
+    /// See `Runtime::begin_power_off`.
+    is_powering_off: AtomicBool,
     records: Arc<records::Records>,
     /// What `create_container` knows and `start_container` would have to ask for.
     created: Mutex<HashMap<String, container::Prepared>>,
@@ -203,7 +208,7 @@ impl Containerd {
             })?;
             let snapshotter = match &config.snapshotter {
                 Some(name) => name.clone(),
-                None => working_snapshotter(&connection).await?,
+                None => snapshotter::choose(&connection, &config).await?,
             };
             let io = |operation: &str| {
                 let operation = operation.to_owned();
@@ -227,6 +232,7 @@ impl Containerd {
                 image_dir: tokio::sync::OnceCell::new(),
                 choice: Arc::new(handlers::Choice { shim: config.shim, crun: false }.into()),
                 start_failed: Notify::new(),
+                is_powering_off: false.into(),
                 records: Arc::default(),
                 created: Mutex::default(),
                 accounts: digest_cache::DigestCache::default(),
@@ -253,25 +259,6 @@ impl Inner {
     }
 }
 
-/// overlayfs shares layers and starts fast; native copies, and works everywhere.
-async fn working_snapshotter(connection: &Connection) -> Result<String, RuntimeError> {
-    let filters = vec!["type==io.containerd.snapshotter.v1".to_owned()];
-    let request = connection.request(api::PluginsRequest { filters });
-    let answer = connection.introspection().plugins(request).await;
-    let plugins = answer
-        .map_err(|s| connection.failed("list containerd's plugins", &s))?
-        .into_inner()
-        .plugins;
-    let works =
-        |name: &str| plugins.iter().any(|plugin| plugin.id == name && plugin.init_err.is_none());
-    ["overlayfs", "native"].into_iter().find(|name| works(name)).map(str::to_owned).ok_or_else(
-        || RuntimeError::Failed {
-            operation: "choose a snapshotter".to_owned(),
-            why: "neither overlayfs nor native works in this containerd; see its log".to_owned(),
-        },
-    )
-}
-
 #[async_trait]
 impl Runtime for Containerd {
     async fn version(&self) -> Result<String, RuntimeError> {
@@ -288,6 +275,10 @@ impl Runtime for Containerd {
 
     fn health(&self, node: &str, cgroup_root: &str) -> watch::Receiver<RuntimeHealth> {
         health::monitor(self.inner.clone(), node, cgroup_root)
+    }
+
+    fn begin_power_off(&self) {
+        self.inner.is_powering_off.store(true, Ordering::Relaxed);
     }
 
     async fn images(&self) -> Result<Vec<Image>, RuntimeError> {
@@ -324,7 +315,7 @@ impl Runtime for Containerd {
 
     async fn run_sandbox(&self, config: &SandboxConfig) -> Result<String, RuntimeError> {
         let choice = *self.inner.choice.lock().await;
-        let result = timed("run_podsandbox", self.inner.run_sandbox(config, choice)).await;
+        let result = timed("run_podsandbox", self.inner.run_sandbox(config, choice, None)).await;
         result.inspect_err(|_| self.inner.start_failed.notify_one())
     }
 

@@ -24,6 +24,7 @@ impl Inner {
         &self,
         config: &SandboxConfig,
         choice: Choice,
+        test_root: Option<&Mount>,
     ) -> Result<String, RuntimeError> {
         // The record keeps the handler, so a later change of the default does not affect this pod.
         // It does not name a crun that skiff chose, so that the pod can fall back to runc.
@@ -37,7 +38,7 @@ impl Inner {
         let operation =
             || format!("run sandbox of pod {}/{}", config.pod.namespace, config.pod.name);
         let failed = |status: Status| self.connection.failed(operation(), &status);
-        match self.begin_sandbox(config, &id, choice).await {
+        match self.begin_sandbox(config, &id, choice, test_root).await {
             Ok(()) => return Ok(id),
             Err(status) if already_exists(&status) => {}
             Err(status) => {
@@ -53,7 +54,7 @@ impl Inner {
         // Left behind half-made, or ended: make it anew.
         self.remove_sandbox(&id).await?;
         self.end_lost_shim(&id).await;
-        match self.begin_sandbox(config, &id, choice).await {
+        match self.begin_sandbox(config, &id, choice, test_root).await {
             Ok(()) => Ok(id),
             Err(status) => {
                 self.undo(&id).await;
@@ -67,6 +68,7 @@ impl Inner {
         config: &SandboxConfig,
         id: &str,
         choice: Choice,
+        test_root: Option<&Mount>,
     ) -> Result<(), Status> {
         let record = Record::sandbox(config, choice.shim, &self.boot_id);
         let cgroup = format!("{}/{id}", config.cgroup_parent.trim_end_matches('/'));
@@ -83,7 +85,11 @@ impl Inner {
         if let Some(range) = config.user_namespace {
             spec::join_user_namespace(&mut spec, range, &dir.join("user"));
         }
-        if config.user_namespace.is_some() || handlers::has_own_shim(&self.config, &config.handler)
+        if let Some(rootfs) = test_root {
+            spec["root"]["path"] = "rootfs".into();
+            mounts.push(rootfs.clone());
+        } else if config.user_namespace.is_some()
+            || handlers::has_own_shim(&self.config, &config.handler)
         {
             // The pod's root may have no access to the data directory, so the shim mounts it.
             spec["root"]["path"] = "rootfs".into();

@@ -336,6 +336,10 @@ impl Inner {
     }
 
     pub(super) async fn write_exit(&self, id: &str, exit: &ExitRecord) -> Result<(), Status> {
+        if self.is_powering_off.load(std::sync::atomic::Ordering::Relaxed) {
+            self.records.note(id, |kept| kept.exit = Some(exit.clone()));
+            return Ok(());
+        }
         let value = serde_json::to_string(exit).map_err(|e| Status::internal(e.to_string()))?;
         let container = api::Container {
             id: id.to_owned(),

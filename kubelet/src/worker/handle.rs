@@ -39,6 +39,8 @@ pub struct WorkerHandle {
     stop: OnceLock<StopRequest>,
     stop_requested: CancellationToken,
     stopped: CancellationToken,
+    /// The containers have stopped for a power-off, or the worker has ended.
+    pub(super) powered_off: CancellationToken,
 }
 
 /// While it exists, the worker starts no container. The worker syncs afterwards.
@@ -63,6 +65,7 @@ impl WorkerHandle {
             stop: OnceLock::new(),
             stop_requested: CancellationToken::new(),
             stopped: CancellationToken::new(),
+            powered_off: CancellationToken::new(),
         }
     }
 

@@ -26,6 +26,7 @@ pub struct Workers {
     deps: Arc<WorkerDeps>,
     shutdown: CancellationToken,
     workers: Mutex<HashMap<String, Arc<WorkerHandle>>>,
+    powers_off: CancellationToken,
     /// A sandbox or container without a worker was heard of.
     pub orphans: Arc<Notify>,
     pub static_pod_ended: Notify,
@@ -36,6 +37,7 @@ impl Workers {
         Arc::new(Self {
             deps,
             shutdown,
+            powers_off: CancellationToken::new(),
             static_pod_ended: Notify::new(),
             workers: Mutex::default(),
             orphans: Arc::default(),
@@ -59,6 +61,15 @@ impl Workers {
         let workers = self.lock();
         let priority = |handle: &WorkerHandle| handle.desired.borrow().pod.spec.priority;
         workers.values().map(|handle| (priority(handle).unwrap_or(0), handle.clone())).collect()
+    }
+
+    /// Stops all containers. The workers then do nothing more, and report no status.
+    pub async fn power_off(&self) {
+        self.deps.containers.runtime.begin_power_off();
+        self.powers_off.cancel();
+        for (_, handle) in self.by_priority() {
+            handle.powered_off.cancelled().await;
+        }
     }
 
     /// Where the API's pods come in. A pod of a known name and another uid is another pod.
@@ -130,6 +141,7 @@ impl Workers {
         skiff_kit::spawn(async move {
             pods.work(&handle).await;
             handle.confirm_stop();
+            handle.powered_off.cancel();
             let WorkerDeps { allocation, containers, volumes, images, .. } = &*pods.deps;
             allocation.admission.release(&uid);
             containers.probes.probes.forget(&uid);
@@ -163,7 +175,7 @@ impl Workers {
             let begun = Instant::now();
             let worker = async {
                 tokio::select! {
-                    () = Worker::new(self.deps.clone(), handle.clone()).run() => {}
+                    () = Worker::new(self.deps.clone(), handle.clone()).run(&self.powers_off) => {}
                     () = self.shutdown.cancelled() => {}
                 }
             };

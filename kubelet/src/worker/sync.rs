@@ -10,6 +10,7 @@ use skiff_kit::backoff::Backoff;
 use skiff_kit::clock::{Steps, Stopwatch};
 use skiff_proto::model::Pod;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::allocation::{Allocation, AllocationDeps};
 use super::containers::{ContainerDeps, Containers};
@@ -23,7 +24,7 @@ use crate::metrics::{POD_SYNCS, PodMetrics};
 use crate::pod::reference::{about_pod, pod_ref};
 use crate::pod::status::Waiting;
 use crate::pod::sync::{self, AdmissionStage, Step};
-use crate::pod::{plan, status};
+use crate::pod::{plan, status, termination};
 use crate::ports::PodRef;
 
 pub const FIRST_RETRY: Duration = Duration::from_millis(500);
@@ -102,11 +103,24 @@ impl Worker {
     }
 
     /// Returns when the pod is gone. Dropping the future leaves the containers running.
-    pub async fn run(self) {
+    pub async fn run(self, powers_off: &CancellationToken) {
         tokio::select! {
-            () = self.sync_until_gone() => {}
-            () = storage_limits::enforce(&self) => {}
+            biased;
+            () = powers_off.cancelled() => {}
+            () = self.sync_until_gone() => return,
+            () = storage_limits::enforce(&self) => return,
         }
+        if let Err(error) = Box::pin(self.stop_containers()).await {
+            tracing::warn!(pod = %self.pod_ref, "cannot stop the pod before the power-off: {error}");
+        }
+        self.handle.powered_off.cancel();
+        std::future::pending().await
+    }
+
+    async fn stop_containers(&self) -> Result<(), SyncError> {
+        let pod = self.handle.desired.borrow().pod.clone();
+        let observed = self.containers.observe(&pod).await?;
+        self.containers.stop_all(&pod, &observed, termination::pod_grace(&pod)).await
     }
 
     async fn sync_until_gone(&self) {
@@ -340,7 +354,7 @@ pub async fn sleep_until(at: Option<SystemTime>) {
 mod tests {
     use super::*;
 
-    fn bytes_of<F: Future>(_: impl Fn(Worker) -> F) -> usize {
+    fn bytes_of<F: Future>(_: impl Fn(Worker, &'static CancellationToken) -> F) -> usize {
         size_of::<F>()
     }
 

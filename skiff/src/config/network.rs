@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use skiff_dns::host::DIRECT_PORT;
+use skiff_local::local_cluster;
 use skiff_proxy::pod_network::{self, firewall};
 use skiff_proxy::policy::builtin::{Builtins, DNS_DIRECT_PORT};
 use skiff_proxy::{Config, Mode};
@@ -106,10 +107,13 @@ pub(super) fn dns(common: &Common) -> Option<skiff_dns::Config> {
     let defaults = skiff_dns::Config::new(*listen.first()?, &common.node_name);
     let ranges = common.addresses.cluster_cidr.iter().chain(common.addresses.service_cidr.iter());
     let cluster_cidrs = ranges.map(|range| range.to_string()).collect();
+    let host =
+        std::env::var(local_cluster::HOST_ADDRESS_VARIABLE).ok().and_then(|ip| ip.parse().ok());
     Some(skiff_dns::Config {
         listen,
         domain: common.cluster_domain.clone(),
         cluster_cidrs,
+        hosts: Vec::from_iter(host.map(|ip| (local_cluster::HOST_NAME.into(), ip))),
         ..defaults
     })
 }

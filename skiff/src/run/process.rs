@@ -60,6 +60,8 @@ impl Process {
         let shutdown = signalled.child_token();
         let (total, (ready, mut now_ready)) = (graph.parts(), watch::channel(BTreeSet::new()));
         let (mut beside, mut rules) = (JoinSet::new(), JoinSet::new());
+        let kubelet = pods.as_ref().map(|(_, kubelet)| kubelet.clone());
+        beside.spawn(signals::stop_pods_before_power_off(kubelet));
         beside.spawn(signals::stop_node_on_signal(signalled.clone(), pods, data_plane.clone()));
         beside.spawn(systemd::keep_telling(answers(api)));
         if let Some(listener) = self.health {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skiff_kubelet::config::shutdown::NodeShutdown;
+use skiff_local::local_cluster;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -66,6 +67,20 @@ pub async fn stop_node_on_signal(
         tracing::info!("stopping; containers keep running and are adopted at the next start");
     }
     shutdown.cancel();
+}
+
+/// On a node of a local cluster, SIGPWR announces that the supervisor will power the node off. The API, DNS and Services
+/// stay up for the pods that are still ending, on any node.
+pub async fn stop_pods_before_power_off(kubelet: Option<Arc<NodeShutdown>>) {
+    let is_local = std::env::var_os(local_cluster::HOST_ADDRESS_VARIABLE).is_some();
+    let power = is_local.then(|| signal(SignalKind::from_raw(nix::libc::SIGPWR)));
+    let Some(Ok(mut power)) = power else { return };
+    power.recv().await;
+    tracing::info!("stopping the pods, because the node is about to power off");
+    if let Some(kubelet) = kubelet {
+        kubelet.power_off().await;
+    }
+    systemd::tell(local_cluster::PODS_STOPPED);
 }
 
 async fn end_pods(grace: Duration, kubelet: &NodeShutdown) {

@@ -21,3 +21,28 @@ fn a_user_runs_breaks_and_deletes_a_cluster() {
 fn bad_input_and_interruptions_leave_nothing() {
     run("failures");
 }
+
+#[test]
+fn unusual_hosts_and_a_configuration_of_kind_work() {
+    run("hosts");
+}
+
+#[test]
+fn ports_change_while_a_cluster_runs() {
+    run("ports");
+}
+
+#[test]
+fn clones_are_consistent_and_independent() {
+    run("clones");
+}
+
+#[test]
+fn advice_fits_a_local_cluster() {
+    run("hints");
+}
+
+#[test]
+fn the_image_cache_and_the_registry_give_the_right_image() {
+    run("images");
+}

@@ -3,7 +3,7 @@
 set -euo pipefail
 root=$(dirname "$0")/../../../..
 chmod 755 .
-mkdir bin home noexec
+mkdir bin home noexec overlay layers
 ip link set lo up
 ip address add 198.18.254.1/32 dev lo
 touch bin/skiff ids
@@ -12,13 +12,20 @@ mount -t tmpfs -o noexec tmpfs noexec
 # Home directories often have these flags, which a user namespace cannot remove.
 mount --bind -o nosuid,nodev home home
 mount -t tmpfs tmpfs /run
+# The system's programs, where NixOS has them.
+mkdir -p /run/current-system/sw
+ln -s /usr/bin /run/current-system/sw/bin
+# A CI container's root file system.
+mount -t tmpfs tmpfs layers
+mkdir layers/{lower,upper,work}
+mount -t overlay overlay -o lowerdir=layers/lower,upperdir=layers/upper,workdir=layers/work overlay
 for file in /etc/subuid /etc/subgid; do mount --bind ids $file; done
 mount -t tmpfs tmpfs /dev/net
 mknod -m 600 /dev/net/tun c 10 200
 python3 "$root/deploy/demo/image.py" images >/dev/null
-cp "$(dirname "$0")/scenarios.sh" .
-chmod -R a+rX images scenarios.sh
-chown nobody ids home /dev/net/tun
+cp "$(dirname "$0")"/*.sh .
+chmod -R a+rX images ./*.sh
+chown nobody ids home overlay /dev/net/tun
 env -i HOME="$PWD/home" PATH="$PWD/bin:/usr/local/bin:/usr/bin" setpriv --reuid nobody --regid nogroup --clear-groups bash scenarios.sh "$2"
 # This shell stays as the first process, to reap orphans.
 exit

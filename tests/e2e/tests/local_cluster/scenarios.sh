@@ -13,8 +13,11 @@ demo() { prints 'Hello from' curl -sSm 5 -H 'Host: web.skiff.test' http://127.0.
 ready() { skiff wait --for condition=Ready --timeout 3m "$@"; }
 
 lifecycle() {
-    echo nobody:100000:65536 >ids
-    prints 'pods run without cpu and memory limits' skiff cluster create --agents 1 --port 8080:80
+    printf 'nobody:100000:1000\n65534:200000:70000\n' >ids
+    # The cluster outlives the binary that has created it.
+    cp bin/skiff ~/download
+    prints 'pods run without cpu and memory limits' ~/download cluster create --agents 1 --port 8080:80
+    rm ~/download
     prints ResourceLimitsUnavailable skiff describe node agent-1
     prints 'Through the Ingress .*127.0.0.1:8080' skiff demo
     demo
@@ -25,7 +28,7 @@ lifecycle() {
     fails 'cannot listen on 127.0.0.1:8080' skiff cluster create second --port 8080:80
     prints '^agent-1$' skiff cluster shell agent-1 hostname
 
-    # agent-1 gets the image from the cache.
+    # agent-1 copies the image from server-1.
     gzip -1 <images/demo-web-1.tar | skiff image import --node server-1
     skiff apply -f - <<END
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
@@ -60,13 +63,33 @@ END
     skiff cluster heal agent-1
     "${reach[@]}"
 
+    # A skiff process that dies is restarted, unless `kill` has ended it.
+    local pid
+    pid=$(cat "$clusters/default/nodes/agent-1/pid")
+    skiff cluster kill server-1 --signal KILL
+    kill -9 "$pid"
+    eventually fails '' grep -q "^$pid$" "$clusters/default/nodes/agent-1/pid"
+    prints 'server-1 .* Exited' skiff cluster nodes
+    skiff cluster heal
+
+    # A Job that is stopped has not completed, whatever its exit code.
+    skiff apply -f - <<END
+{apiVersion: v1, kind: Pod, metadata: {name: job}, spec: {restartPolicy: OnFailure,
+  containers: [{name: c, image: "$image", volumeMounts: [{name: home, mountPath: /home}],
+    command: [sh, -c, 'trap "echo TERM >>/home/signals; exit 0" TERM; echo started >>/home/signals; sleep 9999 & wait'],
+    lifecycle: {preStop: {exec: {command: [sh, -c, 'echo preStop >>/home/signals']}}}}],
+  volumes: [{name: home, hostPath: {path: "/host$HOME"}}]}}
+END
+    eventually test -s ~/signals
     skiff cluster stop
+    prints '^started preStop TERM$' xargs -a ~/signals
     prints 'default +Stopped' skiff cluster list
     # Another program has taken the API's port.
     busybox httpd -p "$(grep -oE '127.0.0.1:[0-9]+' ~/.kube/config)"
     skiff cluster start
     eventually prints kept skiff exec client -- cat /data/file
     eventually demo
+    eventually prints '^started preStop TERM started$' xargs -a ~/signals
 
     kill -9 "$(pgrep -f 'cluster internal supervise')"
     skiff cluster delete
@@ -79,11 +102,12 @@ failures() {
     fails 'invalid cluster name' skiff cluster delete ..
     fails 'set XDG_STATE_HOME' env XDG_STATE_HOME="$PWD/noexec" skiff cluster create
     echo nobody:100000:1000 >ids
-    fails 'usermod --add-subuids 101000-166535 ' skiff check --rootless
+    prints 'ID above 1000 .*usermod --add-subuids 101000-166535 ' skiff cluster run -- true
     : >ids
     fails 'kernel forbids new namespaces' unshare --map-current-user --keep-caps sh -c \
         'echo 0 >/proc/sys/user/max_user_namespaces && skiff cluster create'
     fails 'server-1 failed: .*--mistake' skiff cluster create --server-arg=--mistake
+    prints 'unexpected argument' cat "$clusters/../logs/default.log"
     eventually nothing_left
 
     for signal in INT KILL; do
@@ -95,15 +119,166 @@ failures() {
         eventually nothing_left
     done
 
+    # A CI system kills a job with all of its processes.
+    skiff cluster run -- sh -c 'touch ~/running; exec sleep 999' &
+    eventually test -e ~/running
+    kill -STOP $!
+    kill -9 "$(pgrep -f 'cluster internal supervise')" $!
+    eventually prints 'which a killed command left behind' skiff cluster list
+    eventually nothing_left
+
     # Without subordinate IDs or a tun device, the demo runs and a pull reaches the host's port.
     busybox httpd -p 127.0.0.1:5000
     local status=0
     skiff cluster run -- sh -c 'skiff demo; skiff cluster shell server-1 skiff image pull localhost:5000/none; exit 7' >~/run 2>&1 || status=$?
-    for line in 'without subordinate IDs' 'cannot reach anything outside' 'Through the NodePort' 'none:latest: not found'; do
+    for line in 'without subordinate IDs' 'cannot reach anything outside' 'Through the NodePort' 'none:latest: not found' 'skiff why -A'; do
         prints "$line" cat ~/run
     done
     [ $status = 7 ]
     eventually nothing_left
 }
+
+hosts() {
+    # Several ranges, as in Podman's own image.
+    printf 'nobody:100000:999\nnobody:200000:64537\n' >ids
+    XDG_STATE_HOME=$PWD/overlay PATH=$PWD/bin:/run/current-system/sw/bin skiff cluster run -- sh -ec "
+        skiff image import images/demo-web-1.tar
+        skiff run web --image $image --overrides '{\"spec\": {\"securityContext\": {\"runAsUser\": 65534}}}' -- sleep 999
+        skiff wait --for condition=Ready --timeout 2m pod/web"
+
+    mkdir ~/shared
+    echo mounted >~/shared/file
+    prints 'ignored nodes\[0\].image' skiff cluster create --config - <<END
+kind: Cluster
+apiVersion: kind.x-k8s.io/v1alpha4
+name: kind
+networking: {disableDefaultCNI: true, apiServerPort: 7443}
+nodes:
+- image: kindest/node
+  labels: {tier: edge}
+  extraMounts: [{hostPath: $HOME/shared, containerPath: /data, readOnly: true}]
+END
+    grep -q 'install a CNI plugin' ~/output
+    prints 'server-1 +NotReady' skiff get nodes -l tier=edge
+    prints 'server: https://127.0.0.1:7443' skiff cluster kubeconfig
+    prints mounted skiff cluster shell server-1 cat /data/file
+    fails 'Read-only' skiff cluster shell server-1 touch /data/file
+    skiff cluster delete kind
+    eventually nothing_left
+}
+
+# Sends a datagram to an address, and prints the response.
+udp() { (exec 3<>"/dev/udp/${1%:*}/${1#*:}" && echo "$2" >&3 && timeout 2 dd count=1 status=none <&3); }
+
+ports() {
+    echo nobody:100000:65536 >ids
+    busybox httpd -p 127.0.0.1:5432
+    busybox httpd -p '[::1]:5433'
+    skiff cluster create --agents 1 --host-port 5432 --publish-load-balancers
+    skiff image import images/demo-web-1.tar
+    skiff apply -f - <<END
+{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}}, spec: {nodeName: agent-1, containers: [{name: c, image: "$image"}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, externalTrafficPolicy: Local, selector: {app: web},
+  ports: [{name: a, port: 90, targetPort: 8080, nodePort: 30080}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: echo}, spec: {type: NodePort, externalTrafficPolicy: Local, selector: {app: web},
+  ports: [{port: 7000, protocol: UDP, nodePort: 30070}]}}
+END
+    ready pod/web
+
+    local fetch=(skiff exec web -- timeout 5 wget -qO-)
+    eventually prints nobody: "${fetch[@]}" http://host.skiff.internal:5432/ids
+    fails refused "${fetch[@]}" http://host.skiff.internal:5433/ids
+    skiff cluster port add --host 5433
+    prints nobody: "${fetch[@]}" http://host.skiff.internal:5433/ids
+    skiff cluster port remove --host 5432
+    fails refused "${fetch[@]}" http://host.skiff.internal:5432/ids
+
+    # server-1 has no endpoint, and drops the packets. It would hold a connection up for longer than curl waits.
+    eventually prints version curl -sSm 4 http://127.0.0.1:8090/
+    prints '"to": "default/web:90"' skiff cluster port list -o json
+    fails 'cannot listen on 127.0.0.1:5432' skiff cluster port add 5432:30080
+    skiff cluster port add 0:30080 7000:30070/udp
+    local address
+    address=$(skiff cluster port get 30080)
+    prints version curl -sSm 4 "http://$address/"
+
+    # The pod's network has a UDP server, which responds in capitals.
+    skiff cluster shell agent-1 sh -c 'exec nsenter --net="$(echo /run/netns/*)" python3 -c "$0"' '
+import socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 7000))
+while True:
+    data, client = server.recvfrom(99)
+    server.sendto(data.upper(), client)' &
+    eventually prints HELLO udp 127.0.0.1:7000 hello
+
+    skiff cluster port remove "${address#*:}"
+    fails '\(7\)' curl -sSm 4 "http://$address/"
+    skiff delete service web
+    eventually fails '\(7\)' curl -sSm 4 http://127.0.0.1:8090/
+    prints '"127.0.0.1:7000:30070/udp"' skiff cluster list -o json
+    skiff cluster delete
+}
+
+clones() {
+    echo nobody:100000:65536 >ids
+    skiff cluster create source --agents 1 --port 8080:30080
+    skiff image import images/demo-web-1.tar
+    # The writer keeps two files in step, so a copy that is not of one moment shows.
+    skiff apply -f - <<END
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {type: NodePort, selector: {app: db}, ports: [{port: 8080, nodePort: 30080}]}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: db, labels: {app: db}}, spec: {securityContext: {runAsUser: 999}, terminationGracePeriodSeconds: 1,
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}],
+  containers: [{name: c, image: "$image", volumeMounts: [{name: data, mountPath: /data}], workingDir: /data,
+    command: [httpd, -f, -p, "8080"], readinessProbe: {tcpSocket: {port: 8080}, initialDelaySeconds: 1}}]}}
+END
+    ready pod/db
+    skiff exec db -- sh -c 'echo source >rows; for i in $(seq 9); do mkdir $i; dd if=/dev/zero of=$i/pad bs=1M count=2 2>&1; done >/dev/null'
+    skiff exec db -- sh -c 'while [ ! -e end ]; do for i in 1 2 3 4 5 6 7 8 9; do echo >>$i/log; done; done' &
+    local writer=$! name jobs=()
+    eventually skiff exec db -- test -s 9/log
+
+    cat >~/test <<'END'
+skiff exec db -- sh -c "echo $1 >>rows"
+[ "$(skiff exec db -- cat rows | xargs)" = "source $1" ]
+[ "$(skiff exec db -- sh -c 'ls -ln */log' | awk '$3 == 999 { if (!low || $5 < low) low = $5; if ($5 > high) high = $5 } END { print high - low + !low * 9 }')" -le 1 ]
+skiff create configmap mine
+for _ in $(seq 100); do curl -sf "http://$(skiff cluster port get 30080)/rows" | grep -q "$1" && exit; sleep 0.3; done
+exit 1
+END
+    for name in one two; do
+        skiff cluster run --from source -- sh -e ~/test $name &
+        jobs+=($!)
+    done
+    for name in "${jobs[@]}"; do wait "$name"; done
+    skiff exec db -- touch end
+    wait $writer
+    prints '^source$' curl -sS http://127.0.0.1:8080/rows
+    fails 'not found' skiff get configmap mine
+    prints 'db +1/1 +Running +0 ' skiff get pods
+
+    skiff cluster stop source
+    fails 'already exists' skiff cluster clone source source
+    echo nobody:300000:65536 >ids
+    fails 'subordinate IDs have changed' skiff cluster clone source copy
+    echo nobody:100000:65536 >ids
+    fails 'keeps running' skiff cluster run --from source --keep-on-failure -- sh -c 'skiff create configmap evidence; exit 3'
+    name=$(grep -oE 'run-[a-z0-9]+' ~/output | head -n 1)
+    skiff --kubeconfig "$clusters/$name/kubeconfig" get configmap evidence
+    skiff cluster delete "$name"
+    skiff cluster clone source copy
+    skiff cluster delete source
+    sh -e ~/test three
+    skiff cluster delete copy
+    eventually nothing_left
+}
+
+hints() { . ./hints.sh; }
+images() { . ./images.sh; }
 
 "$1"

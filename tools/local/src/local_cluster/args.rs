@@ -3,11 +3,14 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, value_parser};
+use clap::{Args, Subcommand, ValueEnum, value_parser};
 use nix::sys::signal::Signal;
 use skiff_proto::go_duration::GoDuration;
 
-use super::spec::{MAX_AGENTS, NodeId, Options};
+use super::node_id::MAX_AGENTS;
+use super::port::{HostPort, Port};
+use super::spec::{NodeId, Options};
+use crate::{cache, registry};
 
 pub const DEFAULT_NAME: &str = "default";
 
@@ -33,13 +36,54 @@ pub enum Verb {
     Run {
         #[command(flatten)]
         create: Box<Create>,
+        /// Start from a clone of this cluster
+        #[arg(long, value_name = "SOURCE", conflicts_with_all = ["config", "servers", "agents",
+            "host_ports", "publish_load_balancers", "registry", "server_args", "agent_args",
+            "dual_stack", "network", "host_link", "no_image_cache"])]
+        from: Option<String>,
+        /// Keep the cluster running if the command fails
+        #[arg(long)]
+        keep_on_failure: bool,
         /// The command and its arguments
         #[arg(required = true, last = true)]
         command: Vec<OsString>,
     },
+    /// Copy a cluster with its objects, images and volumes, and make it the current context
+    Clone {
+        /// The cluster to copy. If it is running, it is paused during the copy
+        source: String,
+        /// Name of the new cluster
+        name: String,
+        /// Publish a node port here instead of at a free port. Repeatable
+        #[arg(short, long = "port", value_name = "[IP:]PORT:NODE_PORT[/udp]")]
+        ports: Vec<Port>,
+        /// Do not change your kubeconfig
+        #[arg(long)]
+        no_context: bool,
+        #[command(flatten)]
+        boot: Boot,
+    },
     /// List your clusters
     #[command(alias = "ls")]
-    List,
+    List(Listing),
+    /// Print a cluster's kubeconfig
+    Kubeconfig {
+        /// Name of the cluster [default: that of the current context, otherwise `default`]
+        name: Option<String>,
+    },
+    /// List, add or remove the ports between this machine and a cluster
+    #[command(subcommand)]
+    Port(PortVerb),
+    /// Show or prune the image cache that your clusters share
+    #[command(subcommand)]
+    Cache(cache::Args),
+    /// Delete old images from a cluster's registry
+    PruneRegistry {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        prune: registry::PruneArgs,
+    },
     /// Start a stopped cluster, or one node
     Start {
         #[command(flatten)]
@@ -50,8 +94,14 @@ pub enum Verb {
         #[command(flatten)]
         boot: Boot,
     },
-    /// Power off all nodes of a cluster, and keep their data
-    Stop(Name),
+    /// Stop a cluster's pods, power off its nodes, and keep their data
+    Stop {
+        #[command(flatten)]
+        cluster_name: Name,
+        /// How long to wait for pods, which also have their own grace periods. `0s` powers off at once
+        #[arg(long, value_name = "DURATION", default_value = "2m")]
+        timeout: GoDuration,
+    },
     /// Delete a cluster with its data, or one agent
     Delete {
         #[command(flatten)]
@@ -61,7 +111,12 @@ pub enum Verb {
         node: Option<NodeId>,
     },
     /// List the nodes with their processes and partitions
-    Nodes(Target),
+    Nodes {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        listing: Listing,
+    },
     /// Run a shell or a command as root on a node
     Shell {
         #[command(flatten)]
@@ -125,6 +180,65 @@ pub enum Internal {
     Remove {
         name: String,
     },
+    Copy {
+        source: String,
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum PortVerb {
+    /// List the published ports, and the ports of this machine that pods can reach
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        listing: Listing,
+    },
+    /// Print the address at which a port of the nodes or of a LoadBalancer is published
+    Get {
+        #[command(flatten)]
+        target: Target,
+        /// Such as 80 or 53/udp
+        port: HostPort,
+    },
+    /// Publish ports of the nodes, or let pods reach ports of this machine
+    Add {
+        #[command(flatten)]
+        target: Target,
+        /// Such as 8080:80. The default IP is 127.0.0.1, and the port 0 chooses a free one
+        #[arg(value_name = "[IP:]PORT:NODE_PORT[/udp]", required_unless_present = "host")]
+        ports: Vec<Port>,
+        /// Let pods reach this loopback port of this machine as host.skiff.internal. Repeatable
+        #[arg(long, value_name = "PORT[/udp]")]
+        host: Vec<HostPort>,
+    },
+    /// Undo `add`, and close the port's connections
+    #[command(alias = "rm")]
+    Remove {
+        #[command(flatten)]
+        target: Target,
+        /// Published ports of this machine, such as 8080
+        #[arg(value_name = "PORT[/udp]", required_unless_present = "host")]
+        ports: Vec<HostPort>,
+        /// A port of this machine that pods can reach. Repeatable
+        #[arg(long, value_name = "PORT[/udp]")]
+        host: Vec<HostPort>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Listing {
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    pub output: Format,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    Table,
+    Json,
 }
 
 #[derive(Debug, Args)]
@@ -142,17 +256,26 @@ pub struct Target {
 
 #[derive(Debug, Args)]
 pub struct Create {
-    /// Number of servers: 1, 3 or 5. They also run pods
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_servers)]
-    pub servers: u8,
-    /// Number of agents
-    #[arg(long, value_name = "N", default_value_t = 0,
-        value_parser = value_parser!(u8).range(..=i64::from(MAX_AGENTS)))]
-    pub agents: u8,
+    /// YAML file whose keys are these flags and `name`, or a configuration of kind. `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
     #[command(flatten)]
-    pub options: Options,
+    pub shape: Shape,
     #[command(flatten)]
     pub boot: Boot,
+}
+
+// The flags that a configuration file can set too.
+#[derive(Debug, Default, Args)]
+pub struct Shape {
+    /// Number of servers: 1, 3 or 5. They also run pods [default: 1]
+    #[arg(long, value_name = "N", value_parser = parse_servers)]
+    pub servers: Option<u8>,
+    /// Number of agents [default: 0]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(..=i64::from(MAX_AGENTS)))]
+    pub agents: Option<u8>,
+    #[command(flatten)]
+    pub options: Options,
 }
 
 #[derive(Debug, Args)]

@@ -3,12 +3,14 @@
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use skiff_admin::user::{merge, plan};
 use skiff_cli::Global;
 use skiff_cli::kubeconfig::{LISTS, edit, entry};
+use skiff_client::RestApi;
 use skiff_client::grpc::Server;
 use skiff_client::kubeconfig::Kubeconfig;
 use skiff_cluster::directories::KUBECONFIG;
@@ -39,6 +41,14 @@ pub fn name(cluster: &Cluster) -> String {
 pub fn endpoint(cluster: &Cluster) -> anyhow::Result<Server> {
     let path = cluster.node_dir(NodeId::FIRST).join(format!("root{KUBECONFIG}"));
     Ok(Server { url: cluster.spec.api_url(), ..Kubeconfig::load(&path)?.to_endpoint("")? })
+}
+
+pub fn api(cluster: &Cluster) -> anyhow::Result<Arc<RestApi>> {
+    Ok(RestApi::new(&endpoint(cluster)?, &Default::default())?)
+}
+
+pub fn text(cluster: &Cluster) -> anyhow::Result<String> {
+    Ok(Kubeconfig::single(&name(cluster), &endpoint(cluster)?).text()?)
 }
 
 pub fn write_own(cluster: &Cluster) -> anyhow::Result<PathBuf> {

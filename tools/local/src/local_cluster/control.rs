@@ -10,9 +10,11 @@ use anyhow::{Context, anyhow};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::port::Change;
 use super::spec::NodeId;
 use super::state::Cluster;
 
+pub const BEING_CLONED: &str = "the cluster is being cloned: try again when that is done";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_MESSAGE_BYTES: u64 = 16 << 20;
 
@@ -36,11 +38,17 @@ pub enum Request {
         one_way: bool,
     },
     Reconnect(Vec<NodeId>),
+    Ports(Change),
+    /// Pauses all processes of the nodes until the client closes the connection.
+    Freeze,
+    /// Lets the pods end for at most this long, and then acts as `Stop`.
+    Shutdown(Duration),
+    /// Powers off all nodes, and ends the supervisor.
     Stop,
 }
 
 /// Paths are those inside a node.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Launch {
     pub program: PathBuf,
     pub env: Vec<(OsString, OsString)>,
@@ -63,6 +71,12 @@ pub struct MachineStatus {
     pub is_paused: bool,
     /// All components of the skiff process have started.
     pub has_started: bool,
+    /// The skiff process has died, and is about to be started again.
+    #[serde(default)]
+    pub will_restart: bool,
+    /// Its pods are ending before a power-off.
+    #[serde(default)]
+    pub is_stopping: bool,
 }
 
 impl NodeStatus {
@@ -73,6 +87,8 @@ impl NodeStatus {
     pub fn state(&self) -> &'static str {
         match &self.machine {
             None => "Off",
+            Some(MachineStatus { will_restart: true, .. }) => "Restarting",
+            Some(MachineStatus { is_stopping: true, .. }) => "Stopping",
             Some(MachineStatus { skiff_pid: None, .. }) => "Exited",
             Some(MachineStatus { is_paused: true, .. }) => "Paused",
             Some(_) if !self.drops.is_empty() => "Partitioned",
@@ -96,20 +112,27 @@ pub fn receive<T: DeserializeOwned>(from: impl Read) -> io::Result<T> {
 }
 
 impl Cluster {
-    pub(super) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         UnixStream::connect(self.socket("control")).is_ok()
     }
 
     /// Returns the state of all nodes after the request.
     pub(super) fn request(&self, request: &Request) -> anyhow::Result<Vec<NodeStatus>> {
+        self.exchange(request).map(|(nodes, _)| nodes)
+    }
+
+    /// Also returns the connection.
+    pub(super) fn exchange(
+        &self,
+        request: &Request,
+    ) -> anyhow::Result<(Vec<NodeStatus>, UnixStream)> {
         let name = &self.name;
         let stream = UnixStream::connect(self.socket("control")).map_err(|_| {
             anyhow!("the cluster {name} is stopped: run `skiff cluster start {name}`")
         })?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         let reply: io::Result<Reply<_>> = send(&stream, request).and_then(|()| receive(&stream));
-        reply
-            .context("the cluster's supervisor did not respond")?
-            .map_err(|message| anyhow!(message))
+        let reply = reply.context("the cluster's supervisor did not respond")?;
+        Ok((reply.map_err(|message| anyhow!(message))?, stream))
     }
 }

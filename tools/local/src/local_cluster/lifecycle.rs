@@ -1,153 +1,60 @@
-//! The commands for whole clusters.
+//! The commands that start, stop and delete whole clusters.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::time::Instant;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, anyhow, bail, ensure};
-use clap::{Args, FromArgMatches};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use anyhow::{Context, anyhow, ensure};
+use serde_json::json;
 use skiff_cli::Global;
 use skiff_cli::out::{print, tell};
-use tokio::signal::unix::{self, SignalKind};
+use skiff_client::{Api, Patch, Target, WriteOptions};
+use skiff_proto::resource;
 
-use super::args::{Boot, Create};
-use super::control::{self, Request};
-use super::nodes::{self, Waiter};
+use super::args::Boot;
+use super::control::{self, BEING_CLONED, NodeStatus, Request};
+use super::nodes::{self, PROGRESS_INTERVAL, Waiter};
 use super::requirements::{self, Problem};
-use super::spec::{NodeId, Spec};
+use super::spec::NodeId;
 use super::state::{self, Cluster};
-use super::{context, supervisor};
+use super::{context, listing, pods, subordinate, supervisor};
 
-/// The signals that end a command. From their creation on, they no longer end the process.
-struct Interrupts([unix::Signal; 3]);
+/// The command that creates a cluster holds this lock until it ends.
+pub const CREATOR_LOCK: &str = "creator.lock";
+/// For the pods' status after `start`.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl Interrupts {
-    fn new() -> std::io::Result<Self> {
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
-        let [interrupt, terminate, hangup] = kinds.map(unix::signal);
-        Ok(Self([interrupt?, terminate?, hangup?]))
-    }
-
-    async fn next(&mut self) -> Signal {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => Signal::SIGINT,
-            _ = terminate.recv() => Signal::SIGTERM,
-            _ = hangup.recv() => Signal::SIGHUP,
-        }
-    }
-}
-
-/// A cluster that is deleted when this is dropped, as long as its spec says that it is temporary.
-/// If this process is killed, the supervisor deletes it.
-struct NewCluster {
-    cluster: Cluster,
-    supervisor: Option<Child>,
-    warnings: Vec<Problem>,
-    interrupts: Interrupts,
-}
-
-impl Drop for NewCluster {
-    fn drop(&mut self) {
-        if self.cluster.spec.is_temporary
-            && let Err(error) = remove(&self.cluster.name)
-        {
-            tell(format_args!("warning: {error:#}\n"));
-        }
-    }
-}
-
-impl NewCluster {
-    async fn new(name: &str, args: Create, kubeconfig: Option<PathBuf>) -> anyhow::Result<Self> {
-        let (options, mut interrupts) = (args.options.clone(), Interrupts::new()?);
-        ensure!(options.host_link.is_none() || geteuid().is_root(), "--host-link requires root");
-        ensure!(Waiter::new(&args.boot).waits(), "--timeout must be greater than zero");
-        if let Some(flag) = options.reserved_arg() {
-            bail!("the nodes of a local cluster cannot use {flag}: remove it");
-        }
-        let warnings = check(&state::directory(name)?)?;
-        let cache = state::xdg("XDG_CACHE_HOME", ".cache")?.join("images");
-        let spec = Spec {
-            servers: args.servers,
-            image_cache: (!options.no_image_cache).then_some(cache),
-            registries_file: state::xdg("XDG_CONFIG_HOME", ".config")?.join("registries.yaml"),
-            options,
-            api_port: 0,
-            kubeconfig,
-            is_temporary: true,
-        };
-        let (later, cluster) = (Interrupts::new()?, Cluster::create(name, spec)?);
-        let mut new = Self { cluster, supervisor: None, warnings, interrupts: later };
-        tokio::select! {
-            biased;
-            _ = interrupts.next() => bail!("interrupted"),
-            result = new.boot(&args) => result?,
-        }
-        Ok(new)
-    }
-
-    async fn boot(&mut self, args: &Create) -> anyhow::Result<()> {
-        let cluster = &mut self.cluster;
-        let servers = (1..=args.servers).map(NodeId::Server);
-        let all: Vec<_> = servers.chain((1..=args.agents).map(NodeId::Agent)).collect();
-        cluster.save()?;
-        all.iter().try_for_each(|node| fs::create_dir_all(cluster.node_dir(*node)))?;
-        self.supervisor = Some(supervisor::spawn(cluster, &mut self.warnings)?);
-
-        let mut waiter = Waiter::new(&args.boot);
-        nodes::launch(cluster, &all[..1], &args.boot)?;
-        waiter.started(cluster, NodeId::FIRST).await?;
-        let mut command = tokio::process::Command::new("/proc/self/exe");
-        command.args(["token", "create", "--role=server", "--ttl=0", "--kubeconfig"]);
-        let token = command.arg(context::write_own(cluster)?).arg0("skiff").output().await?;
-        ensure!(token.status.success(), "{}", String::from_utf8_lossy(&token.stderr));
-        skiff_kit::pki::write_private(&cluster.dir.join("token"), &token.stdout)?;
-        nodes::launch(cluster, &all[1..], &args.boot)?;
-        waiter.ready(cluster, &all).await
-    }
+pub fn problems(dir: &Path) -> Vec<Problem> {
+    requirements::check(dir).into_iter().chain(subordinate::problem()).collect()
 }
 
 /// Returns the warnings.
-fn check(dir: &Path) -> anyhow::Result<Vec<Problem>> {
-    let problems = requirements::check(dir);
+pub fn check(dir: &Path) -> anyhow::Result<Vec<Problem>> {
+    let problems = problems(dir);
     match problems.iter().find(|problem| problem.is_fatal) {
         Some(problem) => Err(anyhow!("{problem}")),
         None => Ok(problems),
     }
 }
 
-fn warn(problems: &[Problem]) {
+pub fn warn(problems: &[Problem]) {
     problems.iter().for_each(|problem| tell(format_args!("warning: {problem}\n")));
 }
 
-pub async fn create(
-    global: &Global,
-    name: &str,
-    args: Create,
-    kubeconfig: Option<PathBuf>,
-) -> anyhow::Result<()> {
-    ensure!(
-        global.context.is_none() && global.namespace.is_none(),
-        "a new cluster gets the context skiff-{name}: remove --context and --namespace"
-    );
-    let started = Instant::now();
-    let mut new = NewCluster::new(name, args, kubeconfig).await?;
-    context::add(&new.cluster)?;
-    new.cluster.spec.is_temporary = false;
-    new.cluster.save()?;
-    warn(&new.warnings);
-    print(format_args!("Created the cluster {name} in {:.1} s\n", started.elapsed().as_secs_f32()));
-    print_usage(global, &new.cluster);
-    Ok(())
-}
-
-fn print_usage(global: &Global, cluster: &Cluster) {
+pub fn print_usage(global: &Global, cluster: &Cluster) {
+    cluster
+        .spec
+        .options
+        .ports
+        .iter()
+        .filter(|port| port.is_chosen)
+        .for_each(listing::print_published);
+    if let Some(port) = cluster.spec.registry_port() {
+        print(format_args!("Push images to localhost:{port}\n"));
+    }
     let (context, dir) = (context::name(cluster), cluster.dir.display());
     match Cluster::current(global).is_some_and(|current| current.name == cluster.name) {
         true => print(format_args!("The current context is {context}. Try: skiff demo\n")),
@@ -155,44 +62,17 @@ fn print_usage(global: &Global, cluster: &Cluster) {
     }
 }
 
-async fn create_temporary(args: Create) -> anyhow::Result<NewCluster> {
-    NewCluster::new(&format!("run-{}", skiff_kit::tls::random_text(8)?), args, None).await
-}
-
-pub async fn run(args: Create, command: &[OsString]) -> anyhow::Result<i32> {
-    let (program, arguments) = command.split_first().context("no command")?;
-    let mut new = create_temporary(args).await?;
-    warn(&new.warnings);
-    let mut command = tokio::process::Command::new(program);
-    let child =
-        command.args(arguments).env("KUBECONFIG", new.cluster.dir.join("kubeconfig")).spawn();
-    let mut child = child.with_context(|| format!("run {}", program.display()))?;
-    loop {
-        let signal = tokio::select! {
-            status = child.wait() => return Ok(nodes::exit_code(status?)),
-            signal = new.interrupts.next() => signal,
-        };
-        // A terminal has sent Ctrl-C to the command too.
-        let has_it = signal == Signal::SIGINT && File::open("/dev/tty").is_ok();
-        if let Some(pid) = child.id().filter(|_| !has_it) {
-            kill(Pid::from_raw(pid.cast_signed()), signal)?;
-        }
-    }
-}
-
-/// Finds this host's problems, by creating a cluster if that can work.
-pub async fn probe() -> anyhow::Result<Vec<Problem>> {
-    let mut problems = requirements::check(&state::base()?);
-    if problems.iter().any(|problem| problem.is_fatal) {
-        return Ok(problems);
-    }
-    let parser = Create::augment_args(clap::Command::new("create"));
-    let args = Create::from_arg_matches(&parser.get_matches_from(["create", "--no-image-cache"]))?;
-    match create_temporary(args).await {
-        Ok(mut new) => problems = std::mem::take(&mut new.warnings),
-        Err(error) => problems.push(Problem::fatal("a test cluster", format!("{error:#}"))),
-    }
-    Ok(problems)
+/// Writes the ConfigMap of KEP-1755, in which tools such as Tilt look for a registry.
+pub async fn announce_registry(cluster: &Cluster) -> anyhow::Result<()> {
+    let Some(port) = cluster.spec.registry_port() else { return Ok(()) };
+    let (namespace, name) = ("kube-public", "local-registry-hosting");
+    let json = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name},
+        "data": {"localRegistryHosting.v1": format!("host: \"localhost:{port}\"\n")}});
+    let patch = Patch::Apply { json: json.to_string().into(), force: true };
+    let options = WriteOptions { field_manager: "skiff-cluster".into(), ..WriteOptions::default() };
+    let target = Target::one(&resource::CONFIG_MAPS, namespace, name);
+    let written = context::api(cluster)?.patch(&target, patch, &options).await;
+    written.map(drop).with_context(|| format!("write the ConfigMap {namespace}/{name}"))
 }
 
 pub async fn start(
@@ -201,30 +81,120 @@ pub async fn start(
     node: Option<NodeId>,
     boot: &Boot,
 ) -> anyhow::Result<()> {
-    let mut cluster = Cluster::open(name)?;
+    let (mut cluster, mut booted) = (Cluster::open(name)?, None);
     if node.is_none() && !cluster.is_running() {
         ensure!(!cluster.spec.is_temporary, "the cluster {name} is incomplete, so delete it");
         let mut warnings = check(&cluster.dir)?;
         supervisor::spawn(&mut cluster, &mut warnings)?;
         warn(&warnings);
+        pods::record(&cluster, None)?;
+        booted = Some(SystemTime::now());
     }
-    let nodes = node.map_or_else(|| cluster.nodes(), |node| vec![node]);
+    let (nodes, mut waiter) =
+        (node.map_or_else(|| cluster.nodes(), |node| vec![node]), Waiter::new(boot));
     nodes::launch(&cluster, &nodes, boot)?;
-    let ready = Waiter::new(boot).ready(&cluster, &nodes).await;
+    let ready = waiter.ready(&cluster, &nodes).await;
     if let Some(node) = node {
         return ready.map(|()| print(format_args!("Started {node}\n")));
     }
     // The port or the certificate may have changed.
     ready.and(context::write_own(&cluster).and_then(|_| context::add(&cluster)))?;
+    if waiter.waits() {
+        announce_registry(&cluster).await?;
+        if let Some(booted) = booted
+            && let Err(error) = pods::wait(
+                &cluster,
+                &mut Waiter::within(STATUS_TIMEOUT),
+                booted,
+                Default::default(),
+            )
+            .await
+        {
+            tell(format_args!("warning: {error}\n"));
+        }
+    }
     print(format_args!("Started the cluster {name}\n"));
     print_usage(global, &cluster);
     Ok(())
 }
 
-pub fn stop(name: &str) -> anyhow::Result<()> {
-    stop_and_lock(&Cluster::open(name)?.dir)?;
+pub async fn stop(name: &str, timeout: Duration) -> anyhow::Result<()> {
+    let cluster = Cluster::open(name)?;
+    if cluster.is_running() {
+        let ready = pods::ready(&cluster).await;
+        end_pods(&cluster, timeout).await;
+        // Only clones wait for these pods, and a full disk must not prevent a stop.
+        let _ = pods::record(&cluster, ready.as_ref());
+    }
+    stop_and_lock(&cluster.dir)?;
     print(format_args!("Stopped the cluster {name}\n"));
     Ok(())
+}
+
+/// The supervisor powers the nodes off afterwards, even if this command is interrupted.
+async fn end_pods(cluster: &Cluster, timeout: Duration) {
+    let having = |nodes: &[NodeStatus], states: &[&str]| {
+        let nodes = nodes.iter().filter(|node| states.contains(&node.state()));
+        Vec::from_iter(nodes.map(|node| node.id.to_string())).join(", ")
+    };
+    let (started, mut waiting) = loop {
+        match cluster.request(&Request::Shutdown(timeout)) {
+            Err(error) if error.to_string() == BEING_CLONED => {
+                tokio::time::sleep(Duration::from_millis(200)).await
+            }
+            Err(error) => {
+                return tell(format_args!("warning: the pods get no time to end: {error:#}\n"));
+            }
+            Ok(nodes) => {
+                let exited = having(&nodes, &["Exited", "Restarting"]);
+                if !exited.is_empty() {
+                    tell(format_args!(
+                        "warning: skiff is not running on {exited}, so the pods there are killed\n"
+                    ));
+                }
+                break (Instant::now(), having(&nodes, &["Stopping"]));
+            }
+        }
+    };
+    let mut reported = started;
+    while let Ok(nodes) = cluster.request(&Request::Status) {
+        waiting = having(&nodes, &["Stopping"]);
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            tell(format_args!(
+                "Waiting for the pods on {waiting} to end. `--timeout 0s` does not wait\n"
+            ));
+            reported = Instant::now();
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    if !timeout.is_zero() && started.elapsed() >= timeout {
+        tell(format_args!(
+            "warning: pods on {waiting} did not end within {timeout:?}, and were killed\n"
+        ));
+    }
+}
+
+/// Deletes the temporary clusters whose command and supervisor were both killed, as by a CI system.
+pub fn remove_abandoned() {
+    let names = state::base().map(|base| state::entries(&base)).unwrap_or_default();
+    for cluster in
+        names.iter().flat_map(|name| Cluster::open(name)).filter(|it| it.spec.is_temporary)
+    {
+        let lock = File::create(cluster.dir.join(CREATOR_LOCK));
+        if lock.as_ref().is_ok_and(|lock| lock.try_lock().is_ok())
+            && !cluster.is_running()
+            // Its command may have completed meanwhile.
+            && Cluster::open(&cluster.name).is_ok_and(|now| now.spec.is_temporary)
+        {
+            match remove(&cluster.name) {
+                Ok(_) => tell(format_args!(
+                    "Deleted the cluster {}, which a killed command left behind\n",
+                    cluster.name
+                )),
+                Err(error) => tell(format_args!("warning: {error:#}\n")),
+            }
+        }
+    }
 }
 
 /// It does not read `cluster.json`, which may be damaged.
@@ -237,7 +207,7 @@ fn stop_and_lock(dir: &Path) -> anyhow::Result<File> {
         handle.try_lock().map_err(|_| std::io::ErrorKind::ResourceBusy.into())
     };
     state::remove_when_unused(stop)
-        .context("the process `skiff cluster internal supervise` does not stop: kill it")?;
+        .context("the cluster is being cloned, or the process `skiff cluster internal supervise` hangs: kill it")?;
     supervisor::remove_cgroups(dir)?;
     Ok(handle)
 }
@@ -251,7 +221,7 @@ pub fn delete(name: &str) -> anyhow::Result<()> {
 }
 
 /// Returns false if the cluster does not exist.
-fn remove(name: &str) -> anyhow::Result<bool> {
+pub fn remove(name: &str) -> anyhow::Result<bool> {
     let dir = state::directory(name)?;
     if !dir.exists() {
         return Ok(false);
@@ -278,25 +248,4 @@ fn remove(name: &str) -> anyhow::Result<bool> {
         tell(format_args!("{}", String::from_utf8_lossy(&output.stderr)));
     }
     Ok(true)
-}
-
-pub fn list() -> anyhow::Result<()> {
-    let row = |name: String| {
-        let Ok(cluster) = Cluster::open(&name) else { return vec![name, "Damaged".into()] };
-        let (status, total) = (cluster.request(&Request::Status), cluster.nodes().len());
-        let running = status.iter().flatten().filter_map(|node| node.skiff_pid()).count();
-        let state = match status {
-            Err(_) if cluster.is_running() => "Unknown",
-            Err(_) => "Stopped",
-            Ok(nodes) if nodes.iter().all(|node| node.state() == "Running") => "Running",
-            Ok(_) => "Degraded",
-        };
-        let ports = cluster.spec.options.ports.iter().map(|p| format!("{}:{}", p.host, p.node));
-        let ports = Vec::from_iter(ports).join(",");
-        vec![name, state.into(), format!("{running}/{total}"), cluster.spec.api_url(), ports]
-    };
-    let rows: Vec<_> = state::entries(&state::base()?).into_iter().map(row).collect();
-    let header = ["NAME", "STATUS", "NODES", "API", "PORTS"];
-    print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
-    Ok(())
 }

@@ -4,14 +4,23 @@
 //! its nodes. The commands send it requests over a Unix socket in the cluster's directory.
 
 mod args;
+mod binary;
+mod clone;
+mod config;
 mod context;
 mod control;
+mod create;
 mod lifecycle;
+mod listing;
 mod namespaces;
+mod node_id;
 mod nodes;
+mod pods;
+mod port;
 pub mod requirements;
 mod spec;
 mod state;
+pub mod subordinate;
 mod supervisor;
 
 use anyhow::{anyhow, ensure};
@@ -19,13 +28,18 @@ use skiff_admin::check::{Finding, report};
 use skiff_cli::Global;
 
 pub use self::args::ClusterArgs;
-use self::args::{DEFAULT_NAME, Internal, Verb};
+use self::args::{Create, DEFAULT_NAME, Internal, PortVerb, Verb};
 use self::control::Request;
+use self::create::Origin;
+use self::port::Change;
+pub use self::port::{Port, Protocol};
+pub use self::spec::{HOST_ADDRESS_VARIABLE, HOST_NAME, PODS_STOPPED};
 pub use self::state::Cluster;
+use crate::{cache, registry};
 
 /// `skiff check --rootless`. Returns the exit code.
 pub async fn check() -> anyhow::Result<i32> {
-    let problems = lifecycle::probe().await?;
+    let problems = create::probe().await?;
     let works = problems.iter().all(|problem| !problem.is_fatal);
     let good =
         works.then(|| Finding::Good("a test cluster became Ready and ran a container".into()));
@@ -49,28 +63,80 @@ pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
             Ok(name)
         })
     };
+    let kubeconfig = |no_context: bool| (!no_context).then(|| context::file(global)).transpose();
     match args.verb {
         Verb::Create { cluster_name, no_context, create } => {
-            let kubeconfig = (!no_context).then(|| context::file(global)).transpose()?;
-            lifecycle::create(
+            let Create { config, shape, boot } = *create;
+            let config = config::load(config.as_deref(), shape)?;
+            let name = cluster_name.name.or(config.name.clone()).unwrap_or(DEFAULT_NAME.into());
+            create::create(
                 global,
-                cluster_name.name.as_deref().unwrap_or(DEFAULT_NAME),
-                *create,
-                kubeconfig,
+                &name,
+                &Origin::Empty(config.into()),
+                &boot,
+                kubeconfig(no_context)?,
             )
             .await?;
         }
-        Verb::Run { create, command } => return lifecycle::run(*create, &command).await,
-        Verb::List => lifecycle::list()?,
+        Verb::Clone { source, name, ports, no_context, boot } => {
+            let origin = Origin::Clone(Cluster::open(&source)?.into(), ports);
+            create::create(global, &name, &origin, &boot, kubeconfig(no_context)?).await?;
+        }
+        Verb::Run { create, from, keep_on_failure, command } => {
+            let Create { config, shape, boot } = *create;
+            let origin = match from {
+                Some(source) => Origin::Clone(Cluster::open(&source)?.into(), shape.options.ports),
+                None => Origin::Empty(config::load(config.as_deref(), shape)?.into()),
+            };
+            return create::run(&origin, &boot, keep_on_failure, &command).await;
+        }
+        Verb::List(listing) => {
+            lifecycle::remove_abandoned();
+            listing::clusters(&listing)?;
+        }
+        Verb::Kubeconfig { name } => {
+            skiff_cli::out::print(format_args!(
+                "{}",
+                context::text(&select(args::Target { name })?)?
+            ));
+        }
+        Verb::Port(PortVerb::List { target, listing }) => {
+            listing::ports(&select(target)?, &listing)?
+        }
+        Verb::Port(PortVerb::Get { target, port }) => {
+            listing::print_address(&select(target)?, port)?
+        }
+        Verb::Port(PortVerb::Add { target, ports, host }) => {
+            let (cluster, published) = (select(target)?, ports.into_iter().map(Change::Publish));
+            let mut changes = published.chain(host.into_iter().map(Change::AllowHost));
+            changes.try_for_each(|change| listing::change_port(&cluster, change))?;
+        }
+        Verb::Port(PortVerb::Remove { target, ports, host }) => {
+            let (cluster, published) = (select(target)?, ports.into_iter().map(Change::Unpublish));
+            let mut changes = published.chain(host.into_iter().map(Change::DenyHost));
+            changes.try_for_each(|change| listing::change_port(&cluster, change))?;
+        }
+        Verb::Cache(args) => cache::run(args, &state::image_cache()?)?,
+        Verb::PruneRegistry { target, prune } => {
+            let cluster = select(target)?;
+            ensure!(
+                cluster.spec.registry_port().is_some(),
+                "the cluster {} has no registry",
+                cluster.name
+            );
+            registry::prune(&prune, &cluster.dir.join(state::REGISTRY_DIR))?;
+        }
         Verb::Start { cluster_name, node, boot } => {
             lifecycle::start(global, &named(cluster_name)?, node, &boot).await?;
         }
-        Verb::Stop(cluster) => lifecycle::stop(&named(cluster)?)?,
+        Verb::Stop { cluster_name, timeout } => {
+            lifecycle::stop(&named(cluster_name)?, timeout.positive().unwrap_or_default()).await?;
+        }
         Verb::Delete { cluster_name, node: None } => lifecycle::delete(&named(cluster_name)?)?,
         Verb::Delete { cluster_name, node: Some(node) } => {
             nodes::delete(&Cluster::open(&named(cluster_name)?)?, node).await?;
         }
-        Verb::Nodes(target) => nodes::list(&select(target)?)?,
+        Verb::Nodes { target, listing } => listing::nodes(&select(target)?, &listing)?,
         Verb::Shell { target, node, command } => {
             return nodes::shell(&select(target)?, node, &command);
         }
@@ -86,6 +152,7 @@ pub async fn run(global: &Global, args: ClusterArgs) -> anyhow::Result<i32> {
         Verb::Internal(Internal::Init { node, own_cgroups }) => {
             supervisor::init(node, own_cgroups)?
         }
+        Verb::Internal(Internal::Copy { source, name }) => clone::copy_files(&source, &name)?,
         Verb::Internal(Internal::Remove { name }) => {
             let dir = state::directory(&name)?;
             namespaces::become_root()?;

@@ -10,7 +10,11 @@ use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 
-use super::requirements::{self, IDS};
+use super::requirements::{self, Problem};
+use super::subordinate;
+
+/// In the cluster's directory: the ID mapping that its files were written with.
+pub const IDS_FILE: &str = "ids";
 
 /// Makes this process root in a new user namespace, unless it is root. It must have one thread.
 pub fn become_root() -> anyhow::Result<()> {
@@ -19,7 +23,7 @@ pub fn become_root() -> anyhow::Result<()> {
         return Ok(());
     }
     let enter = || unshare(CloneFlags::CLONE_NEWUSER).with_context(requirements::forbidden);
-    let Ok([uids, gids]) = requirements::subordinate_ids() else {
+    let Ok([uids, gids]) = subordinate::find() else {
         enter()?;
         return fs::write("/proc/self/setgroups", "deny")
             .and_then(|()| fs::write("/proc/self/uid_map", format!("0 {uid} 1")))
@@ -27,9 +31,9 @@ pub fn become_root() -> anyhow::Result<()> {
             .with_context(requirements::forbidden);
     };
     // These setuid programs have their privileges only outside the namespace.
-    let script = format!(
-        "read _ && newuidmap {pid} 0 {uid} 1 1 {uids} {IDS} && newgidmap {pid} 0 {gid} 1 1 {gids} {IDS}"
-    );
+    let [uids, gids] = [uids, gids].map(|ranges| subordinate::mapping(&ranges));
+    let script =
+        format!("read _ && newuidmap {pid} 0 {uid} 1{uids} && newgidmap {pid} 0 {gid} 1{gids}");
     let mut command = Command::new("/bin/sh");
     command.args(["-c", &script]).env("PATH", requirements::search_path());
     let mut mapper =
@@ -45,6 +49,17 @@ pub fn become_root() -> anyhow::Result<()> {
         stderr.trim()
     );
     Ok(())
+}
+
+/// Compares the IDs of this user namespace with those of the cluster's files, and returns them.
+pub fn check_ids(cluster_dir: &Path) -> (String, Option<Problem>) {
+    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+    let now = read("/proc/self/uid_map".as_ref()) + &read("/proc/self/gid_map".as_ref());
+    let before = read(&cluster_dir.join(IDS_FILE));
+    let has_changed = before.lines().any(|range| now.lines().all(|line| line != range));
+    let what = "your subordinate IDs have changed, so the cluster's files have the wrong owners";
+    let fix = "restore /etc/subuid and /etc/subgid, or create the cluster again";
+    (now, has_changed.then(|| Problem::warning(what, fix)))
 }
 
 pub fn open(pid: u32, kind: &str) -> io::Result<File> {

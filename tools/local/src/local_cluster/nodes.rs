@@ -14,18 +14,21 @@ use serde_json::Value;
 use skiff_admin::registries::{DIAL_SOCKET_VARIABLE, IMAGE_CACHE_VARIABLE, LAYER_STORE_VARIABLE};
 use skiff_cli::manifest::text;
 use skiff_cli::out::{print, tell};
-use skiff_client::{Api, RestApi, Target};
+use skiff_client::{Api, Target};
 use skiff_proto::resource;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::args::Boot;
-use super::control::{Launch, MachineStatus, NodeStatus, Request};
-use super::spec::{CLUSTER_MOUNT, LAYER_STORE_LINK, NodeId, in_node};
+use super::control::{Launch, MachineStatus, Request};
+use super::spec::{CLUSTER_MOUNT, HOST_ADDRESS_VARIABLE, LAYER_STORE_LINK, NodeId, in_node};
 use super::state::{Cluster, create_private};
-use super::{context, namespaces, requirements};
+use super::{binary, context, namespaces, requirements};
 
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The kubelet reports this only after several attempts, so it rarely ends by itself.
+const RUNTIME_FAILURE: &str = "container runtime cannot start containers";
+const RUNTIME_FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
 /// From SIGTERM to SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Variables that name things which a node does not have.
@@ -64,6 +67,8 @@ fn environment(cluster: &Cluster) -> anyhow::Result<Vec<(OsString, OsString)>> {
     path.push(translate(requirements::search_path())?);
     set("PATH", path);
     set(DIAL_SOCKET_VARIABLE, format!("{CLUSTER_MOUNT}/dial.sock").into());
+    let options = &cluster.spec.options;
+    set(HOST_ADDRESS_VARIABLE, options.ipv4(options.bridge_byte()).to_string().into());
     if let Some(dir) = &cluster.spec.image_cache {
         let created = create_private(dir).and_then(|dir| host_path(&dir));
         let fix =
@@ -75,8 +80,9 @@ fn environment(cluster: &Cluster) -> anyhow::Result<Vec<(OsString, OsString)>> {
 }
 
 pub fn launch(cluster: &Cluster, nodes: &[NodeId], boot: &Boot) -> anyhow::Result<()> {
-    let binary = boot.node_binary.clone().map_or_else(env::current_exe, Ok)?;
-    let program = host_path(&binary).with_context(|| format!("find {}", binary.display()))?;
+    let file = boot.node_binary.as_deref().unwrap_or("/proc/self/exe".as_ref());
+    let program =
+        binary::install(cluster, file).with_context(|| format!("copy {}", file.display()))?;
     let launch = Launch { program, env: environment(cluster)? };
     cluster.request(&Request::Start { nodes: nodes.to_vec(), launch }).map(drop)
 }
@@ -104,7 +110,10 @@ pub struct Waiter {
 
 impl Waiter {
     pub fn new(boot: &Boot) -> Self {
-        let timeout = boot.timeout.positive().unwrap_or_default();
+        Self::within(boot.timeout.positive().unwrap_or_default())
+    }
+
+    pub fn within(timeout: Duration) -> Self {
         Self { started: Instant::now(), reported: Instant::now(), timeout }
     }
 
@@ -112,7 +121,7 @@ impl Waiter {
         !self.timeout.is_zero()
     }
 
-    async fn pause(&mut self, what: impl Fn() -> String) -> anyhow::Result<()> {
+    pub async fn pause(&mut self, what: impl Fn() -> String) -> anyhow::Result<()> {
         let (elapsed, timeout) = (self.started.elapsed(), self.timeout);
         ensure!(elapsed < timeout, "timed out after {timeout:?} waiting for {}", what());
         if self.reported.elapsed() >= PROGRESS_INTERVAL {
@@ -128,7 +137,9 @@ impl Waiter {
         loop {
             let log = || last_words(cluster, node);
             match machine(cluster, node)? {
-                MachineStatus { skiff_pid: None, .. } => bail!("{node} failed: {}", log()),
+                MachineStatus { skiff_pid: None, will_restart: false, .. } => {
+                    bail!("{node} failed: {}", log())
+                }
                 MachineStatus { has_started: true, boot_id, .. } => return Ok(boot_id),
                 _ => {
                     let paused = self.pause(|| format!("{node} to start")).await;
@@ -142,19 +153,41 @@ impl Waiter {
     pub async fn ready(&mut self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<()> {
         let Some(first) = nodes.first().filter(|_| self.waits()) else { return Ok(()) };
         self.started(cluster, *first).await?;
-        let api = RestApi::new(&context::endpoint(cluster)?, &Default::default())?;
+        let api = context::api(cluster)?;
         let get = async |target: Target| -> anyhow::Result<Value> {
             Ok(tokio::time::timeout(REQUEST_TIMEOUT, api.get(&target)).await??.parse()?)
         };
+        let mut without_network = Vec::new();
         for node in nodes {
+            let mut failing_since = None;
             loop {
                 let (boot_id, name) = (self.started(cluster, *node).await?, node.to_string());
                 let object = get(Target::one(&resource::NODES, "", &name)).await;
-                match object.and_then(|object| check_ready(&object, &boot_id)) {
-                    Ok(()) => break,
-                    Err(error) => self.pause(|| format!("{node}: {error}")).await?,
+                let Err(error) = object.and_then(|object| check_ready(&object, &boot_id)) else {
+                    break;
+                };
+                let error = error.to_string();
+                // The user installs the plugin through the API, so no node can be Ready before that.
+                if error.contains("cni config uninitialized")
+                    && cluster.spec.options.has_arg("--cni-conf-dir")
+                {
+                    break without_network.push(name);
                 }
+                let is_failing =
+                    error.starts_with(RUNTIME_FAILURE) && !error.contains("not started yet");
+                failing_since = is_failing.then(|| failing_since.unwrap_or_else(Instant::now));
+                ensure!(
+                    failing_since.is_none_or(|since| since.elapsed() < RUNTIME_FAILURE_TIMEOUT),
+                    "{node}: {error}"
+                );
+                self.pause(|| format!("{node}: {error}")).await?;
             }
+        }
+        if !without_network.is_empty() {
+            tell(format_args!(
+                "warning: install a CNI plugin to make these nodes Ready: {}\n",
+                without_network.join(", ")
+            ));
         }
         while get(Target::one(&resource::SERVICE_ACCOUNTS, "default", "default")).await.is_err() {
             self.pause(|| "the default service account".into()).await?;
@@ -176,22 +209,13 @@ fn check_ready(node: &Value, boot_id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn list(cluster: &Cluster) -> anyhow::Result<()> {
-    let row = |node: &NodeStatus| {
-        let address = cluster.spec.options.ipv4(node.id.byte()).to_string();
-        let pid = node.skiff_pid().map_or("-".into(), |pid| pid.to_string());
-        let drops = Vec::from_iter(node.drops.iter().map(NodeId::to_string)).join(",");
-        vec![node.id.to_string(), address, node.state().into(), pid, drops]
-    };
-    let rows: Vec<_> = cluster.request(&Request::Status)?.iter().map(row).collect();
-    let header = ["NAME", "ADDRESS", "STATE", "PID", "DROPS-FROM"];
-    print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
-    Ok(())
-}
-
 pub fn shell(cluster: &Cluster, node: NodeId, words: &[OsString]) -> anyhow::Result<i32> {
     let pid = machine(cluster, node)?.init_pid;
-    let program = words.first().cloned().or(env::var_os("SHELL")).unwrap_or("/bin/sh".into());
+    // On NixOS, the user's shell is behind a link in /run.
+    let shell = env::var_os("SHELL").map(PathBuf::from);
+    let shell =
+        shell.and_then(|shell| Some(host_path(shell.parent()?).ok()?.join(shell.file_name()?)));
+    let program = words.first().cloned().or(shell.map(Into::into)).unwrap_or("/bin/sh".into());
     let mut command = Command::new(&program);
     command.args(words.iter().skip(1)).env_clear().envs(environment(cluster)?);
     let for_agents = format!("{CLUSTER_MOUNT}/{}", context::FOR_AGENTS);
@@ -252,8 +276,7 @@ pub async fn heal(
 
 pub async fn delete(cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
     cluster.request(&Request::Remove(node))?;
-    let (api, name) =
-        (RestApi::new(&context::endpoint(cluster)?, &Default::default())?, node.to_string());
+    let (api, name) = (context::api(cluster)?, node.to_string());
     let (target, options) = (Target::one(&resource::NODES, "", &name), Default::default());
     let deleted = tokio::time::timeout(REQUEST_TIMEOUT, api.delete(&target, &options)).await;
     if !deleted.is_ok_and(|result| result.err().is_none_or(|status| status.code == 404)) {

@@ -1,16 +1,16 @@
 //! What a host needs for local clusters.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{env, fmt, fs};
 
-use nix::sys::statfs::{self, FUSE_SUPER_MAGIC, FsType, NFS_SUPER_MAGIC};
+use nix::sys::statfs::{self, FUSE_SUPER_MAGIC, FsType, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC};
 use nix::sys::statvfs::FsFlags;
-use nix::unistd::{User, geteuid};
+use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-/// The subordinate IDs that a cluster uses. Images commonly use IDs up to 65535.
-pub const IDS: u64 = 65_536;
+/// Directories of the host that a node does not see at all.
+pub const HIDDEN: [&str; 3] = ["proc", "sys", "run"];
 /// Programs, with their Debian packages.
 const PROGRAMS: [(&str, &str); 3] =
     [("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")];
@@ -55,18 +55,31 @@ pub fn check(state_dir: &Path) -> Vec<Problem> {
         let fix = format!("run `sudo apt-get install {}`", packages.join(" "));
         Problem::fatal(format!("cannot find {}", programs.join(", ")), fix)
     }));
+    let is_hidden = |path: &PathBuf| HIDDEN.iter().any(|dir| path.starts_with(format!("/{dir}")));
+    problems.extend(programs_found().into_iter().map(|(_, path)| path).filter(is_hidden).map(
+        |path| {
+            let what =
+                format!("nodes cannot run {}, because they have their own /run", path.display());
+            Problem::fatal(what, "install it in another directory")
+        },
+    ));
     let disk = state_dir.ancestors().find_map(|dir| statfs::statfs(dir).ok());
     let fault = disk.and_then(|disk| match REMOTE_FILE_SYSTEMS.contains(&disk.filesystem_type()) {
         true => Some("a network or FUSE file system, which cannot hold containers"),
         false => disk.flags().contains(FsFlags::ST_NOEXEC).then_some("a noexec mount"),
     });
-    problems.extend(fault.map(|fault| {
-        let fix = "set XDG_STATE_HOME to a directory on a local disk, such as /var/tmp/$USER";
-        Problem::fatal(format!("{} is on {fault}", state_dir.display()), fix)
-    }));
-    match geteuid().is_root() {
-        true => skiff_proxy::kernel::sysctl::load_br_netfilter(),
-        false => problems.extend(subordinate_ids().err()),
+    let (dir, fix) = (
+        state_dir.display(),
+        "set XDG_STATE_HOME to a directory on a local disk, such as /var/tmp/$USER",
+    );
+    problems.extend(fault.map(|fault| Problem::fatal(format!("{dir} is on {fault}"), fix)));
+    if disk.is_some_and(|disk| disk.filesystem_type() == OVERLAYFS_SUPER_MAGIC) {
+        let what =
+            format!("{dir} is on overlayfs, so each container copies its image, which is slow");
+        problems.push(Problem::warning(what, "set XDG_STATE_HOME to a directory on a volume"));
+    }
+    if geteuid().is_root() {
+        skiff_proxy::kernel::sysctl::load_br_netfilter();
     }
     if !skiff_proxy::kernel::sysctl::has_br_netfilter() {
         let what = "Services and NetworkPolicies do not work between pods on the same node";
@@ -82,50 +95,19 @@ pub fn search_path() -> OsString {
     path
 }
 
+/// The program's path, without symbolic links.
+pub fn find(program: &str) -> Option<PathBuf> {
+    let found = env::split_paths(&search_path()).map(|dir| dir.join(program)).find(|f| f.is_file());
+    found?.canonicalize().ok()
+}
+
 pub fn is_installed(program: &str) -> bool {
-    env::split_paths(&search_path()).any(|dir| dir.join(program).is_file())
+    find(program).is_some()
 }
 
-/// True if containers can run as other users than root.
-pub fn has_many_ids() -> bool {
-    geteuid().is_root() || subordinate_ids().is_ok()
-}
-
-/// The first subordinate user ID and group ID.
-pub fn subordinate_ids() -> Result<[u64; 2], Problem> {
-    const LIMITED: &str = "without subordinate IDs, images that run as another user than root or \
-        contain files of other owners do not run, which includes Debian's, Ubuntu's and Alpine's";
-    let uid = geteuid().to_string();
-    let name = User::from_uid(geteuid()).ok().flatten().map_or(uid.clone(), |user| user.name);
-    let files = ["/etc/subuid", "/etc/subgid"].map(|file| fs::read(file).unwrap_or_default());
-    let files = files.each_ref().map(|bytes| String::from_utf8_lossy(bytes));
-    let ends = files.iter().flat_map(|text| ranges(text)).map(|(_, first, count)| first + count);
-    let free = ends.fold(100_000, u64::max);
-    let range = format!("{free}-{}", free + IDS - 1);
-    let add = format!("run `sudo usermod --add-subuids {range} --add-subgids {range} {name}`");
-    let first = |text: &str| {
-        let own = Vec::from_iter(ranges(text).filter(|range| range.0 == name || range.0 == uid));
-        match (own.iter().find(|range| range.2 >= IDS), own.first()) {
-            (Some((_, first, _)), _) => Ok(*first),
-            (None, Some((.., count))) => Err(Problem::fatal(
-                format!("{name} has {count} subordinate IDs, but a cluster needs {IDS}"),
-                &add,
-            )),
-            (None, None) => Err(Problem::warning(LIMITED, &add)),
-        }
-    };
-    let ids = [first(&files[0])?, first(&files[1])?];
-    let missing = || Problem::warning(LIMITED, "run `sudo apt-get install uidmap`");
-    (is_installed("newuidmap") && is_installed("newgidmap")).then_some(ids).ok_or_else(missing)
-}
-
-/// The valid lines of `/etc/subuid`: the owner, the first ID and the count.
-fn ranges(text: &str) -> impl Iterator<Item = (&str, u64, u64)> {
-    text.lines().filter_map(|line| {
-        let (owner, range) = line.split_once(':')?;
-        let (first, count) = range.split_once(':')?;
-        Some((owner, first.parse::<u32>().ok()?.into(), count.parse::<u32>().ok()?.into()))
-    })
+/// The programs that every node runs, with their paths.
+pub fn programs_found() -> Vec<(&'static str, PathBuf)> {
+    PROGRAMS.into_iter().filter_map(|(program, _)| Some((program, find(program)?))).collect()
 }
 
 /// The message for a namespace that could not be created.

@@ -4,6 +4,12 @@
 //! cluster.json, kubeconfig, token    settings and credentials
 //! control.sock, dial.sock, log       of the supervisor, which also locks the directory
 //! cgroups                            the cgroups to remove after a crash
+//! creator.lock, ports.lock           held by the command that created it, and by `port add`
+//! ids                                the ID mapping of the nodes' files
+//! bin/                               the skiff binaries that the nodes run
+//! load-balancers.json                the Services' ports that the supervisor has published
+//! ready-pods.json                    the pods that were Ready before a stop, which a clone waits for
+//! registry/                          the images of `--registry`
 //! nodes/NAME/{root,data,log}         a node's `/`, its `/var/lib/skiff` and its output
 //! ```
 
@@ -18,9 +24,12 @@ use anyhow::{Context, bail, ensure};
 use skiff_cli::Global;
 use skiff_cli::kubeconfig::{Files, entry};
 
+use super::port::{Port, ServicePort};
 use super::spec::{NodeId, Spec};
 
 const SPEC_FILE: &str = "cluster.json";
+pub const LOAD_BALANCERS_FILE: &str = "load-balancers.json";
+pub const REGISTRY_DIR: &str = "registry";
 const MAX_NAME_CHARS: usize = 40;
 
 pub struct Cluster {
@@ -39,6 +48,10 @@ pub fn xdg(variable: &str, default: &str) -> anyhow::Result<PathBuf> {
 
 pub fn base() -> anyhow::Result<PathBuf> {
     Ok(xdg("XDG_STATE_HOME", ".local/state")?.join("clusters"))
+}
+
+pub fn image_cache() -> anyhow::Result<PathBuf> {
+    Ok(xdg("XDG_CACHE_HOME", ".cache")?.join("images"))
 }
 
 pub fn directory(name: &str) -> anyhow::Result<PathBuf> {
@@ -100,8 +113,20 @@ impl Cluster {
             .or(entry(&config, "contexts", context)?["cluster"].as_str())?;
         let url =
             global.server.as_deref().or(entry(&config, "clusters", name)?["server"].as_str())?;
-        let mut clusters = names.iter().flat_map(|name| Self::open(name));
-        clusters.find(|cluster| cluster.spec.api_url() == url)
+        // A stopped cluster's port may have gone to another cluster.
+        let named = name.strip_prefix("skiff-").into_iter().chain(names.iter().map(String::as_str));
+        named.flat_map(Self::open).find(|cluster| cluster.spec.api_url() == url)
+    }
+
+    pub(super) fn load_balancers(&self) -> Vec<ServicePort> {
+        let json = self.is_running().then(|| fs::read(self.dir.join(LOAD_BALANCERS_FILE)).ok());
+        json.flatten().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    }
+
+    /// The ports of `--port`, of `skiff cluster port add` and of LoadBalancer Services.
+    pub fn published_ports(&self) -> Vec<Port> {
+        let of_services = self.load_balancers().into_iter().map(|published| published.port);
+        self.spec.options.ports.iter().copied().chain(of_services).collect()
     }
 
     pub(super) fn save(&self) -> anyhow::Result<()> {

@@ -2,32 +2,82 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
+use nix::sys::signal::Signal;
 use tokio::sync::watch;
 
 use super::cgroup::{self, Tree};
+use super::forward::Nodes;
+use super::freeze::Frozen;
 use super::network::Switch;
 use super::node::Machine;
-use crate::local_cluster::control::{Launch, NodeStatus, Request};
+use super::ports::Ports;
+use crate::local_cluster::binary;
+use crate::local_cluster::control::{BEING_CLONED, Launch, NodeStatus, Request};
 use crate::local_cluster::spec::NodeId;
 use crate::local_cluster::state::{self, Cluster};
+
+/// While pods end, whose notifications wake nothing.
+const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_SHUTDOWN: Duration = Duration::from_secs(86_400);
+
+pub enum Next {
+    Idle,
+    After(Duration),
+    Stop,
+}
 
 pub struct Fleet {
     pub cluster: Arc<Cluster>,
     /// The nodes that published ports lead to, the healthiest first.
-    pub backends: watch::Sender<Vec<NodeId>>,
+    backends: watch::Sender<Vec<NodeId>>,
+    ports: Ports,
     switch: Arc<Switch>,
     cgroups: Tree,
     machines: BTreeMap<NodeId, Machine>,
     /// Each receiver, with a sender whose packets it drops.
     drops: BTreeSet<(NodeId, NodeId)>,
+    /// With the number of copies that are being made. Nothing may change the nodes meanwhile.
+    frozen: Option<(Frozen, usize)>,
+    /// When the nodes are powered off at the latest.
+    deadline: Option<Instant>,
 }
 
 impl Fleet {
-    pub fn new(cluster: Arc<Cluster>, switch: Arc<Switch>, cgroups: Tree) -> Self {
-        let (backends, machines, drops) = Default::default();
-        Self { cluster, backends, switch, cgroups, machines, drops }
+    pub fn new(
+        Nodes { cluster, switch, .. }: Nodes,
+        backends: watch::Sender<Vec<NodeId>>,
+        ports: Ports,
+        cgroups: Tree,
+    ) -> Self {
+        let (machines, drops, frozen, deadline) = Default::default();
+        Self { cluster, backends, ports, switch, cgroups, machines, drops, frozen, deadline }
+    }
+
+    /// Restarts the processes that have died, and returns when to call this again.
+    pub fn tend(&mut self) -> Next {
+        self.machines.retain(|_, machine| machine.is_on());
+        if self.frozen.is_some() {
+            return Next::Idle;
+        }
+        if let Some(deadline) = self.deadline {
+            let waits = self.machines.values().any(|machine| machine.status().is_stopping);
+            return if waits && Instant::now() < deadline {
+                Next::After(SHUTDOWN_INTERVAL)
+            } else {
+                Next::Stop
+            };
+        }
+        self.machines.iter_mut().for_each(|(node, machine)| machine.restart(&self.cluster, *node));
+        let next = self.machines.values().filter_map(|machine| machine.restart_at).min();
+        next.map_or(Next::Idle, |time| Next::After(time.saturating_duration_since(Instant::now())))
+    }
+
+    pub fn thaw(&mut self) {
+        self.frozen.iter_mut().for_each(|(_, copies)| *copies -= 1);
+        self.frozen.take_if(|(_, copies)| *copies == 0);
     }
 
     pub fn handle(&mut self, request: Request) -> anyhow::Result<Vec<NodeStatus>> {
@@ -35,7 +85,7 @@ impl Fleet {
         let result = self.apply(request);
         let status = Vec::from_iter(self.cluster.nodes().into_iter().map(|id| NodeStatus {
             id,
-            machine: self.machines.get_mut(&id).map(Machine::status),
+            machine: self.machines.get(&id).map(Machine::status),
             drops: self.dropped_by(id),
         }));
         let mut backends = Vec::from_iter(status.iter().filter(|node| node.machine.is_some()));
@@ -46,7 +96,35 @@ impl Fleet {
 
     fn apply(&mut self, request: Request) -> anyhow::Result<()> {
         match request {
-            Request::Status | Request::Stop => Ok(()),
+            Request::Status => Ok(()),
+            Request::Stop => {
+                self.deadline = Some(Instant::now());
+                Ok(())
+            }
+            Request::Ports(change) => self.ports.change(change),
+            Request::Shutdown(timeout) if self.frozen.is_none() => {
+                for machine in self.machines.values_mut().filter(|_| self.deadline.is_none()) {
+                    // A node whose skiff has exited cannot stop its pods.
+                    let _ = machine
+                        .signal(Signal::SIGCONT)
+                        .and_then(|()| machine.signal(Signal::SIGPWR));
+                }
+                let deadline = Instant::now() + timeout.min(MAX_SHUTDOWN);
+                self.deadline =
+                    Some(self.deadline.map_or(deadline, |earlier| earlier.min(deadline)));
+                Ok(())
+            }
+            _ if self.deadline.is_some() => bail!("the cluster is stopping"),
+            Request::Freeze => {
+                let nodes = Vec::from_iter(self.machines.values().map(Machine::init_pid));
+                self.frozen = Some(match self.frozen.take() {
+                    Some((frozen, copies)) => (frozen, copies + 1),
+                    None => (Frozen::new(&nodes)?, 1),
+                });
+                Ok(())
+            }
+            Request::Shutdown(_) => bail!(BEING_CLONED),
+            _ if self.frozen.is_some() => bail!(BEING_CLONED),
             Request::Start { nodes, launch } => nodes.iter().try_for_each(|node| {
                 self.start(*node, &launch).with_context(|| format!("start {node}"))
             }),
@@ -119,6 +197,7 @@ impl Fleet {
         self.machines.values_mut().for_each(Machine::begin_power_off);
         self.machines.clear();
         self.switch.close()?;
+        binary::remove_all(&self.cluster)?;
         cgroup::remove_recorded(&self.cluster.dir)
     }
 }

@@ -4,38 +4,49 @@
 mod cgroup;
 mod fleet;
 mod forward;
+mod freeze;
 mod network;
 mod node;
+mod ports;
 mod rootfs;
+mod udp;
 
 use std::fs::{self, File};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use nix::libc;
 use nix::unistd::geteuid;
+use skiff_kit::accept;
+use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 pub use self::cgroup::remove_recorded as remove_cgroups;
-use self::fleet::Fleet;
+use self::fleet::{Fleet, Next};
+use self::forward::Nodes;
 use self::network::Switch;
+pub use self::ports::Listener;
+use self::ports::{Bound, Ports};
 pub use self::rootfs::init;
 use super::control::{self, Reply, Request};
 use super::requirements::{self, Problem};
-use super::spec::API_PORT;
 use super::state::{self, Cluster};
-use super::{context, namespaces};
+use super::{binary, context, namespaces};
+use crate::registry;
 
 /// For a client to send its request.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// For pods to end after SIGTERM. systemd waits 90 s.
+const TERMINATE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the supervisor, if possible in a cgroup that systemd delegates to it.
 pub fn spawn(cluster: &mut Cluster, warnings: &mut Vec<Problem>) -> anyhow::Result<Child> {
@@ -68,31 +79,46 @@ pub fn spawn(cluster: &mut Cluster, warnings: &mut Vec<Problem>) -> anyhow::Resu
     bail!("the cluster's supervisor did not start: {}", fs::read_to_string(log)?.trim())
 }
 
+enum Event {
+    Connection(UnixStream),
+    Request(Request),
+    /// A client of `Request::Freeze` has closed its connection.
+    Thaw,
+}
+
 /// Runs in the cluster's directory. Its first line of output reports how the start went.
 pub async fn run() -> anyhow::Result<()> {
     let (dir, mut warnings) = (std::env::current_dir()?, Vec::new());
-    let mut terminate = signal(SignalKind::terminate())?;
+    let (mut terminate, mut exits) =
+        (signal(SignalKind::terminate())?, signal(SignalKind::child())?);
     let started = start(Cluster::at(dir.clone())?, &mut warnings);
     let reply: Reply<_> = started.as_ref().map(|_| warnings).map_err(|error| format!("{error:#}"));
     // The command may have been killed.
     let _ = control::send(io::stdout(), &reply);
     let (fleet, listener) = started?;
-    let cluster = fleet.cluster.clone();
-    let mut serving = spawn_blocking(move || serve(fleet, &listener));
+    let (cluster, (events, queue)) = (fleet.cluster.clone(), mpsc::channel());
+    let own_events = events.clone();
+    let mut serving = spawn_blocking(move || serve(fleet, &queue, &own_events));
     // Standard input ends with the command that started this process.
-    let abandoned = spawn_blocking(move || {
+    let mut abandoned = spawn_blocking(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         Cluster::at(dir).is_ok_and(|cluster| cluster.spec.is_temporary)
     });
-    let is_abandoned = tokio::select! {
-        result = &mut serving => return result?,
-        Ok(true) = abandoned => true,
-        _ = terminate.recv() => false,
-    };
-    // It has no response.
-    let _ = cluster.request(&Request::Stop);
-    serving.await??;
-    if is_abandoned {
+    let mut is_abandoned = None;
+    loop {
+        let event = tokio::select! {
+            result = &mut serving => break result??,
+            (stream, _) = accept::next("control socket", &listener) => Event::Connection(stream.into_std()?),
+            _ = exits.recv() => Event::Request(Request::Status),
+            _ = terminate.recv() => Event::Request(Request::Shutdown(TERMINATE_TIMEOUT)),
+            result = &mut abandoned, if is_abandoned.is_none() => {
+                Event::Request(if *is_abandoned.insert(result?) { Request::Stop } else { Request::Status })
+            }
+        };
+        // The fleet may have just stopped.
+        let _ = events.send(event);
+    }
+    if is_abandoned == Some(true) {
         context::remove(&cluster).and(state::remove_tree(&cluster.dir))?;
         state::collect_layers(&cluster.dir)?;
     }
@@ -103,24 +129,22 @@ fn start(
     mut cluster: Cluster,
     warnings: &mut Vec<Problem>,
 ) -> anyhow::Result<(Fleet, UnixListener)> {
-    cluster.handle.try_lock().context("another command is starting or stopping the cluster")?;
+    cluster
+        .handle
+        .try_lock()
+        .context("another command is starting, stopping or cloning the cluster")?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     skiff_host::limits::allow_many_files();
-    let mut ports = Vec::new();
-    for port in &cluster.spec.options.ports {
-        let listener = TcpListener::bind(port.host).map_err(|error| {
-            anyhow!("cannot listen on {}: {error}; use a free port above 1023", port.host)
-        })?;
-        ports.push((listener, port.node));
-    }
-    let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let api = bind(cluster.spec.api_port).or_else(|_| bind(0))?;
-    cluster.spec.api_port = api.local_addr()?.port();
+    let mut bound = Bound::bind(&mut cluster.spec)?;
     cluster.save()?;
-    ports.push((api, API_PORT));
+    binary::remove_all(&cluster)?;
 
     let cgroups = cgroup::Tree::create(&cluster, warnings)?;
     namespaces::become_root()?;
+    match namespaces::check_ids(&cluster.dir) {
+        (_, Some(problem)) => warnings.push(problem),
+        (ids, None) => fs::write(cluster.dir.join(namespaces::IDS_FILE), ids)?,
+    }
     let switch = Arc::new(Switch::create(&cluster, warnings)?);
     let listen = |name: &str| {
         // A crash leaves the file behind.
@@ -128,21 +152,54 @@ fn start(
         UnixListener::bind(cluster.socket(name))
     };
     let (control, dial) = (listen("control")?, listen("dial")?);
-    let fleet = Fleet::new(Arc::new(cluster), switch.clone(), cgroups);
-    forward::spawn(&switch, ports, dial, &fleet.backends)?;
-    Ok((fleet, control))
+    if let Some(listener) = bound.registry.take() {
+        let (dir, cache) =
+            (cluster.dir.join(state::REGISTRY_DIR), cluster.spec.image_cache.clone());
+        skiff_kit::spawn(async {
+            let result = registry::serve(listener, dir, cache).await;
+            result.inspect_err(|error| eprintln!("the registry has failed: {error}"))
+        });
+    }
+    let (backends, on) = watch::channel(Vec::new());
+    let nodes = Nodes { cluster: Arc::new(cluster), switch, on };
+    skiff_kit::spawn(forward::serve_dial(dial, nodes.clone()));
+    let ports = Ports::serve(bound, nodes.clone())?;
+    Ok((Fleet::new(nodes, backends, ports, cgroups), control))
 }
 
-fn serve(mut fleet: Fleet, listener: &UnixListener) -> anyhow::Result<()> {
-    for stream in listener.incoming().flatten() {
-        stream.set_read_timeout(Some(READ_TIMEOUT))?;
-        let reply: Reply<_> = match control::receive(&stream) {
-            Ok(Request::Stop) => break,
-            Ok(request) => fleet.handle(request).map_err(|error| format!("{error:#}")),
-            Err(error) => Err(format!("stop and start the cluster with this version: {error}")),
+fn serve(mut fleet: Fleet, queue: &Receiver<Event>, events: &Sender<Event>) -> anyhow::Result<()> {
+    loop {
+        let event = match fleet.tend() {
+            Next::Stop => return fleet.stop(),
+            Next::Idle => queue.recv().ok(),
+            Next::After(delay) => queue.recv_timeout(delay).ok(),
         };
-        // The client may be gone.
-        let _ = control::send(&stream, &reply);
+        match event {
+            // The client may be gone.
+            Some(Event::Connection(stream)) => _ = respond(&mut fleet, stream, events),
+            Some(Event::Request(request)) => _ = fleet.handle(request),
+            Some(Event::Thaw) => fleet.thaw(),
+            None => {}
+        }
     }
-    fleet.stop()
+}
+
+fn respond(fleet: &mut Fleet, mut stream: UnixStream, events: &Sender<Event>) -> io::Result<()> {
+    stream.set_nonblocking(false).and(stream.set_read_timeout(Some(READ_TIMEOUT)))?;
+    let request = control::receive(&stream);
+    let freezes = matches!(request, Ok(Request::Freeze));
+    let reply: Reply<_> = match request {
+        Ok(request) => fleet.handle(request).map_err(|error| format!("{error:#}")),
+        Err(error) => Err(format!("stop and start the cluster with this version: {error}")),
+    };
+    let sent = control::send(&stream, &reply);
+    if freezes && reply.is_ok() {
+        let events = events.clone();
+        spawn_blocking(move || {
+            let _ =
+                stream.set_read_timeout(None).and_then(|()| io::copy(&mut stream, &mut io::sink()));
+            events.send(Event::Thaw).is_ok()
+        });
+    }
+    sent
 }

@@ -73,8 +73,9 @@ impl Switch {
         let namespace = namespace.with_context(requirements::forbidden)?;
         let mut switch =
             Self { namespace, options: cluster.spec.options.clone(), uplink: None.into() };
-        let own = if switch.options.host_link.is_some() { GATEWAY - 1 } else { GATEWAY };
-        switch.create_bridge(own).context("create the cluster's bridge")?;
+        switch
+            .create_bridge(switch.options.bridge_byte())
+            .context("create the cluster's bridge")?;
         let resolver = if let Some(name) = &switch.options.host_link {
             switch.link_host(name).with_context(|| format!("create the interface {name}"))?;
             fs::read("/etc/resolv.conf").unwrap_or_default()
@@ -132,7 +133,8 @@ impl Switch {
     }
 
     fn link_host(&self, name: &str) -> anyhow::Result<()> {
-        let (network, mut netlink) = (Cidr::new(self.options.network.into(), 24), Netlink::open()?);
+        let (network, mut netlink) =
+            (Cidr::new(self.options.network().into(), 24), Netlink::open()?);
         let is_inside = |route: &KernelRoute| {
             route.table == MAIN_TABLE
                 && route.dst.prefix_len() >= 24
@@ -206,8 +208,13 @@ impl Switch {
         nft(&namespaces::open(init_pid, "net")?, &script)
     }
 
+    /// A socket that `work` creates belongs to the nodes' network.
+    pub fn within<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+        within(&self.namespace, work)
+    }
+
     pub async fn connect(&self, to: SocketAddr) -> io::Result<TcpStream> {
-        let socket = within(&self.namespace, TcpSocket::new_v4)?;
+        let socket = self.within(TcpSocket::new_v4)?;
         tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(to)).await?
     }
 

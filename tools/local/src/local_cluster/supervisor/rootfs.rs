@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -16,15 +16,16 @@ use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{pivot_root, sethostname};
 use skiff_cluster::directories::DATA_DIR;
 use skiff_kubelet::host::cgroup::Hierarchy;
+use skiff_kubelet::host::rootless;
 
 use super::cgroup;
-use crate::local_cluster::requirements;
-use crate::local_cluster::spec::{CLUSTER_MOUNT, LAYER_STORE_LINK, NodeId, in_node};
+use crate::local_cluster::requirements::{self, HIDDEN};
+use crate::local_cluster::spec::{
+    CLUSTER_MOUNT, HOST_NAME, LAYER_STORE_LINK, Mount, NodeId, in_node,
+};
 use crate::local_cluster::state::{Cluster, create_private, entries, layer_store};
 
 const OLD_ROOT: &str = "/.old";
-/// Directories of the host that a node does not see at all.
-const HIDDEN: [&str; 3] = ["proc", "sys", "run"];
 /// Directories that start empty.
 const EMPTY: [&str; 3] = ["tmp", "var", "host"];
 /// Writable directories with a link to each of the host's entries.
@@ -34,12 +35,14 @@ const OWN: [&str; 8] =
     ["skiff", "cni", "containerd", "kubernetes", "hostname", "hosts", "machine-id", "resolv.conf"];
 const NONE: Option<&str> = None;
 
-/// Runs in the cluster's directory and a new PID namespace. Returns only if it fails.
+/// Runs in the cluster's directory and a new PID namespace.
 pub fn init(node: NodeId, own_cgroups: bool) -> anyhow::Result<()> {
     ensure!(std::process::id() == 1, "only a cluster's supervisor runs this command");
     let cluster = Cluster::at(std::env::current_dir()?)?;
     let hierarchies = if own_cgroups { cgroup::hierarchies() } else { Vec::new() };
     let (dir, root) = (cluster.node_dir(node), cluster.node_dir(node).join("root"));
+    // PATH and symbolic links lead elsewhere in the node.
+    let (programs, cat) = (requirements::programs_found(), requirements::find("cat"));
     let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
     let mut kinds = kinds | CloneFlags::CLONE_NEWIPC;
     kinds.set(CloneFlags::CLONE_NEWCGROUP, own_cgroups);
@@ -57,14 +60,41 @@ pub fn init(node: NodeId, own_cgroups: bool) -> anyhow::Result<()> {
     let old = |path: &Path| Path::new(OLD_ROOT).join(path.strip_prefix("/").unwrap_or(path));
     bind(old(&dir.join("data")), DATA_DIR)?;
     bind(old(&cluster.dir), CLUSTER_MOUNT)?;
-    umount2(OLD_ROOT, MntFlags::MNT_DETACH)?;
     write_files(&cluster, node).context("write the node's /etc")?;
+    for (name, path) in programs {
+        symlink(in_node(&path), Path::new("/run/bin").join(name))?;
+    }
+    for extra in cluster.spec.options.of_node(node).into_iter().flat_map(|own| &own.mounts) {
+        mount_extra(&old(&extra.host), extra)
+            .with_context(|| format!("mount {}", extra.host.display()))?;
+    }
+    umount2(OLD_ROOT, MntFlags::MNT_DETACH)?;
     mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_SHARED, NONE)?;
 
     // SAFETY: no handler is installed. The kernel now reaps orphans, also after the exec.
     unsafe { signal(Signal::SIGCHLD, SigHandler::SigIgn) }?;
-    // All that is left is to wait for the end of standard input, which takes less memory this way.
-    Err(Command::new("cat").stderr(Stdio::null()).exec().into())
+    nix::unistd::dup2_stderr(fs::File::create("/dev/null")?)?;
+    // All that is left is to wait for the end of standard input, which takes less memory in `cat`.
+    let _ = cat.map(|cat| Command::new(in_node(&cat)).arg0("cat").exec());
+    Ok(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).map(drop)?)
+}
+
+fn mount_extra(from: &Path, Mount { node: to, read_only, .. }: &Mount) -> anyhow::Result<()> {
+    if !from.metadata()?.is_dir() && !to.exists() {
+        fs::create_dir_all(skiff_host::file::parent(to)).and_then(|()| fs::write(to, ""))?;
+    }
+    bind(from, to)?;
+    if *read_only {
+        let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
+        mount(
+            NONE,
+            to,
+            NONE,
+            rootless::locked_flags(to).fold(flags, |all, (_, flag)| all | flag),
+            NONE,
+        )?;
+    }
+    Ok(())
 }
 
 fn bind(from: impl AsRef<Path>, to: impl AsRef<Path>) -> anyhow::Result<()> {
@@ -161,8 +191,12 @@ fn write_files(cluster: &Cluster, node: NodeId) -> std::io::Result<()> {
     if fs::read("/etc/machine-id").unwrap_or_default().is_empty() {
         fs::write("/etc/machine-id", fs::read_to_string("/run/boot-id")?.replace('-', ""))?;
     }
-    let address = cluster.spec.options.ipv4(node.byte());
+    let options = &cluster.spec.options;
+    let (address, host) = (options.ipv4(node.byte()), options.ipv4(options.bridge_byte()));
     fs::write("/etc/hostname", format!("{node}\n"))?;
-    fs::write("/etc/hosts", format!("127.0.0.1 localhost\n::1 localhost\n{address} {node}\n"))?;
+    fs::write(
+        "/etc/hosts",
+        format!("127.0.0.1 localhost\n::1 localhost\n{address} {node}\n{host} {HOST_NAME}\n"),
+    )?;
     fs::copy(format!("{CLUSTER_MOUNT}/resolv.conf"), "/etc/resolv.conf").map(drop)
 }
