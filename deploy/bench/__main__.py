@@ -8,7 +8,23 @@ from collections.abc import Callable
 from functools import partial
 
 from . import (
-    backup, clone, compare, console, envtest, inner_loop, local, machines, memory, move, node, peers, publish, python_clients, restarts, routes, why
+    backup,
+    clone,
+    compare,
+    console,
+    envtest,
+    inner_loop,
+    local,
+    machines,
+    memory,
+    move,
+    node,
+    peers,
+    publish,
+    python_clients,
+    restarts,
+    routes,
+    why,
 )
 from .host import Figures, require
 from .programs import program

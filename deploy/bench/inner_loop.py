@@ -11,7 +11,7 @@ import tarfile
 import time
 from pathlib import Path
 
-from .host import Figures, millis, require, run
+from .host import Figures, millis, require, run, wait_for
 from .local import NOBODY, cluster, prepare_user
 
 PORT = 5000
@@ -43,7 +43,7 @@ def push_blob(kind: str, content: bytes) -> dict[str, object]:
 
 def push(base: dict[str, object], number: int) -> int:
     """Pushes a version of the program, and returns the size of its layer."""
-    content = layer({"app": f"echo version {number}; exec /busybox sleep 1000\n".encode()})
+    content = layer({"app": f"trap exit TERM; echo version {number}; /busybox sleep 1000 & wait\n".encode()})
     layers = [base, push_blob("layer.v1.tar", content)]
     config = {"os": "linux", "config": {"Cmd": ["/busybox", "sh", "/app"]}, "rootfs": {"diff_ids": [one["digest"] for one in layers]}}
     manifest = {"schemaVersion": 2, "config": push_blob("config.v1+json", json.dumps(config).encode()), "layers": layers}
@@ -67,19 +67,18 @@ def measure() -> Figures:
     base = push_blob("layer.v1.tar", layer({"busybox": Path("/bin/busybox").read_bytes(), "data": os.urandom(BASE_BYTES)}))
     push(base, 0)
     skiff("create", "deployment", "app", "--image", f"localhost:{PORT}/app:0")
-    skiff("patch", "deployment", "app", "-p", '{"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 0}}}}')
     skiff("rollout", "status", "deployment/app", "--timeout=3m")
     durations, sizes = [], []
     for number in range(1, CHANGES + 1):
-        # An edit takes at least this long, and the previous pod ends meanwhile.
-        time.sleep(2)
+        # An edit takes at least this long.
+        time.sleep(1)
         before = disk_bytes()
         layer_bytes = push(base, number)
         begin = time.monotonic()
         skiff("set", "image", "deployment/app", f"app=localhost:{PORT}/app:{number}")
         skiff("rollout", "status", "deployment/app", "--timeout=3m")
         durations.append(millis(begin))
-        time.sleep(1)
+        wait_for("the old pod to end", lambda: len(skiff("get", "pods", "-o", "name").split()) == 1)
         require(f"version {number}" in skiff("logs", "deployment/app"), "the pod runs another version")
         sizes.append((disk_bytes() - before - layer_bytes) / 1000)
     yield "From the push to the end of the rollout, ms", statistics.median(durations)

@@ -153,10 +153,6 @@ impl Images {
         imported
     }
 
-    pub async fn has_blob(&self, digest: &str) -> bool {
-        content::size_and_start(&self.connection, digest).await.is_ok()
-    }
-
     async fn import_with_lease(&self, archive: Archive) -> Result<Vec<Image>, RuntimeError> {
         let path = archive.path.clone();
         let failed = |why: TransferError| RuntimeError::Failed {

@@ -115,7 +115,8 @@ fn the_size_check_counts_data_and_directories() {
 #[test]
 fn the_store_keeps_exactly_what_nodes_link_to() -> io::Result<()> {
     let state = tempfile::tempdir()?;
-    let (dir, digest) = (state.path().join(store::NAME), sha256(b"blob"));
+    let blob = vec![7; crate::blob::LARGE_MIN_BYTES as usize];
+    let (dir, digest) = (state.path().join(store::NAME), sha256(&blob));
     let nodes = ["a", "b"]
         .map(|name| state.path().join(format!("clusters/{name}/nodes/n/data/containerd")));
     let content = nodes.each_ref().map(|node| node.join("io.containerd.content.v1.content"));
@@ -127,9 +128,8 @@ fn the_store_keeps_exactly_what_nodes_link_to() -> io::Result<()> {
     assert!(Store::open(&dir, state.path()).is_err(), "collection would miss its links");
 
     let (first, second) = (Store::open(&dir, &content[0])?, Store::open(&dir, &content[1])?);
-    fs::write(store::blob_path(&content[0], &digest)?, "blob")?;
-    first.share_blob(&digest, &first.entry("scratch"))?;
-    second.link_blob(&digest)?;
+    fs::write(store::blob_path(&content[0], &digest)?, &blob)?;
+    second.add_blob(&digest, &first.share_blob(&digest)?)?;
     for key in ["used", "unused"] {
         fs::create_dir_all(first.entry(key).join("fs"))?;
     }
@@ -140,7 +140,7 @@ fn the_store_keeps_exactly_what_nodes_link_to() -> io::Result<()> {
     fs::remove_dir_all(&nodes[0])?;
     assert_eq!(left()?, 3);
     assert!(snapshot.join("fs").is_dir());
-    assert_eq!(fs::read(store::blob_path(&content[1], &digest)?)?, b"blob");
+    assert_eq!(fs::read(store::blob_path(&content[1], &digest)?)?, blob);
 
     fs::remove_dir_all(&nodes[1])?;
     symlink("on-another-disk", &nodes[1])?;

@@ -12,7 +12,7 @@ use skiff_layer::blob::{Check, LARGE_MIN_BYTES};
 use skiff_layer::cache::Cache;
 use skiff_layer::store::Store;
 
-use super::content::DOCUMENT_MAX_BYTES;
+use super::content::{self, DOCUMENT_MAX_BYTES};
 use super::manifest::{self, Descriptor, Document};
 use super::registry::{Manifests, Registry};
 use super::{Images, Resolved};
@@ -168,6 +168,16 @@ impl Images {
     pub(super) fn pull_cache(&self, registry: &Registry<'_>) -> Option<PullCache> {
         let cache = Cache::new(self.cache_dir.as_ref()?).with_credentials(registry.credentials());
         Some(PullCache { cache, name: registry.cache_name() })
+    }
+
+    /// A shared blob that is damaged is deleted, so that the import brings it again.
+    pub async fn has_blob(&self, digest: &str) -> bool {
+        if content::size_and_start(&self.connection, digest).await.is_err() {
+            return false;
+        }
+        let Some(store) = self.unpacker.open_store().await else { return true };
+        let digest = digest.to_owned();
+        run(move || store.keep_if_intact(&digest, Check::Quick)).await
     }
 
     /// Keeps one copy of an imported image's layers for all nodes. They are not cached, because the

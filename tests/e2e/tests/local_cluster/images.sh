@@ -1,5 +1,6 @@
 #!/bin/bash
 # The image cache, the registry and imports. scenarios.sh sources this file.
+# shellcheck disable=SC2154
 
 digest() { echo "sha256:$(sha256sum <"$1" | cut -c-64)"; }
 descriptor() { printf '{"mediaType":"application/vnd.oci.image.%s","digest":"%s","size":%s}' "$1" "$(digest "$2")" "$(stat -c %s "$2")"; }

@@ -21,6 +21,7 @@ fn read(archive: Vec<u8>) -> Option<Found> {
             assert!(!path.starts_with('/') && path.split('/').all(|name| name != ".."), "{path}");
         }
         match piece {
+            Piece::Stored { .. } => {}
             Piece::Document { path, bytes } => drop(found.documents.insert(path, bytes)),
             Piece::Link { path, target } => drop(found.links.insert(path, target)),
             Piece::Begin { path, .. } => blob_path = path,

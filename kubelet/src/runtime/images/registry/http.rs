@@ -77,8 +77,9 @@ impl HttpError {
 
     /// True if there was no response. A server with a wrong certificate has responded.
     pub fn is_unreachable(&self) -> bool {
-        let is_tls =
-            |fault: &str| ["certificate", "alert", NOT_TLS].iter().any(|w| fault.contains(w));
+        let is_tls = |fault: &str| {
+            ["peer certificate", "fatal alert", NOT_TLS].iter().any(|w| fault.contains(w))
+        };
         match self {
             HttpError::Send { fault, .. } => !is_tls(fault),
             HttpError::Stalled { .. } => true,
