@@ -68,7 +68,7 @@ END
     pid=$(cat "$clusters/default/nodes/agent-1/pid")
     skiff cluster kill server-1 --signal KILL
     kill -9 "$pid"
-    eventually fails '' grep -q "^$pid$" "$clusters/default/nodes/agent-1/pid"
+    eventually grep -qvx "$pid" "$clusters/default/nodes/agent-1/pid"
     prints 'server-1 .* Exited' skiff cluster nodes
     skiff cluster heal
 
