@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use skiff_admin as admin;
 use skiff_host::limits::allow_many_files;
-use skiff_local::{demo, envtest, local_cluster};
+use skiff_local::{demo, envtest, hints, local_cluster};
 
 use crate::command::{Cli, Command};
 use crate::config::ServerArgs;
@@ -85,7 +85,11 @@ fn keeps_serving(command: &Command) -> bool {
     flag.is_some_and(|flag| flag.unwrap_or_else(systemd::is_present))
 }
 
-async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
+async fn dispatch(mut cli: Cli) -> anyhow::Result<i32> {
+    if cli.command.gives_advice() {
+        cli.global.local = hints::describe(&cli.global);
+    }
+    let client = cli.command.is_client().then(|| cli.global.clone());
     let outcome = match cli.command {
         Command::Server(args) => run::server::run(*args).await.map(|()| 0),
         Command::Agent(args) => run::agent::run(*args).await.map(|()| 0),
@@ -117,5 +121,8 @@ async fn dispatch(cli: Cli) -> anyhow::Result<i32> {
         Command::Asset(asset) => run::envtest::run(asset).await.map(|()| 0),
         Command::Verb(verb) => skiff_cli::run(cli.global, verb).await,
     };
-    outcome.map_err(run::address::restart_if_moved)
+    outcome.map_err(|error| match &client {
+        Some(global) => hints::explain_failure(global, error),
+        None => run::address::restart_if_moved(error),
+    })
 }

@@ -9,7 +9,7 @@ use skiff_cli::{Global, machines, table};
 use skiff_client::Api;
 use skiff_cluster::node::holder::rejected_address;
 use skiff_inspect::kept::Kept;
-use skiff_inspect::quorum::{data_differs, has_quorum, is_healthy, state, verdict};
+use skiff_inspect::quorum::{data_differs, has_quorum, is_healthy, local_verdict, state, verdict};
 use skiff_inspect::why::{self, Cause};
 use skiff_kubelet::node::status::POLICY_UNAVAILABLE;
 use skiff_proto::grpc::join::Server;
@@ -37,7 +37,10 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
     if let Some(servers) = servers {
         let rows: Vec<_> = servers.iter().map(row).collect();
         let header = ["SERVER", "PEER URL", "VERSION", "STATE"];
-        print(format_args!("{}\n{}\n", table::layout(&header, &rows, true), verdict(&servers)));
+        let local = global.local.as_ref();
+        let verdict =
+            local.map_or_else(|| verdict(&servers), |local| local_verdict(&servers, local));
+        print(format_args!("{}\n{verdict}\n", table::layout(&header, &rows, true)));
     }
     let write_error = if has_quorum { machines::write_error(global).await? } else { None };
     if let Some(error) = &write_error {
@@ -73,7 +76,7 @@ pub async fn run(global: &Global, _: &StatusArgs) -> anyhow::Result<i32> {
         }
         Err(status) => print(format_args!("Cannot list nodes: {status}\n")),
     }
-    let (((findings, notes), examined), _) = why::resolve(&api, |facts| {
+    let (((findings, notes), examined), _) = why::resolve(&api, global.local.as_ref(), |facts| {
         let nodes = facts.list(&NODES, "").unwrap_or_default();
         let examined: Vec<Node> =
             nodes.iter().filter_map(|node| Node::deserialize(*node).ok()).collect();

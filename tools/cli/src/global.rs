@@ -1,9 +1,10 @@
 //! Flags of every verb, and the name that the program goes by.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
+use skiff_inspect::local::LocalCluster;
 
 use crate::duration::GoDuration;
 
@@ -88,6 +89,9 @@ pub struct Global {
     /// kubectl flags that are accepted and ignored, so that existing scripts keep working
     #[command(flatten)]
     pub ignored: Ignored,
+    /// Set for the commands that give advice, if the kubeconfig refers to a local cluster.
+    #[arg(skip)]
+    pub local: Option<Arc<LocalCluster>>,
 }
 skiff_kit::debug_only!(Global: kubeconfig);
 

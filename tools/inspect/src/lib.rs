@@ -14,6 +14,7 @@ pub mod gateway;
 pub mod goyaml;
 pub mod kept;
 pub mod list;
+pub mod local;
 pub mod objects;
 pub mod quorum;
 pub mod rules;

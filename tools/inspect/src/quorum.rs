@@ -3,7 +3,10 @@
 use skiff_proto::grpc::join::Server;
 use skiff_proto::grpc::join::server::Problem;
 
+use crate::local::LocalCluster;
+
 const REJOIN: &str = "remove it (skiff delete node), move store and tls out of its data directory, and join it again";
+const QUORUM_LOST: &str = "Quorum is lost: writes fail and reads may be stale. Running pods and their traffic are not affected.";
 
 /// The server's role, and its problem if it has one.
 pub fn state(server: &Server) -> String {
@@ -60,6 +63,15 @@ pub fn verdict(servers: &[Server]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// The verdict for a local cluster, whose servers have no hosts or services of their own.
+pub fn local_verdict(servers: &[Server], local: &LocalCluster) -> String {
+    if surplus(servers, is_present).is_none() {
+        return format!("{QUORUM_LOST}\n{}", local.heal());
+    }
+    let is_complete = servers.iter().all(|server| server.answers) && has_quorum(servers);
+    if is_complete { verdict(servers) } else { format!("{}\n{}", verdict(servers), local.heal()) }
+}
+
 fn name(server: &Server) -> &str {
     if server.name.is_empty() { &server.address } else { &server.name }
 }
@@ -73,8 +85,7 @@ fn tolerance(servers: &[Server]) -> String {
     let down = names(servers, |server| server.votes && !is_present(server));
     if surplus(servers, is_present).is_none() {
         return format!(
-            "Quorum is lost: writes fail and reads may be stale. Running pods and their traffic are not \
-             affected.\nStart {down}. If they are permanently lost, take a snapshot on the remaining server, and \
+            "{QUORUM_LOST}\nStart {down}. If they are permanently lost, take a snapshot on the remaining server, and \
              restart it once with this flag besides its others (in /etc/skiff/service.env, if it is a service):\n  \
              skiff server --force-new-cluster\nThis discards any writes that only the \
              lost servers had."
@@ -207,6 +218,8 @@ mod tests {
         assert!(
             lost.contains("Start s2, s3.") && lost.contains("skiff server --force-new-cluster")
         );
+        let local = local_verdict(&servers(&[true, false, false]), &crate::local::fake::cluster());
+        assert!(local.contains("skiff cluster heal") && !local.contains("service.env"), "{local}");
         assert!(!has_quorum(&servers(&[true, false])));
         let mut learner = servers(&[true, false]);
         learner[1].votes = false;

@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use skiff_inspect::trace::{Request, Story, svg, text};
 
+use crate::Global;
 use crate::connect::Session;
 use crate::out::{errln, flush, out, outln};
 
@@ -38,9 +39,10 @@ enum Form {
 
 impl Trace {
     /// 1: the request does not arrive.
-    pub async fn run(&self, session: &Session) -> anyhow::Result<i32> {
+    pub async fn run(&self, session: &Session, global: &Global) -> anyhow::Result<i32> {
         let request =
-            Request::parse(&self.way, self.from.as_deref(), &session.namespace, self.live)?;
+            Request::parse(&self.way, self.from.as_deref(), &session.namespace, self.live)?
+                .in_cluster(global.local.clone());
         if !self.follow {
             let story = request.trace(&session.api).await?;
             self.print(&story)?;

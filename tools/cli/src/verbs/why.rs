@@ -12,6 +12,7 @@ use skiff_inspect::why::{self, Cause, Diagnosis, Survey, Verdict};
 use skiff_proto::resource::NAMESPACES;
 
 use super::tree;
+use crate::Global;
 use crate::connect::{Session, explain};
 use crate::out::{out, outln};
 
@@ -83,14 +84,15 @@ impl Report<'_> {
 }
 
 impl Why {
-    pub async fn run(self, session: &Session) -> anyhow::Result<i32> {
+    pub async fn run(self, session: &Session, global: &Global) -> anyhow::Result<i32> {
         let namespace = if self.all_namespaces { "" } else { &session.namespace };
         let object = self.subject(session).await?;
-        let (report, objects) = why::resolve(&session.api, |facts| match &object {
-            Some(object) => Report::Object(object, Box::new(why::diagnose(facts, object))),
-            None => Report::Namespace(namespace, why::survey(facts, namespace)),
-        })
-        .await;
+        let (report, objects) =
+            why::resolve(&session.api, global.local.as_ref(), |facts| match &object {
+                Some(object) => Report::Object(object, Box::new(why::diagnose(facts, object))),
+                None => Report::Namespace(namespace, why::survey(facts, namespace)),
+            })
+            .await;
         let (text, json, code) = (report.text(), report.json(), report.exit_code());
         if let Some(path) = &self.bundle {
             bundle::write(&*session.api, path, namespace, report, &objects).await?;

@@ -6,6 +6,7 @@
 //! host, url, service                    the ways there are
 //! routing, gateway, backends            a URL's hops in and behind the ingress
 //! endpoints, ingress, packet, container what decides at a stage (pure)
+//! published                             from this machine into a local cluster
 //! path                                  the pod network between two nodes
 //! live, follow                          a real packet; again when something changes
 //! story -> text, svg, JSON              (pure)
@@ -21,6 +22,7 @@ mod ingress;
 mod live;
 mod packet;
 mod path;
+mod published;
 mod routing;
 mod service;
 mod story;
@@ -41,6 +43,7 @@ pub(crate) use packet::takes as accepts;
 pub use story::Story;
 pub use traffic::traffic;
 
+use crate::local::LocalCluster;
 use crate::why;
 use target::{From, To};
 use world::World;
@@ -52,6 +55,7 @@ pub struct Request {
     namespace: String,
     /// Whether to send a real packet too.
     live: bool,
+    local: Option<Arc<LocalCluster>>,
 }
 
 impl Request {
@@ -67,7 +71,12 @@ impl Request {
             !live || !matches!(way.0, Some(From::Address(_))),
             "--live cannot send from an arbitrary address: set --from to pod/NAME, node/NAME or outside"
         );
-        Ok(Self { way, namespace: namespace.to_owned(), live })
+        Ok(Self { way, namespace: namespace.to_owned(), live, local: None })
+    }
+
+    /// In a local cluster, a request from outside comes from this machine.
+    pub fn in_cluster(self, local: Option<Arc<LocalCluster>>) -> Self {
+        Self { local, ..self }
     }
 
     /// Watches the objects that the path depends on.
@@ -75,24 +84,45 @@ impl Request {
         Changes::watch(api, &target::namespaces(&self.way, &self.namespace), &self.way.1)
     }
 
-    pub async fn trace(&self, api: &Arc<dyn Api>) -> anyhow::Result<Story> {
+    async fn path(&self, world: &World) -> anyhow::Result<Story> {
         let (from, to) = (self.way.0.clone(), &self.way.1);
-        let world = World::look(api, &self.namespace).await?;
+        let local = self.local.as_deref().filter(|_| matches!(from, None | Some(From::Outside)));
+        if let Some(local) = local
+            && let Some(story) = published::trace(world, local, to, self.live).await?
+        {
+            return Ok(story);
+        }
+        let is_external = from.is_some() || matches!(to, To::Url(_));
         let mut story = match to {
             To::Url(url) => match from {
                 // It may know the name otherwise than we do.
-                Some(From::Pod(_)) => host::to_url(&world, url, from).await?,
-                from => url::trace(&world, url, from.unwrap_or(From::Outside), None).await?,
+                Some(From::Pod(_)) => host::to_url(world, url, from).await?,
+                from => url::trace(world, url, from.unwrap_or(From::Outside), None).await?,
             },
-            To::Host(host) => host::trace(&world, host, from).await?,
-            To::Name(name) => return host::look_up(&world, name, from).await,
+            To::Host(host) => host::trace(world, host, from).await?,
+            To::Name(name) => return host::look_up(world, name, from).await,
             To::Service { name, port } => {
-                service::to_service(&world, name, port, None, from).await?
+                service::to_service(world, name, port, None, from).await?
             }
-            To::Pod { name, port } => service::to_pod(&world, name, *port, None, from).await?,
+            To::Pod { name, port } => service::to_pod(world, name, *port, None, from).await?,
         };
         if let To::Url(url) = to {
-            url::continue_at_gateway(&world, url, &mut story).await;
+            url::continue_at_gateway(world, url, &mut story).await;
+        }
+        if let Some(local) = local.filter(|_| is_external && story.reached) {
+            published::note_missing_route(local, &mut story);
+        }
+        if let Some(local) = &self.local {
+            published::continue_at_host(local, &mut story);
+        }
+        Ok(story)
+    }
+
+    pub async fn trace(&self, api: &Arc<dyn Api>) -> anyhow::Result<Story> {
+        let world = World::look(api, &self.namespace, self.local.clone()).await?;
+        let mut story = self.path(&world).await?;
+        if matches!(self.way.1, To::Name(_)) {
+            return Ok(story);
         }
         if self.live {
             live::send(&world, &mut story).await;
@@ -101,12 +131,13 @@ impl Request {
         if let (Some((key, port)), Some(fatal)) = (story.service.take(), story.mark_unreached())
             && matches!(fatal.stage, "endpoints" | "container")
         {
-            let (finding, _) = why::resolve(api, |facts| {
+            let (finding, _) = why::resolve(api, self.local.as_ref(), |facts| {
                 why::unresponsive(
                     facts,
                     facts.find(&SERVICES, &key.namespace, &key.name)?,
                     &port.into(),
                 )
+                .map(|finding| why::adapt(facts, finding))
             })
             .await;
             let text = finding.as_ref().map(why::render).unwrap_or_default();

@@ -36,6 +36,9 @@ async fn ask(world: &World, node: &str, peers: Vec<String>) -> Result<PathReport
         NodeTraceSpec { check_paths: true, ingress_report: true, peers, ..Default::default() };
     let mut status = world.ask(node, spec).await?;
     let why = status.unknown.pop();
+    if let (Some(local), Some(report)) = (&world.local, &mut status.path_report) {
+        report.problems.iter_mut().for_each(|problem| problem.fix = local.heal());
+    }
     status.path_report.ok_or_else(|| why.unwrap_or(format!("node {node} runs an earlier version")))
 }
 

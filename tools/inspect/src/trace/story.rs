@@ -165,7 +165,7 @@ impl Story {
 /// As it stands within a sentence: `an external client`, but `Pod x`.
 pub fn inside(told: &str) -> String {
     match told.split_once(' ') {
-        Some((first @ ("An" | "The" | "No" | "Nothing" | "Cannot" | "Traffic"), rest)) => {
+        Some((first @ ("An" | "The" | "This" | "No" | "Nothing" | "Cannot" | "Traffic"), rest)) => {
             format!("{} {rest}", first.to_lowercase())
         }
         _ => told.to_owned(),

@@ -16,7 +16,7 @@ const MOST_NODES: usize = 100;
 
 /// Nothing: there was none, or nobody may say, or these nodes are not ours and cannot.
 pub async fn traffic(api: &Arc<dyn Api>, namespace: &str, name: &str) -> Traffic {
-    let Ok(world) = World::look(api, namespace).await else { return Traffic::default() };
+    let Ok(world) = World::look(api, namespace, None).await else { return Traffic::default() };
     let (world, service) = (&world, format!("{namespace}/{name}"));
     let asked = world.nodes.iter().filter(|node| is_ready(node)).take(MOST_NODES).map(|node| {
         let spec = NodeTraceSpec { service: service.clone(), ..NodeTraceSpec::default() };

@@ -241,7 +241,7 @@ fn lookup_timeout(host: &str) -> Duration {
     if is_reserved { RESERVED_LOOKUP_TIMEOUT } else { LOOKUP_TIMEOUT }
 }
 
-async fn resolve(host: String, port: u16, known: Option<Vec<String>>) -> Addresses {
+pub async fn resolve(host: String, port: u16, known: Option<Vec<String>>) -> Addresses {
     if let Some(known) = known {
         return Ok(known);
     }

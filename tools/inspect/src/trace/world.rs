@@ -23,6 +23,7 @@ use super::packet::{Leg, Origin, SOMEBODY, SOMEBODY_IPV6, alike};
 use super::path;
 use super::target::{From, Named};
 use crate::errors::explain;
+use crate::local::LocalCluster;
 
 /// A node that is away keeps nobody waiting for longer.
 pub const PATIENCE: Duration = Duration::from_secs(5);
@@ -36,6 +37,7 @@ pub struct World {
     api: Arc<dyn Api>,
     pub namespace: String,
     pub nodes: Vec<Node>,
+    pub local: Option<Arc<LocalCluster>>,
 }
 
 /// What is seen from within pods, by their uid and the port that was asked for.
@@ -92,9 +94,13 @@ pub fn silent(node: &str) -> String {
 }
 
 impl World {
-    pub async fn look(api: &Arc<dyn Api>, namespace: &str) -> anyhow::Result<Self> {
+    pub async fn look(
+        api: &Arc<dyn Api>,
+        namespace: &str,
+        local: Option<Arc<LocalCluster>>,
+    ) -> anyhow::Result<Self> {
         let (api, namespace) = (api.clone(), namespace.to_owned());
-        let mut world = Self { api, namespace, nodes: Vec::new() };
+        let mut world = Self { api, namespace, nodes: Vec::new(), local };
         world.nodes = world.all(resource::NODES, "", ListOptions::default()).await?;
         Ok(world)
     }

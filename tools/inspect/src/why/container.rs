@@ -7,7 +7,9 @@ use skiff_proto::resource::{NODES, SECRETS};
 
 use super::references::{self, is_similar, missing};
 use super::service::{Endpoint, closed_port};
-use super::{Cause, ContainerLog, Facts, Finding, access, dependency, pod, policy};
+use super::{
+    Cause, ContainerLog, Facts, Finding, access, dependency, host_port, local, pod, policy,
+};
 use crate::fields::{
     condition, has_ended, items, namespace, number, port_number, quantity, text, time,
 };
@@ -24,6 +26,8 @@ const DNS_ERRORS: [&str; 9] = [
     "no servers",
     "dns",
 ];
+pub const TRUST_REGISTRY: &str =
+    "Add the registry's CA or its http:// endpoint to registries.yaml on the nodes.";
 /// The runtime needs about this much to start a container.
 const MIN_MEMORY_BYTES: i128 = 6 << 20;
 /// A container that has restarted repeatedly counts as crashing until it has run this long.
@@ -54,7 +58,8 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Option<Finding> {
                 .then(|| Container { facts, pod, spec, status, is_init }.explain())?
         })
     });
-    findings.min_by_key(|finding| finding.in_progress)
+    let finding = findings.min_by_key(|finding| finding.in_progress)?;
+    Some(local::start_failure(facts, pod, &finding).unwrap_or(finding))
 }
 
 /// The kubelet stops a container whose hook fails. If that exits with 0, the pod has succeeded.
@@ -114,6 +119,14 @@ impl Container<'_> {
         suspects.extend(files.map(|file| (vec!["a directory".to_owned()], file)));
         let absent = || vec!["no such file".to_owned(), "not found".to_owned()];
         suspects.extend(self.hidden_programs().map(|mount| (absent(), mount)));
+        let clues = || [absent(), vec!["a directory".to_owned()]].concat();
+        suspects.extend(local::shadowed_path(facts, pod).map(|path| (clues(), path)));
+        if pod["spec"]["hostNetwork"] == true
+            && let Some(node) = facts.quiet().find(&NODES, "", text(pod, &["spec", "nodeName"]))
+        {
+            let held = host_port::held_by_node(facts, pod, node);
+            suspects.extend(held.map(|held| (vec!["in use".to_owned()], held)));
+        }
         let log = finding
             .log
             .iter()
@@ -463,9 +476,7 @@ fn pull_fix(reason: &str, message: &str) -> &'static str {
         _ if has(&["not found", "manifest unknown"]) => {
             "Correct the image's name or tag, or push the image."
         }
-        _ if has(&["certificate", "http response to https"]) => {
-            "Add the registry's CA or its http:// endpoint to registries.yaml on the nodes."
-        }
+        _ if has(&["certificate", "http response to https"]) => TRUST_REGISTRY,
         _ => "Check the image's name, and that the node can reach the registry.",
     }
 }

@@ -97,6 +97,10 @@ pub fn problems(
         if host == name(pod) || aliases.any(|alias| alias == host) {
             return None;
         }
+        if is_failing && let Some(finding) = super::local::unreachable_host(facts, pod, host, port)
+        {
+            return Some((host.to_owned(), finding));
+        }
         let finding = check(facts, pod, service_of(facts, here, host)?, port, is_failing)?;
         let is_certain = is_failing || host.contains(".svc") || !finding.evidence.is_empty();
         match is_certain {

@@ -1,5 +1,6 @@
 //! What the checks read. A method returns `None` for what is not known, and notes it as unchecked.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use super::ContainerLog;
 use super::finding::shorten;
 use super::observe::{Answer, Filter, Query};
 use crate::fields::{Reference, name, namespace, text, time, uid};
+use crate::local::LocalCluster;
 use crate::objects::Objects;
 
 const MAX_UNCHECKED: usize = 20;
@@ -282,6 +284,18 @@ impl<'a> Facts<'a> {
         };
         self.checked("denied requests at this API server");
         Some(&denials.requests)
+    }
+
+    pub(super) fn local(self) -> Option<&'a LocalCluster> {
+        self.objects.observed.local.as_deref()
+    }
+
+    /// See [`crate::local::Machine::shadowed`].
+    pub(super) fn shadowed(self, node: &str, path: &str) -> Option<&'a Path> {
+        match self.ask("hostPath", Query::Shadowed { node: node.into(), path: path.into() })? {
+            Answer::Path(seen_at) => Some(seen_at),
+            _ => None,
+        }
     }
 
     pub(super) fn log(self, pod: &Reference, log: &ContainerLog) -> &'a [String] {

@@ -14,8 +14,10 @@ mod dependency;
 mod facts;
 mod finding;
 mod gateway;
+mod host_port;
 mod ingress;
 mod job;
+mod local;
 mod node;
 mod observe;
 mod path;
@@ -39,6 +41,7 @@ use crate::fields::{is_terminating, text};
 use crate::gateway::is_route_kind;
 pub use facts::Facts;
 pub use finding::{Cause, ContainerLog, Finding};
+pub(crate) use local::adapt;
 pub use node::all_problems as node_problems;
 pub(crate) use observe::Observations;
 pub use observe::{Observer, resolve};
@@ -121,10 +124,10 @@ pub fn has_readiness(object: &Value) -> bool {
 
 fn check(facts: Facts<'_>, object: &Value) -> Option<Finding> {
     if is_terminating(object) {
-        return Some(deletion::explain(facts, object));
+        return Some(local::adapt(facts, deletion::explain(facts, object)));
     }
     let check = check_for(group(object), text(object, &["kind"]));
-    check.unwrap_or(conditions::explain)(facts, object)
+    check.unwrap_or(conditions::explain)(facts, object).map(|found| local::adapt(facts, found))
 }
 
 /// `None` if no problem was found. Only `diagnose` shows whether the object is healthy.

@@ -7,15 +7,14 @@ use skiff_proto::model::{FIREWALL_WARNING, NETWORK_WARNING};
 use skiff_proto::resource::NODES;
 
 use super::observe::Query;
-use super::{Cause, Facts, Finding, component, ingress, path};
+use super::{Cause, Facts, Finding, component, ingress, local, path};
 use crate::fields::{condition, is_ready, items, name, number, text};
 
+pub const CHECK_HOST: &str = "Run `sudo skiff check` on the node.";
+pub const FREE_DISK: &str = "Free disk space on the node, for example with `skiff image prune`.";
+
 const PRESSURES: [(&str, &str, &str); 3] = [
-    (
-        "DiskPressure",
-        "is low on disk space",
-        "Free disk space on the node, for example with `skiff image prune`.",
-    ),
+    ("DiskPressure", "is low on disk space", FREE_DISK),
     (
         "MemoryPressure",
         "is low on memory",
@@ -43,7 +42,9 @@ pub fn all_problems(facts: Facts<'_>, nodes: &[&Value]) -> Vec<Finding> {
         .iter()
         .flat_map(|node| unreachable(facts, node).into_iter().chain(problems(facts, node)));
     let mut seen = BTreeSet::new();
-    all.filter(|found| found.cause != Cause::Dependency && seen.insert(found.key.clone())).collect()
+    let all =
+        all.filter(|found| found.cause != Cause::Dependency && seen.insert(found.key.clone()));
+    all.map(|found| local::adapt(facts, found)).collect()
 }
 
 /// A Ready node whose kubelet the API server cannot call.
@@ -105,9 +106,7 @@ fn network_problems(node: &Value) -> Vec<Finding> {
             finding.evidence([why]).fix("Set them on the host with `sysctl -w KEY=VALUE`.")
         });
     let network = network.into_iter().filter_map(|(message, cause, summary)| {
-        message.map(|message| {
-            cause.at(node, summary).evidence([message]).fix("Run `sudo skiff check` on the node.")
-        })
+        message.map(|message| cause.at(node, summary).evidence([message]).fix(CHECK_HOST))
     });
     network.chain(sysctls).collect()
 }

@@ -1,6 +1,7 @@
 //! Fetches what the checks have asked for. It is the only I/O of a diagnosis, and changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,6 +17,7 @@ use tokio::task::JoinSet;
 use super::finding::shorten;
 use super::{ContainerLog, Facts};
 use crate::list;
+use crate::local::LocalCluster;
 use crate::objects::{Objects, parse_without_secrets};
 
 const LOG_LINES: i64 = 8;
@@ -49,6 +51,11 @@ pub(super) enum Query {
     },
     Denials(ObjectKey),
     Log(ObjectKey, ContainerLog),
+    /// Of the machine that runs a local cluster.
+    Shadowed {
+        node: String,
+        path: PathBuf,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +74,7 @@ pub(super) enum Answer {
     Node(Box<NodeTraceStatus>),
     Denials(Denials),
     Log(Vec<String>),
+    Path(PathBuf),
 }
 
 type Answers = BTreeMap<Query, (Result<Answer, Status>, Instant)>;
@@ -74,6 +82,7 @@ type Answers = BTreeMap<Query, (Result<Answer, Status>, Instant)>;
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
     pub(super) answers: Answers,
+    pub(super) local: Option<Arc<LocalCluster>>,
     /// The queries of the checks since the last fetch.
     pub(super) used: Mutex<BTreeSet<Query>>,
 }
@@ -94,8 +103,13 @@ impl Observations {
 }
 
 /// Runs `checks` until they need nothing more. Also returns what they have read.
-pub async fn resolve<T>(api: &Arc<dyn Api>, checks: impl Fn(Facts<'_>) -> T) -> (T, Objects) {
+pub async fn resolve<T>(
+    api: &Arc<dyn Api>,
+    local: Option<&Arc<LocalCluster>>,
+    checks: impl Fn(Facts<'_>) -> T,
+) -> (T, Objects) {
     let (mut objects, mut rounds) = (Objects::default(), 0..MAX_ROUNDS);
+    objects.observed.local = local.cloned();
     loop {
         let result = checks(Facts::new(&objects, SystemTime::now()));
         let mut queries = objects.observed.take_used();
@@ -103,7 +117,7 @@ pub async fn resolve<T>(api: &Arc<dyn Api>, checks: impl Fn(Facts<'_>) -> T) -> 
         if queries.is_empty() || rounds.next().is_none() {
             return (result, objects);
         }
-        objects.observed.answers.extend(fetch_all(api.clone(), queries).await);
+        objects.observed.answers.extend(fetch_all(api.clone(), local.cloned(), queries).await);
     }
 }
 
@@ -124,7 +138,7 @@ impl Observer {
             });
         }
         if !queries.is_empty() {
-            self.0.spawn(fetch_all(api.clone(), queries));
+            self.0.spawn(fetch_all(api.clone(), observed.local.clone(), queries));
         }
         match self.0.join_next().await {
             Some(answers) => observed.answers.extend(answers.unwrap_or_default()),
@@ -133,9 +147,13 @@ impl Observer {
     }
 }
 
-async fn fetch_all(api: Arc<dyn Api>, queries: BTreeSet<Query>) -> Answers {
+async fn fetch_all(
+    api: Arc<dyn Api>,
+    local: Option<Arc<LocalCluster>>,
+    queries: BTreeSet<Query>,
+) -> Answers {
     let one = move |query: Query| {
-        let api = api.clone();
+        let (api, local) = (api.clone(), local.clone());
         async move {
             let limit = match query {
                 Query::Sockets { .. }
@@ -144,7 +162,7 @@ async fn fetch_all(api: Arc<dyn Api>, queries: BTreeSet<Query>) -> Answers {
                 | Query::Log(..) => NODE_TIMEOUT,
                 _ => API_TIMEOUT,
             };
-            let answer = tokio::time::timeout(limit, fetch(&*api, &query)).await;
+            let answer = tokio::time::timeout(limit, fetch(&*api, local.as_deref(), &query)).await;
             let answer = answer.unwrap_or_else(|_| Err(Status::unavailable("no response")));
             (query, (answer, Instant::now()))
         }
@@ -152,7 +170,11 @@ async fn fetch_all(api: Arc<dyn Api>, queries: BTreeSet<Query>) -> Answers {
     stream::iter(queries).map(one).buffer_unordered(PARALLEL_QUERIES).collect().await
 }
 
-async fn fetch(api: &dyn Api, query: &Query) -> Result<Answer, Status> {
+async fn fetch(
+    api: &dyn Api,
+    local: Option<&LocalCluster>,
+    query: &Query,
+) -> Result<Answer, Status> {
     let target =
         |resource: &Resource, key: &ObjectKey| Target::one(resource, &key.namespace, &key.name);
     Ok(match query {
@@ -190,6 +212,9 @@ async fn fetch(api: &dyn Api, query: &Query) -> Result<Answer, Status> {
                 found => Answer::Denials(found?.parse().map_err(Status::internal)?),
             }
         }
+        Query::Shadowed { node, path } => local
+            .and_then(|local| local.machine.shadowed(node, path))
+            .map_or(Answer::NotFound, Answer::Path),
         Query::Log(pod, log) => {
             let options = LogOptions {
                 container: log.container.clone(),

@@ -12,8 +12,8 @@ use skiff_proto::resource::{NODES, PERSISTENT_VOLUME_CLAIMS};
 use super::observe::Filter;
 use super::references::{self, missing};
 use super::{
-    Cause, Facts, Finding, access, claim, component, container, deletion, dependency, node, path,
-    policy, scheduling,
+    Cause, Facts, Finding, access, claim, component, container, deletion, dependency, local, node,
+    path, policy, scheduling,
 };
 use crate::fields::{condition, is_ready, is_terminating, items, name, namespace, text};
 
@@ -78,15 +78,18 @@ pub fn hidden(facts: Facts<'_>, pods: &[&Value]) -> Option<Finding> {
         return Cause::Dependency.at(pod, summary).caused_by(causes);
     }
     let cut_off = path::of_pods(facts, pods).into_iter().next();
-    cut_off.or_else(|| references::unit_slip(pod, &pod["spec"])).or_else(|| {
-        let message = text(condition(pod, "PodResizePending", "True")?, &["message"]);
-        Some(
-            Cause::TooLarge
-                .at(pod, "cannot be resized")
-                .evidence([message])
-                .fix("Request less, or free resources on its node."),
-        )
-    })
+    cut_off
+        .or_else(|| local::shadowed_path(facts, pod))
+        .or_else(|| references::unit_slip(pod, &pod["spec"]))
+        .or_else(|| {
+            let message = text(condition(pod, "PodResizePending", "True")?, &["message"]);
+            Some(
+                Cause::TooLarge
+                    .at(pod, "cannot be resized")
+                    .evidence([message])
+                    .fix("Request less, or free resources on its node."),
+            )
+        })
 }
 
 /// Why a pod is not ready, or does not stay so.

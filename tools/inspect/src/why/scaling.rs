@@ -88,6 +88,8 @@ pub fn explain_autoscaler(facts: Facts<'_>, scaler: &Value) -> Option<Finding> {
             .is_some_and(|of| text(of, &["reason"]).ends_with("ResourceMetric"));
         let causes =
             pods.iter().filter(|_| awaits_metrics).filter_map(|pod| pod::lifecycle(facts, pod));
+        let causes =
+            causes.chain(awaits_metrics.then(|| super::local::without_metrics(facts)).flatten());
         let is_early = awaits_metrics
             && pods.iter().any(|pod| facts.since(&pod["status"]["startTime"]).as_secs() < 120);
         return stuck().caused_by(causes).or(Some(finding.in_progress(is_early)));

@@ -8,15 +8,17 @@ use skiff_proto::quota::peak;
 use skiff_proto::resource::NODES;
 
 use super::references::is_similar;
-use super::{Cause, Facts, Finding, component, node, pod};
+use super::{Cause, Facts, Finding, component, host_port, node, pod};
 use crate::fields::{condition, items, name, pairs, quantity, text};
 
 /// The nodes that are named as evidence for one reason.
 const NAMED_NODES: usize = 3;
 
+pub const JOIN_NODE: &str = "Join a node to the cluster.";
+
 /// A fix for each of the scheduler's reasons, found by a part of its text.
 const FIXES: &[(&str, &str)] = &[
-    ("no nodes available", "Join a node to the cluster."),
+    ("no nodes available", JOIN_NODE),
     ("Insufficient", "Lower the pod's requests, remove other pods, or add a larger node."),
     ("Too many pods", "Add a node, or raise --max-pods."),
     (
@@ -71,10 +73,15 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
         let fixes = FIXES.iter().filter(|(words, _)| reasons.contains(words));
         let dns =
             reasons.contains("cluster DNS").then(|| component::on_any_node(facts, component::DNS));
-        Cause::Unschedulable
+        let finding = Cause::Unschedulable
             .at(pod, "cannot be scheduled")
             .fix(fixes.map(|(_, fix)| *fix).collect::<Vec<_>>().join(" "))
-            .because(dns.unwrap_or_default())
+            .because(dns.unwrap_or_default());
+        if reasons.contains("free ports") {
+            host_port::explain(facts, pod, finding)
+        } else {
+            finding
+        }
     });
     finding.evidence([reasons]).in_progress(pod["status"]["nominatedNodeName"].is_string())
 }

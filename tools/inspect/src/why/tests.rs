@@ -425,3 +425,88 @@ fn a_failing_component_is_the_cause_for_the_objects_that_need_it() {
     check_with_node(&service, proxy, &[]);
     check_with_node(&service, node("DNSUnavailable", "Unknown"), &[]);
 }
+
+/// The evidence and the fixes of a chain.
+fn advice(subject: &Value, others: &[(Resource, Value)], is_local: bool) -> String {
+    let mut objects = Objects::default();
+    objects.observed.local = is_local.then(|| crate::local::fake::cluster().into());
+    [PODS, NODES].iter().for_each(|resource| objects.replace(resource, []));
+    for (resource, other) in others {
+        objects.put(resource, &Object::from_json(other.to_string().into()).expect("an object"));
+    }
+    render(&explain(Facts::new(&objects, SystemTime::now()), subject).expect("a finding"))
+}
+
+#[test]
+fn a_host_port_conflict_names_the_holder() {
+    let node = object(
+        "Node",
+        "n1",
+        json!({
+            "metadata": {"annotations": {"skiff.io/ingress-ports": "80 443"}},
+            "status": {"conditions": conditions("Ready=True"), "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}}},
+        }),
+    );
+    let spec = |port, protocol| json!({"containers": [{"ports": [{"hostPort": port, "protocol": protocol}]}]});
+    let mut other = object("Pod", "dns", json!({"spec": spec(443, "UDP")}));
+    other["spec"]["nodeName"] = "n1".into();
+    let others = [(NODES, node), (PODS, other)];
+    let message = "1 node(s) didn't have free ports for the requested pod ports";
+    let status =
+        json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": message}]});
+    for (port, protocol, is_local, expected) in [
+        (443, "TCP", false, "n1 uses port 443 for its built-in ingress"),
+        (80, "TCP", false, "`--disable ingress`"),
+        (80, "TCP", true, "`--server-arg=--disable=ingress`"),
+        (10250, "TCP", false, "n1 uses port 10250 for its kubelet"),
+        (443, "UDP", false, "Pod shop/dns has port 443 on node n1"),
+        (6443, "TCP", false, "The servers reserve"),
+    ] {
+        let pod = object("Pod", "web", json!({"spec": spec(port, protocol), "status": status}));
+        let advice = advice(&pod, &others, is_local);
+        assert!(advice.contains(expected), "{advice}");
+    }
+}
+
+#[test]
+fn the_fixes_for_a_node_fit_a_local_cluster() {
+    for (status, expected) in [
+        ("Ready=Unknown", "run `skiff cluster heal --name dev`. Otherwise read /state/n1/log."),
+        ("Ready=True DiskPressure=True", "this machine's disk"),
+        ("Ready=True NetworkUnavailable=True", "`skiff check --rootless`"),
+        ("Ready=True DNSUnavailable=True/ComponentFailing", "/state/n1/log has the details"),
+    ] {
+        let node = object("Node", "n1", json!({"status": {"conditions": conditions(status)}}));
+        assert!(advice(&node, &[], true).contains(expected), "{status}");
+        assert!(!advice(&node, &[], false).contains(expected), "{status}");
+    }
+}
+
+#[test]
+fn a_local_cluster_explains_what_its_containers_cannot_do() {
+    let node = [(
+        NODES,
+        object("Node", "n1", json!({"status": {"conditions": conditions("Ready=True")}})),
+    )];
+    let advise = |container: Value, state: Value| {
+        let mut pod = unready_pod(container, json!({}));
+        pod["status"]["containerStatuses"][0]["state"] = state;
+        advice(&pod, &node, true)
+    };
+    let waiting = |reason, message| json!({"waiting": {"reason": reason, "message": message}});
+    let with_group = |id: u32| {
+        advise(
+            json!({"securityContext": {"runAsGroup": id}}),
+            waiting("CreateContainerError", "failed"),
+        )
+    };
+    assert!(with_group(65_537).contains("no ID above 65536"));
+    assert!(!with_group(65_536).contains("no ID above"));
+    let pull = |message| advise(json!({}), waiting("ErrImagePull", message));
+    assert!(pull("lchown /app: invalid argument").contains("no ID above 65536"));
+    assert!(pull("invalid certificate").contains("/config/registries.yaml"));
+    let env = json!({"env": [{"name": "DB_HOST", "value": "host.docker.internal:5432"}]});
+    let crash =
+        json!({"terminated": {"exitCode": 1, "message": "bad address host.docker.internal"}});
+    assert!(advise(env, crash).contains("`skiff cluster port add --name dev --host 5432`"));
+}

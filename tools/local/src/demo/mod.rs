@@ -18,7 +18,7 @@ use skiff_proto::resource;
 use objects::Demo;
 use request::Responses;
 
-use crate::local_cluster::{Cluster, requirements};
+use crate::local_cluster::{Cluster, Port, Protocol, subordinate};
 
 const NAMESPACE: &str = "skiff-demo";
 /// The name of the Deployment, the Service and the Ingress.
@@ -55,7 +55,7 @@ pub async fn run(global: &Global, args: DemoArgs) -> anyhow::Result<i32> {
             return demo.delete().await;
         }
         let local = Cluster::current(global);
-        demo.apply(local.is_some() && !requirements::has_many_ids()).await?;
+        demo.apply(local.is_some() && !subordinate::has_many_ids()).await?;
         demo.wait_for_pods().await?;
         show(&demo, args.ingress_port, local.as_ref()).await
     };
@@ -141,8 +141,9 @@ async fn show(demo: &Demo, ingress_port: u16, local: Option<&Cluster>) -> anyhow
 
 /// The nodes of a local cluster are reachable only at published ports, and from each other.
 fn curl(options: &str, address: SocketAddr, local: Option<&Cluster>) -> String {
-    let ports = local.map(|cluster| &cluster.spec.options.ports);
-    match ports.map(|ports| ports.iter().find(|port| port.node == address.port())) {
+    let is_for_it =
+        |port: &Port| port.node == address.port() && matches!(port.protocol, Protocol::Tcp);
+    match local.map(|cluster| cluster.published_ports().into_iter().find(is_for_it)) {
         None => format!("curl {options}http://{address}/"),
         Some(Some(port)) => format!("curl {options}http://{}/", port.host),
         Some(None) => format!("skiff cluster shell server-1 curl {options}http://{address}/"),
