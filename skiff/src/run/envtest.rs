@@ -1,12 +1,20 @@
 //! The `etcd` and `kube-apiserver` that envtest starts.
 
-use skiff_local::envtest::{apiserver, etcd};
+use skiff_local::envtest::{apiserver, etcd, owner};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::envtest::Asset;
 use crate::config::host_addresses;
 
 pub async fn run(asset: Asset) -> anyhow::Result<()> {
+    let dir = match &asset {
+        Asset::Etcd(args) => args.store.data_dir.clone(),
+        Asset::Apiserver(args) => args.flags.cert_dir.clone(),
+    };
+    owner::run_while_test_runs(&dir, Box::pin(serve(asset))).await
+}
+
+async fn serve(asset: Asset) -> anyhow::Result<()> {
     match asset {
         Asset::Etcd(args) => {
             let mut ports = skiff_store::Ports::default();

@@ -1,6 +1,7 @@
 //! `skiff envtest`, started as controller-runtime starts it, without root.
 
-use std::process::{Child, Command};
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use skiff_e2e::cluster::{binary, folder};
@@ -27,6 +28,24 @@ struct Process(Child);
 impl Drop for Process {
     fn drop(&mut self) {
         self.0.kill().and_then(|()| self.0.wait()).ok();
+    }
+}
+
+/// The ID of an etcd or API server whose parent has ended.
+struct Orphan(String);
+
+impl Orphan {
+    fn runs(&self) -> bool {
+        let command = std::fs::read(format!("/proc/{}/cmdline", self.0));
+        command.is_ok_and(|command| command.starts_with(b"bin/"))
+    }
+}
+
+impl Drop for Orphan {
+    fn drop(&mut self) {
+        if self.runs() {
+            Command::new("kill").args(["-KILL", &self.0]).status().ok();
+        }
     }
 }
 
@@ -179,6 +198,52 @@ fn full_runs_workloads_on_simulated_nodes() {
     );
     env.kubectl("rollout status deployment/web --timeout=2m");
     env.kubectl("delete deployment/web pvc/data --timeout=2m");
+}
+
+/// Like a Go test, it starts each command from a thread that then exits. It ends with its input.
+const STARTER: &str = r#"
+import subprocess, sys, threading
+for line in open("commands"):
+    start = lambda: print(subprocess.Popen(line.split(), process_group=0).pid, flush=True)
+    thread = threading.Thread(target=start)
+    thread.start()
+    thread.join()
+sys.stdin.read()
+"#;
+
+#[test]
+fn the_programs_end_with_a_killed_test_but_not_with_a_script() {
+    let env = Env::new();
+    let temporary = ["k8s_test_framework_1", "k8s_test_framework_2"];
+    env.run(&format!("mkdir {}", temporary.join(" "))).expect("directories");
+    env.run(&format!("cp apiserver.crt apiserver.key {}", temporary[1])).expect("copies");
+    env.write("starter.py", STARTER);
+    let etcd = |dir: &str, port: &str| format!("{} --data-dir={dir}", ETCD.replace("4001", port));
+    let probe = |url: &str| env.run(&format!("curl -fsSk -m 60 --noproxy * {url}"));
+    let start_and_kill = |flags: &str, commands: &[String], url: &str| {
+        env.write("commands", &commands.join("\n"));
+        let mut command = env.command(&format!("python3 starter.py {flags}"));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut starter = Process(command.spawn().expect("python3 starts"));
+        let lines = BufReader::new(starter.0.stdout.take().expect("a pipe")).lines();
+        let pids = lines.take(commands.len()).map(|pid| Orphan(pid.expect("a process ID")));
+        let pids: Vec<_> = pids.collect();
+        eventually(url, TIMEOUT, || probe(url));
+        pids
+    };
+    let _script = start_and_kill("", &[etcd("kept", "4003")], "http://127.0.0.1:4003/health");
+    let own_dir = start_and_kill("-test.v", &[etcd("own", "4004")], "http://127.0.0.1:4004/health");
+    let commands = [etcd(temporary[0], "4001"), format!("{APISERVER} --cert-dir={}", temporary[1])];
+    let usual = start_and_kill("", &commands, "https://127.0.0.1:4002/healthz");
+
+    for orphan in own_dir.iter().chain(&usual) {
+        eventually("the program ends", TIMEOUT, || {
+            (!orphan.runs()).then_some(()).ok_or(orphan.0.clone())
+        });
+    }
+    assert!(temporary.iter().all(|dir| !env.dir.path().join(dir).exists()));
+    assert!(env.dir.path().join("own").exists());
+    probe("http://127.0.0.1:4003/health").expect("the script's etcd keeps running");
 }
 
 #[test]

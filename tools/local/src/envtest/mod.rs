@@ -3,6 +3,7 @@
 pub mod apiserver;
 pub mod etcd;
 pub mod flags;
+pub mod owner;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
