@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 pub use skiff_backup::volumes::format_bytes;
-use skiff_cli::out::print;
+use skiff_cli::out::{print, tell};
 use skiff_kubelet::image::manage::short_id;
 use skiff_kubelet::ports::image_store::{Archive, ImageStore};
 use skiff_kubelet::runtime::{Config, Containerd};
@@ -179,6 +179,7 @@ pub async fn run(
                 };
                 for image in runtime.import_archive(archive).await? {
                     print(format_args!("imported {}\n", image.reference));
+                    warn_if_latest(&image.reference);
                 }
             }
         }
@@ -197,6 +198,15 @@ pub async fn run(
         Image::Unpin(names) => return Ok(manage::set_pinned(&runtime, &names.images, false).await),
     }
     Ok(0)
+}
+
+fn warn_if_latest(name: &str) {
+    if name.ends_with(":latest") {
+        tell(format_args!(
+            "warning: by default, pods pull {} from its registry, because its tag is latest: set imagePullPolicy: IfNotPresent, or use another tag\n",
+            name.escape_debug()
+        ));
+    }
 }
 
 fn mebibytes(bytes: u64) -> String {

@@ -67,8 +67,8 @@ waits foreign ErrImageNeverPull
 # Without the registry, an image of this cluster comes before the last known digest.
 kill $httpd
 build imported
-echo '[{"Config":"config","RepoTags":["localhost:5000/app:imported"],"Layers":["layer.tar"]}]' >~/build/manifest.json
-tar -c -C ~/build manifest.json config layer.tar | skiff image import --node server-1
+echo '[{"Config":"config","RepoTags":["localhost:5000/app:imported","app"],"Layers":["layer.tar"]}]' >~/build/manifest.json
+tar -c -C ~/build manifest.json config layer.tar | prints 'warning: .*app:latest.*IfNotPresent' skiff image import --node server-1
 start imported localhost:5000/app:imported --overrides '{"spec": {"nodeName": "agent-1"}}'
 start offline localhost:5000/app:offline
 logs imported imported

@@ -1,5 +1,6 @@
 //! `skiff image import` for other nodes: uploads archives to `nodes/NAME/images`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, SeekFrom, Write};
 use std::os::fd::AsRawFd;
@@ -22,7 +23,7 @@ use tokio_util::io::ReaderStream;
 
 use super::layers::{self, Layer, Part};
 use super::remote::{self, NodeArgs, escape};
-use super::{STDIN, engine, mebibytes};
+use super::{STDIN, engine, mebibytes, warn_if_latest};
 
 const PARALLEL_UPLOADS: usize = 4;
 const CHUNK_BYTES: usize = 256 << 10;
@@ -132,7 +133,7 @@ impl Upload<'_> {
         let mut results = stream::iter(uploads).buffer_unordered(PARALLEL_UPLOADS);
         let mut refresh = tokio::time::interval(period);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut done, mut failures) = (0, 0);
+        let (mut done, mut failures, mut names) = (0, 0, BTreeSet::<String>::new());
         loop {
             let result = tokio::select! {
                 biased;
@@ -153,6 +154,7 @@ impl Upload<'_> {
                     let (name, size) = (self.file_name(), mebibytes(saved_bytes));
                     tell(format_args!("{name}: skipped {size} of layers that the nodes have\n"));
                 }
+                names.iter().for_each(|name| warn_if_latest(name));
                 return failures;
             };
             done += 1;
@@ -160,6 +162,7 @@ impl Upload<'_> {
                 Ok(images) => {
                     for ImportedImage { name } in images {
                         print(format_args!("imported {} on {node}\n", name.escape_debug()));
+                        names.insert(name);
                     }
                 }
                 Err(error) => {
