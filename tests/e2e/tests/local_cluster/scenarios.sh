@@ -81,13 +81,15 @@ END
   volumes: [{name: home, hostPath: {path: "/host$HOME"}}]}}
 END
     eventually test -s ~/signals
+    skiff cluster shell agent-1 sh -c 'echo 192.0.2.9 mine.test >>/etc/hosts'
     skiff cluster stop
     prints '^started preStop TERM$' xargs -a ~/signals
     prints 'default +Stopped' skiff cluster list
     # Another program has taken the API's port.
     busybox httpd -p "$(grep -oE '127.0.0.1:[0-9]+' ~/.kube/config)"
     skiff cluster start
-    eventually prints kept skiff exec client -- cat /data/file
+    prints 192.0.2.9 skiff cluster shell agent-1 getent hosts mine.test
+    prints kept skiff exec client -- cat /data/file
     eventually demo
     eventually prints '^started preStop TERM started$' xargs -a ~/signals
 
@@ -224,7 +226,7 @@ while True:
 
 clones() {
     echo nobody:100000:65536 >ids
-    skiff cluster create source --agents 1 --port 8080:30080
+    skiff cluster create source --agents 1 --port 8080:30080 --registry
     skiff image import images/demo-web-1.tar
     # The writer keeps two files in step, so a copy that is not of one moment shows.
     skiff apply -f - <<END
@@ -248,6 +250,9 @@ skiff exec db -- sh -c "echo $1 >>rows"
 [ "$(skiff exec db -- cat rows | xargs)" = "source $1" ]
 [ "$(skiff exec db -- sh -c 'ls -ln */log' | awk '$3 == 999 { if (!low || $5 < low) low = $5; if ($5 > high) high = $5 } END { print high - low + !low * 9 }')" -le 1 ]
 skiff create configmap mine
+registry=$(skiff get -n kube-public configmap local-registry-hosting -o yaml | grep -o 'localhost:[0-9]*')
+[ "$registry" != localhost:5001 ]
+curl -sf "http://${SKIFF_REGISTRY:-$registry}/v2/"
 for _ in $(seq 100); do curl -sf "http://$(skiff cluster port get 30080)/rows" | grep -q "$1" && exit; sleep 0.3; done
 exit 1
 END

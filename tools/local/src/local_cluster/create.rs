@@ -21,7 +21,7 @@ use super::lifecycle::{self, CREATOR_LOCK, warn};
 use super::nodes::{self, Waiter};
 use super::port::Port;
 use super::requirements::Problem;
-use super::spec::{NodeId, Spec};
+use super::spec::{NodeId, REGISTRY_PORT, Spec};
 use super::state::{self, Cluster};
 use super::{clone, context, pods, supervisor};
 
@@ -89,7 +89,13 @@ impl Origin {
         if let Some(flag) = options.reserved_arg() {
             bail!("the nodes of a local cluster cannot use {flag}: remove it");
         }
+        // A stopped cluster keeps its registry's port.
+        let others =
+            state::entries(&state::base()?).into_iter().flat_map(|name| Cluster::open(&name));
+        let is_taken =
+            others.flat_map(|other| other.spec.registry_ports).any(|port| port == REGISTRY_PORT);
         Ok(Spec {
+            registry_ports: Vec::from_iter(options.registry.filter(|port| *port == 0 && is_taken)),
             servers: shape.servers.unwrap_or(1),
             image_cache: (!options.no_image_cache).then_some(state::image_cache()?),
             registries_file: state::xdg("XDG_CONFIG_HOME", ".config")?.join("registries.yaml"),
@@ -97,7 +103,6 @@ impl Origin {
             api_port: *api_port,
             kubeconfig: None,
             is_temporary: true,
-            registry_ports: Vec::new(),
         })
     }
 }
@@ -117,7 +122,7 @@ impl NewCluster {
         let (later, cluster) = (Interrupts::new()?, Cluster::create(name, spec)?);
         let lock = File::create(cluster.dir.join(CREATOR_LOCK))
             .and_then(|lock| lock.lock().map(|()| lock));
-        let _lock = lock.inspect_err(|_| _ = fs::remove_dir_all(&cluster.dir))?;
+        let _lock = lock.inspect_err(|_| _ = state::remove_tree(&cluster.dir))?;
         let mut new = Self { cluster, supervisor: None, warnings, interrupts: later, _lock };
         let result = tokio::select! {
             biased;
@@ -184,6 +189,7 @@ impl NewCluster {
         let ready = if ready.is_some() { ready } else { pods::ready(cluster).await };
         waiter.ready(cluster, &all).await?;
         pods::wait(cluster, &mut waiter, booted, ready.unwrap_or_default()).await?;
+        self.warnings.extend(lifecycle::moved_registry(source.spec.registry_port(), cluster));
         self.warnings.extend(clone::shared_files(cluster).await?);
         Ok(())
     }
@@ -240,7 +246,8 @@ pub async fn create(
     );
     let started = Instant::now();
     let mut new = NewCluster::new(name, origin, boot, kubeconfig).await?;
-    context::add(&new.cluster)?;
+    let fix = "choose another file with --kubeconfig, or pass --no-context";
+    context::add(&new.cluster).map_err(|error| anyhow!("{error:#}; {fix}"))?;
     new.keep(origin)?;
     warn(&new.warnings);
     print(format_args!("Created the cluster {name} in {:.1} s\n", started.elapsed().as_secs_f32()));
@@ -261,6 +268,8 @@ pub async fn run(
     let mut command = Command::new(program);
     // SAFETY: one system call without pointers.
     unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(Signal::SIGTERM)?)) };
+    let registry = new.cluster.spec.registry_port();
+    command.envs(registry.map(|port| ("SKIFF_REGISTRY", format!("localhost:{port}"))));
     let child = command.args(arguments).env("KUBECONFIG", &kubeconfig).spawn();
     let mut child = child.with_context(|| format!("run {}", program.display()))?;
     let mut is_interrupted = false;

@@ -24,8 +24,8 @@ use super::{context, listing, pods, subordinate, supervisor};
 
 /// The command that creates a cluster holds this lock until it ends.
 pub const CREATOR_LOCK: &str = "creator.lock";
-/// For the pods' status after `start`.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
+/// For the pods to be Ready again after `start`, which succeeds even if they are not.
+const PODS_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn problems(dir: &Path) -> Vec<Problem> {
     requirements::check(dir).into_iter().chain(subordinate::problem()).collect()
@@ -62,6 +62,15 @@ pub fn print_usage(global: &Global, cluster: &Cluster) {
     }
 }
 
+/// A push to the old port would reach another registry, and pods would keep their old images.
+pub fn moved_registry(old: Option<u16>, cluster: &Cluster) -> Option<Problem> {
+    let (old, new) = old.zip(cluster.spec.registry_port()).filter(|(old, new)| old != new)?;
+    let what = format!("a push to localhost:{old} does not reach this cluster's registry");
+    let fix =
+        format!("push to localhost:{new}, from which pods also get the images of localhost:{old}");
+    Some(Problem::warning(what, fix))
+}
+
 /// Writes the ConfigMap of KEP-1755, in which tools such as Tilt look for a registry.
 pub async fn announce_registry(cluster: &Cluster) -> anyhow::Result<()> {
     let Some(port) = cluster.spec.registry_port() else { return Ok(()) };
@@ -85,10 +94,12 @@ pub async fn start(
     if node.is_none() && !cluster.is_running() {
         ensure!(!cluster.spec.is_temporary, "the cluster {name} is incomplete, so delete it");
         let mut warnings = check(&cluster.dir)?;
+        let registry = cluster.spec.registry_port();
         supervisor::spawn(&mut cluster, &mut warnings)?;
+        warnings.extend(moved_registry(registry, &cluster));
         warn(&warnings);
+        booted = Some((SystemTime::now(), pods::recorded(&cluster).unwrap_or_default()));
         pods::record(&cluster, None)?;
-        booted = Some(SystemTime::now());
     }
     let (nodes, mut waiter) =
         (node.map_or_else(|| cluster.nodes(), |node| vec![node]), Waiter::new(boot));
@@ -101,14 +112,9 @@ pub async fn start(
     ready.and(context::write_own(&cluster).and_then(|_| context::add(&cluster)))?;
     if waiter.waits() {
         announce_registry(&cluster).await?;
-        if let Some(booted) = booted
-            && let Err(error) = pods::wait(
-                &cluster,
-                &mut Waiter::within(STATUS_TIMEOUT),
-                booted,
-                Default::default(),
-            )
-            .await
+        let mut waiter = Waiter::within(PODS_TIMEOUT);
+        if let Some((booted, ready)) = booted
+            && let Err(error) = pods::wait(&cluster, &mut waiter, booted, ready).await
         {
             tell(format_args!("warning: {error}\n"));
         }
@@ -123,7 +129,7 @@ pub async fn stop(name: &str, timeout: Duration) -> anyhow::Result<()> {
     if cluster.is_running() {
         let ready = pods::ready(&cluster).await;
         end_pods(&cluster, timeout).await;
-        // Only clones wait for these pods, and a full disk must not prevent a stop.
+        // A full disk must not prevent a stop.
         let _ = pods::record(&cluster, ready.as_ref());
     }
     stop_and_lock(&cluster.dir)?;

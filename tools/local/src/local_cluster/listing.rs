@@ -13,6 +13,8 @@ use super::spec::{HOST_NAME, NodeId};
 use super::state::{self, Cluster};
 use super::{context, supervisor};
 
+const MAX_PORTS_SHOWN: usize = 8;
+
 /// Prints the rows as a table, or their objects as a JSON array.
 fn show(listing: &Listing, header: &[&str], rows: Vec<(Vec<String>, Value)>) -> anyhow::Result<()> {
     let (rows, objects): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
@@ -47,8 +49,11 @@ pub fn clusters(listing: &Listing) -> anyhow::Result<()> {
             "api": spec.api_url(), "ports": ports, "context": context::name(&cluster),
             "registry": spec.registry_port().map(|port| format!("localhost:{port}")),
             "kubeconfig": cluster.dir.join("kubeconfig").to_string_lossy()});
+        let mut shown = ports[..ports.len().min(MAX_PORTS_SHOWN)].to_vec();
+        shown
+            .extend((ports.len() > shown.len()).then(|| format!("+{}", ports.len() - shown.len())));
         (
-            vec![name, state.into(), format!("{running}/{total}"), spec.api_url(), ports.join(",")],
+            vec![name, state.into(), format!("{running}/{total}"), spec.api_url(), shown.join(",")],
             object,
         )
     };

@@ -35,7 +35,7 @@ fn record_path(cluster: &Cluster) -> PathBuf {
     cluster.dir.join("ready-pods.json")
 }
 
-/// For the clones of a stopped cluster.
+/// For the next start of a stopped cluster, and for its clones.
 pub fn record(cluster: &Cluster, pods: Option<&ReadyPods>) -> anyhow::Result<()> {
     let Some(pods) = pods else { return Ok(file::remove(&record_path(cluster))?) };
     Ok(file::replace(&record_path(cluster), &serde_json::to_vec(pods)?, 0o600, Survives::Restart)?)

@@ -17,6 +17,8 @@ pub const HOST_ADDRESS_VARIABLE: &str = "SKIFF_HOST_ADDRESS";
 pub const PODS_STOPPED: &str = "X_PODS_STOPPED=1";
 const DEFAULT_NETWORK: Ipv4Addr = Ipv4Addr::new(198, 19, 77, 0);
 pub const API_PORT: u16 = 6443;
+/// The default of `--registry`, as in kind's guide.
+pub const REGISTRY_PORT: u16 = 5001;
 /// The last byte of the nodes' default gateway.
 pub const GATEWAY: u8 = 254;
 /// Where a node finds the cluster's directory.
@@ -43,6 +45,7 @@ pub struct Spec {
     /// The cluster is deleted if the command that created it ends.
     pub is_temporary: bool,
     /// Where the cluster's registry has listened, the current port last. Pods may name any of them.
+    /// A last entry of 0 asks for a free port.
     #[serde(default)]
     pub registry_ports: Vec<u16>,
 }

@@ -8,7 +8,7 @@
 //! ids                                the ID mapping of the nodes' files
 //! bin/                               the skiff binaries that the nodes run
 //! load-balancers.json                the Services' ports that the supervisor has published
-//! ready-pods.json                    the pods that were Ready before a stop, which a clone waits for
+//! ready-pods.json                    the pods that were Ready before a stop, which `start` waits for
 //! registry/                          the images of `--registry`
 //! nodes/NAME/{root,data,log}         a node's `/`, its `/var/lib/skiff` and its output
 //! ```

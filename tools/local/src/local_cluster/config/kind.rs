@@ -143,6 +143,7 @@ fn port_or_any(fields: &mut Fields, key: &str) -> Result<u16, ConfigError> {
 fn node(id: NodeId, mut fields: Fields, config: &mut Config) -> Result<(), ConfigError> {
     let mut own = NodeOptions { id, args: Vec::new(), mounts: Vec::new() };
     for (key, value) in fields.take::<BTreeMap<String, Value>>("labels")?.unwrap_or_default() {
+        let value = value.as_bool().map_or(value, |flag| flag.to_string().into());
         let value = scalar(&format!("{}labels", fields.path), &value)?;
         own.args.push(format!("--node-label={key}={value}"));
     }

@@ -9,6 +9,7 @@ use std::path::Path;
 use anyhow::Context;
 use clap::{Args, FromArgMatches};
 use serde_json::Value;
+use skiff_kinds::tree::{self, Duplicates};
 use skiff_kit::text;
 
 use super::args::Shape;
@@ -66,7 +67,7 @@ pub fn load(file: Option<&Path>, flags: Shape) -> anyhow::Result<Config> {
 }
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
-    let mut keys = match skiff_cli::manifest::value(text).map_err(ConfigError::Syntax)? {
+    let mut keys = match tree::from_yaml(text, Duplicates::Refused).map_err(ConfigError::Syntax)? {
         Value::Object(keys) => keys,
         _ => return Err(ConfigError::Syntax("expected keys and values".into())),
     };
@@ -104,8 +105,9 @@ fn parse(text: &str) -> Result<Config, ConfigError> {
 fn scalar(field: &str, value: &Value) -> Result<String, ConfigError> {
     match value {
         Value::String(text) => Ok(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        _ => Err(invalid(field, "expected a string or a number")),
+        Value::Number(number) if !number.is_f64() => Ok(number.to_string()),
+        // `no` and `1.10` have lost their text.
+        _ => Err(invalid(field, "expected a string: put it in quotes")),
     }
 }
 
@@ -131,6 +133,8 @@ mod tests {
             ("ports: ['8080:80']", "unknown key \"ports\""),
             ("servers: 2", "must be 1, 3 or 5"),
             ("port: [{a: b}]", "port: expected a string"),
+            ("name: no", "name: expected a string"),
+            ("agents: 1\nagents: 2", "agents"),
             ("[agents]", "expected keys"),
             ("{apiVersion: k3d.io/v1alpha5, kind: Simple}", "apiVersion"),
         ] {

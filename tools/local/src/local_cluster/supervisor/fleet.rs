@@ -15,12 +15,14 @@ use super::network::Switch;
 use super::node::Machine;
 use super::ports::Ports;
 use crate::local_cluster::binary;
-use crate::local_cluster::control::{BEING_CLONED, Launch, NodeStatus, Request};
+use crate::local_cluster::control::{BEING_CLONED, Launch, MachineStatus, NodeStatus, Request};
 use crate::local_cluster::spec::NodeId;
 use crate::local_cluster::state::{self, Cluster};
 
 /// While pods end, whose notifications wake nothing.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(10);
+/// While a node starts. It would block once its socket has ten unread notifications.
+const START_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_SHUTDOWN: Duration = Duration::from_secs(86_400);
 
 pub enum Next {
@@ -71,7 +73,12 @@ impl Fleet {
             };
         }
         self.machines.iter_mut().for_each(|(node, machine)| machine.restart(&self.cluster, *node));
-        let next = self.machines.values().filter_map(|machine| machine.restart_at).min();
+        let next_check = |machine: &Machine| {
+            let MachineStatus { skiff_pid, has_started, .. } = machine.status();
+            let is_starting = skiff_pid.is_some() && !has_started;
+            machine.restart_at.or(is_starting.then(|| Instant::now() + START_INTERVAL))
+        };
+        let next = self.machines.values().filter_map(next_check).min();
         next.map_or(Next::Idle, |time| Next::After(time.saturating_duration_since(Instant::now())))
     }
 

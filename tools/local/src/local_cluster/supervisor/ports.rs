@@ -18,11 +18,9 @@ use super::forward::{self, Nodes};
 use super::udp::{self, Destination};
 use crate::local_cluster::context;
 use crate::local_cluster::port::{Change, HostPort, Port, Protocol, ServicePort};
-use crate::local_cluster::spec::{API_PORT, Spec};
+use crate::local_cluster::spec::{API_PORT, REGISTRY_PORT, Spec};
 use crate::local_cluster::state::{Cluster, LOAD_BALANCERS_FILE};
 
-/// As in kind's guide. macOS has made 5000 unpopular.
-const REGISTRY_PORT: u16 = 5001;
 /// Added to a LoadBalancer's port below 1024, which only root could listen on.
 const PRIVILEGED_OFFSET: u16 = 8000;
 

@@ -194,9 +194,11 @@ fn write_files(cluster: &Cluster, node: NodeId) -> std::io::Result<()> {
     let options = &cluster.spec.options;
     let (address, host) = (options.ipv4(node.byte()), options.ipv4(options.bridge_byte()));
     fs::write("/etc/hostname", format!("{node}\n"))?;
-    fs::write(
-        "/etc/hosts",
-        format!("127.0.0.1 localhost\n::1 localhost\n{address} {node}\n{host} {HOST_NAME}\n"),
-    )?;
+    let own = format!("127.0.0.1 localhost\n::1 localhost\n{address} {node}\n{host} {HOST_NAME}\n");
+    // The user's lines stay. A clone may have another address for the host.
+    let before = String::from_utf8_lossy(&fs::read("/etc/hosts").unwrap_or_default()).into_owned();
+    let is_own = |line: &str| own.lines().any(|own| own == line) || line.ends_with(HOST_NAME);
+    let added = before.lines().filter(|line| !is_own(line)).map(|line| format!("{line}\n"));
+    fs::write("/etc/hosts", own.clone() + &String::from_iter(added))?;
     fs::copy(format!("{CLUSTER_MOUNT}/resolv.conf"), "/etc/resolv.conf").map(drop)
 }
