@@ -1,5 +1,6 @@
 #!/bin/bash
 # Runs as the user that host.sh has prepared, who owns `ids` (mounted at /etc/subuid) and the host's tun device.
+# shellcheck disable=SC2016 # Other shells expand these.
 set -Eeuo pipefail
 clusters=~/.local/state/skiff/clusters
 image=skiff.local/demo-web:1
@@ -283,7 +284,9 @@ END
     eventually nothing_left
 }
 
+# shellcheck source=/dev/null
 hints() { . ./hints.sh; }
+# shellcheck source=/dev/null
 images() { . ./images.sh; }
 
 "$1"
