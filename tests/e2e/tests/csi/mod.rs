@@ -147,8 +147,10 @@ fn nothing_is_left(cluster: &Cluster, driver: &Driver) {
     let folder = cluster.path("data/kubelet/plugins").display().to_string();
     assert!(!mounts.contains(&folder), "something is still mounted in {folder}");
     let staged = folder + "/kubernetes.io/csi/folders.test";
-    let left = std::fs::read_dir(staged).expect("the driver's folder").count();
-    assert_eq!(left, 1, "only what is known of the driver itself");
+    // The files are the driver's record, which a restarted kubelet may just be replacing.
+    let entries = std::fs::read_dir(staged).expect("the driver's folder").flatten();
+    let left = Vec::from_iter(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
+    assert!(left.is_empty(), "volumes are still staged: {left:?}");
 }
 
 /// The whole life of a volume: two pods, one after the other, with the same data.
