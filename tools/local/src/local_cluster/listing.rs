@@ -1,6 +1,7 @@
 //! The commands that list clusters, nodes and ports, and those that change ports.
 
 use std::fs::File;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -14,6 +15,8 @@ use super::state::{self, Cluster};
 use super::{context, supervisor};
 
 const MAX_PORTS_SHOWN: usize = 8;
+/// For the supervisor to publish a Service that was just created.
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the rows as a table, or their objects as a JSON array.
 fn show(listing: &Listing, header: &[&str], rows: Vec<(Vec<String>, Value)>) -> anyhow::Result<()> {
@@ -101,11 +104,19 @@ pub fn ports(cluster: &Cluster, listing: &Listing) -> anyhow::Result<()> {
 }
 
 pub fn print_address(cluster: &Cluster, wanted: HostPort) -> anyhow::Result<()> {
-    let own = cluster.spec.options.ports.iter().map(|port| (port.node, *port));
-    let of_services = cluster.load_balancers().into_iter().map(|it| (it.service_port, it.port));
     let is_wanted =
         |(inside, port): &(u16, Port)| (*inside, port.protocol) == (wanted.port, wanted.protocol);
-    let found = Vec::from_iter(own.chain(of_services).filter(is_wanted));
+    let (options, started) = (&cluster.spec.options, Instant::now());
+    let found = loop {
+        let own = options.ports.iter().map(|port| (port.node, *port));
+        let of_services = cluster.load_balancers().into_iter().map(|it| (it.service_port, it.port));
+        let found = Vec::from_iter(own.chain(of_services).filter(is_wanted));
+        let may_appear = options.publish_load_balancers && started.elapsed() < SERVICE_TIMEOUT;
+        if !found.is_empty() || !may_appear {
+            break found;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    };
     ensure!(
         !found.is_empty(),
         "the port {wanted} is not published: run `skiff cluster port add 0:{wanted}`"

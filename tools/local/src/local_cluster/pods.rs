@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::context;
 use super::nodes::Waiter;
+use super::spec::NodeId;
 use super::state::Cluster;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +64,11 @@ fn is_pending(pod: &Pod, booted: SystemTime, expected: &ReadyPods) -> bool {
         .any(|time| time.system_time() + Duration::from_secs(1) <= booted);
     let is_back = |old_id: &String| is_ready(pod) && container_id(pod) != old_id;
     let has_ended = pod.metadata.deletion_timestamp.is_some() || pod.status.phase == "Failed";
-    is_stale || !has_ended && !expected.get(&pod.metadata.uid).is_none_or(is_back)
+    // No kubelet reports for a simulated node.
+    let is_on_own_node = pod.spec.node_name.parse::<NodeId>().is_ok();
+    is_on_own_node
+        && !has_ended
+        && (is_stale || !expected.get(&pod.metadata.uid).is_none_or(is_back))
 }
 
 /// Waits until no pod has a status from before `booted`, and the `expected` pods are Ready.
@@ -107,8 +112,9 @@ mod tests {
     fn a_status_from_before_the_boot_is_not_trusted() {
         let booted = SystemTime::UNIX_EPOCH + Duration::from_millis(10_900);
         let check = |uid: &str, id: &str, second: u8, ready: &str| {
+            let node = if uid == "simulated" { "sim-1" } else { "agent-1" };
             let state = json!({"running": {"startedAt": format!("1970-01-01T00:00:{second}Z")}});
-            let pod = json!({"metadata": {"uid": uid}, "status": {
+            let pod = json!({"metadata": {"uid": uid}, "spec": {"containers": [], "nodeName": node}, "status": {
                 "conditions": [{"type": "Ready", "status": ready}],
                 "containerStatuses": [{"name": "c", "containerID": id, "state": state}]}});
             let expected = ReadyPods::from([("db".into(), "old".into())]);
@@ -119,6 +125,7 @@ mod tests {
             )
         };
         assert!(check("other", "old", 10, "True"));
+        assert!(!check("simulated", "old", 10, "True"));
         assert!(!check("other", "new", 11, "False"));
         assert!(check("db", "old", 11, "True"));
         assert!(check("db", "new", 12, "False"));
