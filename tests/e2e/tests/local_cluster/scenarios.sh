@@ -9,7 +9,7 @@ trap 'echo "failed at line $LINENO: $BASH_COMMAND"; cat ~/output; tail -n 15 "$c
 prints() { "${@:2}" >~/output 2>&1 && grep -qE -- "$1" ~/output; }
 fails() { ! "${@:2}" >~/output 2>&1 && grep -qE -- "$1" ~/output; }
 eventually() { for _ in $(seq 400); do "$@" && return; sleep 0.3; done; false; }
-nothing_left() { [ -z "$(ls -A "$clusters")" ] && [ ! -e ~/.kube/config ] && ! pgrep -af 'skiff [csa]|containerd|slirp|^/hello' >~/output; }
+nothing_left() { [ -z "$(ls -A "$clusters")" ] && [ ! -e ~/.kube/config ] && ! pgrep -af 'skiff (cluster|server|agent)|containerd|slirp|^/hello' >~/output; }
 demo() { prints 'Hello from' curl -sSm 5 -H 'Host: web.skiff.test' http://127.0.0.1:8080/; }
 ready() { skiff wait --for condition=Ready --timeout 3m "$@"; }
 
