@@ -109,6 +109,7 @@ impl Cri {
             None => "",
             Some(_) if state.oom_killed => "OOMKilled",
             Some(0) => "Completed",
+            Some(_) if state.ended_with_host => "Unknown",
             Some(_) => "Error",
         };
         let status = Some(api::ContainerStatus {

@@ -34,7 +34,7 @@ pub struct Exit {
     pub id: String,
     pub exit_code: i32,
     pub signal: i32,
-    /// `Completed`, `Error`, `OOMKilled`, `StartError`, `ContainerStatusUnknown`.
+    /// `Completed`, `Error`, `OOMKilled`, `StartError`, `Unknown`, `ContainerStatusUnknown`.
     pub reason: String,
     pub message: String,
     pub started_at: Option<SystemTime>,
@@ -61,6 +61,7 @@ impl Exit {
         let reason = match (container.oom_killed, exit_code) {
             (true, _) => "OOMKilled",
             (false, 0) => "Completed",
+            _ if container.ended_with_host => "Unknown",
             _ => "Error",
         };
         Some(Self {

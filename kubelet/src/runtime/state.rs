@@ -323,7 +323,7 @@ mod tests {
         let back = created_at + std::time::Duration::from_secs(180);
         let state = container_state(&kept, &known(None, false, false, true), None, back);
         let exit = Exit::of(&state.expect("a container"), "").expect("it has ended");
-        assert_eq!(exit.exit_code, UNKNOWN_CODE);
+        assert_eq!((exit.exit_code, exit.reason.as_str()), (UNKNOWN_CODE, "Unknown"));
         assert_eq!((exit.started_at, exit.finished_at), (Some(created_at), back));
         assert_eq!(exit.next_start(), back, "no back-off after a reboot");
     }

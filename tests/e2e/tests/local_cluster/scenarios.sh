@@ -250,6 +250,7 @@ END
 skiff exec db -- sh -c "echo $1 >>rows"
 [ "$(skiff exec db -- cat rows | xargs)" = "source $1" ]
 [ "$(skiff exec db -- sh -c 'ls -ln */log' | awk '$3 == 999 { if (!low || $5 < low) low = $5; if ($5 > high) high = $5 } END { print high - low + !low * 9 }')" -le 1 ]
+[ -z "$(skiff why pod/db | grep 'exits with')" ]
 skiff create configmap mine
 registry=$(skiff get -n kube-public configmap local-registry-hosting -o yaml | grep -o 'localhost:[0-9]*')
 [ "$registry" != localhost:5001 ]

@@ -28,6 +28,8 @@ const DNS_ERRORS: [&str; 9] = [
 ];
 pub const TRUST_REGISTRY: &str =
     "Add the registry's CA or its http:// endpoint to registries.yaml on the nodes.";
+/// The reason of a container that was running at a reboot, or when its cluster was cloned.
+const ENDED_WITH_NODE: &str = "Unknown";
 /// The runtime needs about this much to start a container.
 const MIN_MEMORY_BYTES: i128 = 6 << 20;
 /// A container that has restarted repeatedly counts as crashing until it has run this long.
@@ -172,7 +174,8 @@ impl Container<'_> {
         let last_run =
             last_run.map_or(Duration::ZERO, |(start, end)| start.elapsed_at(end.system_time()));
         // A restart after a long run, as after a reboot, is not a crash loop.
-        if last.is_object() && last_run < 10 * STABLE_AFTER && running < last_run + STABLE_AFTER {
+        let has_exited = last.is_object() && last["reason"] != ENDED_WITH_NODE;
+        if has_exited && last_run < 10 * STABLE_AFTER && running < last_run + STABLE_AFTER {
             let crash = self.crash(last, true);
             let will_repeat = matches!(crash.cause, Cause::OutOfMemory | Cause::Probe);
             if !is_ready || restarts >= 3 || will_repeat {
@@ -316,6 +319,15 @@ impl Container<'_> {
     /// `end` is a terminated state.
     fn crash(&self, end: &Value, previous: bool) -> Finding {
         let (name, code, reason) = (self.name(), number(&end["exitCode"]), text(end, &["reason"]));
+        if reason == ENDED_WITH_NODE {
+            let summary = format!("lost its container {name} when its node went down");
+            return match self.pod["spec"]["restartPolicy"] == "Never" {
+                true => self
+                    .finding(Cause::Failed, summary)
+                    .fix("Create the pod again. With restartPolicy: Never, it is not restarted."),
+                false => self.finding(Cause::Starting, summary),
+            };
+        }
         let memory = &self.spec["resources"]["limits"]["memory"];
         let limit = memory.as_str().map(|limit| format!("The memory limit is {limit}."));
         let did_not_start = matches!(reason, "StartError" | "ContainerCannotRun");

@@ -122,6 +122,20 @@ fn a_restart_after_a_long_run_is_not_a_crash_loop() {
 }
 
 #[test]
+fn a_reboot_is_not_blamed_on_the_program() {
+    let end = json!({"terminated": {"exitCode": 255, "reason": "Unknown", "startedAt": "2026-01-01T11:59:58Z", "finishedAt": START}});
+    let mut pod = unready_pod(json!({}), json!({"restartCount": 5, "lastState": end}));
+    check(&pod, &[], 5, "web is starting");
+    pod["status"]["containerStatuses"][0]["ready"] = true.into();
+    pod["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+    check(&pod, &[], 5, "");
+    pod["status"]["containerStatuses"][0] = json!({"name": "app", "state": end});
+    check(&pod, &[], 5, "web lost its container app when its node went down");
+    pod["spec"]["restartPolicy"] = "Never".into();
+    check(&pod, &[], 5, "!web lost its container app when its node went down");
+}
+
+#[test]
 fn a_failed_pod_does_not_blame_its_sidecar() {
     let ended = |name, code| json!([{"name": name, "state": {"terminated": {"exitCode": code}}}]);
     let spec = json!({"nodeName": "n1", "initContainers": [{"name": "proxy", "restartPolicy": "Always"}], "containers": [{"name": "app"}]});
