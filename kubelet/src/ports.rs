@@ -222,6 +222,18 @@ pub struct ContainerState {
     pub annotations: BTreeMap<String, String>,
 }
 
+impl ContainerState {
+    /// The reason in the status of a container that has ended, as containerd's CRI names it.
+    pub fn exit_reason(&self) -> &'static str {
+        match self.exit_code {
+            _ if self.oom_killed => "OOMKilled",
+            Some(0) => "Completed",
+            _ if self.ended_with_host => "Unknown",
+            _ => "Error",
+        }
+    }
+}
+
 /// A sandbox or a container, as metrics need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InventoryEntry {

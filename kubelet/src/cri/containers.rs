@@ -105,13 +105,7 @@ impl Cri {
         let item = container(state, &pod);
         let mounts: Vec<_> = oci::items(&spec["mounts"]).filter_map(oci::mount).collect();
         let config = container_config(state, &item, &mounts, &spec, &pod);
-        let reason = match state.exit_code {
-            None => "",
-            Some(_) if state.oom_killed => "OOMKilled",
-            Some(0) => "Completed",
-            Some(_) if state.ended_with_host => "Unknown",
-            Some(_) => "Error",
-        };
+        let reason = state.exit_code.map_or("", |_| state.exit_reason());
         let status = Some(api::ContainerStatus {
             id: item.id,
             metadata: item.metadata,

@@ -58,18 +58,12 @@ impl Exit {
             return None;
         }
         let exit_code = container.exit_code.unwrap_or(137);
-        let reason = match (container.oom_killed, exit_code) {
-            (true, _) => "OOMKilled",
-            (false, 0) => "Completed",
-            _ if container.ended_with_host => "Unknown",
-            _ => "Error",
-        };
         Some(Self {
             attempt: container.attempt,
             id: container.id.clone(),
             exit_code,
             signal: container.signal.unwrap_or(0),
-            reason: reason.into(),
+            reason: container.exit_reason().into(),
             message: message.into(),
             started_at: container.started_at,
             finished_at: container.finished_at.unwrap_or(container.created_at),

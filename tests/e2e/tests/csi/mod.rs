@@ -148,7 +148,7 @@ fn nothing_is_left(cluster: &Cluster, driver: &Driver) {
     assert!(!mounts.contains(&folder), "something is still mounted in {folder}");
     let staged = folder + "/kubernetes.io/csi/folders.test";
     // The files are the driver's record, which a restarted kubelet may just be replacing.
-    let entries = std::fs::read_dir(staged).expect("the driver's folder").flatten();
+    let entries = std::fs::read_dir(staged).expect("the driver's directory").flatten();
     let left = Vec::from_iter(entries.map(|entry| entry.path()).filter(|path| path.is_dir()));
     assert!(left.is_empty(), "volumes are still staged: {left:?}");
 }

@@ -173,7 +173,7 @@ impl Container<'_> {
         let last_run = time(&last["startedAt"]).zip(time(&last["finishedAt"]));
         let last_run =
             last_run.map_or(Duration::ZERO, |(start, end)| start.elapsed_at(end.system_time()));
-        // A restart after a long run, as after a reboot, is not a crash loop.
+        // Neither a reboot nor a restart after a long run is a crash loop.
         let has_exited = last.is_object() && last["reason"] != ENDED_WITH_NODE;
         if has_exited && last_run < 10 * STABLE_AFTER && running < last_run + STABLE_AFTER {
             let crash = self.crash(last, true);
