@@ -28,6 +28,7 @@ PUBLIC_MODULES = {
     r"std::collections::(btree|hash)::(map|set)": r"std::collections::\1_\2",
     r"(base64|bytes|serde_json)::(decode|bytes|bytes_mut|error|map|value)": r"\1",
     r"futures_core": "futures_util",
+    r"hyper::body::incoming": "hyper::body",
     r"rustls::client::client_conn": "rustls",
     r"serde_core": "serde",
     r"tokio::(io|net|time|sync::mpsc)::[a-z_:]+": r"tokio::\1",

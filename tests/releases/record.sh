@@ -152,6 +152,7 @@ record_volume_backup() {
 }
 
 # Without keys, logs, images and the links to this host's files. The tests add throwaway keys.
+# shellcheck disable=SC2030,SC2031 # Each subshell has its own HOME.
 record_local_cluster() (
     unset KUBECONFIG XDG_STATE_HOME XDG_CACHE_HOME XDG_CONFIG_HOME
     export HOME=$work/home
@@ -176,6 +177,63 @@ END
     cp "$work/cluster.json" cluster.json
 )
 
+# An image without programs. Its pod runs those of the host. The layer is large enough to be shared as a blob too.
+write_image() { # FILE
+    local dir=$work/image link digest
+    mkdir -p "$dir/root/usr"
+    seq 60000 >"$dir/root/rows"
+    for link in bin lib lib64; do ln -s "usr/$link" "$dir/root/$link"; done
+    tar -cf "$dir/layer.tar" -C "$dir/root" .
+    digest=$(sha256sum <"$dir/layer.tar" | cut -c-64)
+    printf '{"os": "linux", "architecture": "amd64", "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$digest" >"$dir/config.json"
+    echo '[{"RepoTags": ["released.test/rows:1"], "Config": "config.json", "Layers": ["layer.tar"]}]' >"$dir/manifest.json"
+    tar -cf "$1" -C "$dir" manifest.json config.json layer.tar
+}
+
+# One line for each query: the query, a tab, and what the client printed.
+record_volume_queries() {
+    local query
+    while read -r query; do
+        printf '%s\t%s\n' "$query" "$("$skiff" create --raw "/api/v1/nodes/server-1/volumes?$query" -f /dev/null 2>&1)"
+    done <volume-queries.txt >"$out/volume-queries.tsv"
+}
+
+has_trash() { "$skiff" volume trash | grep default/deleted; }
+
+# A local cluster and its clone, which share a layer. The trash and the history do not expire for a hundred years.
+# shellcheck disable=SC2030,SC2031 # Each subshell has its own HOME.
+record_clone() (
+    unset KUBECONFIG XDG_STATE_HOME XDG_CACHE_HOME XDG_CONFIG_HOME
+    export HOME=$work/clone-home
+    local state=$HOME/.local/state/skiff node=nodes/server-1/data name files=(shared-layers)
+    mkdir "$HOME"
+    trap '"$skiff" cluster delete copy; "$skiff" cluster delete released' EXIT
+    "$skiff" cluster create released --server-arg=--history-retention=876000h --server-arg=--volume-trash-retention=876000h
+    record_volume_queries
+    write_image "$work/image.tar"
+    "$skiff" image import "$work/image.tar"
+    "$skiff" apply -f clone.yaml
+    "$skiff" wait --for condition=Ready --timeout 2m pod/rows pod/deleted
+    "$skiff" exec deleted -- sh -c 'echo trashed >/data/file'
+    "$skiff" patch configmap settings --type merge -p '{"data": {"mode": "safe"}}'
+    "$skiff" delete pod/deleted pvc/deleted
+    eventually has_trash
+    "$skiff" get --raw /api/v1/namespaces/default/history >"$out/history.json"
+    "$skiff" cluster stop released
+    "$skiff" cluster clone released copy
+    "$skiff" cluster stop copy
+    mkdir "$work/clone"
+    cd "$state"
+    for name in released copy; do
+        files+=("clusters/$name/cluster.json" "clusters/$name/$node"/{store,cluster.json,node-name,volumes,containerd})
+    done
+    cp -a --parents "${files[@]}" "$work/clone/"
+    cd "$work/clone"
+    rm clusters/*/$node/containerd/{containerd.log,config.toml}
+    sed -i "s|$HOME|/home/user|" clusters/*/cluster.json
+    archive clone . clusters shared-layers
+)
+
 ip link set lo up
 ip link add host0 type veth peer name host1
 ip address add 198.18.0.1/24 dev host0
@@ -191,3 +249,4 @@ if has_flag --secrets-encryption server; then record_encrypted_secrets; fi
 if has_flag --token agent; then record_agent_cache; fi
 if has_flag --allow-incomplete backup create; then record_volume_backup; fi
 if has_flag --agents cluster create; then record_local_cluster; fi
+if has_flag --port cluster clone; then record_clone; fi

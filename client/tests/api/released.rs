@@ -18,7 +18,7 @@ macro_rules! releases {
     };
 }
 
-releases!("57af8fb", "51bcc70", "7d97b04");
+releases!("57af8fb", "51bcc70", "7d97b04", "212f12a8");
 
 #[test]
 fn the_api_of_every_recorded_release_compiles() {

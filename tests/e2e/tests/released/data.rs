@@ -36,7 +36,7 @@ pub fn create_throwaway_cas(data: &Path) -> String {
 }
 
 /// A later release may add fields with defaults, but must keep every stored value.
-fn assert_contains(actual: &Value, stored: &Value, path: &str) {
+pub fn assert_contains(actual: &Value, stored: &Value, path: &str) {
     match (actual, stored) {
         (Value::Object(_), Value::Object(fields)) => {
             for (name, field) in fields {

@@ -1,8 +1,10 @@
 //! The compatibility promises, checked against what each release recorded in `tests/releases/`.
 #![allow(clippy::unwrap_used)]
 
+mod clones;
 mod data;
 mod newer;
+mod nodes;
 mod protos;
 mod release_check;
 mod secrets;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use skiff_e2e::cluster::{Cluster, root};
 use skiff_e2e::eventually;
 
-const LAST_RELEASE: &str = "7d97b04";
+const LAST_RELEASE: &str = "212f12a8";
 
 /// `$SKIFF_RELEASE_BIN`, or else a build of the last release from the Git history.
 pub fn last_release_binary() -> PathBuf {

@@ -58,10 +58,11 @@ trap '"$0" cluster delete released' EXIT
 "$0" get node server-1 -o 'jsonpath=max-pods={.status.capacity.pods}'
 "$0" cluster shell server-1 --name released -- sh -c 'cat /var/lib/skiff/kubelet/pods/*/volumes/*local/*/mount/file'"#;
 
-fn start_local_cluster(home: &Path) -> String {
+/// Runs a script in new namespaces, with the binary as `$0`.
+pub fn run_script(script: &str, home: &Path) -> String {
     let mut shell = Command::new("unshare");
     shell
-        .args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", START])
+        .args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", script])
         .arg(binary());
     run(shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("HOME", home))
 }
@@ -73,7 +74,7 @@ fn local_clusters_start_with_their_settings_pods_and_volumes() {
         let state = home.path().join(".local/state/skiff/clusters/released");
         unpack(&archive, &state);
         create_throwaway_cas(&state.join("nodes/server-1/data"));
-        let output = start_local_cluster(home.path());
+        let output = run_script(START, home.path());
         for expected in ["127.0.0.1:8080:80", "max-pods=42", "kept\n", "Deleted the cluster"] {
             assert!(output.contains(expected), "{expected}: {output}");
         }
