@@ -36,13 +36,19 @@ const COMMAND_CHARS: usize = 1000;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the containers in {run_dir} belong to the data directory {owner}, so nothing was changed. Use --data-dir {owner}. \
-     To switch to {given}, first remove the containers: run `skiff cleanup --data-dir {owner} --run-dir {run_dir}` \
-     with that node's other flags"
+     To switch to {given}, first remove the containers: run `{command}` \
+     with that node's other flags",
+    command = cleanup_command(.owner, .run_dir)
 )]
 pub struct WrongDataDir {
     run_dir: PathBuf,
     owner: PathBuf,
     given: PathBuf,
+}
+
+fn cleanup_command(data_dir: &Path, run_dir: &Path) -> skiff_command::Command {
+    let cleanup = skiff_command::host("cleanup").flag("--data-dir", data_dir.display());
+    cleanup.flag("--run-dir", run_dir.display())
 }
 
 /// Without its records of the run directory's containers, a node kills them. That is right only if
@@ -62,7 +68,8 @@ fn check_data_dir(Dirs { run_dir, data_dir, .. }: &Dirs) -> Result<(), WrongData
 #[error(
     "the containers in {run_dir} belong to the data directory {owner}, and {given} does not have its data, so nothing \
      was changed. If it has moved, set --data-dir to its new place, or mount its disk. If it is lost, first remove the \
-     containers: run `skiff cleanup --data-dir {owner} --run-dir {run_dir}` with that node's other flags"
+     containers: run `{command}` with that node's other flags",
+    command = cleanup_command(.owner, .run_dir)
 )]
 pub struct MissingDataDir {
     run_dir: PathBuf,

@@ -107,8 +107,8 @@ async fn dispatch(mut cli: Cli) -> anyhow::Result<i32> {
         Command::Cert(args) => admin::cert::run(&cli.global, args).await,
         Command::SecretsEncrypt(args) => admin::secrets_encrypt::run(args).await,
         Command::Image(args) => {
-            let is_local = |global: &_| local_cluster::Cluster::current(global).is_some();
-            admin::image::run(&cli.global, args, is_local).await
+            let local_name = |global: &_| Some(local_cluster::Cluster::current(global)?.name);
+            admin::image::run(&cli.global, args, local_name).await
         }
         Command::Check(args) if args.rootless => local_cluster::check().await,
         Command::Check(args) => Ok(admin::check::run(&cli.global, args.request()?).await),

@@ -90,10 +90,11 @@ fn check_cluster(member: &Credentials, token: Option<&Token>) -> anyhow::Result<
     let ca_hash = key_hash(&member.ca_pem)?;
     match token.and_then(|token| token.ca_hash.as_ref()) {
         Some(other) if *other != ca_hash && !member.knew(other) => anyhow::bail!(
-            "this node belongs to the cluster with CA {}, but the token is for another cluster (CA {}): run `skiff \
-             cleanup --data` to leave the current cluster",
+            "this node belongs to the cluster with CA {}, but the token is for another cluster (CA {}): run `{}` \
+             to leave the current cluster",
             short(&ca_hash),
-            short(other)
+            short(other),
+            skiff_command::erase_node()
         ),
         _ => Ok(()),
     }

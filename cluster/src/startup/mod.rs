@@ -134,7 +134,8 @@ impl Startup {
         anyhow::ensure!(
             epoch >= self.observed.disk.newest_epoch,
             "{servers} is older than a restored cluster that this server has seen. Set --server to a server of that \
-             cluster, or run `skiff cleanup --data` to join this one"
+             cluster, or run `{}` to join this one",
+            skiff_command::erase_node()
         );
         for name in SHARED_FILES {
             let text = response.files.get(name);

@@ -119,20 +119,24 @@ pub enum Stop {
     #[error(
         "{} is missing or empty, but a server has run in this data directory. Nothing was changed. If it is on \
          another disk, mount that. If the data is lost, start this server with --server and a token to rejoin the \
-         other servers, or move tls out of the data directory and run `skiff snapshot restore`. `skiff cleanup --data` \
+         other servers, or move tls out of the data directory and run `{}`. `{}` \
          starts over, and deletes all local volumes and snapshots",
-        .0.display()
+        .0.display(),
+        skiff_command::host("snapshot restore FILE").flag("--data-dir", skiff_host::file::parent(.0).display()),
+        skiff_command::erase_node()
     )]
     StoreMissing(PathBuf),
     #[error(
         "this server last ran with an external datastore, and has no embedded store. Nothing was changed. Set \
-         --datastore-endpoint, or run `skiff cleanup --data` to create an empty cluster"
+         --datastore-endpoint, or run `{}` to create an empty cluster",
+        skiff_command::erase_node()
     )]
     DatastoreNotSet,
     #[error(
         "the datastore has no objects, but a server has run in {}. Nothing was changed. Check --datastore-endpoint, \
-         or restore etcd from a backup. To create an empty cluster instead, run `skiff cleanup --data`",
-        .0.display()
+         or restore etcd from a backup. To create an empty cluster instead, run `{}`",
+        .0.display(),
+        skiff_command::erase_node()
     )]
     DatastoreEmpty(PathBuf),
     #[error("{}", describe(.0))]
@@ -148,7 +152,8 @@ pub enum Stop {
     OtherCluster(String),
     #[error(
         "the server at {0} is running with this server's identity, so one data directory is a copy of the other. \
-         To use this host as a further server, run `skiff cleanup --data` on it and join it with a token"
+         To use this host as a further server, run `{erase}` on it and join it with a token",
+        erase = skiff_command::erase_node()
     )]
     Duplicate(SocketAddr),
     #[error(
@@ -159,8 +164,9 @@ pub enum Stop {
     #[error("{0}")]
     VersionSkew(String),
     #[error(
-        "{} already contains a cluster: run `skiff cleanup --data` before joining another one, or start without --server",
-        .0.display()
+        "{} already contains a cluster: run `{}` before joining another one, or start without --server",
+        .0.display(),
+        skiff_command::erase_node()
     )]
     AlreadyCreated(PathBuf),
     #[error(

@@ -55,6 +55,16 @@ pub struct FolderArgs {
 }
 over!(FolderArgs: data_dir run_dir log_dir);
 
+impl FolderArgs {
+    /// Selects the same directories in a printed command.
+    pub fn flags(&self) -> skiff_command::Flags {
+        skiff_command::Flags::default()
+            .path("--data-dir", self.data_dir.as_ref())
+            .path("--run-dir", self.run_dir.as_ref())
+            .path("--log-dir", self.log_dir.as_ref())
+    }
+}
+
 #[derive(Clone, Default, Args)]
 #[command(next_help_heading = "Joining")]
 pub struct JoinArgs {

@@ -51,6 +51,7 @@ pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
 
 async fn run_claimed(args: AgentArgs, lifecycle: &mut Lifecycle) -> anyhow::Result<()> {
     let args = args.load()?;
+    skiff_command::set_node(args.folders.flags());
     // What all nodes must agree on is known once this one has joined; its folders are its own.
     let config = args.config(&Default::default())?;
     let (common, data_dir) = (&*config.common, &config.common.dirs.data_dir);

@@ -42,7 +42,7 @@ async fn signalled() -> Received {
     received
 }
 
-pub async fn stop_on_signal(shutdown: CancellationToken, last_words: &'static str) {
+pub async fn stop_on_signal(shutdown: CancellationToken, last_words: impl std::fmt::Display) {
     signalled().await;
     tracing::info!("{last_words}");
     shutdown.cancel();

@@ -38,7 +38,7 @@ pub async fn run(global: &Global, args: SimulateArgs) -> anyhow::Result<i32> {
     ensure!(global.namespace.is_none(), "nodes run the pods of all namespaces: remove --namespace");
     ensure!(
         global.request_timeout.is_none(),
-        "skiff simulate has its own time limit for each request: remove --request-timeout"
+        "the simulator has its own time limit for each request: remove --request-timeout"
     );
     skiff_kit::telemetry::init("info");
     let api = skiff_cli::connect::connect(global).await?.api;
@@ -49,7 +49,8 @@ pub async fn run(global: &Global, args: SimulateArgs) -> anyhow::Result<i32> {
         return Ok(0);
     };
     let shutdown = CancellationToken::new();
-    let last_words = "stopping; the nodes stay until you run skiff simulate --delete";
+    let delete = skiff_command::admin("simulate --delete").flag("--name-prefix", &name_prefix);
+    let last_words = format!("stopping; the nodes stay until you run {delete}");
     skiff_kit::spawn(super::signals::stop_on_signal(shutdown.clone(), last_words));
     let ready = Box::new(move || {
         if !no_taint {

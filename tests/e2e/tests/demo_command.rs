@@ -67,11 +67,11 @@ fn the_demo_responds_can_be_repeated_and_is_removed() {
     assert!(progress.contains("of 3 ready") && !progress.contains("warning"), "{progress}");
     assert_responses(&cluster.skiff(&["demo"]), &names, 2);
 
-    let suggested = output.lines().filter_map(|line| line.strip_prefix("  skiff -n "));
-    let suggested: Vec<_> = suggested.collect();
+    let suggested = output.lines().filter_map(|line| line.strip_prefix("  skiff "));
+    let suggested: Vec<_> = suggested.filter(|command| command.contains(" -n ")).collect();
     assert_eq!(suggested.len(), 3, "{output}");
     for command in suggested {
-        let args: Vec<_> = ["-n"].into_iter().chain(command.split(' ')).collect();
+        let args: Vec<_> = command.split(' ').collect();
         let found = String::from_utf8_lossy(&cluster.try_skiff(&args).stdout).into_owned();
         assert!(names.iter().any(|name| found.contains(name)), "{command}: {found}");
     }

@@ -45,6 +45,7 @@ mod node_addons;
 mod node_files;
 mod operator;
 mod panics;
+mod printed_commands;
 mod python;
 mod real_node;
 mod redaction;

@@ -167,6 +167,7 @@ pub async fn run(
 
 impl PlaceArgs {
     fn target(&self, data_dir: &Path, server: ServerFile) -> anyhow::Result<Target> {
+        skiff_command::set_backups(self.s3.flags().path("--dir", self.dir.as_ref()));
         let target = self.s3.target(server)?.or_else(|| self.dir.clone().map(Target::Directory));
         let target =
             target.context("set --dir, --s3 or --s3-bucket to the place of the backups")?;
@@ -344,7 +345,10 @@ async fn delete(args: DeleteArgs, server: ServerFile) -> anyhow::Result<()> {
         forget(&args.data_dir, &locations).await;
     }
     if let Err(error) = prune(place).await {
-        eprintln!("Warning: the data stays until `skiff backup prune` succeeds: {error}");
+        eprintln!(
+            "Warning: the data stays until `{}` succeeds: {error}",
+            skiff_command::backup("prune")
+        );
     }
     Ok(())
 }
@@ -355,7 +359,8 @@ async fn prune(place: Arc<Place>) -> anyhow::Result<()> {
     eprintln!("Freed {}", format_bytes(freed_bytes));
     if unopened > 0 {
         eprintln!(
-            "Warning: some data is encrypted with another passphrase: to free it, run `skiff backup prune --passphrase-file`"
+            "Warning: some data is encrypted with another passphrase: to free it, run `{}`",
+            skiff_command::backup("prune").words("--passphrase-file FILE")
         );
     }
     Ok(())

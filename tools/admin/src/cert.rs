@@ -125,13 +125,15 @@ fn list(data_dir: &Path) -> anyhow::Result<()> {
     let header = ["CERTIFICATE", "SUBJECT", "GROUP", "RENEWS", "EXPIRES", "TTL"];
     print(format_args!("{}", skiff_cli::table::layout(&header, &rows, true)));
     if both {
-        tell(format_args!("\n{BOTH}\n"));
+        // The data directory does not tell which kubeconfig belongs to it.
+        let finish = skiff_command::host("cert rotate-ca --finish --kubeconfig FILE");
+        tell(format_args!(
+            "\nA CA rotation is in progress: the new CA signs certificates, and both CAs are trusted. To stop \
+             trusting the previous CA, run `{finish}` with a kubeconfig of this cluster.\n"
+        ));
     }
     Ok(())
 }
-
-const BOTH: &str = "A CA rotation is in progress: the new CA signs certificates, and both CAs are trusted. Run `skiff cert \
-     rotate-ca --finish` to stop trusting the previous CA.";
 
 fn is_authority(path: &Path) -> bool {
     path.file_stem().is_some_and(|name| name.to_string_lossy().ends_with("ca"))
@@ -173,8 +175,8 @@ async fn rotate_ca(global: &Global, args: &RotateCa) -> anyhow::Result<i32> {
     let since = Timestamp::seconds(UNIX_EPOCH + Duration::from_secs(state.since.unsigned_abs()));
     print(format_args!("all servers and nodes have new certificates\n"));
     tell(format_args!(
-        "Replace kubeconfigs that were issued before {since} (skiff kubeconfig), then run `skiff cert rotate-ca \
-         --finish`.\n"
+        "Replace kubeconfigs that were issued before {since} (`skiff kubeconfig` on a server), then run `{}`.\n",
+        skiff_command::admin("cert rotate-ca --finish")
     ));
     Ok(0)
 }
@@ -244,7 +246,10 @@ async fn revoke(global: &Global, users: &[String]) -> anyhow::Result<()> {
             (None, ADMIN) => {
                 "run `skiff cert rotate` on a server to write a new kubeconfig".to_owned()
             }
-            _ => format!("run `skiff kubeconfig --user {given}` to issue a new one"),
+            _ => {
+                let issue = skiff_command::host("kubeconfig").flag("--user", given);
+                format!("run `{issue}` on a server to issue a new one")
+            }
         };
         print(format_args!("certificates of {user} revoked: {mend}\n"));
     }

@@ -105,19 +105,19 @@ struct Names {
 pub async fn run(
     global: &skiff_cli::Global,
     args: ImageArgs,
-    is_local_context: fn(&skiff_cli::Global) -> bool,
+    local_cluster_name: fn(&skiff_cli::Global) -> Option<String>,
 ) -> anyhow::Result<i32> {
     if let Image::Import { archives, .. } = &args.command {
         anyhow::ensure!(
             !archives.contains(&STDIN.into()) || !std::io::stdin().is_terminal(),
-            "name an archive, or pipe one in: docker save IMAGE | skiff image import"
+            "name an archive, or pipe one in, such as the output of `docker save IMAGE`"
         );
     }
-    let is_local_cluster =
-        args.containerd_address == Path::new(DEFAULT_SOCKET) && is_local_context(global);
+    let is_default_socket = args.containerd_address == Path::new(DEFAULT_SOCKET);
+    let local_cluster = is_default_socket.then(|| local_cluster_name(global)).flatten();
     if let Image::Import { nodes, .. } | Image::List { nodes, .. } | Image::Remove { nodes, .. } =
         &args.command
-        && (nodes.is_set() || is_local_cluster)
+        && (nodes.is_set() || local_cluster.is_some())
     {
         anyhow::ensure!(
             args.containerd_address == Path::new(DEFAULT_SOCKET),
@@ -141,10 +141,10 @@ pub async fn run(
             None => request.await,
         };
     }
-    anyhow::ensure!(
-        !is_local_cluster,
-        "run this command on a node of the local cluster: skiff cluster shell server-1 skiff image ..."
-    );
+    if let Some(name) = local_cluster {
+        let shell = skiff_command::local_cluster(&name, "shell").words("server-1 skiff image ...");
+        anyhow::bail!("run this command on a node of the local cluster: {shell}");
+    }
     let hint = match args.command {
         Image::Import { .. } => ". To import through the API server, add --all-nodes or --node",
         Image::List { .. } | Image::Remove { .. } => ". For other nodes, add --all-nodes or --node",

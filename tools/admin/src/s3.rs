@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use skiff_backup::target::{Bucket, Credentials, Session, Target};
+use skiff_command::Flags;
 use skiff_kit::text::{self, Format};
 use skiff_proto::go_duration::GoDuration;
 
@@ -116,6 +117,26 @@ impl S3Args {
             None if self.s3 => Ok(server()?.snapshot_passphrase_file),
             flag => Ok(flag),
         }
+    }
+
+    /// Selects the same bucket in a printed command, which takes the credentials from the server's
+    /// configuration file or from the environment.
+    pub fn flags(&self) -> Flags {
+        let variable = |name: &str| std::env::var(name).ok();
+        // With --s3, the server's file comes before the environment, and flags would replace it.
+        let args =
+            if self.s3 || !self.is_set() { self.clone() } else { self.with_defaults(variable) };
+        Flags::default()
+            .variable("SKIFF_CONFIG_FILE", variable("SKIFF_CONFIG_FILE").filter(|_| args.s3))
+            .switch("--s3", args.s3)
+            .value("--s3-bucket", args.s3_bucket)
+            .value("--s3-folder", args.s3_folder)
+            .value("--s3-endpoint", args.s3_endpoint.as_deref().map(skiff_kit::redact::urls))
+            .value("--s3-region", args.s3_region)
+            .value("--s3-bucket-lookup-type", args.s3_bucket_lookup_type)
+            .path("--s3-endpoint-ca", args.s3_endpoint_ca)
+            .switch("--s3-skip-ssl-verify", args.s3_skip_ssl_verify)
+            .switch("--s3-insecure", args.s3_insecure)
     }
 
     /// Checks the values, without reading files or the environment.

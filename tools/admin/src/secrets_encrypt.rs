@@ -56,7 +56,11 @@ pub async fn run(SecretsEncryptArgs { command }: SecretsEncryptArgs) -> anyhow::
         let next = match (&command, state.is_enabled()) {
             (Command::Enable(_), false) => state.with_new_key(),
             (Command::RotateKeys(_), enabled) => {
-                ensure!(enabled, "Secrets are not encrypted: run `skiff secrets-encrypt enable`");
+                ensure!(
+                    enabled,
+                    "Secrets are not encrypted: run `{}`",
+                    change.store.command("secrets-encrypt enable")
+                );
                 state.with_new_key()
             }
             (Command::Disable(_), true) => state.with_desired(None),
@@ -66,11 +70,11 @@ pub async fn run(SecretsEncryptArgs { command }: SecretsEncryptArgs) -> anyhow::
             break;
         }
     }
-    wait(&*kv, timeout).await?;
+    wait(&*kv, timeout, &change.store).await?;
     status(&*kv).await
 }
 
-async fn wait(kv: &dyn Kv, timeout: Duration) -> anyhow::Result<()> {
+async fn wait(kv: &dyn Kv, timeout: Duration, store: &StoreClientArgs) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
     let (mut changes, mut last) = (Changes::watch(kv).await?, String::new());
     while let Some(progress) = describe(Stored::read(kv).await?.cluster.step()) {
@@ -79,7 +83,8 @@ async fn wait(kv: &dyn Kv, timeout: Duration) -> anyhow::Result<()> {
         }
         let Ok(changed) = timeout_at(deadline, changes.next()).await else {
             bail!(
-                "timed out while {progress}. The servers continue: check their logs and `skiff secrets-encrypt status`"
+                "timed out while {progress}. The servers continue: check their logs and `{}`",
+                store.command("secrets-encrypt status")
             );
         };
         // A member that falls behind the rotation's compaction ends its watches.

@@ -22,7 +22,7 @@ use skiff_store::{Config, Identity, InitialMember, SnapshotStatus};
 use tokio::task::spawn_blocking;
 
 use crate::s3::{S3Args, ServerFile, ServerKeys};
-use crate::store_client::StoreClientArgs;
+use crate::store_client::{StoreClientArgs, data_dir_flag};
 
 #[derive(Debug, Args)]
 pub struct SnapshotArgs {
@@ -190,10 +190,14 @@ pub async fn run(args: SnapshotArgs, server: ServerFile) -> anyhow::Result<i32> 
         }
         SnapshotCommand::Delete(DeleteArgs { names, place }) => {
             names.iter().try_for_each(|name| reject_backup_part(name))?;
+            let flags = data_dir_flag(&place.data_dir)
+                .path("--snapshot-dir", place.snapshot_dir.as_ref())
+                .and(&place.s3.flags());
+            let list = skiff_command::host("snapshot list").with(&flags);
             delete(place, server, move |stored| {
                 match names.iter().find(|name| !stored.contains(name)) {
                     Some(name) => {
-                        bail!("there is no snapshot {name}: `skiff snapshot list` shows the names")
+                        bail!("there is no snapshot {name}: `{list}` shows the names")
                     }
                     None => Ok(stored.into_iter().filter(|name| names.contains(name)).collect()),
                 }

@@ -170,7 +170,10 @@ async fn list(api: &dyn Api) -> anyhow::Result<()> {
         rows.push(row(&secret.parse()?, SystemTime::now()));
     }
     if rows.is_empty() {
-        tell(format_args!("No tokens found. Create one with `skiff token create`.\n"));
+        tell(format_args!(
+            "No tokens found. Create one with `{}`.\n",
+            skiff_command::admin("token create")
+        ));
         return Ok(());
     }
     let header = ["TOKEN", "TTL", "EXPIRES", "DESCRIPTION"];

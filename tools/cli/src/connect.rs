@@ -128,9 +128,16 @@ pub fn server(global: &Global) -> anyhow::Result<(Server, String)> {
     who(global).map(|caller| (caller.server, caller.namespace))
 }
 
-/// The caller, with the namespace in force.
+/// The caller, with the namespace in force. The commands that this process prints from now on act on
+/// the same cluster.
 pub fn who(global: &Global) -> anyhow::Result<Caller> {
     let files = Files::load(global)?;
+    skiff_command::set_cluster(|| crate::printed::target_in(global, &files));
+    caller_in(global, &files)
+}
+
+/// Like [`who`], but it has no effect on printed commands.
+pub(crate) fn caller_in(global: &Global, files: &Files) -> anyhow::Result<Caller> {
     let mut found = match (files.found(), in_pod()) {
         (false, Some(config)) if global.kubeconfig.is_none() => caller(&config, global)?,
         (false, _) if global.server.is_none() => anyhow::bail!(

@@ -24,6 +24,7 @@ pub mod out;
 pub mod output;
 mod platform;
 mod plugin;
+pub mod printed;
 pub mod resources;
 mod spaced_values;
 pub mod standalone;

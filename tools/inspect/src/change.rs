@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use skiff_command::{Command, deferred};
 use skiff_kit::text::differing_lines;
 use skiff_proto::model::{Change, EndedPod, FieldChange};
 
@@ -109,30 +110,17 @@ fn ending(pod: &EndedPod) -> Vec<String> {
     cause.into_iter().chain(containers).collect()
 }
 
-/// For a POSIX shell.
-fn quote(word: &str) -> String {
-    match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
 /// JSON that a terminal shows as it is.
 fn printable(value: &Value) -> String {
     let escape = |c: char| match c.is_control() || c == '`' {
         true => format!("\\u{:04x}", u32::from(c)),
         false => c.to_string(),
     };
-    quote(&value.to_string().chars().map(escape).collect::<String>())
+    value.to_string().chars().map(escape).collect()
 }
 
-fn command(change: &Change, verb: &str) -> String {
-    let scope = if change.namespace.is_empty() {
-        String::new()
-    } else {
-        format!(" -n {}", quote(&change.namespace))
-    };
-    format!("skiff{scope} {verb} {}", quote(&format!("{}/{}", change.resource, change.name)))
+fn command(change: &Change, verb: &'static str) -> Command {
+    deferred(&change.namespace, verb).arg(format!("{}/{}", change.resource, change.name))
 }
 
 /// Why a change cannot be undone.
@@ -147,12 +135,13 @@ pub enum NoUndo {
 }
 
 /// The patch tests each field first, so it fails if the field has changed again.
-pub fn undo(change: &Change) -> Result<String, NoUndo> {
+pub fn undo(change: &Change) -> Result<Command, NoUndo> {
     let reason = if change.resource == "secrets" { NoUndo::Secret } else { NoUndo::NotRecorded };
     if change.name.contains(|c: char| c.is_control() || c == '`') {
         return Err(NoUndo::NotRecorded);
     } else if let Some(manifest) = &change.manifest {
-        return Ok(format!("printf %s {} | skiff create -f -", printable(manifest)));
+        let print = Command::new("printf").words("%s").arg(printable(manifest));
+        return Ok(print.pipe(deferred(&change.namespace, "create -f -")));
     } else if change.verb == Change::CREATE {
         return Ok(command(change, "delete"));
     } else if change.fields.is_empty()
@@ -171,14 +160,14 @@ pub fn undo(change: &Change) -> Result<String, NoUndo> {
                 _ => json!({"op": "replace", "path": pointer, "value": old}),
             }])
         });
-    Ok(format!("{} --type=json -p {}", command(change, "patch"), printable(&operations.collect())))
+    Ok(command(change, "patch").words("--type=json").flag("-p", printable(&operations.collect())))
 }
 
 /// The command, or one that prints it if it is long. Empty if there is none.
 pub fn short_undo(change: &Change) -> String {
-    match undo(change) {
+    match undo(change).map(|command| command.to_string()) {
         Ok(command) if command.len() <= MAX_SHORT_UNDO_BYTES => command,
-        Ok(_) => format!("{} --undo | sh", command(change, "history")),
+        Ok(_) => command(change, "history").words("--undo").pipe(Command::new("sh")).to_string(),
         Err(_) => String::new(),
     }
 }
@@ -191,7 +180,7 @@ mod tests {
     fn a_users_text_stays_text_in_the_undo_command() {
         let text = "it's $(a) `b` \\n\n\u{9b}\u{1b}[2J";
         let change = Change { manifest: Some(json!({"data": text})), ..Change::default() };
-        let command = undo(&change).expect("a command");
+        let command = undo(&change).expect("a command").to_string();
         assert!(!command.contains(char::is_control));
         let script = format!("skiff() {{ cat; }}; {command}");
         let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("runs");

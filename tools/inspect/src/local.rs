@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use skiff_command::Command;
+
 pub struct LocalCluster {
     pub name: String,
-    /// True if `skiff cluster` selects it without `--name`.
-    pub is_current: bool,
     /// The highest user or group ID on the nodes. A cluster of root has no limit.
     pub max_id: Option<u64>,
     pub ports: Vec<PublishedPort>,
@@ -42,18 +42,17 @@ pub struct PublishedPort {
 }
 
 impl LocalCluster {
-    /// A `skiff cluster` command that acts on this cluster, in backticks.
-    pub fn command(&self, verb: &str, argument: &str) -> String {
-        let name = if self.is_current { String::new() } else { format!(" --name {}", self.name) };
-        format!("`{}`", format!("skiff cluster {verb}{name} {argument}").trim_end())
+    /// A subcommand of `skiff cluster` that acts on this cluster.
+    pub fn command(&self, verb: &'static str) -> Command {
+        skiff_command::local_cluster(&self.name, verb)
     }
 
     /// The fix for nodes that do not respond.
     pub fn heal(&self) -> String {
         format!(
-            "If {} shows a node that is off, paused or partitioned, run {}.",
-            self.command("nodes", ""),
-            self.command("heal", "")
+            "If `{}` shows a node that is off, paused or partitioned, run `{}`.",
+            self.command("nodes"),
+            self.command("heal")
         )
     }
 }
@@ -77,7 +76,6 @@ pub(crate) mod fake {
     pub fn cluster() -> LocalCluster {
         LocalCluster {
             name: "dev".into(),
-            is_current: false,
             max_id: Some(65_536),
             ports: Vec::new(),
             host_name: "host.skiff.internal",

@@ -5,7 +5,6 @@ use skiff_proto::grpc::join::server::Problem;
 
 use crate::local::LocalCluster;
 
-const REJOIN: &str = "remove it (skiff delete node), move store and tls out of its data directory, and join it again";
 const QUORUM_LOST: &str = "Quorum is lost: writes fail and reads may be stale. Running pods and their traffic are not affected.";
 
 /// The server's role, and its problem if it has one.
@@ -125,6 +124,9 @@ fn tolerance(servers: &[Server]) -> String {
 
 fn advice(server: &Server, servers: &[Server]) -> Option<String> {
     let name = name(server);
+    let remove = format!("remove it ({})", skiff_command::client("", "delete node").arg(name));
+    let rejoin =
+        format!("{remove}, move store and tls out of its data directory, and join it again");
     let agrees = |other: &Server| {
         other.compared && !other.witness && other.problem() != Problem::DataDiffers
     };
@@ -132,18 +134,17 @@ fn advice(server: &Server, servers: &[Server]) -> Option<String> {
         Problem::Unspecified => return None,
         Problem::OtherCluster => format!(
             "{name} belongs to another cluster, as after a restore or a recovery. If this cluster is \
-             the one to keep, {REJOIN}."
+             the one to keep, {rejoin}."
         ),
-        Problem::OtherMember => format!(
-            "Another member responds at the address of {name}. Start {name}, or remove it (skiff \
-             delete node)."
-        ),
+        Problem::OtherMember => {
+            format!("Another member responds at the address of {name}. Start {name}, or {remove}.")
+        }
         Problem::DataDiffers if servers.iter().any(agrees) => {
-            format!("The data of {name} differs from that of the other servers. Stop it, {REJOIN}.")
+            format!("The data of {name} differs from that of the other servers. Stop it, {rejoin}.")
         }
         Problem::DataDiffers => format!(
             "The data of {name} differs from another server's, and no majority shows which is right. \
-             Save a snapshot on each. If {name} is the wrong one, {REJOIN}."
+             Save a snapshot on each. If {name} is the wrong one, {rejoin}."
         ),
         Problem::DiskFull => format!("The disk of {name} is full. Free some space on it."),
         Problem::DiskStalled => {
@@ -158,7 +159,7 @@ fn advice(server: &Server, servers: &[Server]) -> Option<String> {
         // A learner is expected to be behind, and does not count yet.
         Problem::Behind if !server.votes => return None,
         Problem::Behind => format!(
-            "{name} is behind the other servers. If this lasts, check its log and its network, or {REJOIN}."
+            "{name} is behind the other servers. If this lasts, check its log and its network, or {rejoin}."
         ),
     })
 }

@@ -40,10 +40,8 @@ pub fn describe(global: &Global) -> Option<Arc<LocalCluster>> {
     let host = ([127, 0, 0, 1], cluster.spec.api_port).into();
     let api = PublishedPort { host, node: 6443, is_tcp: true, only: None };
     let host_ports = options.host_ports.iter().filter(|port| port.protocol == Protocol::Tcp);
-    let current = Cluster::current(&Global::default());
     Some(Arc::new(LocalCluster {
         name: cluster.name.clone(),
-        is_current: current.is_some_and(|current| current.name == cluster.name),
         max_id: subordinate::highest_id(),
         ports: ports.chain([api]).collect(),
         host_name: HOST_NAME,
@@ -68,9 +66,10 @@ pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
         return error;
     };
     let name = &cluster.name;
+    let start = skiff_command::host("cluster start").arg(name);
     let remedy = match describe(global) {
         Some(local) if cluster.is_running() => local.heal(),
-        _ => format!("The local cluster {name} is stopped. Run `skiff cluster start {name}`."),
+        _ => format!("The local cluster {name} is stopped. Run `{start}`."),
     };
     anyhow!("{}\n{remedy}", skiff_cli::error_line(&error))
 }

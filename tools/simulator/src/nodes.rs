@@ -41,8 +41,8 @@ pub async fn existing(simulation: &Simulation) -> Result<HashSet<String>, Error>
     if left_over > 0 {
         tracing::warn!(
             "{left_over} nodes of an earlier run are beyond --nodes and will be NotReady; to remove \
-             all nodes, run skiff simulate --delete --name-prefix {}",
-            config.name_prefix
+             all nodes, run {}",
+            skiff_command::admin("simulate --delete").flag("--name-prefix", &config.name_prefix)
         );
     }
     Ok(existing)

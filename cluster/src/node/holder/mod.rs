@@ -33,9 +33,10 @@ const REPORT_TIME: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 #[error(
     "another machine is already running as node {name}, at {address}, so this data directory is a copy of its disk. \
-     To add this host as a further node, run `skiff cleanup --data` on it, and join it with a token under another name. \
+     To add this host as a further node, run `{erase}` on it, and join it with a token under another name. \
      If it replaces that machine, stop that one and delete {}",
-    file.display()
+    file.display(),
+    erase = skiff_command::erase_node()
 )]
 pub struct Duplicate {
     name: String,

@@ -99,7 +99,8 @@ impl Run {
         );
         match (expire(&place, (retention, name), progress), summary.skipped_volumes) {
             (_, count @ 1..) => Outcome::Incomplete(format!(
-                "{name} has skipped {count} of its volumes: `skiff backup verify` and the server's log say why"
+                "{name} has skipped {count} of its volumes: `{}` and the server's log say why",
+                skiff_command::host("backup verify").arg(name).with(&target.flags())
             )),
             (Err(error), _) if error.io_kind() == Some(ErrorKind::PermissionDenied) => {
                 Outcome::Saved(format!(

@@ -69,6 +69,19 @@ pub struct Reader {
 }
 
 impl Target {
+    /// Selects a server's target in a printed command, which takes the other settings of a bucket
+    /// from the server's configuration file.
+    pub fn flags(&self) -> skiff_command::Flags {
+        let flags = skiff_command::Flags::default();
+        match self {
+            Self::Directory(dir) => flags.path("--dir", Some(dir)),
+            Self::Bucket(bucket) => flags
+                .switch("--s3", true)
+                .value("--s3-bucket", Some(&bucket.name))
+                .value("--s3-folder", Some(&bucket.folder).filter(|folder| !folder.is_empty())),
+        }
+    }
+
     /// From now on, `interrupt` ends the wait for a server that is down, and `report` gets the warnings.
     pub fn observe(&self, interrupt: CancellationToken, report: fn(&str)) {
         if let Self::Bucket(bucket) = self {

@@ -48,7 +48,7 @@ pub enum BackupError {
         "invalid backup name {0:?}: use at most 200 letters, digits, '-', '_' and '.', and no '.' first"
     )]
     InvalidName(String),
-    #[error("{0} has no backup named {1}: see `skiff backup list`")]
+    #[error("{0} has no backup named {1}: see `{list}`", list = skiff_command::backup("list"))]
     NotFound(String, String),
     #[error("{0} already has a backup named {1}: choose another name, or delete it")]
     Exists(String, String),
@@ -61,7 +61,8 @@ pub enum BackupError {
     #[error("wrong passphrase, or the key file in {0} is lost or corrupt")]
     WrongPassphrase(String),
     #[error(
-        "files or directories with lost or corrupt data: {0}. `skiff backup list` shows which backups have them. A new backup stores the data again, if the volume still has it"
+        "files or directories with lost or corrupt data: {0}. `{list}` shows which backups have them. A new backup stores the data again, if the volume still has it",
+        list = skiff_command::backup("list")
     )]
     Damaged(usize),
     #[error("take a snapshot of the cluster: {0}")]

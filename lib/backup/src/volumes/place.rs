@@ -223,8 +223,10 @@ impl Place {
         for (name, (parts, bytes, is_finished)) in sizes {
             match is_finished.then(|| self.summary(name)) {
                 Some(Ok(summary)) => {
-                    let missing = Some(summary.parts.saturating_sub(parts)).filter(|count| *count > 0);
-                    let damage = missing.map(|count| format!("{count} of {} parts missing", summary.parts));
+                    let missing =
+                        Some(summary.parts.saturating_sub(parts)).filter(|count| *count > 0);
+                    let damage =
+                        missing.map(|count| format!("{count} of {} parts missing", summary.parts));
                     let bytes = if summary.version == VERSION { summary.data_bytes } else { bytes };
                     listing.finished.push(Listed { name: name.to_owned(), summary, bytes, damage });
                 }
@@ -232,7 +234,8 @@ impl Place {
                 Some(Err(error @ BackupError::Io(_))) => return Err(error),
                 Some(Err(error)) => listing.warnings.push(error.to_string()),
                 None => listing.warnings.push(format!(
-                    "{name} is unfinished: unless it is still running, remove it with `skiff backup delete`"
+                    "{name} is unfinished: unless it is still running, remove it with `{}`",
+                    skiff_command::backup("delete").arg(name)
                 )),
             }
         }

@@ -27,10 +27,11 @@ pub struct Trashed {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrashError {
-    #[error("the trash has no volume {0}: see `skiff volume trash`")]
+    #[error("the trash has no volume {0}: see `{list}`", list = skiff_command::admin("volume trash"))]
     NotFound(String),
     #[error(
-        "the trash has several volumes of {0}, with the IDs {1}: see `skiff volume trash`, and give one ID"
+        "the trash has several volumes of {0}, with the IDs {1}: see `{list}`, and give one ID",
+        list = skiff_command::admin("volume trash")
     )]
     Ambiguous(String, String),
     #[error("the former claim of {0} is unknown: create a claim, run a pod with it, and set --to")]

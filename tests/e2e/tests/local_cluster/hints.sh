@@ -29,8 +29,8 @@ eventually prints 'Published port 127.0.0.1:8080 +forwards to port 80 of node se
 eventually prints 'forwards to port 30080 of node agent-1' skiff trace 127.0.0.1:8081
 prints 'If web.test points to this machine, this machine reaches' skiff trace http://web.test:8080/
 prints 'no route to the nodes, so connect to 127.0.0.1:8080' skiff trace http://web.test/
-fails 'skiff cluster port add 8443:443' skiff trace https://localhost:8443/
-fails 'port add --host 5432' skiff trace host.skiff.internal:5432 --from pod/web
+fails 'skiff cluster port add --name dev 8443:443' skiff trace https://localhost:8443/
+fails 'port add --name dev --host 5432' skiff trace host.skiff.internal:5432 --from pod/web
 
 for name in absent empty; do eventually fails "path to /host$site" skiff why pod/$name; done
 for name in shared logs; do prints 'has no problem' skiff why pod/$name; done

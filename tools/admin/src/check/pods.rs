@@ -57,7 +57,8 @@ pub async fn check(global: &Global, node: &str, required: bool) -> anyhow::Resul
     }
     tell(format_args!("Deleting the namespace {}\n", probe.namespace));
     let deleted = tokio::select! { deleted = probe.delete() => deleted, e = interrupted() => e };
-    let fix = format!("run: skiff delete namespace {}", probe.namespace);
+    let fix =
+        format!("run: {}", skiff_command::client("", "delete namespace").arg(&probe.namespace));
     findings.push(Finding::of("removal of the probe pods", deleted, &fix));
     Ok(findings)
 }

@@ -36,7 +36,8 @@ pub fn problems(pods: &[Value], events: &[Value]) -> Vec<String> {
     let others = warnings.iter().filter(|((kind, _), _)| *kind != "Pod");
     lines.extend(others.map(|((kind, name), message)| format!("{kind} {name}: {message}")));
     if lines.is_empty() {
-        lines.push("the Deployment has not reported its pods: check `skiff status`".to_owned());
+        let status = skiff_command::admin("status");
+        lines.push(format!("the Deployment has not reported its pods: check `{status}`"));
     }
     lines.iter().map(|line| line.replace(char::is_control, " ")).collect()
 }

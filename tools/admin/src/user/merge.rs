@@ -13,6 +13,7 @@ use skiff_cli::manifest::text;
 use skiff_cli::out::{print, tell};
 use skiff_client::grpc::Server;
 use skiff_cluster::directories::KUBECONFIG;
+use skiff_command::{Command, Flags};
 
 use super::plan;
 
@@ -58,10 +59,10 @@ pub fn run(global: &Global, server: &Server, naming: &Naming) -> anyhow::Result<
     let owner = sudo_user.map(|user| format!(" for {}", user.name)).unwrap_or_default();
     print(format_args!("Wrote the context {name:?} to {}{owner}.\n", path.display()));
     if !previous.is_empty() && previous != name {
-        print(format_args!(
-            "It is now the current context. To switch back, run: kubectl config use-context \
-             {previous}\n"
-        ));
+        let is_chosen = global.kubeconfig.is_some() || std::env::var_os("KUBECONFIG").is_some();
+        let file = Flags::default().path("--kubeconfig", is_chosen.then_some(&path));
+        let back = Command::new("kubectl").words("config use-context").arg(&previous).with(&file);
+        print(format_args!("It is now the current context. To switch back, run: {back}\n"));
     }
     Ok(())
 }

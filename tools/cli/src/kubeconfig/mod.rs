@@ -6,7 +6,7 @@ mod default;
 pub mod edit;
 mod merge;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -42,6 +42,10 @@ impl Files {
     /// All of them as one; paths in it are absolute.
     pub fn merged(&self) -> Value {
         merged(&self.files.iter().map(|file| (&*file.path, &file.tree)).collect::<Vec<_>>())
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.files.iter().map(|file| &*file.path)
     }
 
     /// Whether there is anything to connect with.

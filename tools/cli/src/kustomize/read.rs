@@ -121,8 +121,8 @@ pub fn is_inline(entry: &str) -> bool {
 
 pub fn unsupported(what: &str) -> anyhow::Error {
     anyhow::anyhow!(
-        "{what} is not supported: build this directory with `kubectl kustomize` and pass the output to `{} apply -f -`",
-        crate::program()
+        "{what} is not supported: build this directory with `kubectl kustomize` and pass the output to `{}`",
+        skiff_command::client("", "apply -f -")
     )
 }
 

@@ -78,10 +78,9 @@ impl Attach {
         let code = streams::print(output, raw).await;
         drop(guard);
         if raw && !self.quiet && text(&pod, &["spec", "restartPolicy"]) == "Always" {
-            let (program, pod) = (crate::program(), &target.name);
-            outln!(
-                "Session ended, resume using '{program} attach {pod} -c {name} -i -t' command when the pod is running"
-            );
+            let attach = skiff_command::client(&target.namespace, "attach");
+            let attach = attach.arg(&target.name).flag("-c", name).words("-i -t");
+            outln!("Session ended, resume using '{attach}' command when the pod is running");
         }
         code
     }

@@ -11,7 +11,7 @@ use super::tree;
 use crate::connect::Session;
 use crate::manifest::text;
 use crate::out::outln;
-use crate::{program, terminal};
+use crate::terminal;
 
 #[derive(Debug, Args)]
 pub struct ClusterInfo {
@@ -47,10 +47,8 @@ impl ClusterInfo {
             };
             say(name, &link(&service, server));
         }
-        let program = program();
-        outln!(
-            "\nTo further debug and diagnose cluster problems, use '{program} cluster-info dump'."
-        );
+        let dump = skiff_command::client("", "cluster-info dump");
+        outln!("\nTo further debug and diagnose cluster problems, use '{dump}'.");
         Ok(0)
     }
 }

@@ -5,7 +5,7 @@ use skiff_console::{Cluster, Settings};
 
 use crate::connect::{connect, who};
 use crate::out::{errln, flush, outln};
-use crate::{Global, platform};
+use crate::{Global, platform, printed};
 
 #[derive(Debug, Args)]
 pub struct Console {
@@ -24,6 +24,9 @@ pub struct Console {
 impl Console {
     pub async fn run(self, global: &Global) -> anyhow::Result<i32> {
         skiff_console::Console::check_build()?;
+        // The page's commands are pasted into any terminal, perhaps days later.
+        let target = printed::target(global)?.without_defaults();
+        skiff_command::set_cluster(|| target);
         let (session, caller) = (connect(global).await?, who(global)?);
         let rest = caller.rest()?;
         let settings = Settings {

@@ -125,13 +125,14 @@ fn expiry(pem: &str) -> Option<i64> {
 
 pub async fn send_certificates(cluster: &Cluster, socket: &mut Socket) -> Result<(), Status> {
     let server = &cluster.settings.server;
+    let rotate = format!("Rotate it with `{}`.", skiff_command::admin("cert rotate-ca"));
     let own = [
         (
             "The client certificate of your kubeconfig",
             &server.cert_pem,
-            "Create a new kubeconfig with `skiff kubeconfig`.",
+            "Create a new kubeconfig with `skiff kubeconfig` on a server.",
         ),
-        ("The cluster's CA", &server.ca_pem, "Rotate it with `skiff cert rotate-ca`."),
+        ("The cluster's CA", &server.ca_pem, rotate.as_str()),
     ];
     let certificate =
         |name: &str, expires: i64, fix: &str| json!({"name": name, "expires": expires, "fix": fix});

@@ -72,6 +72,16 @@ pub fn sources(object: &Value) -> Vec<Source> {
     related.iter().map(all).chain([own_events]).collect()
 }
 
+/// The commands that the page suggests for a pod or a workload.
+fn commands(object: &Value) -> Value {
+    let kind = text(object, &["kind"]).to_lowercase();
+    let client = |verb| skiff_command::client(namespace(object), verb);
+    let logs = client("logs").arg(format!("{kind}/{}", name(object)));
+    let pod = if kind == "pod" { name(object) } else { "POD" };
+    let debug = client("debug").arg(pod).words("-it --image IMAGE");
+    json!({"logs": logs.to_string(), "debug": debug.to_string()})
+}
+
 fn details(
     facts: Facts<'_>,
     info: &ResourceInfo,
@@ -118,6 +128,7 @@ fn details(
         "owners": items(&metadata["ownerReferences"]).iter().map(owner).collect::<Vec<_>>(),
         "summary": columns.names().into_iter().zip(columns.cells(object, facts.now)).collect::<Vec<_>>(),
         "conditions": items(&object["status"]["conditions"]).iter().map(condition).collect::<Vec<_>>(),
+        "commands": commands(object),
         "verdict": diagnosis.verdict,
         "finding": diagnosis.finding,
         "warnings": diagnosis.warnings,

@@ -97,6 +97,7 @@ export type Details = {
   pods: { object: Reference; state: PodState; node: string | null }[];
   podCount: number;
   hasLogs: boolean;
+  commands: { logs: string; debug: string };
   containers: string[];
   certificates: Certificate[];
   requested: Requested[] | null;

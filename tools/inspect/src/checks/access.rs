@@ -222,11 +222,8 @@ pub fn explain_extension(facts: Facts<'_>, object: &Value) -> Option<Finding> {
     // Deleting a CRD would delete its objects.
     let causes = causes.map(|cause| match cause.cause {
         Cause::Missing if kind != "customresourcedefinition" => {
-            let fix = format!(
-                "{} If its server was uninstalled, run `skiff delete {kind} {}`.",
-                cause.fix,
-                name(object)
-            );
+            let delete = skiff_command::client("", "delete").arg(&kind).arg(name(object));
+            let fix = format!("{} If its server was uninstalled, run `{delete}`.", cause.fix);
             cause.fix(fix)
         }
         _ => cause,

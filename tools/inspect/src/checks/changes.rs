@@ -155,7 +155,9 @@ pub fn contested(facts: Facts<'_>, object: &Value) -> Option<Finding> {
             .evidence([format!("The HorizontalPodAutoscaler {} changes it back.", name(scaler))])
             .fix("Remove spec.replicas from the manifest that is applied."),
         None => {
-            finding.fix("Leave the field to one of them. `skiff history` shows who changes it.")
+            let history = skiff_command::client(namespace(object), "history");
+            finding
+                .fix(format!("Leave the field to one of them. `{history}` shows who changes it."))
         }
     })
 }
@@ -163,11 +165,11 @@ pub fn contested(facts: Facts<'_>, object: &Value) -> Option<Finding> {
 /// How a pod gets the current content of its ConfigMaps and Secrets.
 pub fn restart(pod: &Value) -> String {
     match workload(pod).split_once('/') {
-        Some((kind @ ("Deployment" | "StatefulSet" | "DaemonSet"), name)) => format!(
-            "Restart the pods with `skiff -n {} rollout restart {}/{name}`.",
-            namespace(pod),
-            kind.to_lowercase()
-        ),
+        Some((kind @ ("Deployment" | "StatefulSet" | "DaemonSet"), name)) => {
+            let restart = skiff_command::client(namespace(pod), "rollout restart");
+            let restart = restart.arg(format!("{}/{name}", kind.to_lowercase()));
+            format!("Restart the pods with `{restart}`.")
+        }
         _ => "Create the pod again.".to_owned(),
     }
 }

@@ -38,8 +38,11 @@ pub fn explain(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
             ))
         }
         _ if volume.is_empty() && claim["metadata"]["annotations"][storage::HELD].is_string() => {
+            let migrate = skiff_command::client("", "migrate --apply --from FILE");
             Some(Cause::Unbound.at(claim, "is held, because its original may still get data").fix(
-                "Stop the source's pods, run `skiff migrate --apply` again, and follow its remaining steps.",
+                format!(
+                    "Stop the source's pods, run `{migrate}` again, and follow its remaining steps."
+                ),
             ))
         }
         _ if volume.is_empty() => Some(unprovisioned(facts, claim)),
@@ -58,9 +61,11 @@ fn lost_data(facts: Facts<'_>, claim: &Value) -> Option<Finding> {
             && containers.any(|container| container["state"]["running"].is_object())
     });
     (is_current && !is_in_use).then(|| {
+        let restore = skiff_command::host("backup restore NAME")
+            .flag("--claim", format!("{}/{}", namespace(claim), name(claim)));
         Cause::VolumeLost.at(claim, "has lost its data")
             .evidence([text(event, &["message"])])
-            .fix("Mount the disk that has the volume, or restore it with `skiff backup restore --claim`.")
+            .fix(format!("Mount the disk that has the volume, or restore it on one of this cluster's servers with `{restore}`."))
     })
 }
 

@@ -58,12 +58,15 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
         let in_progress = !finding.has_failed_cause() && (is_recent || !finding.causes.is_empty());
         finding.in_progress(in_progress)
     };
+    let force = || {
+        skiff_command::client(namespace(object), "delete pod").arg(name(object)).words("--force")
+    };
     if is_kind(object, "Pod")
         && !has_ended(object)
         && let Some(node) = pod::lost_node(facts, object)
     {
         return Cause::Deletion.at(object, "cannot be deleted while its node is not ready")
-            .fix("Bring the node back, or delete the Node. `skiff delete pod --force` does not wait, but the containers may still run.")
+            .fix(format!("Bring the node back, or delete the Node. `{}` does not wait, but the containers may still run.", force()))
             .because([node]);
     }
     let has_grace_period = object["metadata"]["deletionGracePeriodSeconds"] != 0;
@@ -73,7 +76,7 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
     {
         return Cause::Deletion.at(object, "cannot be deleted until its volumes are unmounted")
             .evidence([failure])
-            .fix("Repair the volume's driver on the pod's node. `skiff delete pod --force` does not wait, but the volume stays mounted.");
+            .fix(format!("Repair the volume's driver on the pod's node. `{}` does not wait, but the volume stays mounted.", force()));
     }
     if is_kind(object, "Namespace") {
         let problems = items(&object["status"]["conditions"])
@@ -84,7 +87,10 @@ fn explain_at(facts: Facts<'_>, object: &Value, depth: usize) -> Finding {
         })
         .evidence(problems.map(|problem| text(problem, &["message"])));
         if condition(object, "NamespaceDeletionDiscoveryFailure", "True").is_some() {
-            return finding.fix("Repair or delete the APIService that is unavailable. `skiff get apiservices` shows it.").in_progress(false);
+            let list = skiff_command::client("", "get apiservices");
+            let fix =
+                format!("Repair or delete the APIService that is unavailable. `{list}` shows it.");
+            return finding.fix(fix).in_progress(false);
         }
         if !finding.evidence.is_empty() || finalizers(object).next().is_none() {
             return finding;

@@ -60,9 +60,14 @@ pub fn explain(
         .evidence(secrets)
         .evidence((!similar.is_empty()).then(|| format!("Its node has: {}.", join(&similar))))
         .fix(if is_present {
-            "To use the node's copy, change imagePullPolicy from Always to IfNotPresent."
+            "To use the node's copy, change imagePullPolicy from Always to IfNotPresent.".to_owned()
+        } else if reason == "ErrImageNeverPull" {
+            let import = skiff_command::admin("image import --all-nodes FILE");
+            format!(
+                "The pull policy is Never. Correct the image's name, or load it with `{import}`."
+            )
         } else {
-            pull_fix(reason, message)
+            pull_fix(reason, message).to_owned()
         })
         .shared(format!("{image} {}", pod["spec"]["imagePullSecrets"]))
 }
@@ -72,9 +77,6 @@ fn pull_fix(reason: &str, message: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     match reason {
         "InvalidImageName" => "Correct the image's name.",
-        "ErrImageNeverPull" => {
-            "The pull policy is Never. Correct the image's name, or load it with `skiff image import --all-nodes`."
-        }
         _ if has(&["denied", "unauthorized", "forbidden"]) => {
             "Check the image's name. For a private image, add a Secret to imagePullSecrets."
         }

@@ -41,7 +41,10 @@ fn fix(facts: Facts<'_>, local: &LocalCluster, finding: &Finding) -> Option<Stri
         };
         Some(local.machine.log_file(node).display().to_string())
     };
-    let add_agent = || format!("an agent with `skiff cluster start {} --node agent-N`", local.name);
+    let add_agent = || {
+        let start = skiff_command::host("cluster start").arg(&local.name).words("--node agent-N");
+        format!("an agent with `{start}`")
+    };
     Some(match cause {
         _ if fix.starts_with(&local.heal()) => return None,
         Cause::NodePath => format!("{} Otherwise: {fix}", local.heal()),
@@ -172,17 +175,17 @@ pub fn unreachable_host(
     let is_closed =
         host == local.host_name && port.is_some_and(|port| !local.host_ports.contains(&port));
     let port = port.map_or("PORT".to_owned(), |port| port.to_string());
-    let open = local.command("port add", &format!("--host {port}"));
+    let open = local.command("port add").flag("--host", &port);
     if is_closed {
         let summary =
             format!("connects to port {port} of this machine, which is closed to the cluster");
-        return Some(Cause::PortClosed.at(pod, summary).fix(format!("Open it with {open}.")));
+        return Some(Cause::PortClosed.at(pod, summary).fix(format!("Open it with `{open}`.")));
     }
     FOREIGN_HOST_NAMES.contains(&host).then(|| {
         Cause::InvalidSetting
             .at(pod, format!("connects to {host}, which a skiff cluster does not have"))
             .evidence([format!("Pods reach this machine as {}.", local.host_name)])
-            .fix(format!("Use that name, and open the port with {open}."))
+            .fix(format!("Use that name, and open the port with `{open}`."))
     })
 }
 

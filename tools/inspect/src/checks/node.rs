@@ -34,8 +34,10 @@ pub fn explain(facts: Facts<'_>, node: &Value) -> Option<Finding> {
 }
 
 pub fn cordoned(node: &Value, cause: Cause) -> Option<Finding> {
-    (node["spec"]["unschedulable"] == true)
-        .then(|| cause.at(node, "is cordoned").fix("Allow new pods on it with `skiff uncordon`."))
+    (node["spec"]["unschedulable"] == true).then(|| {
+        let uncordon = skiff_command::client("", "uncordon").arg(name(node));
+        cause.at(node, "is cordoned").fix(format!("Allow new pods on it with `{uncordon}`."))
+    })
 }
 
 /// The problems of these nodes. A broken path between two of them occurs once.

@@ -191,7 +191,8 @@ pub fn blocks_ingress(facts: Facts<'_>, to: Endpoint<'_>) -> Option<Finding> {
     let isolation =
         Isolation::of(facts, to.pod, INGRESS).filter(|of| !of.allows(&ingress_pod(), to))?;
     if isolation.peers(to)?.iter().any(|peer| peer["namespaceSelector"].is_object()) {
-        return facts.unchecked("whether NetworkPolicies admit the ingress: that depends on --ingress-policy-namespace, see `skiff trace`");
+        let trace = skiff_command::client(namespace(to.pod), "trace URL");
+        return facts.unchecked(format!("whether NetworkPolicies admit the ingress: that depends on --ingress-policy-namespace, see `{trace}`"));
     }
     let finding = isolation.finding(Cause::PolicyBlocked, blocked_port(to));
     Some(finding.fix(

@@ -19,10 +19,6 @@ pub const JOIN_NODE: &str = "Join a node to the cluster.";
 /// A fix for each of the scheduler's reasons, found by a part of its text.
 const FIXES: &[(&str, &str)] = &[
     ("no nodes available", JOIN_NODE),
-    (
-        "Insufficient",
-        "Lower the pod's requests, remove other pods, or add a larger node. What counts is the requests of all pods on a node, not their usage: see `skiff describe node`.",
-    ),
     ("Too many pods", "Add a node, or raise --max-pods."),
     (
         "free ports",
@@ -41,6 +37,16 @@ const FIXES: &[(&str, &str)] = &[
     ),
     ("free storage", "Request less storage, or free some on a node."),
 ];
+
+fn fixes(reasons: &str) -> String {
+    let capacity = reasons.contains("Insufficient").then(|| {
+        let describe = skiff_command::client("", "describe node");
+        format!("Lower the pod's requests, remove other pods, or add a larger node. What counts is the requests of all pods on a node, not their usage: see `{describe}`.")
+    });
+    let others = FIXES.iter().filter(|(words, _)| reasons.contains(words));
+    let all = capacity.as_deref().into_iter().chain(others.map(|(_, fix)| *fix));
+    all.collect::<Vec<_>>().join(" ")
+}
 
 pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     let gates = items(&pod["spec"]["schedulingGates"]);
@@ -73,12 +79,11 @@ pub fn explain(facts: Facts<'_>, pod: &Value) -> Finding {
     // What follows repeats the reasons for the preemption attempt.
     let reasons = message.split(" preemption:").next().unwrap_or_default();
     let finding = placement(facts, pod, &pod["spec"], "cannot be scheduled").unwrap_or_else(|| {
-        let fixes = FIXES.iter().filter(|(words, _)| reasons.contains(words));
         let dns =
             reasons.contains("cluster DNS").then(|| component::on_any_node(facts, component::DNS));
         let finding = Cause::Unschedulable
             .at(pod, "cannot be scheduled")
-            .fix(fixes.map(|(_, fix)| *fix).collect::<Vec<_>>().join(" "))
+            .fix(fixes(reasons))
             .because(dns.unwrap_or_default());
         if reasons.contains("PersistentVolume's node affinity") {
             let causes = super::storage::obstacles(facts, pod);
@@ -179,9 +184,13 @@ pub fn placement(facts: Facts<'_>, object: &Value, spec: &Value, summary: &str) 
                 node,
                 format!("has the taint {key}={value}:{effect}, which the pod does not tolerate"),
             );
+            let remove = skiff_command::client("", "taint node").arg(name(node));
+            let remove = remove.arg(format!("{key}:{effect}-"));
             Some(
                 finding
-                    .fix("Add a toleration to the pod, or remove the taint with `skiff taint`.")
+                    .fix(format!(
+                        "Add a toleration to the pod, or remove the taint with `{remove}`."
+                    ))
                     .shared(key),
             )
         })

@@ -23,8 +23,9 @@ impl Store {
             Cause::Store.at(&json!({"kind": "Cluster", "metadata": {"name": name}}), summary);
         let Some(servers) = &self.servers else { return finding };
         let advice = local.map_or_else(|| verdict(servers), |local| local_verdict(servers, local));
-        let (state, fix) = advice.split_once('\n').unwrap_or((&advice, "Run `skiff status`."));
-        finding.evidence([state]).fix(fix.split_whitespace().collect::<Vec<_>>().join(" "))
+        let status = format!("Run `{}`.", skiff_command::admin("status"));
+        let (state, fix) = advice.split_once('\n').unwrap_or((&advice, &status));
+        finding.evidence([state]).fix(fix.lines().map(str::trim).collect::<Vec<_>>().join(" "))
     }
 
     /// Without writes, no status is current and no controller acts, so it explains everything else.

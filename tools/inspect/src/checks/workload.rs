@@ -45,8 +45,9 @@ pub fn explain(facts: Facts<'_>, workload: &Value) -> Option<Finding> {
     let is_rolling = !is_manual && updated < total;
     let counts =
         || format!("{ready} of {desired} pods are ready, and {updated} have the current template.");
-    let rollout = |verb: &str| {
-        format!("`skiff -n {here} rollout {verb} {}/{}`", kind.to_lowercase(), name(workload))
+    let rollout = |verb: &'static str| {
+        let object = format!("{}/{}", kind.to_lowercase(), name(workload));
+        format!("`{}`", skiff_command::client(here, "rollout").words(verb).arg(object))
     };
     facts.checked("replicas");
     if desired == 0 && kind == "DaemonSet" {
@@ -142,7 +143,8 @@ pub fn explain(facts: Facts<'_>, workload: &Value) -> Option<Finding> {
             && pod["metadata"]["labels"]["controller-revision-hash"] != status["updateRevision"]
     };
     let stuck = pods.iter().find(|pod| !is_ready(pod) && !is_terminating(pod));
-    let delete = |pod: &Value| format!("`skiff -n {here} delete pod {}`", name(pod));
+    let delete =
+        |pod: &Value| format!("`{}`", skiff_command::client(here, "delete pod").arg(name(pod)));
     if let Some(pod) =
         stuck.filter(|pod| is_outdated(pod) && number(&strategy["rollingUpdate"]["partition"]) == 0)
     {

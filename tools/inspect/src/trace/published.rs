@@ -163,9 +163,9 @@ pub fn continue_at_host(local: &LocalCluster, story: &mut Story) {
         );
     } else {
         story.push(hop(format!("port {port} is closed to the cluster")));
-        let open = local.command("port add", &format!("--host {port}"));
+        let open = local.command("port add").flag("--host", port);
         story.fail(format!(
-            "The cluster cannot reach port {port} of this machine: open it with {open}"
+            "The cluster cannot reach port {port} of this machine: open it with `{open}`"
         ));
     }
 }
@@ -190,8 +190,8 @@ fn remedy(local: &LocalCluster, ports: &[PublishedPort], wanted: u16, node_port:
     }
     let is_allowed = wanted >= FIRST_UNPRIVILEGED_PORT || local.max_id.is_none();
     let port = if is_allowed { wanted } else { wanted + 8000 };
-    let command = local.command("port add", &format!("{port}:{node_port}"));
-    format!("publish port {node_port} of the nodes with {command}")
+    let command = local.command("port add").arg(format!("{port}:{node_port}"));
+    format!("publish port {node_port} of the nodes with `{command}`")
 }
 
 #[cfg(test)]

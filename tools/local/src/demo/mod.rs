@@ -12,6 +12,7 @@ use clap::Args;
 use skiff_cli::Global;
 use skiff_cli::connect::{self, explain};
 use skiff_cli::out::{print, tell};
+use skiff_command::{Command, admin, client};
 use skiff_proto::go_duration::GoDuration;
 use skiff_proto::resource;
 
@@ -88,7 +89,7 @@ async fn show(demo: &Demo, ingress_port: u16, local: Option<&Cluster>) -> anyhow
             }
         });
     let mut commands = Vec::new();
-    let mut report = |path: &str, options: &str, responses: &Responses| {
+    let mut report = |path: &str, options: &[&str], responses: &Responses| {
         let command = curl(options, responses.address, local);
         print(format_args!("\nThrough the {path} ({command}):\n"));
         responses.bodies.iter().for_each(|body| print(format_args!("  {body}\n")));
@@ -103,14 +104,14 @@ async fn show(demo: &Demo, ingress_port: u16, local: Option<&Cluster>) -> anyhow
         commands.push(command);
     };
     match &by_node_port {
-        Ok(responses) => report("NodePort", "", responses),
+        Ok(responses) => report("NodePort", &[], responses),
         Err(error) => tell(format_args!(
             "warning: this machine cannot reach the NodePort: {error:#}. Run `skiff demo` on a \
              node, or check the routes and firewalls between this machine and the nodes\n"
         )),
     }
     match &by_ingress {
-        Some(Ok(responses)) => report("Ingress", &format!("-H 'Host: {HOST}' "), responses),
+        Some(Ok(responses)) => report("Ingress", &["-H", &format!("Host: {HOST}")], responses),
         Some(Err(error)) => tell(format_args!(
             "warning: this machine cannot reach the Ingress: {error:#}. If the ingress uses \
              another port, pass --ingress-port\n"
@@ -127,25 +128,33 @@ async fn show(demo: &Demo, ingress_port: u16, local: Option<&Cluster>) -> anyhow
             let body = body.with_context(|| format!("send a request to pod {}", pod.name))?;
             print(format_args!("  {body}\n"));
         }
-        commands.push(format!("skiff -n {NAMESPACE} port-forward service/{NAME} 8080:80"));
+        commands.push(
+            client(NAMESPACE, "port-forward").arg(format!("service/{NAME}")).words("8080:80"),
+        );
     }
-    commands.push(format!("skiff -n {NAMESPACE} get pods -o wide"));
-    commands.push(format!("skiff -n {NAMESPACE} trace service/{NAME}"));
+    commands.push(client(NAMESPACE, "get pods -o wide"));
+    commands.push(client(NAMESPACE, "trace").arg(format!("service/{NAME}")));
     if has_ingress {
         let port = if ingress_port == 80 { String::new() } else { format!(":{ingress_port}") };
-        commands.push(format!("skiff -n {NAMESPACE} trace http://{HOST}{port}/"));
+        commands.push(client(NAMESPACE, "trace").arg(format!("http://{HOST}{port}/")));
     }
-    print(format_args!("\nTry next:\n  {}\n  skiff demo --delete\n", commands.join("\n  ")));
+    commands.push(admin("demo --delete"));
+    print(format_args!("\nTry next:\n"));
+    commands.iter().for_each(|command| print(format_args!("  {command}\n")));
     Ok(())
 }
 
 /// The nodes of a local cluster are reachable only at published ports, and from each other.
-fn curl(options: &str, address: SocketAddr, local: Option<&Cluster>) -> String {
+fn curl(options: &[&str], address: SocketAddr, local: Option<&Cluster>) -> Command {
     let is_for_it =
         |port: &Port| port.node == address.port() && matches!(port.protocol, Protocol::Tcp);
-    match local.map(|cluster| cluster.published_ports().into_iter().find(is_for_it)) {
-        None => format!("curl {options}http://{address}/"),
-        Some(Some(port)) => format!("curl {options}http://{}/", port.host),
-        Some(None) => format!("skiff cluster shell server-1 curl {options}http://{address}/"),
-    }
+    let published = local.and_then(|cluster| cluster.published_ports().into_iter().find(is_for_it));
+    let curl = match local.filter(|_| published.is_none()) {
+        Some(cluster) => {
+            skiff_command::local_cluster(&cluster.name, "shell").words("server-1 curl")
+        }
+        None => Command::new("curl"),
+    };
+    let address = published.map_or(address, |port| port.host);
+    options.iter().fold(curl, |curl, option| curl.arg(option)).arg(format!("http://{address}/"))
 }

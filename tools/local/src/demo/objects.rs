@@ -81,10 +81,12 @@ impl Demo {
             &list(&resource::EVENTS).await?,
         );
         bail!(
-            "the demo's pods were not ready within {:?}:\n  {}\nFor details, run: skiff -n \
-             {NAMESPACE} describe pods\nTo keep waiting, run `skiff demo` again",
+            "the demo's pods were not ready within {:?}:\n  {}\nFor details, run: {}\n\
+             To keep waiting, run `{}` again",
             self.timeout,
-            problems.join("\n  ")
+            problems.join("\n  "),
+            skiff_command::client(NAMESPACE, "describe pods"),
+            skiff_command::admin("demo")
         )
     }
 
@@ -122,7 +124,8 @@ impl Demo {
         ensure!(
             namespace.labels().get(OWNER_LABEL).is_some_and(|owner| owner == OWNER),
             "the namespace {NAMESPACE} was not created by `skiff demo`, so it was left unchanged. \
-             If you no longer need it, run: skiff delete namespace {NAMESPACE}"
+             If you no longer need it, run: {}",
+            skiff_command::client("", "delete namespace").arg(NAMESPACE)
         );
         Ok(Some(namespace))
     }
@@ -145,10 +148,10 @@ impl Demo {
             format!("\n  pod {name} has not stopped: check that node {node} is Ready")
         };
         bail!(
-            "the namespace {NAMESPACE} is still terminating after {:?}{}\nFor details, run: skiff \
-             describe namespace {NAMESPACE}",
+            "the namespace {NAMESPACE} is still terminating after {:?}{}\nFor details, run: {}",
             self.timeout,
-            pods.iter().map(line).collect::<String>()
+            pods.iter().map(line).collect::<String>(),
+            skiff_command::client("", "describe namespace").arg(NAMESPACE)
         )
     }
 

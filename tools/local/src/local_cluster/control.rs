@@ -128,7 +128,10 @@ impl Cluster {
     ) -> anyhow::Result<(Vec<NodeStatus>, UnixStream)> {
         let name = &self.name;
         let stream = UnixStream::connect(self.socket("control")).map_err(|_| {
-            anyhow!("the cluster {name} is stopped: run `skiff cluster start {name}`")
+            anyhow!(
+                "the cluster {name} is stopped: run `{}`",
+                skiff_command::host("cluster start").arg(name)
+            )
         })?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         let reply: io::Result<Reply<_>> = send(&stream, request).and_then(|()| receive(&stream));

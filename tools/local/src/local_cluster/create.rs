@@ -293,8 +293,9 @@ pub async fn run(
         new.keep(origin)?;
         tell(format_args!(
             "The command exited with {code}, so the cluster {name} keeps running.\nTo use it: export \
-             KUBECONFIG={}\nTo delete it: skiff cluster delete {name}\n",
-            kubeconfig.display()
+             KUBECONFIG={}\nTo delete it: {}\n",
+            skiff_command::quote(&kubeconfig.to_string_lossy()),
+            skiff_command::host("cluster delete").arg(&name)
         ));
         return Ok(code);
     }

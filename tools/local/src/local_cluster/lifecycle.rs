@@ -55,10 +55,13 @@ pub fn print_usage(global: &Global, cluster: &Cluster) {
     if let Some(port) = cluster.spec.registry_port() {
         print(format_args!("Push images to localhost:{port}\n"));
     }
-    let (context, dir) = (context::name(cluster), cluster.dir.display());
-    match Cluster::current(global).is_some_and(|current| current.name == cluster.name) {
-        true => print(format_args!("The current context is {context}. Try: skiff demo\n")),
-        false => print(format_args!("To use it: export KUBECONFIG={dir}/kubeconfig\n")),
+    let is_current = Cluster::current(global).is_some_and(|current| current.name == cluster.name);
+    if is_current && let Ok(target) = skiff_cli::printed::target(global) {
+        let context = context::name(cluster);
+        print(format_args!("The current context is {context}. Try: {}\n", target.admin("demo")));
+    } else {
+        let path = skiff_command::quote(&cluster.dir.join("kubeconfig").to_string_lossy());
+        print(format_args!("To use it: export KUBECONFIG={path}\n"));
     }
 }
 

@@ -119,7 +119,8 @@ pub fn print_address(cluster: &Cluster, wanted: HostPort) -> anyhow::Result<()> 
     };
     ensure!(
         !found.is_empty(),
-        "the port {wanted} is not published: run `skiff cluster port add 0:{wanted}`"
+        "the port {wanted} is not published: run `{}`",
+        skiff_command::local_cluster(&cluster.name, "port add").arg(format!("0:{wanted}"))
     );
     found.iter().for_each(|(_, port)| print(format_args!("{}\n", port.host)));
     Ok(())

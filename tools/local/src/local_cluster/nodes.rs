@@ -90,7 +90,10 @@ pub fn launch(cluster: &Cluster, nodes: &[NodeId], boot: &Boot) -> anyhow::Resul
 fn machine(cluster: &Cluster, node: NodeId) -> anyhow::Result<MachineStatus> {
     cluster.require(node)?;
     let found = cluster.request(&Request::Status)?.into_iter().find(|status| status.id == node);
-    let off = || format!("{node} is off: run `skiff cluster heal {node} --name {}`", cluster.name);
+    let off = || {
+        let heal = skiff_command::local_cluster(&cluster.name, "heal").arg(node);
+        format!("{node} is off: run `{heal}`")
+    };
     found.and_then(|status| status.machine).with_context(off)
 }
 
@@ -280,7 +283,10 @@ pub async fn delete(cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
     let (target, options) = (Target::one(&resource::NODES, "", &name), Default::default());
     let deleted = tokio::time::timeout(REQUEST_TIMEOUT, api.delete(&target, &options)).await;
     if !deleted.is_ok_and(|result| result.err().is_none_or(|status| status.code == 404)) {
-        tell(format_args!("warning: the Node object remains: run `skiff delete node {node}`\n"));
+        let kubeconfig = cluster.dir.join("kubeconfig");
+        let delete = skiff_command::host("delete node").arg(node);
+        let delete = delete.flag("--kubeconfig", kubeconfig.display());
+        tell(format_args!("warning: the Node object remains: run `{delete}`\n"));
     }
     print(format_args!("Deleted {node}\n"));
     Ok(())

@@ -138,7 +138,7 @@ pub enum Change {
 pub enum ChangeError {
     #[error("{0} is already published: remove it first")]
     InUse(Port),
-    #[error("the port {0} was not added: see `skiff cluster port list`")]
+    #[error("the port {0} was not added, so it cannot be removed")]
     Missing(HostPort),
 }
 

@@ -80,8 +80,9 @@ impl Cluster {
         let dir = directory(name)?;
         match create_private(&base()?).and_then(|_| DirBuilder::new().mode(0o700).create(&dir)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => bail!(
-                "the cluster {name} already exists: choose another name, or run `skiff cluster \
-                 start {name}` or `skiff cluster delete {name}`"
+                "the cluster {name} already exists: choose another name, or run `{}` or `{}`",
+                skiff_command::host("cluster start").arg(name),
+                skiff_command::host("cluster delete").arg(name)
             ),
             Err(error) => bail!("create {}: {error}; set XDG_STATE_HOME", dir.display()),
             Ok(()) => Ok(Self { name: name.to_owned(), handle: File::open(&dir)?, dir, spec }),

@@ -38,7 +38,8 @@ pub enum Error {
     TooLarge(u64),
     #[error("too many unfinished uploads")]
     TooManyUploads,
-    #[error("the disk is almost full: run `skiff cluster prune-registry`")]
+    #[error("the disk is almost full: run `{prune}` with the name of this registry's cluster",
+        prune = skiff_command::local_cluster("NAME", "prune-registry"))]
     DiskFull,
     #[error(transparent)]
     Io(#[from] io::Error),

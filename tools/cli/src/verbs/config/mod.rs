@@ -162,9 +162,11 @@ impl Config {
             Self::DeleteContext { name } => {
                 delete(&mut files, "contexts", "context", &name)?;
                 if text(&merged, &["current-context"]) == name {
+                    let select = skiff_command::Command::new(crate::program())
+                        .with(&crate::printed::kubeconfig(global, &files))
+                        .words("config use-context");
                     errln!(
-                        "warning: this removed your active context, use \"{} config use-context\" to select a different one",
-                        crate::program()
+                        "warning: this removed your active context, use \"{select}\" to select a different one"
                     );
                 }
             }

@@ -14,7 +14,7 @@ use clap::Args;
 use skiff_client::{Api, RestApi};
 
 use crate::Global;
-use crate::connect::who;
+use crate::connect::{caller_in, who};
 use crate::kubeconfig::Files;
 use crate::out::{errln, out, outln};
 use crate::tabs::escape;
@@ -47,8 +47,10 @@ impl Migrate {
         );
         let from =
             Global { kubeconfig: Some(self.from), context: self.from_context, ..Global::default() };
-        Files::load(&from)?.must_exist().context("--from")?;
-        let (from, to) = (who(&from).context("--from")?, who(global)?);
+        let files = Files::load(&from)?;
+        files.must_exist().context("--from")?;
+        let from = caller_in(&from, &files).context("--from")?;
+        let to = who(global)?;
         let api = RestApi::on(to.rest()?);
         let version = LIMITS.send(|| api.version()).await;
         let version = version.map_err(read::explain).context("cannot read the target")?;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
+use skiff_command::{deferred, quote};
 use skiff_proto::storage::{HELD, NODE_PATH_VOLUMES};
 
 use super::plan::{Action, Plan, Task};
@@ -44,7 +45,6 @@ pub fn report(plan: &Plan<'_>, show_all: bool) -> String {
 }
 
 pub fn next_steps(plan: &Plan<'_>, title: &str) -> String {
-    let program = crate::program();
     let mut lines = Vec::new();
     for step in &plan.steps {
         let (namespace, name) = (&step.id.namespace, &step.id.name);
@@ -67,10 +67,7 @@ pub fn next_steps(plan: &Plan<'_>, title: &str) -> String {
                 "Release these volumes to their claims when the source no longer uses them, and the\n\
                  new nodes have or can reach their data"
                     .to_owned(),
-                format!(
-                    "{program} patch pv {name} -p {}",
-                    quote(&format!(r#"{{"spec":{{"claimRef":{{"name":"{claim}"}}}}}}"#))
-                ),
+                patch_command("", "pv", name, &json!({"spec": {"claimRef": {"name": claim}}})),
             ),
             Task::Release { volume } => {
                 let mut patch = json!({"metadata": {"annotations": {HELD: null}}});
@@ -82,20 +79,20 @@ pub fn next_steps(plan: &Plan<'_>, title: &str) -> String {
                     "Release these claims only if the source was stopped before this report. They have no\n\
                      volume there, and start empty"
                 };
-                let patch = quote(&patch.to_string());
-                (heading.to_owned(), format!("{program} -n {namespace} patch pvc {name} -p {patch}"))
+                (heading.to_owned(), patch_command(namespace, "pvc", name, &patch))
             }
             Task::Resume => (
                 "Resume these when they no longer run in the source. A Job starts from the beginning"
                     .to_owned(),
-                format!(
-                    r#"{program} -n {namespace} patch {} {name} -p '{{"spec":{{"suspend":false}}}}'"#,
-                    step.id.resource.plural
-                ),
+                patch_command(namespace, &step.id.resource.plural, name, &json!({"spec": {"suspend": false}})),
             ),
         }));
     }
     if lines.is_empty() { String::new() } else { format!("\n{title}\n{}", sections(lines)) }
+}
+
+fn patch_command(namespace: &str, resource: &str, name: &str, patch: &Value) -> String {
+    deferred(namespace, "patch").arg(resource).arg(name).flag("-p", patch).to_string()
 }
 
 /// Groups lines under their headings.
@@ -107,8 +104,4 @@ fn sections(mut lines: Vec<(String, String)>) -> String {
         text.extend(section.iter().map(|(_, line)| format!("  {line}\n")));
     }
     text
-}
-
-fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

@@ -24,7 +24,7 @@ use crate::duration::GoDuration;
 use crate::out::{out, outln};
 use crate::output::{Format, Printer, Printing};
 use crate::resources::singular_name;
-use crate::{program, tabs};
+use crate::tabs;
 use progress::progress;
 
 const MANAGER: &str = "kubectl-rollout";
@@ -418,9 +418,8 @@ impl Workload {
         let history = History::of(&*session.api, &self.target()).await.map_err(explain)?;
         if history.object["spec"]["paused"] == true {
             anyhow::bail!(
-                "you cannot rollback a paused deployment; resume it first with '{} rollout resume {}' and try again",
-                program(),
-                self.shown()
+                "you cannot rollback a paused deployment; resume it first with '{}' and try again",
+                skiff_command::client(&self.namespace, "rollout resume").arg(self.shown())
             );
         }
         let (number, revision) = history.find(to)?;

@@ -122,7 +122,9 @@ pub async fn download(
         while let Some(chunk) = stream.next().await {
             log.extend_from_slice(&chunk?);
             if log.len() > MAX_DOWNLOAD_MIB << 20 {
-                let message = format!("the log exceeds {MAX_DOWNLOAD_MIB} MiB: use skiff logs");
+                let logs = skiff_command::client(&pod.namespace, "logs").arg(&pod.name);
+                let logs = logs.flag("-c", &options.container);
+                let message = format!("the log exceeds {MAX_DOWNLOAD_MIB} MiB: use `{logs}`");
                 return Err(Status::bad_request(message));
             }
         }

@@ -5,7 +5,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { call, useFold } from "../api";
 import { count } from "../format";
 import { param, setParams } from "../router";
-import type { Address } from "../types";
+import type { Address, Details } from "../types";
 import { Alert, Empty, SearchBox, searchFilter, show, Toggle } from "../ui/basics";
 import { Dialog } from "../ui/dialog";
 import { useVisibleRange } from "../ui/virtual";
@@ -112,15 +112,16 @@ function save(download: string, text: string): void {
   URL.revokeObjectURL(href);
 }
 
-function notes({ lines, skipped, containers, followed }: Log): string {
+function notes({ lines, skipped, containers, followed }: Log, command: string): string {
   const all = [
     `${count(lines.length, "line")} from ${followed < containers ? `${followed} of ` : ""}${count(containers, "container")}.`,
   ];
-  if (skipped > 0) all.push(`${count(skipped, "line")} arrived too fast to show. skiff logs has them.`);
+  if (skipped > 0) all.push(`${count(skipped, "line")} arrived too fast to show. To see them, run: ${command}`);
   return all.join(" ");
 }
 
-export function Logs({ object, containers }: { object: Address; containers: string[] }): JSX.Element {
+export function Logs({ object, details }: { object: Address; details: Details }): JSX.Element {
+  const { containers, commands } = details;
   const [container, previous] = [param("container"), param("previous") !== ""];
   const loaded = useFold({ view: "logs", object, container, previous }, append);
   // While the log is not followed, its lines stay as they were, so that they can be read.
@@ -187,7 +188,7 @@ export function Logs({ object, containers }: { object: Address; containers: stri
       {show(loaded, (log) => (
         <>
           {content(log)}
-          <output class="muted small">{notes(log)}</output>
+          <output class="muted small">{notes(log, commands.logs)}</output>
         </>
       ))}
     </>

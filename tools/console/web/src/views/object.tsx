@@ -45,8 +45,7 @@ function Yaml({ text }: { text: string }): JSX.Element {
 function tabs(object: Address, details: Details, rights: Right[]): Map<string, () => ComponentChildren> {
   const all = new Map<string, () => ComponentChildren>();
   all.set("Summary", () => <Summary object={object} details={details} />);
-  if (details.hasLogs && rights.includes("logs"))
-    all.set("Logs", () => <Logs object={object} containers={details.containers} />);
+  if (details.hasLogs && rights.includes("logs")) all.set("Logs", () => <Logs object={object} details={details} />);
   // The page renders the shell itself, so that it stays open behind the other tabs.
   if (details.hasLogs && rights.includes("exec")) all.set("Shell", () => false);
   all.set("Timeline", () => <ObjectTimeline object={object} />);

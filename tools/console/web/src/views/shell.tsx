@@ -95,7 +95,8 @@ export function Shell({ object, details, isShown }: Props): JSX.Element | null {
         <Choice name="pod" label="Pod" value={pod} all={pods} />
         <Choice name="container" label="Container" value={container} all={details.containers} />
         <span class="muted small">
-          The shell ends when you leave this object. If the image has no shell, use <code>skiff debug</code>.
+          The shell ends when you leave this object. If the image has no shell, use{" "}
+          <code>{details.commands.debug}</code>.
         </span>
       </div>
       <Session

@@ -164,7 +164,7 @@ fn a_local_path_class_keeps_its_directory() {
             assert!(warnings.contains(warning) && warnings.is_empty() == warning.is_empty());
             let handle = path.map_or("v".into(), |path| format!("{path}/skiff-volumes/v"));
             assert_eq!(step("v").object["spec"]["csi"]["volumeHandle"], handle);
-            let command = "cd '/hdd' && mkdir -p -m 700 skiff-volumes && cd skiff-volumes";
+            let command = "cd /hdd && mkdir -p -m 700 skiff-volumes && cd skiff-volumes";
             assert_eq!(render::next_steps(plan, "").contains(command), path.is_some());
         });
     };
