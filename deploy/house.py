@@ -53,6 +53,33 @@ PLATFORM_FILES = re.compile(
     r"|lib/host/src/(disk|limits|netlink|netns|program|rtnetlink/\w+|tree)\.rs"
 )
 UNIX_API = re.compile(r"\b(os::(unix|linux|fd)|signal::unix|nix::|libc::|Unix(Stream|Listener|Socket|Datagram))")
+# The code that prints commands for its user. Servers cannot know a user's kubeconfig, so only their own directories count.
+PRINTS_COMMANDS = re.compile(r"(tools/\w+|lib/backup)/src/.*|tools/console/web/src/.*|skiff/src/(lib|command|run/simulate)\.rs")
+SERVER_COMMANDS = re.compile(r"cluster/src/.*")
+# Commands that act on no cluster, or that users type with their own flags.
+WITHOUT_TARGET = re.compile(
+    r"check|server|agent|store|console|options|kustomize|kubeconfig --merge|cluster (list|create|internal)|backup`"
+)
+# The words after a command that name another machine, or that make it the subject of a statement.
+NOT_FOR_THIS_SHELL = re.compile(r"[^`]*(`|</code>) (on (a|the) (server|nodes?)|will not show|may still show|can restore|has finished|says)\b")
+# Other text that looks like a command, by file.
+NOT_COMMANDS = {
+    "tools/admin/src/manifests/prune.rs": "skiff status",  # A server's log.
+    "tools/admin/src/registries.rs": "skiff image pull",  # A server's log.
+    "tools/admin/src/image.rs": "skiff image ...",  # For a node's shell.
+    "tools/admin/src/snapshot.rs": 'skiff {}"',  # A version.
+    "tools/admin/src/token.rs": "skiff {role} --server",  # The join command, for another machine.
+    "tools/cli/src/resources.rs": "{program} get pod",  # An example of the syntax.
+    "tools/cli/src/verbs/apply.rs": "{program} ",  # Names the verbs.
+    "tools/cli/src/verbs/certificate.rs": "kubectl certificate",  # Stored, as kubectl does.
+    "tools/cli/src/verbs/describe.rs": "{} api-resources",  # The usage errors are kubectl's.
+    "tools/cli/src/verbs/edit.rs": "{} create again",
+    "tools/cli/src/verbs/explain.rs": "{} api-resources",
+    "tools/cli/src/verbs/get/mod.rs": "{program} api-resources",
+    "tools/inspect/src/checks/node.rs": "skiff image prune",  # For the node.
+    "tools/inspect/src/errors.rs": "skiff cert rotate-ca`:",  # A past event.
+    "tools/local/src/demo/objects.rs": "skiff demo`, so",  # A past event.
+}
 
 
 def in_crate(path: pathlib.Path) -> tuple[str, ...]:
@@ -183,6 +210,46 @@ def recursive_deletes(sources: list[pathlib.Path]) -> Iterator[str]:
                     yield f"{name}:{number}: use skiff_host::tree::remove instead of remove_dir_all"
 
 
+def verbs() -> str:
+    """A pattern for what follows the program's name in a command: a subcommand, a flag or a placeholder."""
+    names = []
+    for file, enum in [("tools/cli/src/lib.rs", "Verb"), ("skiff/src/command.rs", "Command")]:
+        variants = (ROOT / file).read_text().split(f"pub enum {enum} {{", 1)[1].split("\n}", 1)[0]
+        names += re.findall(r"^    (\w+)\(", variants, re.M)
+    subcommands = "|".join(re.sub(r"\B(?=[A-Z])", "-", name).lower() for name in names)
+    return rf"(?:{subcommands})(?![\w-])|--?\w|\$?\{{"
+
+
+def commands_as_text(name: str, text: str, verb: str) -> Iterator[re.Match]:
+    """The places in the code of a file where a command is written out."""
+    program = r"(?<![\w/.-])(?<!\ba )(?<!\b[Tt]he )(?:skiff|skiffctl|kubectl|\{program\})"
+    start = rf"{program}(?:\{{\w*\}})? (?={verb})"
+    # With the program's name as an argument.
+    start += rf"|\{{\}} (?=(?:{verb})[^;]*?\bprogram\(\))|\bhelm (?=install|upgrade|uninstall|rollback|list|status|get|history)"
+    for found in re.finditer(start, text):
+        rest = re.sub(r"\\\n\s*", "", text[found.end() : found.end() + 200])
+        is_listed = name in NOT_COMMANDS and text.startswith(NOT_COMMANDS[name], found.start())
+        if not (is_listed or WITHOUT_TARGET.match(rest) or NOT_FOR_THIS_SHELL.match(rest)):
+            yield found
+
+
+def printed_commands(sources: list[pathlib.Path]) -> Iterator[str]:
+    """A command that is written as text loses the cluster or the directory that its user chose."""
+    all_verbs = verbs()
+    for path in [*sources, *(ROOT / "tools/console/web/src").rglob("*.ts*")]:
+        name = str(path.relative_to(ROOT))
+        verb = all_verbs if PRINTS_COMMANDS.fullmatch(name) else "cleanup" if SERVER_COMMANDS.fullmatch(name) else None
+        if not verb or path.stem.endswith("tests") or "/help/" in name:
+            continue
+        source = FOR_TESTS.sub(lambda item: "\n" * item.group(0).count("\n"), path.read_text())
+        text = re.sub(r"^ *(//|/?\*).*", "", source, flags=re.M)
+        # A string may continue on the next line, also after the program's name.
+        text = re.sub(r"(skiff|kubectl) \\\n *(.*)", r"\1 \2\\\n", text)
+        for found in commands_as_text(name, text, verb):
+            number = text.count("\n", 0, found.start()) + 1
+            yield f"{name}:{number}: build this command with skiff_command, so that it keeps its target: see lib/command/README.md"
+
+
 def unused(packages):
     for package in packages:
         folder = pathlib.Path(package["manifest_path"]).parent
@@ -256,6 +323,7 @@ def main():
     faults |= {*layering("skiff"), *layering("tools/admin"), *layering("tools/local"), *layering("lib/shim")}
     faults |= {*layering("proxy"), *layering("kubelet"), *scattered_types("kubelet", exempt="runtime")}
     faults |= {*client_dependencies(), *client_sources(sources), *security_tests(), *recursive_deletes(sources)}
+    faults |= {*printed_commands(sources)}
     for fault in sorted(faults):
         print(f"architecture: {fault}", file=sys.stderr)
     if faults:
