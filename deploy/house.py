@@ -58,7 +58,7 @@ PRINTS_COMMANDS = re.compile(r"(tools/\w+|lib/backup)/src/.*|tools/console/web/s
 SERVER_COMMANDS = re.compile(r"cluster/src/.*")
 # Commands that act on no cluster, or that users type with their own flags.
 WITHOUT_TARGET = re.compile(
-    r"check|server|agent|store|console|options|kustomize|kubeconfig --merge|cluster (list|create|internal)|backup`"
+    r"check|server|agent|store|console|options|kustomize|kubeconfig --merge|cluster (create|internal)|backup`"
 )
 # The words after a command that name another machine, or that make it the subject of a statement.
 NOT_FOR_THIS_SHELL = re.compile(r"[^`]*(`|</code>) (on (a|the) (server|nodes?)|will not show|may still show|can restore|has finished|says)\b")
@@ -226,6 +226,8 @@ def commands_as_text(name: str, text: str, verb: str) -> Iterator[re.Match]:
     start = rf"{program}(?:\{{\w*\}})? (?={verb})"
     # With the program's name as an argument.
     start += rf"|\{{\}} (?=(?:{verb})[^;]*?\bprogram\(\))|\bhelm (?=install|upgrade|uninstall|rollback|list|status|get|history)"
+    # Without the program's name.
+    start += rf"|\b(?:[Ss]ee|[Rr]un|[Uu]se|[Tt]ry|with) `(?![{{$-])(?={verb})"
     for found in re.finditer(start, text):
         rest = re.sub(r"\\\n\s*", "", text[found.end() : found.end() + 200])
         is_listed = name in NOT_COMMANDS and text.startswith(NOT_COMMANDS[name], found.start())

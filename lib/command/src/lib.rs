@@ -23,6 +23,7 @@ const SKIFF: &str = "skiff";
 
 static CLUSTER: OnceLock<ClusterTarget> = OnceLock::new();
 static BACKUPS: OnceLock<Flags> = OnceLock::new();
+static LOCAL_CLUSTERS: OnceLock<Flags> = OnceLock::new();
 static NODE: OnceLock<Flags> = OnceLock::new();
 
 /// Records the cluster of this process. Only the first call counts.
@@ -38,6 +39,11 @@ pub fn set_backups(flags: Flags) {
 /// Records the directories of the node that this process runs. Only the first call counts.
 pub fn set_node(flags: Flags) {
     NODE.get_or_init(|| flags);
+}
+
+/// Records where this process finds local clusters. Only the first call counts.
+pub fn set_local_clusters(flags: Flags) {
+    LOCAL_CLUSTERS.get_or_init(|| flags);
 }
 
 fn with_cluster(build: impl FnOnce(&ClusterTarget) -> Command) -> Command {
@@ -72,9 +78,14 @@ pub fn erase_node() -> Command {
     host("cleanup --data").with(NODE.get().unwrap_or(&Flags::default()))
 }
 
+/// A subcommand of `skiff cluster`, for the local clusters of this process.
+pub fn cluster(verb: &'static str) -> Command {
+    host("cluster").words(verb).with(LOCAL_CLUSTERS.get().unwrap_or(&Flags::default()))
+}
+
 /// A subcommand of `skiff cluster` that takes the name of a local cluster as a flag.
 pub fn local_cluster(name: &str, verb: &'static str) -> Command {
-    host("cluster").words(verb).flag("--name", name)
+    cluster(verb).flag("--name", name)
 }
 
 /// A command of `skiff` whose target the caller adds, such as a data directory.

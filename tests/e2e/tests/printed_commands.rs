@@ -140,4 +140,6 @@ fn hints_keep_the_cluster_or_the_directory(cluster: &Cluster) {
     let error =
         printed(cluster, "mkdir 'my backups'; skiff backup verify absent --dir 'my backups'");
     assert!(paste(cluster, in_backticks(&error, "backup list")).contains("my backups"));
+    let error = printed(cluster, "XDG_STATE_HOME=/absent skiff cluster nodes --name dev");
+    assert_eq!(in_backticks(&error, "list"), "XDG_STATE_HOME=/absent skiff cluster list");
 }

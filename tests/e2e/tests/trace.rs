@@ -152,7 +152,7 @@ const MORE_WAYS: &[(&str, &str)] = &[
     (
         "svc/pending --from outside",
         "An external client reaches Service pending in pod web (via node port 30081, because its load balancer has \
-         no address yet: see `describe service pending`).",
+         no address yet: see `skiff --kubeconfig FILE -n default describe service pending`).",
     ),
     // Annotations of Ingresses.
     (
@@ -398,6 +398,7 @@ fn traced(cluster: &Cluster, way: &str) -> String {
     let text = String::from_utf8_lossy(&done.stdout).into_owned();
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
     let last = text.lines().last().unwrap_or(&said).replace(&cluster.host.address, "NODE");
+    let last = last.replace(&cluster.path("kubeconfig").display().to_string(), "FILE");
     format!("{}{last}", if done.status.success() { "" } else { "!" })
 }
 

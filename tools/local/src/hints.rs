@@ -66,7 +66,7 @@ pub fn explain_failure(global: &Global, error: anyhow::Error) -> anyhow::Error {
         return error;
     };
     let name = &cluster.name;
-    let start = skiff_command::host("cluster start").arg(name);
+    let start = skiff_command::cluster("start").arg(name);
     let remedy = match describe(global) {
         Some(local) if cluster.is_running() => local.heal(),
         _ => format!("The local cluster {name} is stopped. Run `{start}`."),

@@ -42,7 +42,7 @@ fn fix(facts: Facts<'_>, local: &LocalCluster, finding: &Finding) -> Option<Stri
         Some(local.machine.log_file(node).display().to_string())
     };
     let add_agent = || {
-        let start = skiff_command::host("cluster start").arg(&local.name).words("--node agent-N");
+        let start = skiff_command::cluster("start").arg(&local.name).words("--node agent-N");
         format!("an agent with `{start}`")
     };
     Some(match cause {

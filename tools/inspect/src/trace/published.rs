@@ -6,7 +6,7 @@ use super::host::{Transport, to_address};
 use super::story::{Hop, Story};
 use super::target::{From, To, Url};
 use super::url;
-use super::world::{World, is_ready};
+use super::world::{World, is_ready, no_ready_node};
 use crate::local::{LocalCluster, PublishedPort};
 
 const THIS_MACHINE: &str = "This machine";
@@ -116,7 +116,7 @@ async fn first_accepting(
         }
         first.get_or_insert((node.to_owned(), story));
     }
-    first.ok_or_else(|| anyhow::anyhow!("no node is ready: see `get nodes`"))
+    first.ok_or_else(no_ready_node)
 }
 
 fn unpublished(

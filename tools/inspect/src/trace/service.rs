@@ -79,8 +79,9 @@ pub async fn to_service(
     through_proxy(world, origin, &front, backend, &mut story).await;
     if is_pending {
         story.conclusion += &format!(
-            " (via node port {}, because its load balancer has no address yet: see `describe service {name}`)",
-            front.port
+            " (via node port {}, because its load balancer has no address yet: see `{}`)",
+            front.port,
+            skiff_command::client(namespace, "describe service").arg(name)
         );
     }
     Ok(story)
@@ -272,7 +273,9 @@ fn front(world: &World, backend: &Backend, origin: &Origin) -> Result<Front, Str
     };
     match (port.node_port, world.address_of(&node)) {
         (0, _) | (_, None) if spec.type_ == "LoadBalancer" => Err(format!(
-            "Service {name} has no node port, and its load balancer has no address yet: see `describe service {name}`"
+            "Service {name} has no node port, and its load balancer has no address yet: see `{}`",
+            skiff_command::client(&backend.service.metadata.namespace, "describe service")
+                .arg(name)
         )),
         (0, _) | (_, None) => Err(format!(
             "Service {name} is of type {} and has no external address: expose it with an Ingress or type LoadBalancer",

@@ -158,7 +158,8 @@ async fn to_likely_gateway(
 /// Continues a trace that ends at the Service of a Gateway, whose endpoints are the nodes' ingresses.
 pub async fn continue_at_gateway(world: &World, url: &Url, story: &mut Story) {
     let (Some(gateway), Some(attempt)) = (&story.gateway, &mut story.attempt) else { return };
-    let hint = format!("see `why gateway/{} -n {}`", gateway.name, gateway.namespace);
+    let why = skiff_command::client(&gateway.namespace, "why");
+    let hint = format!("see `{}`", why.arg(format!("gateway/{}", gateway.name)));
     attempt.ends_at_ingress = true;
     let (node, source) = (attempt.node.clone(), attempt.spec.source.clone());
     let client = Origin { node, source, ..Origin::default() };

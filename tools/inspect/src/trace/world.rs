@@ -100,6 +100,10 @@ pub fn silent(node: &str) -> String {
     format!("node {node} is not responding")
 }
 
+pub fn no_ready_node() -> anyhow::Error {
+    anyhow::anyhow!("no node is ready: see `{}`", skiff_command::client("", "get nodes"))
+}
+
 impl World {
     pub async fn look(
         api: &Arc<dyn Api>,
@@ -190,7 +194,7 @@ impl World {
     /// The first one that is ready.
     pub fn some_node(&self) -> anyhow::Result<String> {
         let node = self.nodes.iter().find(|node| is_ready(node));
-        let node = node.ok_or_else(|| anyhow::anyhow!("no node is ready: see `get nodes`"))?;
+        let node = node.ok_or_else(no_ready_node)?;
         Ok(node.metadata.name.clone())
     }
 

@@ -130,7 +130,7 @@ impl Cluster {
         let stream = UnixStream::connect(self.socket("control")).map_err(|_| {
             anyhow!(
                 "the cluster {name} is stopped: run `{}`",
-                skiff_command::host("cluster start").arg(name)
+                skiff_command::cluster("start").arg(name)
             )
         })?;
         stream.set_read_timeout(Some(TIMEOUT))?;

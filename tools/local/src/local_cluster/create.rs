@@ -295,7 +295,7 @@ pub async fn run(
             "The command exited with {code}, so the cluster {name} keeps running.\nTo use it: export \
              KUBECONFIG={}\nTo delete it: {}\n",
             skiff_command::quote(&kubeconfig.to_string_lossy()),
-            skiff_command::host("cluster delete").arg(&name)
+            skiff_command::cluster("delete").arg(&name)
         ));
         return Ok(code);
     }

@@ -23,10 +23,13 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use skiff_cli::Global;
 use skiff_cli::kubeconfig::{Files, entry};
+use skiff_command::Flags;
 
 use super::port::{Port, ServicePort};
 use super::spec::{NodeId, Spec};
 
+const STATE_VARIABLE: &str = "XDG_STATE_HOME";
+const STATE_HOME: &str = ".local/state";
 const SPEC_FILE: &str = "cluster.json";
 pub const LOAD_BALANCERS_FILE: &str = "load-balancers.json";
 pub const REGISTRY_DIR: &str = "registry";
@@ -47,7 +50,11 @@ pub fn xdg(variable: &str, default: &str) -> anyhow::Result<PathBuf> {
 }
 
 pub fn base() -> anyhow::Result<PathBuf> {
-    Ok(xdg("XDG_STATE_HOME", ".local/state")?.join("clusters"))
+    // The variable may be set for this command only.
+    let usual = std::env::home_dir().map(|home| home.join(STATE_HOME));
+    let other = std::env::var(STATE_VARIABLE).ok().filter(|dir| Some(PathBuf::from(dir)) != usual);
+    skiff_command::set_local_clusters(Flags::default().variable(STATE_VARIABLE, other));
+    Ok(xdg(STATE_VARIABLE, STATE_HOME)?.join("clusters"))
 }
 
 pub fn image_cache() -> anyhow::Result<PathBuf> {
@@ -81,8 +88,8 @@ impl Cluster {
         match create_private(&base()?).and_then(|_| DirBuilder::new().mode(0o700).create(&dir)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => bail!(
                 "the cluster {name} already exists: choose another name, or run `{}` or `{}`",
-                skiff_command::host("cluster start").arg(name),
-                skiff_command::host("cluster delete").arg(name)
+                skiff_command::cluster("start").arg(name),
+                skiff_command::cluster("delete").arg(name)
             ),
             Err(error) => bail!("create {}: {error}; set XDG_STATE_HOME", dir.display()),
             Ok(()) => Ok(Self { name: name.to_owned(), handle: File::open(&dir)?, dir, spec }),
@@ -91,7 +98,11 @@ impl Cluster {
 
     pub(super) fn open(name: &str) -> anyhow::Result<Self> {
         let dir = directory(name)?;
-        ensure!(dir.exists(), "the cluster {name} does not exist: see `skiff cluster list`");
+        ensure!(
+            dir.exists(),
+            "the cluster {name} does not exist: see `{}`",
+            skiff_command::cluster("list")
+        );
         Self::at(dir).with_context(|| format!("the cluster {name} is damaged, so delete it"))
     }
 
