@@ -11,12 +11,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::fair::{Slot, Slots};
 
 /// How many connections there may be. Each costs some 60 KiB with TLS and HTTP/2 buffers.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +50,8 @@ enum Standing {
 pub struct Connections {
     limits: Limits,
     table: Mutex<Table>,
+    /// Held by the connections of tenants. See [`Connection::prove_as`].
+    tenants: Slots,
 }
 
 #[derive(Debug, Default)]
@@ -73,11 +77,12 @@ pub struct Connection {
     pub address: IpAddr,
     standing: watch::Receiver<Standing>,
     heard: Mutex<Instant>,
+    slot: OnceLock<Slot>,
 }
 
 impl Connections {
     pub fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, table: Mutex::default() })
+        Arc::new(Self { limits, table: Mutex::default(), tenants: Slots::new(limits.all) })
     }
 
     /// Takes a connection in, in the room of a stranger if need be. `None`: there is no room.
@@ -93,7 +98,8 @@ impl Connections {
         table.strangers += 1;
         table.addresses.entry(address).or_default().strangers.insert(number, sender);
         let heard = Mutex::new(Instant::now());
-        Some(Connection { connections: self.clone(), number, address, standing, heard })
+        let slot = OnceLock::new();
+        Some(Connection { connections: self.clone(), number, address, standing, heard, slot })
     }
 }
 
@@ -136,6 +142,21 @@ impl Connection {
             address.known += 1;
             table.strangers -= 1;
             let _ = sender.send(Standing::Known);
+        }
+    }
+
+    /// Like `prove`, unless the tenant already has its part of all connections. The connection
+    /// then still works, but is closed when it is silent or when others need its place.
+    pub fn prove_as(&self, tenant: &str) {
+        if *self.standing.borrow() != Standing::Stranger {
+            return;
+        }
+        match self.connections.tenants.try_acquire(tenant) {
+            Some(slot) => {
+                self.slot.get_or_init(|| slot);
+                self.prove();
+            }
+            None => self.hear(),
         }
     }
 
@@ -251,5 +272,21 @@ mod tests {
         let why = tokio::select! { why = asker.outstayed() => why, () = asks => "" };
         assert_eq!(why, "the client did not authenticate in time");
         assert_eq!(begun.elapsed().as_secs(), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_with_many_addresses_cannot_keep_others_out() {
+        let connections = small();
+        let connect = |host: u8, tenant: &str| {
+            let connection = connections.admit([10, 42, 0, host].into()).expect("is admitted");
+            connection.prove_as(tenant);
+            connection
+        };
+        let is_known = |connection: &Connection| *connection.standing.borrow() == Standing::Known;
+        let flood: Vec<Connection> = (0..20).map(|host| connect(host, "shop")).collect();
+        assert_eq!(flood.iter().filter(|connection| is_known(connection)).count(), 3);
+        assert!(is_known(&connect(100, "bank")));
+        drop(flood);
+        assert!(is_known(&connect(0, "shop")));
     }
 }

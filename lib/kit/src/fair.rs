@@ -1,8 +1,14 @@
-//! Decides which records to drop from a bounded collection, so that a flood from one source
-//! displaces only that source's own records.
+//! Divides bounded resources among tenants, so that a flood from one source displaces or delays
+//! only that source: [`excess`] for records, [`Turns`] for queues and [`Slots`] for concurrency.
+
+mod slots;
+mod turns;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+
+pub use slots::{Slot, Slots};
+pub use turns::Turns;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Record<'a> {
