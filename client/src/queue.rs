@@ -1,13 +1,15 @@
 //! A work queue of keys, as controllers use it: a key waits at most once, is worked on by
 //! one worker at a time, and comes back with a growing delay after failures.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use skiff_kit::backoff::Backoff;
+use skiff_kit::fair::Turns;
+use skiff_proto::ObjectKey;
 use tokio::sync::Notify;
 
 const FIRST_RETRY: Duration = Duration::from_millis(5);
@@ -20,6 +22,7 @@ const SPARE_KEYS: usize = 256;
 pub struct Queue<K> {
     state: Mutex<State<K>>,
     added: Notify,
+    tenant: fn(&K) -> &str,
 }
 
 /*
@@ -31,7 +34,7 @@ pub struct Queue<K> {
  *                     active+dirty ─done─▶ waiting
  */
 struct State<K> {
-    waiting: VecDeque<K>,
+    waiting: Turns<K>,
     queued: HashSet<K>,
     active: HashSet<K>,
     dirty: HashSet<K>,
@@ -53,9 +56,7 @@ pub struct Counts {
 impl<K: Eq + Hash> State<K> {
     /// Gives back what a burst has taken.
     fn shrink(&mut self) {
-        let large = self.waiting.capacity().max(self.queued.capacity()) > SPARE_KEYS;
-        if large && self.waiting.is_empty() {
-            self.waiting.shrink_to(SPARE_KEYS / 2);
+        if self.queued.capacity() > SPARE_KEYS && self.waiting.is_empty() {
             self.queued.shrink_to(SPARE_KEYS / 2);
             self.active.shrink_to(SPARE_KEYS / 2);
             self.dirty.shrink_to(SPARE_KEYS / 2);
@@ -66,10 +67,23 @@ impl<K: Eq + Hash> State<K> {
     }
 }
 
+impl Queue<ObjectKey> {
+    /// A queue in which namespaces take turns, so that one's backlog does not delay the others.
+    pub fn by_namespace() -> Arc<Self> {
+        Self::by_tenant(|key| key.namespace.as_str())
+    }
+}
+
 impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
+    /// A queue that hands out keys in the order in which they were added.
     pub fn new() -> Arc<Self> {
+        Self::by_tenant(|_| "")
+    }
+
+    /// A queue in which the tenants of the keys take turns.
+    pub fn by_tenant(tenant: fn(&K) -> &str) -> Arc<Self> {
         let state = State {
-            waiting: VecDeque::new(),
+            waiting: Turns::default(),
             queued: HashSet::new(),
             active: HashSet::new(),
             dirty: HashSet::new(),
@@ -77,7 +91,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
             adds: 0,
             retries: 0,
         };
-        Arc::new(Self { state: Mutex::new(state), added: Notify::new() })
+        Arc::new(Self { state: Mutex::new(state), added: Notify::new(), tenant })
     }
 
     pub fn add(&self, key: K) {
@@ -87,7 +101,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
             state.adds += u64::from(is_new);
         } else if state.queued.insert(key.clone()) {
             state.adds += 1;
-            state.waiting.push_back(key);
+            state.waiting.push((self.tenant)(&key), key.clone());
             drop(state);
             self.added.notify_one();
         }
@@ -135,7 +149,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
 
     fn try_get(&self) -> Option<K> {
         let mut state = self.state.lock();
-        let key = state.waiting.pop_front()?;
+        let key = state.waiting.pop()?;
         state.queued.remove(&key);
         state.active.insert(key.clone());
         if !state.waiting.is_empty() {
@@ -149,7 +163,7 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> Queue<K> {
         let mut state = self.state.lock();
         state.active.remove(key);
         if state.dirty.remove(key) && state.queued.insert(key.clone()) {
-            state.waiting.push_back(key.clone());
+            state.waiting.push((self.tenant)(key), key.clone());
             drop(state);
             self.added.notify_one();
         } else {
@@ -229,7 +243,19 @@ mod tests {
         }
         let state = queue.state.lock();
         assert!(state.failures.is_empty() && state.active.is_empty() && state.dirty.is_empty());
-        let kept = [state.waiting.capacity(), state.queued.capacity(), state.failures.capacity()];
+        let kept = [state.queued.capacity(), state.failures.capacity()];
         assert!(kept.iter().all(|kept| *kept <= SPARE_KEYS), "{kept:?}");
+    }
+
+    #[tokio::test]
+    async fn a_namespaces_backlog_delays_another_by_one_key() {
+        let queue = Queue::by_namespace();
+        for n in 0..100 {
+            queue.add(ObjectKey::new("busy", n.to_string()));
+        }
+        queue.add(ObjectKey::new("quiet", "web"));
+        for expected in ["busy/0", "quiet/web", "busy/1", "busy/2"] {
+            assert_eq!(queue.get().await.to_string(), expected);
+        }
     }
 }

@@ -148,7 +148,7 @@ pub fn run_on(
             skiff_kit::spawn(election::stand(api.clone(), lease, leads, resigned.clone()))
         });
         let metrics = Arc::<Metrics>::default();
-        let statuses = Queue::new();
+        let statuses = Queue::by_namespace();
         let mut router = Router::new(metrics.clone());
         router.gateways.node = NodePorts {
             http: server.local_addrs().first().map(SocketAddr::port),

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
+use skiff_kit::fair::Turns;
 use skiff_kit::panics;
 use skiff_proto::model::{Event, EventSource};
 use skiff_proto::{Object, ObjectMeta, ObjectReference, Status, Timestamp, resource};
@@ -18,7 +20,7 @@ use tokio::sync::mpsc;
 use crate::api::{Api, Patch, Target, WriteOptions};
 use correlate::{Correlator, Known, Outcome};
 
-/// Events waiting to be written; what comes above is dropped and counted in the log.
+/// Events that wait to be written. Beyond that, the namespace that has the most loses its newest.
 const QUEUE_EVENTS: usize = 1024;
 /// Events come in groups: a container's start tells three. What comes within this time is written
 /// at once, so that the server's disk is waited for once, and not before the start goes on.
@@ -31,13 +33,14 @@ const NAME_MAX_BYTES: usize = 253;
 
 #[derive(Clone)]
 pub struct Recorder {
-    sender: mpsc::Sender<Recorded>,
+    queue: Arc<Mutex<Turns<Recorded>>>,
+    /// Wakes the writer, which ends after the last recorder is dropped.
+    wake: mpsc::Sender<()>,
     component: Arc<str>,
     host: Arc<str>,
 }
 
-/// An event, and when it was recorded. Boxed: a queue makes room for 32 at once, and a server has
-/// some thirty recorders.
+/// An event, and when it was recorded.
 struct Recorded {
     event: Box<Event>,
     at: SystemTime,
@@ -46,9 +49,10 @@ struct Recorded {
 impl Recorder {
     /// `component` is who speaks: `kubelet`, `default-scheduler`, `deployment-controller`.
     pub fn new(api: Arc<dyn Api>, component: &str, host: &str) -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE_EVENTS);
-        skiff_kit::spawn(write(api, receiver));
-        Self { sender, component: component.into(), host: host.into() }
+        let queue = Arc::<Mutex<Turns<Recorded>>>::default();
+        let (wake, woken) = mpsc::channel(1);
+        skiff_kit::spawn(write(api, queue.clone(), woken));
+        Self { queue, wake, component: component.into(), host: host.into() }
     }
 
     pub fn normal(&self, about: &ObjectReference, reason: &str, message: impl Into<String>) {
@@ -79,8 +83,15 @@ impl Recorder {
             reporting_instance: self.host.to_string(),
             ..Default::default()
         });
-        if self.sender.try_send(Recorded { event, at }).is_err() {
-            tracing::debug!(object = about.name, reason, "event dropped: queue full");
+        let mut queue = self.queue.lock();
+        queue.push(namespace, Recorded { event, at });
+        let dropped = if queue.len() > QUEUE_EVENTS { queue.shed() } else { None };
+        drop(queue);
+        // If this fails, a signal is already pending.
+        let _ = self.wake.try_send(());
+        if let Some(Recorded { event, .. }) = dropped {
+            let object = &event.involved_object.name;
+            tracing::debug!(object, reason = event.reason, "event dropped: queue full");
         }
     }
 }
@@ -127,20 +138,28 @@ struct Write {
 }
 
 /// Writes what the correlator lets through.
-async fn write(api: Arc<dyn Api>, mut receiver: mpsc::Receiver<Recorded>) {
+async fn write(
+    api: Arc<dyn Api>,
+    queue: Arc<Mutex<Turns<Recorded>>>,
+    mut woken: mpsc::Receiver<()>,
+) {
     let mut correlator = Correlator::default();
-    let mut recorded = Vec::new();
-    while let Some(first) = receiver.recv().await {
-        if receiver.len() < WRITTEN_AT_ONCE {
+    loop {
+        let waiting = queue.lock().len();
+        if waiting == 0 {
+            match woken.recv().await {
+                Some(()) => continue,
+                None => return,
+            }
+        }
+        if waiting <= WRITTEN_AT_ONCE {
             tokio::time::sleep(GATHERED_WITHIN).await;
         }
-        recorded.push(first);
-        while recorded.len() < WRITTEN_AT_ONCE
-            && let Ok(next) = receiver.try_recv()
-        {
-            recorded.push(next);
-        }
-        let writes = plan(&mut correlator, recorded.drain(..));
+        let recorded: Vec<Recorded> = {
+            let mut queue = queue.lock();
+            std::iter::from_fn(|| queue.pop()).take(WRITTEN_AT_ONCE).collect()
+        };
+        let writes = plan(&mut correlator, recorded.into_iter());
         let written = join_all(writes.into_iter().map(|write| write_one(&*api, write))).await;
         written.iter().flatten().for_each(|known| correlator.forget(known));
     }

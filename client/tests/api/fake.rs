@@ -113,6 +113,26 @@ async fn an_event_that_repeats_is_counted_up_to_its_objects_burst() {
 }
 
 #[tokio::test]
+async fn a_flood_in_one_namespace_neither_drops_nor_delays_the_events_of_another() {
+    let api = FakeApi::new();
+    let recorder = Recorder::new(api.clone(), "kubelet", "n1");
+    for n in 0..2000 {
+        let about =
+            ObjectReference { namespace: "kube-system".into(), ..pod(&format!("flood-{n}")) };
+        recorder.normal(&about, "Killing", "m");
+    }
+    recorder.warning(&pod("web"), "Failed", "m");
+    drop(recorder);
+    api.until("the queue is written", |api| api.all(&resource::EVENTS).len() == 1024).await;
+    let mut events = api.all(&resource::EVENTS);
+    events.sort_by_key(|event| {
+        event["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok())
+    });
+    let position = events.iter().position(|event| event["involvedObject"]["name"] == "web");
+    assert!(position.is_some_and(|position| position < 64), "written at {position:?}");
+}
+
+#[tokio::test]
 async fn ten_similar_events_become_one() {
     let api = FakeApi::new();
     let recorder = Recorder::new(api.clone(), "kubelet", "n1");

@@ -42,6 +42,18 @@ pub enum Key {
     Challenges,
 }
 
+impl Key {
+    fn namespace(&self) -> &str {
+        match self {
+            Self::Ingress(key)
+            | Self::Gateway(key)
+            | Self::ListenerSet(key)
+            | Self::Secret(key) => &key.namespace,
+            Self::Sources(_) | Self::Challenges => "",
+        }
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -95,7 +107,7 @@ fn source_changed(queue: &Queue<Key>, old: Option<&Entry<Source>>, new: Option<&
 
 impl AcmeController {
     pub fn new(context: &Context, settings: Settings) -> Arc<Workers<Self>> {
-        let (caches, queue) = (&context.caches, Queue::new());
+        let (caches, queue) = (&context.caches, Queue::by_tenant(Key::namespace));
 
         caches
             .ingresses

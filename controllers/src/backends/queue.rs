@@ -29,7 +29,7 @@ pub struct ServiceQueue {
 impl ServiceQueue {
     /// `pace` limits the writes for each Service, and `together` those for all that have a ready pod.
     pub fn new(caches: &Caches, pace: Pace, together: Pace) -> Arc<Self> {
-        let queue = Queue::new();
+        let queue = Queue::by_namespace();
         caches.services.enqueue(&queue);
         let (timers, services) = (Timers::new(&queue), caches.services.clone());
         let this = Arc::new(Self { queue, timers, services, pace, together });

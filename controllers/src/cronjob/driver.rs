@@ -33,7 +33,7 @@ impl CronJobController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             recorder: context.recorder("cronjob-controller"),
             written: Expectations::default(),
         });

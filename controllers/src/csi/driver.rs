@@ -46,6 +46,15 @@ pub enum Key {
     Attachment(String),
 }
 
+impl Key {
+    fn namespace(&self) -> &str {
+        match self {
+            Self::Claim(key) | Self::Attributes(key) => &key.namespace,
+            Self::Abandoned(_) | Self::Interrupted | Self::Volume(_) | Self::Attachment(_) => "",
+        }
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -73,7 +82,7 @@ impl CsiController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_tenant(Key::namespace),
             recorder: context.recorder("csi-controller"),
             attempts: Mutex::default(),
         });

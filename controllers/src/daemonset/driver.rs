@@ -51,7 +51,7 @@ type Failed = HashMap<String, HashMap<String, (Backoff, Instant)>>;
 
 impl DaemonSetController {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
-        let (sets, queue) = (&resource::DAEMON_SETS, Queue::new());
+        let (sets, queue) = (&resource::DAEMON_SETS, Queue::by_namespace());
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),

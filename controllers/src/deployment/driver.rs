@@ -37,7 +37,7 @@ impl DeploymentController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             written: Expectations::default(),
             recorder: context.recorder("deployment-controller"),
         });

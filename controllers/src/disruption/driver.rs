@@ -34,7 +34,7 @@ impl DisruptionController {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
             feed: context.feed.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             recorder: context.recorder("controllermanager"),
         });
         context.caches.disruption_budgets.enqueue(&controller.queue);

@@ -28,7 +28,7 @@ impl EndpointSliceMirroringController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             recorder: context.recorder("endpoint-slice-mirroring-controller"),
             slices: SliceWriter::new(context),
         });

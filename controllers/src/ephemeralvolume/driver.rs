@@ -31,7 +31,7 @@ impl EphemeralVolumeController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             recorder: context.recorder("ephemeral_volume"),
         });
         context.caches.pods.notify(&controller, Self::pod_changed);

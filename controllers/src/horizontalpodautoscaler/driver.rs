@@ -39,7 +39,7 @@ pub struct AutoscalerController {
 
 impl AutoscalerController {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
-        let queue = Queue::new();
+        let queue = Queue::by_namespace();
         context.caches.autoscalers.wake(&queue, |autoscaler| &autoscaler.spec);
         let controller = Arc::new(Self {
             writer: context.writer.clone(),

@@ -53,7 +53,7 @@ pub struct JobController {
 
 impl JobController {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
-        let queue = Queue::new();
+        let queue = Queue::by_namespace();
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             ttl_writer: context.of("ttl-after-finished-controller").writer,

@@ -49,7 +49,7 @@ impl StrayPods {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
         });
         context.caches.pods.notify(&controller, Self::pod_changed);
         context.caches.jobs.notify(&controller, Self::job_changed);

@@ -30,6 +30,15 @@ pub enum Key {
     Volume(String),
 }
 
+impl Key {
+    fn namespace(&self) -> &str {
+        match self {
+            Self::Claim(key) => &key.namespace,
+            Self::Volume(_) => "",
+        }
+    }
+}
+
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -61,7 +70,7 @@ impl VolumeController {
             volume_protection: context.of("pv-protection-controller").writer,
             deletion_only: context.config.deletion_only,
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_tenant(Key::namespace),
             recorder: context.recorder("persistentvolume-controller"),
             promised: Mutex::default(),
         });

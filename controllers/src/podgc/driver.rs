@@ -32,7 +32,7 @@ impl PodGcController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             quarantine: context.config.pod_gc_quarantine,
             threshold: context.config.terminated_pod_gc_threshold,
             missing_since: Mutex::default(),

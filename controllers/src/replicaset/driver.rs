@@ -74,7 +74,7 @@ impl ReplicaSetController {
         (sets, parse): (&Arc<Store<Workload>>, Parse),
         pods: PodControl,
     ) -> Arc<Workers<Self>> {
-        let queue = Queue::new();
+        let queue = Queue::by_namespace();
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             resource,

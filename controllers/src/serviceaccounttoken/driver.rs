@@ -28,7 +28,7 @@ impl TokenController {
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
             caches: context.caches.clone(),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
             ca_pem: context.config.root_ca_pem.clone(),
         });
         let caches = &controller.caches;

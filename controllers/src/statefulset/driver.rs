@@ -42,7 +42,7 @@ impl StatefulSetController {
             caches: context.caches.clone(),
             pods: pods.telling(told),
             revisions: RevisionControl::new(context, sets),
-            queue: Queue::new(),
+            queue: Queue::by_namespace(),
         });
         context.caches.stateful_sets.enqueue(&controller.queue);
         context.caches.pods.notify(&controller, Self::pod_changed);

@@ -55,7 +55,7 @@ type Pods = std::result::Result<Vec<Group>, String>;
 
 impl VerticalAutoscalerController {
     pub fn new(context: &Context) -> Arc<Workers<Self>> {
-        let queue = Queue::new();
+        let queue = Queue::by_namespace();
         context.caches.vertical_autoscalers.wake(&queue, |autoscaler| &autoscaler.spec);
         let controller = Arc::new(Self {
             writer: context.writer.clone(),
