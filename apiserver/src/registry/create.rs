@@ -160,7 +160,7 @@ impl Registry {
         guards.extend(allocation.guards());
         let mut more = allocation.writes();
         more.append(&mut charged.writes);
-        let lease = self.storage.lease(kind, &prepared).await?;
+        let lease = self.storage.lease(kind).await?;
         let record = self.history.prepare(request.author(), target, None, Some(object));
         // The next request can reuse the tree's memory while this one waits for the disk. A custom
         // object is kept, because conversion may have changed what `prepared` holds.

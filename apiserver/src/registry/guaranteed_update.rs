@@ -252,7 +252,7 @@ impl<'a> GuaranteedUpdate<'a> {
             key: target.key(),
             expected: seen.entry.revision,
             lease: match &prepared {
-                Some(object) => storage.lease(kind, object).await?,
+                Some(_) => storage.lease(kind).await?,
                 None => 0,
             },
             object: prepared,

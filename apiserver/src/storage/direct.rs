@@ -113,7 +113,11 @@ impl Storage {
         let prefix = key::prefix(kind.resource());
         let range = match filter.path() {
             Some(path) => KeyRange::One(Bytes::from(prefix + path)),
-            None => KeyRange::Between(Bytes::from(prefix.clone()), prefix_end(prefix.as_bytes())),
+            None => {
+                // Writes in other namespaces must not fill this watch's queue.
+                let prefix = prefix + &key::path(filter.namespace(), "");
+                KeyRange::Between(Bytes::from(prefix.clone()), prefix_end(prefix.as_bytes()))
+            }
         };
         let request = WatchRequest { range, start_revision: from.saturating_add(1), prev_kv: true };
         let watch = self.kv.watch(request).await.map_err(|error| match error {

@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod entry;
 pub mod error;
 mod event_lease;
+mod event_limit;
 pub mod fence;
 pub mod ip_address;
 pub mod key;
@@ -41,7 +42,6 @@ use cache::{Hub, Limits, Observer};
 use codec::Codec;
 use commit::{Outcome, Write};
 use encryption::Keyring;
-use entry::Prepared;
 use event_lease::EventLease;
 use fence::Fence;
 
@@ -178,11 +178,11 @@ impl Storage {
     }
 
     /// The store lease that expires an object, or 0 if objects of its kind do not expire.
-    pub async fn lease(&self, kind: &KindRef, object: &Prepared) -> Result<LeaseId, Status> {
+    pub async fn lease(&self, kind: &KindRef) -> Result<LeaseId, Status> {
         if !kind.short_lived() {
             return Ok(0);
         }
-        self.event_lease.join(&*self.kv, self.event_ttl, object.value.len()).await
+        self.event_lease.join(&*self.kv, self.event_ttl).await
     }
 
     /// Fails with the store's error if it rejects writes.

@@ -1,11 +1,15 @@
 //! Events: in no cache, and never too many of them.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use skiff_apiserver::Config;
-use skiff_client::{ListOptions, Target, WatchOptions};
+use skiff_apiserver::authn::User;
+use skiff_apiserver::{Config, Core};
+use skiff_client::{Api, ListOptions, Target, WatchOptions, WriteOptions};
 use skiff_proto::resource::{CONFIG_MAPS, EVENTS};
 use skiff_proto::{FieldSelector, Resource};
+use skiff_store::kv::{KeyRange, Op, PutRequest, RangeRequest, TxnRequest};
 
 use crate::support::{Server, config_map, next, one, value};
 
@@ -88,37 +92,79 @@ async fn are_watched_from_the_beginning_from_a_version_and_by_selector() {
     }
 }
 
-#[tokio::test]
-async fn the_oldest_go_when_there_are_too_many() {
-    let server = Server::start().await;
-    const WRITTEN: usize = 9 * 512;
-    let names: Vec<String> = (0..WRITTEN).map(|n| format!("e{n:05}")).collect();
-    for some in names.chunks(64) {
-        let writes = some.iter().map(async |name| {
-            server.create(&EVENTS, "default", event(name, "web", "Started")).await
-        });
-        for written in join_all(writes).await {
-            written.unwrap();
+/// Creates an Event whose message has this many bytes.
+async fn write(api: &dyn Api, namespace: &str, name: &str, bytes: usize) {
+    let mut event = event(name, "web", "Started");
+    event["involvedObject"]["namespace"] = namespace.into();
+    event["message"] = "x".repeat(bytes).into();
+    let target = Target::all(&EVENTS, namespace);
+    api.create(&target, event.to_string().into(), &WriteOptions::default()).await.unwrap();
+}
+
+/// Waits until `default` has at most this many Events, and returns their names.
+async fn trimmed_to(server: &Server, most: usize) -> Vec<String> {
+    let trimmed = async {
+        loop {
+            let mut request =
+                RangeRequest::new(KeyRange::Prefix("/registry/events/default/".into()));
+            request.count_only = true;
+            if server.kv.range(request).await.unwrap().count <= most as i64 {
+                return server.names(&EVENTS, "default", &ListOptions::default()).await;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-    }
-    let left = server.names(&EVENTS, "default", &ListOptions::default()).await;
-    assert!(left.len() <= 8 * 512, "{} are left", left.len());
-    // Those of one lease go together, and the ones that were written at its ends may be in either.
-    let newest = &names[WRITTEN - 7 * 512..];
-    assert!(newest.iter().all(|name| left.contains(name)), "the newest stay");
+    };
+    tokio::time::timeout(Duration::from_secs(60), trimmed).await.expect("Events are deleted")
+}
+
+async fn quiet_namespace(server: &Server) -> Vec<String> {
+    server.names(&EVENTS, "kube-public", &ListOptions::default()).await
 }
 
 #[tokio::test]
-async fn the_oldest_go_when_they_take_too_many_bytes() {
+async fn too_many_events_displace_only_the_oldest_of_their_namespace() {
     let server = Server::start().await;
-    let names: Vec<String> = (0..45).map(|n| format!("e{n:02}")).collect();
-    for name in &names {
-        let mut large = event(name, "web", "Started");
-        large["metadata"]["annotations"] = json!({"text": "x".repeat(200 << 10)});
-        server.create(&EVENTS, "default", large).await.unwrap();
+    write(&*server.api, "kube-public", "first", 10).await;
+    let names: Vec<String> = (0..4200).map(|n| format!("e{n:05}")).collect();
+    for some in names.chunks(64) {
+        join_all(some.iter().map(|name| write(&*server.api, "default", name, 10))).await;
     }
-    // Five fill a lease of 1 MiB, and eight leases are kept.
-    assert_eq!(server.names(&EVENTS, "default", &ListOptions::default()).await, names[5..]);
+    let left = trimmed_to(&server, 4095).await;
+    assert!(left.ends_with(&names[1000..]) && left[0] != names[0], "{} are left", left.len());
+    assert_eq!(quiet_namespace(&server).await, ["first"]);
+}
+
+#[tokio::test]
+async fn large_events_displace_only_their_own_across_restarts_and_servers() {
+    const BYTES: usize = 1_000_000;
+    let names: Vec<String> = (0..9).map(|n| format!("e{n}")).collect();
+    let server = Server::start().await;
+    write(&*server.api, "kube-public", "first", 10).await;
+    for name in &names[..3] {
+        write(&*server.api, "default", name, BYTES).await;
+    }
+    let server = server.restart(Config::default()).await;
+    let other = Core::with_plugins(server.kv.clone(), Config::default(), Vec::new()).await.unwrap();
+    let other_api = other.as_user(User::new("admin", &["system:masters"]));
+    for (name, api) in names[3..].iter().zip([&server.api, &other_api].into_iter().cycle()) {
+        write(&**api, "default", name, BYTES).await;
+    }
+    assert_eq!(trimmed_to(&server, 7).await, names[2..]);
+    assert_eq!(quiet_namespace(&server).await, ["first"]);
+    other.config().shutdown.cancel();
+}
+
+/// The store ends a watch that is more than 1,024 writes behind.
+#[tokio::test]
+async fn a_flood_in_another_namespace_does_not_end_a_watch() {
+    let server = Server::start().await;
+    let mut watch = server.watch(&EVENTS, WatchOptions::default()).await.unwrap();
+    for _ in 0..1200 {
+        let put = Op::Put(PutRequest::new("/registry/events/busy/e", "{}"));
+        server.kv.txn(TxnRequest { success: vec![put], ..TxnRequest::default() }).await.unwrap();
+    }
+    write(&*server.api, "default", "late", 10).await;
+    assert_eq!(next(&mut watch).await, "ADDED late");
 }
 
 /// client-go's newer recorder writes to `events.k8s.io`, and people read the core group.

@@ -24,6 +24,7 @@ use super::observer::Observer;
 use super::resource::{Limits, Now, ResourceCache, Update};
 use crate::storage::codec::{Codec, storage_kind};
 use crate::storage::entry::Prepared;
+use crate::storage::event_limit::{self, EventLimit};
 use crate::storage::{error, key};
 use skiff_kinds::KindRef;
 
@@ -43,6 +44,7 @@ pub struct Hub {
     /// By the resource's segment. Each holds the storage version.
     caches: RwLock<HashMap<String, Arc<Cached>>>,
     observers: Vec<Arc<dyn Observer>>,
+    event_limit: Arc<EventLimit>,
     /// A cache was dropped; those that are observed must come again.
     dropped: Notify,
     progress: watch::Sender<i64>,
@@ -93,12 +95,14 @@ impl Hub {
             limits,
             caches: RwLock::default(),
             observers,
+            event_limit: Arc::default(),
             dropped: Notify::new(),
             progress: watch::Sender::new(revision),
             inflight: Mutex::default(),
         });
         skiff_kit::spawn(shutdown.clone().run_until_cancelled_owned(hub.clone().trim()));
         skiff_kit::spawn(hub.clone().run(watch, shutdown.clone()));
+        hub.event_limit.start(hub.kv.clone(), shutdown.clone());
         if let Err(status) = hub.fill_observed().await {
             tracing::warn!("cannot read the observed resources, retrying: {status}");
         }
@@ -353,6 +357,7 @@ impl Hub {
         for cached in caches.into_values() {
             cached.cache.close(false);
         }
+        self.event_limit.reset();
         self.dropped.notify_one();
     }
 
@@ -361,6 +366,9 @@ impl Hub {
         let mut batches: HashMap<String, Batch> = HashMap::new();
         for event in events {
             let Some((segment, path)) = key::split(&event.kv.key) else { continue };
+            if segment == event_limit::SEGMENT {
+                self.event_limit.observe(path, &event);
+            }
             let (cache, updates) = match batches.get_mut(segment) {
                 Some(batch) => batch,
                 None => {
