@@ -46,6 +46,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Streams of one connection: a client may watch many collections over one.
 const MAX_STREAMS: u32 = 1000;
+/// An agent has one connection. Its kubelet and its ingress watch up to 4,896 single objects that
+/// tenants name, which must leave streams for its Lease.
+const MAX_NODE_STREAMS: u32 = 8192;
 /// For each stream. It is the memory that a list takes while the client is not reading it.
 const MAX_SEND_BUFFER_BYTES: usize = 128 << 10;
 /// How long running requests may take once the server stops.
@@ -179,18 +182,20 @@ impl Server {
         let peer = certificate.map(tls::peer).transpose()?;
         let shown = certificate.map(Shown::read).transpose()?.map(Arc::new);
         let certificate = authn::of_certificate(peer);
-        if certificate.is_some() {
-            connection.prove();
+        if let Some(user) = &certificate {
+            connection.prove_as(user.tenant());
         }
 
+        let is_node = certificate.as_deref().and_then(User::node).is_some();
+        let max_streams = if is_node { MAX_NODE_STREAMS } else { MAX_STREAMS };
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         builder
             .http2()
             .timer(TokioTimer::new())
-            .max_concurrent_streams(MAX_STREAMS)
+            .max_concurrent_streams(max_streams)
             // Under overload, a client may time out and cancel all its requests at once.
-            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
+            .max_pending_accept_reset_streams(max_streams as usize)
             .keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .initial_stream_window_size(1 << 20)
@@ -358,7 +363,7 @@ impl Faces {
         if let Some(connection) = &connection {
             match user.is_anonymous() {
                 true => connection.hear(),
-                false => connection.prove(),
+                false => connection.prove_as(user.tenant()),
             }
         }
         // A machine that joins has nothing to show yet.

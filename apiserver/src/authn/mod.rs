@@ -29,6 +29,7 @@ pub const ISSUER_PATHS: &[&str] = &["/.well-known/openid-configuration", "/openi
 pub const NODES: &str = "system:nodes";
 /// Of the kubelets that share a process with an API server. No certificate says it.
 pub const SERVERS: &str = "system:skiff:servers";
+const ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
@@ -64,6 +65,21 @@ impl User {
 
     pub fn in_group(&self, group: &str) -> bool {
         self.groups.iter().any(|g| g == group)
+    }
+
+    /// The namespace of a service account.
+    pub fn account_namespace(&self) -> Option<&str> {
+        let (namespace, _) = self.name.strip_prefix(ACCOUNT_PREFIX)?.split_once(':')?;
+        Some(namespace)
+    }
+
+    /// Who is charged for this user's part of a shared resource. The service accounts of a
+    /// namespace are one tenant, because anyone who can edit the namespace can create more.
+    pub fn tenant(&self) -> &str {
+        match self.account_namespace() {
+            Some(namespace) => &self.name[..ACCOUNT_PREFIX.len() + namespace.len()],
+            None => &self.name,
+        }
     }
 
     /// The node that this user is, by its name and group.
@@ -107,5 +123,13 @@ mod tests {
     fn a_node_needs_name_and_group() {
         assert_eq!(User::new("system:node:n1", &[]).node(), None);
         assert_eq!(User::new("n1", &["system:nodes"]).node(), None);
+    }
+
+    #[test]
+    fn the_service_accounts_of_a_namespace_are_one_tenant() {
+        let tenant = |name: &str| User::new(name, &[]).tenant().to_owned();
+        assert_eq!(tenant("system:serviceaccount:shop:a"), tenant("system:serviceaccount:shop:b"));
+        assert_ne!(tenant("system:serviceaccount:shop:a"), tenant("system:serviceaccount:bank:a"));
+        assert_ne!(tenant("system:serviceaccount:shop:a"), tenant("shop"));
     }
 }

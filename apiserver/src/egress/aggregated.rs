@@ -123,7 +123,7 @@ impl Egress {
         path: &str,
     ) -> Result<Bytes, Status> {
         let asking = async {
-            let room = backend::room()?;
+            let room = backend::room(user)?;
             let io = self.reach(extension).await?;
             let mut request = Request::get(path).body(Body::empty()).map_err(Status::internal)?;
             let host = host(&extension.spec.service.clone().unwrap_or_default());

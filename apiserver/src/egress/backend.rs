@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
@@ -12,6 +12,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use rand::seq::SliceRandom;
 use skiff_client::{ListOptions, Target};
+use skiff_kit::fair::{Slot, Slots};
 use skiff_kit::http::{ConnectionOptions, handshake};
 use skiff_kit::panics;
 use skiff_proto::endpoints::{Readiness, taking_traffic};
@@ -22,11 +23,11 @@ use skiff_proto::status::reason;
 use skiff_proto::{Labels, Status};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::body::Body;
 
 use super::Egress;
+use crate::authn::User;
 use crate::storage::ObjectRef;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,11 +95,11 @@ impl Egress {
 
 /// Connections to pods, of all clients.
 const MAX_CONNECTIONS: usize = 1024;
-static FREE: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+static CONNECTIONS: LazyLock<Slots> = LazyLock::new(|| Slots::new(MAX_CONNECTIONS));
 
-/// Room for one more connection, or the advice to come again.
-pub fn room() -> Result<OwnedSemaphorePermit, Status> {
-    FREE.clone().try_acquire_owned().map_err(|_| {
+/// Room for one more connection of this user, or the advice to come again.
+pub fn room(user: &User) -> Result<Slot, Status> {
+    CONNECTIONS.try_acquire(user.tenant()).ok_or_else(|| {
         let why = "too many connections to pods, please try again later";
         Status::new(reason::TOO_MANY_REQUESTS, why)
     })
@@ -114,7 +115,7 @@ impl Egress {
         &self,
         io: Box<dyn Io>,
         request: Request<Body>,
-        room: OwnedSemaphorePermit,
+        room: Slot,
     ) -> Result<Response<Incoming>, Status> {
         let (mut sender, connection) =
             handshake(io, ConnectionOptions::new()).await.map_err(unreachable)?;
@@ -370,5 +371,13 @@ mod tests {
             assert!(!may_be_reached(address.parse().expect("an address")), "{address}");
         }
         assert!(may_be_reached("10.42.0.7".parse().expect("an address")));
+    }
+
+    #[test]
+    fn one_user_leaves_proxied_connections_for_others() {
+        let greedy = User::new("greedy", &[]);
+        let held: Vec<Slot> = std::iter::from_fn(|| room(&greedy).ok()).collect();
+        assert_eq!(held.len(), MAX_CONNECTIONS / 2);
+        assert!(room(&User::new("other", &[])).is_ok());
     }
 }

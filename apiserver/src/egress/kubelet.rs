@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use skiff_client::{
     AttachOptions, ByteStream, ExecInputStream, ExecOptions, ExecOutputStream, LogOptions,
     PortInputStream, wire,
 };
+use skiff_kit::fair::{Slot, Slots};
 use skiff_proto::grpc::node;
 use skiff_proto::model::{ContainerStatus, Node, Pod};
 use skiff_proto::resource::{NODES, PODS};
@@ -27,6 +28,9 @@ type NodeService = node::node_client::NodeClient<Channel>;
 
 /// One connection a node; a cluster of more nodes than this makes new ones now and then.
 const MAX_CONNECTIONS: usize = 1024;
+/// Streams on the connections that all namespaces share. An unread stream takes up to 4 MiB of its
+/// connection's window of 1 GiB, so 256 would stall every other call to that kubelet.
+const MAX_SHARED_STREAMS: usize = 128;
 /// What kubectl's users mark as the container that they mean.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -34,7 +38,29 @@ const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 pub struct Nodes {
     client: Option<rustls::ClientConfig>,
     channels: Mutex<HashMap<String, Channel>>,
+    shared_streams: Slots,
+    /// For the further streams of a namespace. Each closes with its last stream.
+    namespace_channels: Mutex<HashMap<String, Weak<Channel>>>,
     tunnels: Arc<Tunnels>,
+}
+
+/// The connection of one stream, which must hold it until it ends.
+enum Lane {
+    Shared { channel: Channel, _slot: Slot },
+    Namespace(Arc<Channel>),
+}
+
+impl Lane {
+    fn kubelet(&self) -> NodeService {
+        match self {
+            Self::Shared { channel, .. } => NodeService::new(channel.clone()),
+            Self::Namespace(channel) => NodeService::new(Channel::clone(channel)),
+        }
+    }
+
+    fn carry<S: Stream>(self, stream: S) -> impl Stream<Item = S::Item> {
+        stream.inspect(move |_| _ = &self)
+    }
 }
 
 /// A pod and the container that a request is about.
@@ -46,7 +72,13 @@ struct PodContainer {
 
 impl Nodes {
     pub fn new(client: Option<rustls::ClientConfig>) -> Self {
-        Self { client, channels: Mutex::default(), tunnels: Arc::default() }
+        Self {
+            client,
+            channels: Mutex::default(),
+            shared_streams: Slots::new(MAX_SHARED_STREAMS),
+            namespace_channels: Mutex::default(),
+            tunnels: Arc::default(),
+        }
     }
 
     pub fn tunnels(&self) -> &Arc<Tunnels> {
@@ -66,6 +98,21 @@ impl Nodes {
         }
         channels.insert(key, channel.clone());
         Ok(channel)
+    }
+
+    fn lane(&self, node: &str, address: &str, namespace: &str) -> Result<Lane, Status> {
+        if let Some(slot) = self.shared_streams.try_acquire(namespace) {
+            return Ok(Lane::Shared { channel: self.connect(node, address)?, _slot: slot });
+        }
+        let mut channels = self.namespace_channels.lock();
+        let key = format!("{node}/{address}/{namespace}");
+        if let Some(channel) = channels.get(&key).and_then(Weak::upgrade) {
+            return Ok(Lane::Namespace(channel));
+        }
+        channels.retain(|_, channel| channel.strong_count() > 0);
+        let channel = Arc::new(self.new_channel(node, address)?);
+        channels.insert(key, Arc::downgrade(&channel));
+        Ok(Lane::Namespace(channel))
     }
 
     fn new_channel(&self, node: &str, address: &str) -> Result<Channel, Status> {
@@ -97,7 +144,8 @@ impl Egress {
             return Ok(Box::pin(futures_util::stream::empty()));
         }
         let host = &found.pod.spec.node_name;
-        let mut kubelet = self.kubelet(host).await?;
+        let lane = self.lane(host, namespace).await?;
+        let mut kubelet = lane.kubelet();
         let request = node::NodeLogsRequest {
             namespace: namespace.into(),
             pod: name.into(),
@@ -113,7 +161,7 @@ impl Egress {
                 _ => status,
             }
         })?;
-        Ok(Box::pin(wire::log_bytes(answer.into_inner()).map_err(backend(host))))
+        Ok(Box::pin(lane.carry(wire::log_bytes(answer.into_inner()).map_err(backend(host)))))
     }
 
     pub async fn exec(
@@ -130,7 +178,8 @@ impl Egress {
         }
         let found = self.running_container(namespace, name, &options.container).await?;
         let host = &found.pod.spec.node_name;
-        let mut kubelet = self.kubelet(host).await?;
+        let lane = self.lane(host, namespace).await?;
+        let mut kubelet = lane.kubelet();
         let start = node::NodeExecStart {
             namespace: namespace.into(),
             pod: name.into(),
@@ -141,7 +190,7 @@ impl Egress {
             tty: options.tty,
         };
         let answer = kubelet.exec(exec_input(start, input)).await.map_err(backend(host))?;
-        Ok(Box::pin(wire::exec_output(answer.into_inner()).map_err(backend(host))))
+        Ok(Box::pin(lane.carry(wire::exec_output(answer.into_inner()).map_err(backend(host)))))
     }
 
     pub async fn attach(
@@ -153,7 +202,8 @@ impl Egress {
     ) -> Result<ExecOutputStream, Status> {
         let found = self.running_container(namespace, name, &options.container).await?;
         let host = &found.pod.spec.node_name;
-        let mut kubelet = self.kubelet(host).await?;
+        let lane = self.lane(host, namespace).await?;
+        let mut kubelet = lane.kubelet();
         let start = node::NodeExecStart {
             namespace: namespace.into(),
             pod: name.into(),
@@ -164,7 +214,7 @@ impl Egress {
             tty: options.tty,
         };
         let answer = kubelet.attach(exec_input(start, input)).await.map_err(backend(host))?;
-        Ok(Box::pin(wire::exec_output(answer.into_inner()).map_err(backend(host))))
+        Ok(Box::pin(lane.carry(wire::exec_output(answer.into_inner()).map_err(backend(host)))))
     }
 
     /// To the first of the pod's `addresses` that answers; without any, to its localhost.
@@ -179,7 +229,8 @@ impl Egress {
         use node::node_port_forward_input::Input;
         let (pod, uid) = self.scheduled_pod(namespace, name).await?;
         let host = &pod.spec.node_name;
-        let mut kubelet = self.kubelet(host).await?;
+        let lane = self.lane(host, namespace).await?;
+        let mut kubelet = lane.kubelet();
         let start = node::NodePortForwardStart {
             namespace: namespace.into(),
             pod: name.into(),
@@ -190,7 +241,7 @@ impl Egress {
         let input = wire::begun_with(Input::Start(start), input.map(Input::Data))
             .map(|input| node::NodePortForwardInput { input: Some(input) });
         let answer = kubelet.port_forward(input).await.map_err(backend(host))?;
-        Ok(Box::pin(wire::port_bytes(answer.into_inner()).map_err(backend(host))))
+        Ok(Box::pin(lane.carry(wire::port_bytes(answer.into_inner()).map_err(backend(host)))))
     }
 
     /// A pod that a node has, and its uid.
@@ -244,6 +295,10 @@ impl Egress {
 
     pub async fn kubelet(&self, name: &str) -> Result<NodeService, Status> {
         self.connection(name).await.map(NodeService::new)
+    }
+
+    async fn lane(&self, node: &str, namespace: &str) -> Result<Lane, Status> {
+        self.nodes.lane(node, &self.kubelet_address(node).await?, namespace)
     }
 
     /// To the kubelet of a node.
@@ -359,4 +414,30 @@ fn waiting(found: &PodContainer, previous: bool) -> Option<String> {
         (_, None) => "ContainerCreating",
     };
     Some(format!("container {name:?} in pod {pod:?} is waiting to start: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use skiff_kit::pki::Ca;
+    use skiff_kit::tls::client_config;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_namespace_with_many_streams_gets_its_own_connection() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let ca = Ca::load_or_create(directory.path(), "kubelet").expect("a CA");
+        let nodes = Nodes::new(Some(client_config(&ca.cert_pem, None).expect("a configuration")));
+        // A channel connects only for its first call.
+        let lane = |namespace| nodes.lane("n1", "127.0.0.1:1", namespace).expect("a lane");
+        let is_shared = |lane: &Lane| matches!(lane, Lane::Shared { .. });
+        let open = |_| lane("shop").carry(futures_util::stream::pending::<()>());
+        let streams: Vec<_> = (0..300).map(open).collect();
+        let Lane::Namespace(own) = lane("shop") else { panic!("it is on the shared connection") };
+        assert_eq!(Arc::strong_count(&own), 300 - MAX_SHARED_STREAMS / 2 + 1);
+        assert!(is_shared(&lane("bank")));
+        drop(streams);
+        assert_eq!(Arc::strong_count(&own), 1);
+        assert!(is_shared(&lane("shop")));
+    }
 }

@@ -58,8 +58,16 @@ pub struct Client<'a> {
     pub address: IpAddr,
 }
 
-/// One of a user's slots.
-pub type Running = OwnedSemaphorePermit;
+/// The service accounts of a namespace may have as many active requests as this many users. With
+/// the default limits, they then cannot occupy all seats of `workload-low`.
+const USERS_PER_NAMESPACE: usize = 2;
+
+/// One of a user's slots, and for a service account one of its namespace's.
+#[derive(Debug)]
+pub struct Running {
+    _user: OwnedSemaphorePermit,
+    _namespace: Option<OwnedSemaphorePermit>,
+}
 
 /// A request that may run.
 #[derive(Debug)]
@@ -82,6 +90,7 @@ pub struct FlowControl {
     stored: Mutex<Stored>,
     classifier: RwLock<Classifier>,
     per_user: PerUser,
+    per_namespace: PerUser,
     pacer: Mutex<Pacer>,
     seats: Mutex<Seats<oneshot::Sender<()>>>,
     /// Keyed at random, so that a client cannot choose a name that shares another's queues.
@@ -96,11 +105,13 @@ struct Stored {
 
 impl FlowControl {
     pub fn new(limits: FlowLimits) -> Self {
+        let running_per_user = limits.running_per_user * USERS_PER_NAMESPACE;
         let flow_control = Self {
             limits,
             stored: Mutex::default(),
             classifier: RwLock::default(),
             per_user: PerUser::new(limits),
+            per_namespace: PerUser::new(FlowLimits { running_per_user, ..limits }),
             pacer: Mutex::default(),
             seats: Mutex::default(),
             hasher: RandomState::new(),
@@ -131,8 +142,26 @@ impl FlowControl {
     /// Limits the requests that are read before they can be classified, as those of gRPC are.
     pub async fn admit_unclassified(&self, client: Client<'_>) -> Result<Running, Status> {
         let deadline = Instant::now() + self.limits.queue_timeout;
-        let slot = self.per_user.acquire(self.hasher.hash_one(client.key()), Some(deadline));
-        slot.await.map_err(|_| too_many_requests())
+        self.activate(None, client, Some(deadline)).await.map_err(|_| too_many_requests())
+    }
+
+    /// Waits for the client's slots in a priority level.
+    async fn activate(
+        &self,
+        level: Option<&str>,
+        client: Client<'_>,
+        deadline: Option<Instant>,
+    ) -> Result<Running, Rejection> {
+        let user_hash = self.hasher.hash_one((level, client.key()));
+        let user = self.per_user.acquire(user_hash, deadline).await?;
+        let namespace = match client.user.account_namespace() {
+            Some(namespace) => {
+                let namespace_hash = self.hasher.hash_one((level, namespace));
+                Some(self.per_namespace.acquire(namespace_hash, deadline).await?)
+            }
+            None => None,
+        };
+        Ok(Running { _user: user, _namespace: namespace })
     }
 
     /// When to respond to a request that was just rejected.
@@ -152,8 +181,7 @@ impl FlowControl {
         let running = if spec.is_exempt() && !client.user.is_anonymous() {
             None
         } else {
-            let user_hash = self.hasher.hash_one((level, client.key()));
-            Some(self.per_user.acquire(user_hash, (!spec.rejects()).then_some(deadline)).await?)
+            Some(self.activate(Some(level), client, (!spec.rejects()).then_some(deadline)).await?)
         };
         let flow_hash =
             || self.hasher.hash_one((&class.schema.name, class.flow(client.key(), request)));

@@ -94,3 +94,20 @@ async fn anonymous_health_checks_are_exempt_but_bounded() {
     let request = Request::Path { verb: "get", path: "/readyz" };
     assert_eq!(Sender::new(&flow_control, User::anonymous(), request).flood().len(), 128);
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_service_accounts_of_one_namespace_leave_seats_for_another() {
+    let flow_control = FlowControl::new(FlowLimits::default());
+    let account = |namespace: &str, n: usize| {
+        let name = format!("system:serviceaccount:{namespace}:account-{n}");
+        Sender::new(
+            &flow_control,
+            User::new(&name, &["system:serviceaccounts"]),
+            update("", "pods"),
+        )
+    };
+    let accounts: Vec<_> = (0..10).map(|n| account("shop", n)).collect();
+    let running: Vec<_> = accounts.iter().flat_map(Sender::flood).collect();
+    assert_eq!(running.len(), 256);
+    assert_eq!(account("bank", 0).flood().len(), 128);
+}

@@ -1,5 +1,6 @@
 //! What a client sends, as JSON.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,17 +9,19 @@ use hyper::body::Incoming;
 use skiff_kinds::protobuf;
 use skiff_kinds::size::MAX_BYTES;
 use skiff_kinds::tree::{self, Duplicates};
+use skiff_kit::fair::Slots;
 use skiff_proto::Status;
 use skiff_proto::status::reason;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::reply::PROTOBUF;
+use crate::authn::User;
 
 /// As upstream gives a whole request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Texts of YAML that are read at a time.
-static YAML_READERS: Semaphore = Semaphore::const_new(2);
+/// Texts of YAML that are read at a time. One tenant gets two.
+static YAML_READERS: LazyLock<Slots> = LazyLock::new(|| Slots::new(3));
 /// The kernel gives only what is used of it.
 const YAML_STACK_BYTES: usize = 64 << 20;
 
@@ -56,10 +59,11 @@ pub async fn to_json(
     content_type: &str,
     body: Bytes,
     duplicates: Duplicates,
+    user: &User,
 ) -> Result<Bytes, Status> {
     match media_type(content_type) {
         "" | "application/json" => Ok(body),
-        "application/yaml" => from_yaml(body, duplicates).await,
+        "application/yaml" => from_yaml(body, duplicates, user).await,
         PROTOBUF => {
             let object = protobuf::read(&body)?.ok_or_else(|| unreadable_protobuf(&body))?;
             Ok(object.to_string().into())
@@ -86,14 +90,17 @@ pub fn media_type(content_type: &str) -> &str {
 }
 
 /// On a thread of its own: a text of a few bytes may be nested deeply, or repeat itself by its anchors.
-pub async fn from_yaml(body: Bytes, duplicates: Duplicates) -> Result<Bytes, Status> {
+pub async fn from_yaml(body: Bytes, duplicates: Duplicates, user: &User) -> Result<Bytes, Status> {
     let (read, answer) = oneshot::channel();
-    // The semaphore is never closed.
-    let _permit = YAML_READERS.acquire().await;
+    let slot = YAML_READERS.acquire(user.tenant()).await;
     std::thread::Builder::new()
         .name("yaml".into())
         .stack_size(YAML_STACK_BYTES)
-        .spawn(move || read.send(yaml(&body, duplicates)))
+        .spawn(move || {
+            // The thread keeps the slot even if the client disconnects.
+            let _slot = slot;
+            read.send(yaml(&body, duplicates))
+        })
         .map_err(|error| Status::internal(format!("starting a thread to read YAML: {error}")))?;
     answer
         .await
@@ -124,7 +131,13 @@ mod tests {
     #[tokio::test]
     async fn formats() {
         let read = async |kind, text: &'static str| {
-            to_json(kind, Bytes::from_static(text.as_bytes()), Duplicates::LastWins).await
+            to_json(
+                kind,
+                Bytes::from_static(text.as_bytes()),
+                Duplicates::LastWins,
+                &User::server(),
+            )
+            .await
         };
         assert_eq!(
             read("application/yaml", "a: [yes, 1]").await,
@@ -144,5 +157,16 @@ mod tests {
         assert_eq!(yaml(&body, Duplicates::Refused), Ok(Bytes::from(r#"{"a":"ø"}"#)));
         let rejected = yaml(b"a: 1\nb: \xf8\n", Duplicates::Refused).expect_err("not UTF-8");
         assert!(rejected.message.contains("line 2 is not valid UTF-8"), "{}", rejected.message);
+    }
+
+    #[tokio::test]
+    async fn one_user_does_not_occupy_every_yaml_reader() {
+        let greedy = User::new("greedy", &[]);
+        let _held = [YAML_READERS.acquire("greedy").await, YAML_READERS.acquire("greedy").await];
+        let mut waiting = std::pin::pin!(from_yaml("a: 1".into(), Duplicates::Refused, &greedy));
+        assert!(futures_util::poll!(&mut waiting).is_pending());
+        let json = from_yaml("a: 1".into(), Duplicates::Refused, &User::new("other", &[])).await;
+        assert_eq!(json.expect("is read"), r#"{"a":1}"#);
+        assert!(futures_util::poll!(&mut waiting).is_pending());
     }
 }

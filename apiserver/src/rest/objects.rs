@@ -304,7 +304,7 @@ impl Call {
     async fn apply(&self, body: Incoming) -> Answer {
         let options = options::write("PatchOptions", &self.query)?;
         let body = first_document::keep(body::read(body).await?, &self.context);
-        let json = body::from_yaml(body, self.duplicates()).await?;
+        let json = body::from_yaml(body, self.duplicates(), &self.context.user).await?;
         let patch = Patch::Apply { json, force: self.query.flag("force") };
         self.written(self.api.patch(&self.target, patch, &options).await?)
     }
@@ -361,7 +361,7 @@ impl Call {
         }
         let resource = &self.target.resource;
         let is_served = || self.core.kind(resource).is_ok() || reviews::find(resource).is_some();
-        let json = body::to_json(kind, body, self.duplicates()).await;
+        let json = body::to_json(kind, body, self.duplicates(), &self.context.user).await;
         json.map_err(|unreadable| if is_served() { unreadable } else { super::not_found() })
     }
 

@@ -17,10 +17,10 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use skiff_client::Target;
+use skiff_kit::fair::Slot;
 use skiff_kit::tls;
 use skiff_proto::Status;
 use skiff_proto::resource::{PODS, SERVICES};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
 
@@ -53,6 +53,7 @@ pub fn is_meant(target: &Target) -> bool {
 
 pub async fn answer(asked: Asked, target: Target) -> Answer {
     let caller = asked.caller();
+    let user = asked.user.clone();
     let Asked { core, mut request, .. } = asked;
     let verb = match *request.method() {
         Method::GET | Method::HEAD => "get",
@@ -70,7 +71,7 @@ pub async fn answer(asked: Asked, target: Target) -> Answer {
         return redirect(&place, request.uri().query());
     }
     let target = target.subresource(PROXY);
-    let room = backend::room()?;
+    let room = backend::room(&user)?;
     let Backend { io, https, address } = caller.backend(verb, &target, &page).await?;
     let io = if https { encrypted(io).await? } else { io };
     let client = upgrading(&mut request);
@@ -124,7 +125,7 @@ pub async fn exchange(
     io: Box<dyn Io>,
     request: Request<Body>,
     client: Option<OnUpgrade>,
-    room: OwnedSemaphorePermit,
+    room: Slot,
 ) -> Result<Response<Incoming>, Status> {
     let audit = request.extensions().get::<Arc<Record>>().cloned();
     let mut response = core.egress().send(io, request, room).await?;

@@ -15,7 +15,6 @@ use skiff_client::upgraded::{self, Gone, Sender};
 use skiff_client::{WatchEvent, WatchStream};
 use skiff_kinds::protobuf::write::{self as protobuf, Document};
 use skiff_proto::{Object, Status};
-use tokio::sync::Semaphore;
 use tonic::body::Body;
 
 use super::accept::Format;
@@ -26,8 +25,7 @@ use super::{Answer, reply};
 use crate::core::Core;
 
 /// Apart from the streams to pods, so that who may only watch cannot use those up.
-static WEB_SOCKETS: Bound =
-    Bound { free: Semaphore::const_new(1024), of: "watches over WebSocket" };
+static WEB_SOCKETS: Bound = Bound::new("watches over WebSocket");
 
 /// The length before an event in protobuf.
 const LENGTH_BYTES: usize = 4;

@@ -11,7 +11,7 @@ use skiff_apiserver::server::connections::Limits;
 use skiff_client::{Api, ListOptions, Target};
 use skiff_kit::pki::Identity;
 use skiff_kit::tls::client_config;
-use skiff_proto::resource::PODS;
+use skiff_proto::resource::{PODS, SERVICES};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
@@ -65,6 +65,21 @@ async fn a_flood_that_says_nothing_starves_nobody() {
     assert_eq!(ended.iter().sum::<usize>(), 0);
     assert!(ended.len() > 9 * STRANGERS);
     old.list(&pods, &ListOptions::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_with_many_watches_has_streams_left_for_its_requests() {
+    let face = TlsServer::with(Config::default()).await;
+    let node = face.api("system:node:n1", Some("system:nodes")).await;
+    let services = Target::all(&SERVICES, "kube-public");
+    let requests = async {
+        let mut watches = Vec::new();
+        for _ in 0..1100 {
+            watches.push(node.watch(&services, &Default::default()).await.unwrap());
+        }
+        node.list(&services, &ListOptions::default()).await.unwrap();
+    };
+    tokio::time::timeout(Duration::from_secs(60), requests).await.expect("no request waits");
 }
 
 /// Go's clients keep idle connections for 90 seconds. A write to one that the server has closed is lost.

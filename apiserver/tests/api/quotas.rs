@@ -8,8 +8,9 @@ use skiff_apiserver::Config;
 use skiff_client::{DeleteOptions, WatchOptions};
 use skiff_kinds::builtin::resource::RESOURCE_CLAIMS;
 use skiff_proto::resource::{
-    CONFIG_MAPS, HORIZONTAL_POD_AUTOSCALERS, LIMIT_RANGES, PODS, PRIORITY_CLASSES, REPLICA_SETS,
-    RESOURCE_QUOTAS, RUNTIME_CLASSES, VERTICAL_POD_AUTOSCALERS,
+    CONFIG_MAPS, HORIZONTAL_POD_AUTOSCALERS, LIMIT_RANGES, PERSISTENT_VOLUME_CLAIMS, PODS,
+    PRIORITY_CLASSES, REPLICA_SETS, RESOURCE_QUOTAS, RUNTIME_CLASSES, SERVICES,
+    VERTICAL_POD_AUTOSCALERS,
 };
 use skiff_proto::{Resource, Status};
 
@@ -70,6 +71,64 @@ async fn many_at_once_never_get_more_than_there_is() {
     let again = server.create(&CONFIG_MAPS, "default", config_map(&taken, "v")).await;
     assert_eq!(again.unwrap_err().reason, "AlreadyExists");
     assert_eq!(used(&server).await, json!({"configmaps": "6"}));
+}
+
+#[tokio::test]
+async fn a_quota_bounds_cluster_ips_node_ports_and_load_balancers() {
+    let server = Server::start().await;
+    let hard = json!({"services": "3", "services.nodeports": "3", "services.loadbalancers": "1"});
+    let used = json!({"services": "0", "services.nodeports": "0", "services.loadbalancers": "0"});
+    quota(&server, hard, used).await;
+    let service = |name: &str, type_: &str, ports: u16| {
+        let ports: Vec<_> =
+            (1..=ports).map(|n| json!({"name": format!("p{n}"), "port": n})).collect();
+        json!({"metadata": {"name": name}, "spec": {"type": type_, "ports": ports}})
+    };
+    for (name, type_, ports, exceeded) in [
+        ("a", "LoadBalancer", 1, None),
+        ("b", "LoadBalancer", 1, Some("services.loadbalancers=1")),
+        ("b", "NodePort", 3, Some("services.nodeports=3")),
+        ("b", "NodePort", 2, None),
+        ("c", "ClusterIP", 1, None),
+        ("d", "ClusterIP", 1, Some("services=3")),
+    ] {
+        let created = server.create(&SERVICES, "default", service(name, type_, ports)).await;
+        let limited =
+            created.as_ref().err().and_then(|why| forbidden(why).split("limited: ").nth(1));
+        assert_eq!(limited, exceeded, "{name} as {type_}");
+    }
+    let changed = server.merge(&one(&SERVICES, "c"), json!({"spec": {"type": "NodePort"}})).await;
+    assert!(forbidden(&changed.unwrap_err()).ends_with("limited: services.nodeports=3"));
+}
+
+#[tokio::test]
+async fn a_quota_bounds_the_storage_that_claims_request() {
+    let server = Server::start().await;
+    quota(&server, json!({"requests.storage": "3Gi"}), json!({"requests.storage": "0"})).await;
+    let claim = |name: &str| {
+        json!({"metadata": {"name": name}, "spec": {"accessModes": ["ReadWriteOnce"],
+               "resources": {"requests": {"storage": "2Gi"}}}})
+    };
+    server.create(&PERSISTENT_VOLUME_CLAIMS, "default", claim("a")).await.unwrap();
+    let second = server.create(&PERSISTENT_VOLUME_CLAIMS, "default", claim("b")).await;
+    assert!(forbidden(&second.unwrap_err()).ends_with("limited: requests.storage=3Gi"));
+}
+
+#[tokio::test]
+async fn a_quota_keeps_a_namespace_from_a_priority_class() {
+    let server = Server::start().await;
+    let class = json!({"metadata": {"name": "urgent"}, "value": 1000});
+    server.create(&PRIORITY_CLASSES, "", class).await.unwrap();
+    let scope = json!({"scopeName": "PriorityClass", "operator": "In", "values": ["urgent"]});
+    let quota = json!({"metadata": {"name": "team"},
+        "spec": {"hard": {"pods": "0"}, "scopeSelector": {"matchExpressions": [scope]}}});
+    server.create(&RESOURCE_QUOTAS, "default", quota).await.unwrap();
+    count(&server, json!({"pods": "0"}), json!({"pods": "0"})).await;
+    server.pod("ordinary").await;
+    let mut urgent = pod("urgent");
+    urgent["spec"]["priorityClassName"] = "urgent".into();
+    let rejected = server.create(&PODS, "default", urgent).await.unwrap_err();
+    assert!(forbidden(&rejected).ends_with("limited: pods=0"), "{rejected}");
 }
 
 #[tokio::test]

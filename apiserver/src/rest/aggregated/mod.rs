@@ -45,7 +45,7 @@ pub async fn answer(asked: Asked, verb: Verb, target: Target, by: ApiService) ->
 /// Whoever calls this has looked whether the user may.
 pub async fn pass_on(asked: Asked, by: ApiService) -> Answer {
     let Asked { core, user, mut request } = asked;
-    let room = backend::room()?;
+    let room = backend::room(&user)?;
     let io = core.egress().reach(&by).await?;
     let client = upgrading(&mut request);
     let is_upgrade = client.is_some();

@@ -6,7 +6,6 @@ use futures_util::StreamExt;
 use skiff_client::ByteStream;
 use skiff_client::upgraded::{self, Gone, Sender};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Semaphore;
 
 use super::{Bound, WEB_SOCKET};
 
@@ -14,8 +13,7 @@ pub const BASE64: &str = "base64.binary.k8s.io";
 pub const PROTOCOLS: &[&str] = &["binary.k8s.io", BASE64, ""];
 
 /// A limit of their own, so that readers of logs cannot block exec.
-pub static CONNECTIONS: Bound =
-    Bound { free: Semaphore::const_new(1024), of: "log streams over WebSocket" };
+pub static CONNECTIONS: Bound = Bound::new("log streams over WebSocket");
 
 /// Sends the log until it ends or the client disconnects.
 pub async fn serve(

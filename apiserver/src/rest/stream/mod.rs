@@ -21,7 +21,7 @@ mod spdy;
 pub mod upgrade;
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -30,14 +30,15 @@ use hyper_util::rt::TokioIo;
 use skiff_client::Target;
 use skiff_client::upgraded::Wire;
 use skiff_client::websocket::Speaker;
+use skiff_kit::fair::{Slot, Slots};
 use skiff_kit::panics;
 use skiff_proto::Status;
 use skiff_proto::resource::PODS;
 use skiff_proto::status::reason;
-use tokio::sync::Semaphore;
 use tonic::body::Body;
 
 use crate::audit::Record;
+use crate::context::RequestContext;
 use crate::core::Core;
 use crate::join::revoked::Shown;
 use crate::registry::Caller;
@@ -45,16 +46,32 @@ use crate::registry::edge::Edge;
 use skiff_kit::connections::Connection;
 use upgrade::Upgrade;
 
-/// How many connections of all clients may leave HTTP for one purpose.
+/// Limits the connections that leave HTTP for one purpose.
 pub struct Bound {
-    pub free: Semaphore,
-    /// For the refusal.
-    pub of: &'static str,
+    slots: LazyLock<Slots>,
+    /// For the error.
+    of: &'static str,
 }
 
-/// Each may hold some 200 KiB on its way.
-static STREAMS: Bound =
-    Bound { free: Semaphore::const_new(1024), of: "exec, attach and port-forward connections" };
+/// Of all clients. Each may hold some 200 KiB on its way.
+const MAX_CONNECTIONS: usize = 1024;
+
+impl Bound {
+    pub const fn new(of: &'static str) -> Self {
+        Self { slots: LazyLock::new(|| Slots::new(MAX_CONNECTIONS)), of }
+    }
+
+    fn acquire<B>(&self, request: &Request<B>) -> Result<Slot, Status> {
+        let context = request.extensions().get::<Arc<RequestContext>>();
+        let tenant = context.map_or("", |context| context.user.tenant());
+        self.slots.try_acquire(tenant).ok_or_else(|| {
+            let why = format!("too many {}, please try again later", self.of);
+            Status::new(reason::TOO_MANY_REQUESTS, why)
+        })
+    }
+}
+
+static STREAMS: Bound = Bound::new("exec, attach and port-forward connections");
 
 /// This side of a WebSocket.
 const WEB_SOCKET: Wire = Wire::WebSocket(Speaker::Server);
@@ -93,10 +110,7 @@ where
     W: FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
-    let Ok(permit) = bound.free.try_acquire() else {
-        let why = format!("too many {}, please try again later", bound.of);
-        return Err(Status::new(reason::TOO_MANY_REQUESTS, why));
-    };
+    let permit = bound.acquire(&request)?;
     let path = request.uri().path().to_owned();
     let connection = request.extensions().get::<Arc<Connection>>().cloned();
     let audit = request.extensions().get::<Arc<Record>>().cloned();
@@ -128,4 +142,25 @@ where
         }
     }));
     Ok(upgrade.answer())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authn::User;
+
+    #[test]
+    fn the_accounts_of_one_namespace_get_half_of_the_upgraded_connections() {
+        let bound = Bound::new("streams");
+        let open = |account: &str| {
+            let user = User::new(&format!("system:serviceaccount:{account}"), &[]);
+            let mut request = Request::new(());
+            request.extensions_mut().insert(Arc::new(RequestContext::new(Arc::new(user))));
+            bound.acquire(&request)
+        };
+        let held: Vec<Slot> = (0..).map_while(|n| open(&format!("shop:a{n}")).ok()).collect();
+        assert_eq!(held.len(), 512);
+        assert_eq!(open("shop:late").expect_err("is rejected").code, 429);
+        assert!(open("bank:app").is_ok());
+    }
 }
